@@ -234,6 +234,9 @@ pub struct Server {
     pub latency_us: u64,
     /// Why the monitor finds it unreachable, for the texts of statements that wait for it in vain.
     pub trouble: Option<Arc<str>>,
+    /// For a domain's writer that has a host name: the address at which the monitor checked it.
+    /// If the name has moved since, nobody knows yet whether the new machine may get writes.
+    pub probed_at: Option<std::net::IpAddr>,
 }
 
 impl Server {
@@ -251,6 +254,7 @@ impl Server {
             attributes: Arc::default(),
             latency_us: 0,
             trouble: None,
+            probed_at: None,
         }
     }
 }

@@ -4,6 +4,8 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -13,6 +15,24 @@ use crate::config::{ServerAddress, Variables};
 
 /// A name at whose addresses nobody answers is looked up this often: the server may have moved.
 const RETRY: Duration = Duration::from_secs(1);
+
+/// Without the cache every connection looks its name up, and the answers may rotate. An address has
+/// left the name when no answer has had it for this long.
+const ABSENCE: Duration = Duration::from_secs(10);
+
+/// Tells the connections to one address of a name when the name no longer has that address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AddressWatch(Arc<AtomicBool>);
+
+impl AddressWatch {
+    pub(crate) fn has_left(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn is_used(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
 
 /// The names of one protocol's servers.
 #[derive(Default)]
@@ -25,6 +45,15 @@ struct Names {
     /// For how long addresses are used while lookups fail; zero = there is no cache.
     ttl: Duration,
     entries: HashMap<ServerAddress, CachedName>,
+    /// The addresses that have connections, each with the time of the last answer that had it.
+    watched: HashMap<ServerAddress, HashMap<IpAddr, (AddressWatch, Instant)>>,
+}
+
+impl Names {
+    fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
+        let entry = self.entries.get(server);
+        entry.is_some_and(|entry| entry.addresses.iter().all(|one| one.ip() != address))
+    }
 }
 
 struct CachedName {
@@ -49,6 +78,9 @@ impl NameCache {
         names
             .entries
             .retain(|_, entry| entry.resolved.elapsed() < ttl);
+        names
+            .watched
+            .retain(|_, addresses| addresses.values().any(|(watch, _)| watch.is_used()));
     }
 
     /// Opens a socket to `server`.
@@ -57,7 +89,7 @@ impl NameCache {
         server: &ServerAddress,
         chunks: &ChunkPool,
     ) -> io::Result<Link> {
-        if server.port == 0 || server.host.parse::<IpAddr>().is_ok() {
+        if !is_name(server) {
             return connect::connect(&server.host, server.port, chunks).await;
         }
         let addresses = self
@@ -86,6 +118,7 @@ impl NameCache {
                 refresh,
                 ttl,
                 entries,
+                ..
             } = &mut *self.0.lock();
             match entries
                 .get_mut(server)
@@ -104,18 +137,76 @@ impl NameCache {
                 None => None,
             }
         };
-        let keep = |found: &Vec<SocketAddr>| {
-            self.0.lock().entries.insert(
-                server.clone(),
-                CachedName {
-                    addresses: found.clone(),
-                    resolved: now,
-                    asked: now,
-                    in_doubt: false,
-                },
-            );
-        };
+        let keep = |found: &Vec<SocketAddr>| self.keep(server, found, now);
         lookup.await.inspect(keep).or_else(|error| old.ok_or(error))
+    }
+
+    /// Looks a name up if that is due, although no connection is opened. If it is `urgent`, a
+    /// lookup is due every second.
+    pub(crate) async fn refresh(&self, server: &ServerAddress, urgent: bool) {
+        let now = Instant::now();
+        {
+            let names = &mut *self.0.lock();
+            let pause = if urgent || names.refresh.is_zero() {
+                RETRY
+            } else {
+                names.refresh
+            };
+            match names.entries.get_mut(server) {
+                Some(entry) if now - entry.asked < pause => return,
+                Some(entry) => entry.asked = now,
+                None => {}
+            }
+        }
+        if let Ok(found) = connect::addresses(&server.host, server.port).await {
+            self.keep(server, &found, now);
+        }
+    }
+
+    /// Takes the answer to a lookup that began at `now`.
+    fn keep(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
+        let names = &mut *self.0.lock();
+        let entry = CachedName {
+            addresses: found.to_vec(),
+            resolved: now,
+            asked: now,
+            in_doubt: false,
+        };
+        names.entries.insert(server.clone(), entry);
+        let Some(watched) = names.watched.get_mut(server) else {
+            return;
+        };
+        watched.retain(|_, (watch, _)| watch.is_used());
+        for (address, (watch, seen)) in watched {
+            let is_found = found.iter().any(|one| one.ip() == *address);
+            if is_found {
+                *seen = now;
+            }
+            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= ABSENCE);
+            if !watch.0.swap(has_left, Ordering::Relaxed) && has_left {
+                tracing::info!(%server, %address, "the name no longer has this address; its connections end");
+            }
+        }
+    }
+
+    /// The watch for a new connection; `None` = the server has no host name.
+    pub(crate) fn watch(&self, server: &ServerAddress, link: &Link) -> Option<AddressWatch> {
+        let address = link.peer_addr().ip().filter(|_| is_name(server))?;
+        Some(self.watch_address(server, address, Instant::now()))
+    }
+
+    fn watch_address(&self, server: &ServerAddress, address: IpAddr, now: Instant) -> AddressWatch {
+        let mut names = self.0.lock();
+        // The name may have moved during the login.
+        let has_left = !names.ttl.is_zero() && names.has_left(server, address);
+        let watched = names.watched.entry(server.clone()).or_default();
+        let new = || (AddressWatch(Arc::new(has_left.into())), now);
+        watched.entry(address).or_insert_with(new).0.clone()
+    }
+
+    /// Whether the last lookup of a name did not give `address`.
+    pub(crate) fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
+        self.0.lock().has_left(server, address)
     }
 
     fn doubt(&self, server: &ServerAddress, in_doubt: bool) {
@@ -125,9 +216,41 @@ impl NameCache {
     }
 }
 
+/// Whether it is neither an IP address nor a Unix socket.
+fn is_name(server: &ServerAddress) -> bool {
+    server.port != 0 && server.host.parse::<IpAddr>().is_err()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_learn_that_their_address_has_left_the_name() {
+        let server = ServerAddress {
+            host: "db".into(),
+            port: 1,
+        };
+        let address = |last: u8| SocketAddr::from(([127, 0, 0, last], 1));
+        // Seconds and the addresses that a lookup gives; whether the first has left then.
+        let cached: &[(u64, &[u8], bool)] =
+            &[(1, &[2, 1], false), (2, &[2], true), (3, &[1], false)];
+        let uncached: &[(u64, &[u8], bool)] =
+            &[(9, &[2], false), (9, &[1], false), (19, &[2], true)];
+        for (refresh, lookups) in [(60, cached), (0, uncached)] {
+            let (cache, start) = (NameCache::default(), Instant::now());
+            cache.configure(&Variables {
+                dns_refresh_interval: Duration::from_secs(refresh),
+                ..Variables::default()
+            });
+            let watch = cache.watch_address(&server, address(1).ip(), start);
+            for (second, found, has_left) in lookups {
+                let found: Vec<_> = found.iter().copied().map(address).collect();
+                cache.keep(&server, &found, start + Duration::from_secs(*second));
+                assert_eq!(watch.has_left(), *has_left, "{refresh} {second}");
+            }
+        }
+    }
 
     #[tokio::test]
     async fn a_name_is_looked_up_when_it_is_due_and_outlives_its_resolver_for_the_ttl() {

@@ -82,7 +82,7 @@ impl Fence {
         (applies && self.remaining().is_zero()).then(|| {
             let (what, is) = if self.scope == FenceScope::All { ("traffic", "is") } else { ("writes", "are") };
             let time = self.renewed.map_or("since its start".into(), |renewed| format!("for {} ms", renewed.elapsed().as_millis()));
-            format!("{what} to hostgroup {} {is} fenced on this node: no contact with the cluster {time}", hostgroup.0)
+            format!("{what} to hostgroup {} {is} fenced on this node: no contact with the cluster {time}; without a quorum, SET LOCAL OVERRIDE can name a writer", hostgroup.0)
         })
     }
 }

@@ -216,7 +216,14 @@ fn follow(
     tasks: &mut JoinSet<()>,
 ) -> JoinSet<()> {
     let (mut following, member, node) = (JoinSet::new(), node.clone(), node.clone());
-    tasks.spawn(async move { member.runtime.overrides.supervise(&member.consensus).await });
+    tasks.spawn(async move {
+        let is_needed = |one: &_, back_for| member.failover.needs_override(one, back_for);
+        member
+            .runtime
+            .overrides
+            .supervise(&member.consensus, is_needed)
+            .await
+    });
     following.spawn(monitor.clone().probe_suspects(node.dataplane.suspects()));
     following.spawn(async move { node.runtime.follow(&node.dataplane, observed).await });
     following

@@ -79,7 +79,20 @@ row!(Decision, |decision| {
     writers_after: decision.writers_after.join(","),
     actor: decision.actor,
     decision_id: decision.decision_id,
+    summary: summary(decision),
 });
+
+/// What a decision did to which servers, from its evidence.
+fn summary(decision: &Decision) -> String {
+    let evidence: serde_json::Value = serde_json::from_str(&decision.evidence).unwrap_or_default();
+    let texts = [
+        &evidence["summary"],
+        &evidence["request"]["plan"],
+        &evidence["server"],
+    ];
+    let text = texts.into_iter().find_map(serde_json::Value::as_str);
+    text.unwrap_or_default().to_owned()
+}
 
 row!(ServerPlan, |server| {
     server: server.server,

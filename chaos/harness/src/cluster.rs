@@ -253,6 +253,23 @@ impl Demo {
 
     /// As [`Self::restart`], with environment variables.
     pub fn restart_with(&mut self, node: usize, environment: &[(&str, &str)]) {
+        self.restart_under(node, &[], environment);
+    }
+
+    /// As [`Self::restart`], with the file `hosts` as the only source of host names; root only.
+    pub fn restart_with_hosts(&mut self, node: usize, hosts: &Path) {
+        let script = r#"printf 'passwd: files\ngroup: files\nhosts: files\n' >"$0.nss" &&
+            mount --bind "$0.nss" /etc/nsswitch.conf && mount --bind "$0" /etc/hosts && exec "$@""#;
+        let hosts = hosts.display().to_string();
+        self.restart_under(
+            node,
+            &["unshare", "--mount", "sh", "-c", script, &hosts],
+            &[],
+        );
+    }
+
+    /// `wrapper` is a command that runs the rest of its arguments in its own process.
+    fn restart_under(&mut self, node: usize, wrapper: &[&str], environment: &[(&str, &str)]) {
         let dir = self.node_dir(node);
         let config = dir.join("quorumsql.toml").display().to_string();
         // A change of group clears the signal that ends the process with its parent, so it is set again.
@@ -265,7 +282,11 @@ impl Demo {
             "TERM",
             "env",
         ];
-        let mut argv = own_group.map(str::to_owned).to_vec();
+        let mut argv: Vec<String> = wrapper
+            .iter()
+            .chain(&own_group)
+            .map(|&word| word.to_owned())
+            .collect();
         argv.extend(
             environment
                 .iter()

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use quorumsql_io::Acceptor;
 use tokio::sync::broadcast;
 
-use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
+use crate::config::{HostgroupId, Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
 use crate::consistency::PositionWatcher;
 use crate::explain::{self, ExplainQuery, ExplainStep};
 use crate::fence::Fence;
@@ -154,6 +154,11 @@ impl DataPlane {
     /// Replaces the route leases of all domains. A domain that is not named is never fenced.
     pub fn set_fences(&self, fences: Vec<Fence>) {
         self.plane.shared.rows.fences.store(Arc::new(fences));
+    }
+
+    /// Names the alerts that hold the writes to writer hostgroups, for statements that wait in vain.
+    pub fn set_holds(&self, holds: impl IntoIterator<Item = ((Protocol, HostgroupId), String)>) {
+        *self.plane.shared.rows.holds.lock() = holds.into_iter().collect();
     }
 
     /// The route leases in force.

@@ -126,7 +126,7 @@ impl<D: Dialect> Pool<D> {
             Err(AcquireError::Timeout {
                 hostgroup: request.hostgroup,
                 waited: started.elapsed(),
-                cause: cause.take(),
+                cause: self.present_cause(request.hostgroup, cause.take()),
             })
         };
         Ok(PooledConnection::new(
@@ -162,7 +162,13 @@ impl<D: Dialect> Pool<D> {
                             biased;
                             () = self.out_of_service(&row) => continue,
                             opened = self.open(slot, &server, request.key, request.login, &side.variables) => match opened {
-                                Ok(opened) => return Ok(opened),
+                                Ok(opened) if !self.awaits_probe(&server, &row) => return Ok(opened),
+                                Ok(opened) => {
+                                    drop(opened.close());
+                                    *cause.borrow_mut() = format!("{} has moved, and has not been checked at its new address", server.address);
+                                    ticker.next_tick().await;
+                                    continue;
+                                }
                                 Err(error) => error,
                             },
                         };
@@ -336,7 +342,7 @@ impl<D: Dialect> Pool<D> {
             return full();
         }
         while let Some(mut idle) = self.pop_idle(row.peer, server, request) {
-            if !idle.is_alive() || row.refuses(request.key) {
+            if !idle.is_alive() || idle.has_left() || row.refuses(request.key) {
                 idle.close();
                 continue;
             }
@@ -372,7 +378,7 @@ impl<D: Dialect> Pool<D> {
 }
 
 /// Why no server can be taken: how each is, with the monitor's or else the last attempt's error.
-fn describe(candidates: &[Candidate]) -> String {
+pub(super) fn describe(candidates: &[Candidate]) -> String {
     const NAMED: usize = 4;
     let lack = if candidates.iter().any(Candidate::is_open) {
         "takes connections"

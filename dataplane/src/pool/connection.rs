@@ -15,6 +15,7 @@ use super::row::ServerRow;
 use super::slots::Slot;
 use super::{Dialect, Pool};
 use crate::config::{ConnectionSetup, HostgroupId, Server, ServerAddress};
+use crate::dns::AddressWatch;
 use crate::stats::RowCells;
 use crate::tls::ServerTls;
 
@@ -41,6 +42,10 @@ pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(super) is_writing: bool,
     /// Its session has sent a write since the last COMMIT.
     pub(super) has_written: bool,
+    /// Its server is the writer, and has refused its transaction as read-only.
+    pub(super) is_refused: bool,
+    /// `None` = its server has no host name.
+    pub(super) address: Option<AddressWatch>,
     pub(super) dialect: PhantomData<fn() -> D>,
 }
 
@@ -71,6 +76,8 @@ impl<D: Dialect, B> ServerConnection<D, B> {
             last_heard: self.last_heard,
             is_writing: self.is_writing,
             has_written: self.has_written,
+            is_refused: self.is_refused,
+            address: self.address,
             dialect: PhantomData,
         })
     }
@@ -85,6 +92,11 @@ impl<D: Dialect> ServerConnection<D> {
         self.tls == server.tls
             && self.setup == server.attributes.setup
             && self.is_reserved != server.attributes.multiplex
+    }
+
+    /// Whether its address has left its server's name.
+    pub(super) fn has_left(&self) -> bool {
+        self.address.as_ref().is_some_and(AddressWatch::has_left)
     }
 
     /// Whether it is older than connections may become.
@@ -172,7 +184,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Whether the server is ONLINE: a pinned connection of another one should be given up as soon as its state allows.
     #[must_use]
     pub fn is_current(&self) -> bool {
-        self.row().keeps_connections()
+        self.row().keeps_connections() && !self.inner().has_left()
     }
 
     /// Whether it is closed when it comes back, for its age or by an operator's command. A session
@@ -186,7 +198,7 @@ impl<D: Dialect> PooledConnection<D> {
     /// Whether its server is out of service for running work, too: a session asks before each statement on a connection that it has kept.
     #[must_use]
     pub fn is_cut(&self) -> bool {
-        self.row().is_cut()
+        self.row().is_cut() || self.inner().has_left() && self.is_of_writer()
     }
 
     /// The server, as another login to it needs it. It may have left the placement.
@@ -226,7 +238,8 @@ impl<D: Dialect> PooledConnection<D> {
         let others = idle.youngest(mine.slot.peer, &mine.tls, &mine.key);
         // Of the same row, so that its counters stay right.
         let found = others.iter().rposition(|other| {
-            other.slot.id == mine.slot.id && other.setup == mine.setup && wanted(&other.backend)
+            let is_alike = other.slot.id == mine.slot.id && other.setup == mine.setup;
+            is_alike && !other.has_left() && wanted(&other.backend)
         });
         let Some(at) = found.filter(|at| others[*at].is_alive()) else {
             return false;
@@ -327,6 +340,7 @@ impl<D: Dialect> Pool<D> {
     pub(super) fn is_unwanted(&self, connection: &ServerConnection<D>, now: u64) -> bool {
         let row = &connection.slot;
         !row.keeps_connections()
+            || connection.has_left()
             || row.slots.held() > row.slots.max()
             || self.is_retired(connection, now)
     }

@@ -3,9 +3,13 @@
 use quorumsql_io::TICK;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
-use super::Dialect;
+use super::acquire::describe;
 use super::connection::PooledConnection;
 use super::handover::Handover;
+use super::row::ServerRow;
+use super::snapshot::Candidate;
+use super::{Dialect, Pool};
+use crate::config::{HostgroupId, Server};
 
 /// What a client reads of a transaction that was lost with its connection.
 pub(crate) const ROLLED_BACK: &str =
@@ -23,7 +27,50 @@ pub struct Avoid {
     pub(super) until: u64,
 }
 
+impl<D: Dialect> Pool<D> {
+    /// Whether a writer's name has moved since the monitor checked it; asks for a check then.
+    pub(super) fn awaits_probe(&self, server: &Server, row: &ServerRow) -> bool {
+        let names = &self.worker.logins.names[D::PROTOCOL.index()];
+        let has_moved = server
+            .probed_at
+            .is_some_and(|address| names.has_left(&server.address, address));
+        if has_moved {
+            self.worker.rows.suspect(row);
+        }
+        has_moved
+    }
+
+    /// Why a statement has waited in vain, given what it met last. If an alert leaves the
+    /// hostgroup without a server, that is the cause, whatever came before.
+    #[cold]
+    pub(super) fn present_cause(&self, hostgroup: HostgroupId, last: String) -> String {
+        let candidates = self.worker.candidates();
+        let candidates = candidates.of(D::PROTOCOL, hostgroup);
+        match self.worker.rows.holds.lock().get(&(D::PROTOCOL, hostgroup)) {
+            Some(alert) if !candidates.iter().any(Candidate::is_open) => format!(
+                "writes are held by the alert {alert}, see SHOW FAILOVER STATUS; {}",
+                describe(candidates)
+            ),
+            _ => last,
+        }
+    }
+}
+
 impl<D: Dialect> PooledConnection<D> {
+    /// Whether it was chosen by the writer hostgroup of a domain.
+    #[cold]
+    pub(super) fn is_of_writer(&self) -> bool {
+        let config = self.pool.worker.config();
+        config.side(D::PROTOCOL).is_writer(self.hostgroup())
+    }
+
+    /// The connection is given up because the writer is read-only.
+    pub(crate) fn note_read_only(&mut self) {
+        if let Some(connection) = &mut self.connection {
+            connection.is_refused = true;
+        }
+    }
+
     /// Asks the monitor for a probe of its server.
     pub(crate) fn suspect(&self) {
         self.pool.worker.rows.suspect(self.row());
@@ -56,11 +103,11 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// What the client reads of a transaction that ends with this connection.
     pub(crate) fn rollback_text(&self) -> String {
-        if self.row().is_demoted() {
-            format!(
-                "transaction rolled back: the writer of hostgroup {} changed",
-                self.hostgroup().0
-            )
+        let (hostgroup, inner) = (self.hostgroup().0, self.inner());
+        if self.row().is_demoted() || inner.has_left() && self.is_of_writer() {
+            format!("transaction rolled back: the writer of hostgroup {hostgroup} changed")
+        } else if inner.is_refused {
+            format!("transaction rolled back: the writer of hostgroup {hostgroup} is read-only")
         } else {
             ROLLED_BACK.into()
         }

@@ -43,13 +43,15 @@ impl<D: Dialect> Pool<D> {
         );
         let cells = self.worker.row_cells(&slot);
         match outcome {
-            Ok(backend) => {
+            Ok(mut backend) => {
                 cells.ok.add(1);
                 let (now, age_jitter) = (
                     self.worker.ticker().now(),
                     self.worker.random() % ServerConnection::<D>::MAX_JITTER,
                 );
                 let (tls, key) = (server.tls.clone(), key.clone());
+                let names = &self.worker.logins.names[D::PROTOCOL.index()];
+                let address = names.watch(&server.address, D::link(&mut backend));
                 Ok(Box::new(ServerConnection {
                     backend,
                     slot,
@@ -64,6 +66,8 @@ impl<D: Dialect> Pool<D> {
                     last_heard: now,
                     is_writing: false,
                     has_written: false,
+                    is_refused: false,
+                    address,
                     dialect: PhantomData,
                 }))
             }

@@ -52,6 +52,8 @@ pub struct ServerRows {
     epochs: [AtomicU64; 2],
     pub(super) throttle: Mutex<Throttle>,
     pub(crate) fences: Arc<ArcSwap<Vec<Fence>>>,
+    /// The alert that leaves a domain's writer hostgroup without a server.
+    pub(crate) holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
     pub(crate) suspects: broadcast::Sender<(Protocol, ServerAddress)>,
 }
 
@@ -66,6 +68,7 @@ impl ServerRows {
             epochs: Default::default(),
             throttle: Mutex::default(),
             fences: Arc::default(),
+            holds: Mutex::default(),
             suspects: broadcast::Sender::new(SUSPECTS),
         }
     }

@@ -10,8 +10,11 @@
 mod mysql;
 mod pgsql;
 
+use std::cell::Cell;
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -24,6 +27,7 @@ use crate::backend::LoginTarget;
 use crate::backend::mysql::{Mysql, Product, ServerLogin};
 use crate::backend::pgsql::Pgsql;
 use crate::config::{Protocol, ServerAddress};
+use crate::dns::AddressWatch;
 use crate::logins::Logins;
 use crate::pool::{ConnectError, Dialect as _, WorkerResources};
 use crate::tls::ServerTls;
@@ -75,6 +79,8 @@ type TaskStart = Box<dyn FnOnce(ProbeConnector) + Send>;
 pub struct ProbeConnector {
     logins: Arc<Logins>,
     chunks: ChunkPool,
+    /// A lookup of [`Self::refresh_name`] is under way.
+    is_looking_up: Rc<Cell<bool>>,
 }
 
 /// A connection, logged in. It is closed when it is dropped.
@@ -84,6 +90,8 @@ pub struct ProbeConnection {
     link: Option<Link>,
     id: u32,
     is_mariadb: bool,
+    /// `None` = the server has no host name.
+    address: Option<(IpAddr, AddressWatch)>,
 }
 
 impl Prober {
@@ -100,6 +108,7 @@ impl Prober {
                 start(ProbeConnector {
                     logins: Arc::clone(&logins),
                     chunks: chunks.clone(),
+                    is_looking_up: Rc::default(),
                 });
             }
         })?;
@@ -175,12 +184,30 @@ impl ProbeConnector {
                 .await
                 .map(|login| (login.link, login.key.map_or(0, |key| key.pid), false))?,
         };
+        let watch = self.logins.names[server.protocol.index()].watch(&server.address, &link);
         Ok(ProbeConnection {
+            address: link.peer_addr().ip().zip(watch),
             protocol: server.protocol,
             link: Some(link),
             id,
             is_mariadb,
         })
+    }
+
+    /// Looks a server's host name up if that is due, or every second if it is `urgent`. Nothing
+    /// waits for the answer: a slow resolver must not make the server look silent.
+    pub fn refresh_name(&self, protocol: Protocol, server: &ServerAddress, urgent: bool) {
+        if self.is_looking_up.replace(true) {
+            return;
+        }
+        let (logins, server) = (Arc::clone(&self.logins), server.clone());
+        let is_looking_up = Rc::clone(&self.is_looking_up);
+        driver::spawn(async move {
+            logins.names[protocol.index()]
+                .refresh(&server, urgent)
+                .await;
+            is_looking_up.set(false);
+        });
     }
 }
 
@@ -189,6 +216,19 @@ impl ProbeConnection {
     #[must_use]
     pub fn id(&self) -> u32 {
         self.id
+    }
+
+    /// The address to which the server's host name led; `None` = it has no name.
+    #[must_use]
+    pub fn address(&self) -> Option<IpAddr> {
+        self.address.as_ref().map(|(address, _)| *address)
+    }
+
+    /// Whether the name no longer has that address.
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        let address = self.address.as_ref();
+        address.is_some_and(|(_, watch)| watch.has_left())
     }
 
     /// Whether the server introduced itself as MariaDB.

@@ -261,6 +261,8 @@ fn decision(decision: &Decision) -> String {
     let mut evidence: Map<String, Value> =
         serde_json::from_str(&decision.evidence).unwrap_or_default();
     let servers = evidence.remove("servers").unwrap_or_default();
+    // The row has it.
+    evidence.remove("summary");
     let row = Decision::COLUMNS
         .iter()
         .copied()

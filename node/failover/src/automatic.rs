@@ -87,7 +87,10 @@ impl Steps {
         if turn.must_wait(&decision) {
             return Ok(Some(turn.view().clone()));
         }
-        if decision.action == Action::Place {
+        // A former writer that has rejoined may be promoted at any moment.
+        let roles = &turn.view().state.roles;
+        let lifts_latch = |server| roles.get(server).is_some_and(|before| before.latched);
+        if decision.action == Action::Place && !decision.changes.keys().any(lifts_latch) {
             if self
                 .placed_at
                 .is_some_and(|placed| now < placed + PLACEMENT_INTERVAL)

@@ -2,11 +2,12 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorumsql_runtime::Effective;
-use quorumsql_topology::decide::{RoundMemory, decide};
+use quorumsql_topology::decide::{AlertKind, RoundMemory, decide};
 use quorumsql_topology::{DomainId, ServerId};
 use tokio::sync::{Notify, watch};
 
@@ -28,6 +29,8 @@ pub struct Holder {
     pub(super) reports: watch::Sender<Reports>,
     pub(super) grants: watch::Sender<Grants>,
     pub(super) bursts: watch::Sender<Bursts>,
+    /// The voters have sent their first reports, or have had the time for it.
+    pub(super) has_listened: AtomicBool,
 }
 
 /// A domain whose lock this holder has.
@@ -39,6 +42,8 @@ pub(super) struct HeldDomain {
     /// There is something new to decide on.
     pub(super) wake: Notify,
     pub(super) memory: Mutex<RoundMemory>,
+    /// The alert that holds its writes, by the last judgement.
+    pub(super) hold: Mutex<Option<AlertKind>>,
     /// When the first and the latest change of the present incident were reported.
     pub(super) incident: Mutex<Option<(Instant, Instant)>>,
 }
@@ -75,6 +80,7 @@ impl Holder {
             reports,
             grants: watch::Sender::new(grants),
             bursts,
+            has_listened: AtomicBool::new(false),
         }
     }
 
@@ -141,6 +147,14 @@ impl Holder {
             at_least(News::Probed).collect(),
             at_least(News::Changed).collect(),
         );
+        let withheld = report.observations.iter().filter(|one| one.2.withheld);
+        let withheld: Vec<_> = withheld
+            .map(|(server, _, seen)| (server.id(), seen.clone()))
+            .collect();
+        let has_override =
+            report.complete && report.observations.iter().any(|one| one.2.overridden);
+        // A node that is fenced already loses little by waiting for the overrides of others.
+        let is_early = report.fenced && !self.has_listened.load(Ordering::Relaxed);
         self.reports
             .send_modify(|reports| reports.on_report(node, report, now));
         self.on_news(&probed, &changed, now);
@@ -148,13 +162,25 @@ impl Holder {
         let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else {
             return PeerAnswer::Noted;
         };
+        if self.is_weighing() {
+            return PeerAnswer::Noted;
+        }
+        if has_override {
+            return PeerAnswer::Weighed;
+        }
+        if is_early {
+            return PeerAnswer::Noted;
+        }
         let mut renewed = false;
         // The index is read under the lock of the grants: whoever has seen a close and then reads them misses no lease from before it.
         self.grants.send_modify(|grants| {
             renewed = grants.renew(node, in_force, self.node.applied_index(), Instant::now())
         });
         if renewed {
-            PeerAnswer::Lease { confirmed_ago }
+            PeerAnswer::Lease {
+                confirmed_ago,
+                guidance: Some(self.guidance(node, &withheld)),
+            }
         } else {
             PeerAnswer::Noted
         }

@@ -14,11 +14,13 @@ mod bursts;
 pub mod command;
 mod entry;
 mod exchange;
+mod guidance;
 mod holder;
 mod lease;
 mod local;
 mod message;
 pub mod operator;
+mod overrides;
 pub mod reply;
 mod reporter;
 mod reports;
@@ -67,6 +69,7 @@ impl Failover {
             monitor,
             commits: Default::default(),
             renewal: Default::default(),
+            weighed: Default::default(),
         };
         let exchange = Exchange::start(Arc::new(node));
         tasks.spawn(Reporter::new(exchange.clone(), dataplane).run());

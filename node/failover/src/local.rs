@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::ReadLevel;
-use quorumsql_runtime::Runtime;
+use quorumsql_runtime::{LocalOverride, Runtime};
 use quorumsql_topology::FailoverVariables;
 
 use super::lease::Renewal;
@@ -27,6 +27,8 @@ pub(super) struct LocalNode {
     pub(super) commits: Mutex<(u64, Duration)>,
     /// Its route lease.
     pub(super) renewal: Mutex<Option<Renewal>>,
+    /// Its local overrides from which the holder has drawn its conclusions.
+    pub(super) weighed: Mutex<Vec<LocalOverride>>,
 }
 
 impl LocalNode {

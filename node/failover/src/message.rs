@@ -28,7 +28,15 @@ pub(super) enum PeerAnswer {
     /// The call was taken. For a report: no lease is granted.
     Noted,
     /// The report was taken and the route lease is renewed. A quorum confirmed the holder this long ago.
-    Lease { confirmed_ago: Duration },
+    Lease {
+        confirmed_ago: Duration,
+        /// `None` = the holder's build has none.
+        #[serde(default)]
+        guidance: Option<Guidance>,
+    },
+    /// The report was taken, and all that follows from its local overrides is decided. Only a build
+    /// that reports overrides gets this answer.
+    Weighed,
     /// A command was carried out; its effect is in the state of this index.
     Reply {
         reply: Box<command::Reply>,
@@ -47,6 +55,18 @@ pub(super) struct Report {
     pub(super) complete: bool,
     pub(super) observations: Vec<(ReportedServer, News, Observation)>,
     pub(super) stalls: Vec<Stall>,
+    /// A route lease of the node has ended.
+    #[serde(default)]
+    pub(super) fenced: bool,
+}
+
+/// What a node learns from the holder's last judgements.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Guidance {
+    /// Whether the machine that it reaches under a name may get writes, where it has that wrong.
+    pub(super) admissions: Vec<(ReportedServer, String, bool)>,
+    /// Domains, as they are displayed, with the alert that holds their writes.
+    pub(super) holds: Vec<(String, String)>,
 }
 
 /// Why an observation is sent, least urgent first.
@@ -99,5 +119,29 @@ impl ReportedServer {
                 port: *port,
             },
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_of_feature_level_4_are_understood() {
+        let report = r#"{"Report":{"in_force":7,"complete":true,"stalls":[],"observations":[[
+            {"Mysql":["db",3306]},"Periodic",{"vote":"up","age_ms":1,"round":2,"confirmed":true,
+            "error":null,"facts":{"mysql":{"read_only":false,"server_id":1,"replicated":null,
+            "position":{"gtid_list":"0-1-5"},"sources":[]}}}]]}}"#;
+        let Ok(PeerCall::Report(report)) = serde_json::from_str(report) else {
+            panic!("no report");
+        };
+        let (.., seen) = &report.observations[0];
+        assert!(seen.fresh_facts().is_some() && seen.machine.is_none() && !seen.withheld);
+
+        let lease = r#"{"Lease":{"confirmed_ago":{"secs":0,"nanos":5}}}"#;
+        assert!(matches!(
+            serde_json::from_str(lease),
+            Ok(PeerAnswer::Lease { guidance: None, .. })
+        ));
     }
 }

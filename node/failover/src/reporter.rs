@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::fence::BootTime;
 use quorumsql_runtime::Effective;
-use quorumsql_topology::{Domain, DomainId, MinorityPolicy, ServerId};
+use quorumsql_topology::{Domain, DomainId, MinorityPolicy, Observation, ServerId};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
 use super::exchange::Exchange;
 use super::lease::{self, Renewal};
 use super::local::{PATIENCE, RETRY};
-use super::message::{News, PeerAnswer, PeerCall, Report, ReportedServer, Stall};
+use super::message::{Guidance, News, PeerAnswer, PeerCall, Report, ReportedServer, Stall};
+use super::overrides::named_writers;
 
 /// Renewals in the time of one lease.
 const RENEWALS: u32 = 6;
@@ -66,6 +67,7 @@ impl Reporter {
             let pause = if reports {
                 self.report(&now).await
             } else {
+                self.follow(&now, None);
                 Duration::MAX
             };
             tokio::select! {
@@ -115,7 +117,7 @@ impl Reporter {
             .failover()
             .observation_interval;
         let (started, sent) = (Instant::now(), BootTime::now().0);
-        let complete = started >= self.complete_at;
+        let complete = started >= self.complete_at || !effective.overrides.is_empty();
         let answer = self
             .exchange
             .call_holder(
@@ -123,13 +125,17 @@ impl Reporter {
                 PATIENCE,
             )
             .await;
-        if matches!(answer, Some(PeerAnswer::Lease { .. } | PeerAnswer::Noted)) {
+        if matches!(
+            answer,
+            Some(PeerAnswer::Lease { .. } | PeerAnswer::Noted | PeerAnswer::Weighed)
+        ) {
             self.news.clear();
             if complete {
                 self.complete_at = started + interval;
             }
         }
-        let pause = if let Some(PeerAnswer::Lease { confirmed_ago }) = answer {
+        self.on_answer(effective, answer.as_ref());
+        let pause = if let Some(PeerAnswer::Lease { confirmed_ago, .. }) = answer {
             (*self.exchange.node.renewal.lock(), self.back_off) = (
                 Some(Renewal {
                     sent,
@@ -155,12 +161,48 @@ impl Reporter {
             .fold(pause, Duration::min)
     }
 
+    /// Takes what an answer says beside the lease.
+    fn on_answer(&self, effective: &Effective, answer: Option<&PeerAnswer>) {
+        let node = &self.exchange.node;
+        match answer {
+            Some(PeerAnswer::Lease { guidance, .. }) => self.follow(effective, guidance.as_ref()),
+            Some(PeerAnswer::Weighed) => node.weighed.lock().clone_from(&effective.overrides),
+            // An election changes nothing.
+            _ if node.consensus.status().read_only_reason.is_none() => {}
+            _ => {
+                node.monitor.set_supervised(false);
+                let domains = effective.committed.domains.iter().map(|domain| domain.id);
+                let holds = domains.map(|id| ((id.protocol, id.writer), "no_holder".into()));
+                self.dataplane.set_holds(holds);
+            }
+        }
+    }
+
+    /// Does as the holder says; `None` = there is no holder that would.
+    fn follow(&self, effective: &Effective, guidance: Option<&Guidance>) {
+        let monitor = &self.exchange.node.monitor;
+        monitor.set_supervised(guidance.is_some());
+        for (server, machine, admitted) in guidance.iter().flat_map(|all| &all.admissions) {
+            monitor.admit(&server.id(), machine, *admitted);
+        }
+        let holds = guidance.iter().flat_map(|all| &all.holds);
+        self.dataplane.set_holds(holds.filter_map(|(name, alert)| {
+            let mut domains = effective.committed.domains.iter().map(|domain| domain.id);
+            let id = domains.find(|id| id.to_string() == *name)?;
+            Some(((id.protocol, id.writer), alert.clone()))
+        }));
+    }
+
     fn compose(&self, effective: &Effective, complete: bool) -> Report {
+        let (named, fenced) = (named_writers(effective), !self.fenced.is_empty());
         let observed = |server: &ServerId| {
             Some((
                 ReportedServer::from(server),
                 self.news.get(server).copied().unwrap_or_default(),
-                self.exchange.node.monitor.observation(server)?,
+                Observation {
+                    overridden: named.contains(server),
+                    ..self.exchange.node.monitor.observation(server)?
+                },
             ))
         };
         let in_force = self.exchange.node.runtime.acknowledged_index(effective);
@@ -170,6 +212,7 @@ impl Reporter {
                 complete,
                 observations: self.news.keys().filter_map(observed).collect(),
                 stalls: Vec::new(),
+                fenced,
             };
         }
         let members = effective.committed.domains.iter().flat_map(Domain::servers);
@@ -187,6 +230,7 @@ impl Reporter {
             complete,
             observations: members.filter_map(|server| observed(&server)).collect(),
             stalls: stalls.collect(),
+            fenced,
         }
     }
 

@@ -20,10 +20,14 @@ struct Observer {
     /// Each with the time at which it came.
     observations: HashMap<ServerId, (Instant, Observation)>,
     stalls: Vec<Stall>,
+    /// The servers that its local overrides name as writers.
+    overridden: Vec<ServerId>,
 }
 
 impl Reports {
     pub(super) fn on_report(&mut self, node: u64, report: Report, now: Instant) {
+        let overridden = report.observations.iter().filter(|one| one.2.overridden);
+        let overridden = overridden.map(|(server, ..)| server.id()).collect();
         let observations = report
             .observations
             .into_iter()
@@ -35,11 +39,18 @@ impl Reports {
                     heard: now,
                     observations: observations.collect(),
                     stalls: report.stalls,
+                    overridden,
                 },
             );
         } else if let Some(observer) = self.0.get_mut(&node) {
             observer.observations.extend(observations);
         }
+    }
+
+    /// The servers that some node's local override names as a writer.
+    pub(super) fn overridden(&self) -> Vec<ServerId> {
+        let named = self.0.values().flat_map(|observer| &observer.overridden);
+        named.cloned().collect()
     }
 
     pub(super) fn has_heard(&self, node: u64) -> bool {

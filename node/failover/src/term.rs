@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use quorumsql_raft::Leadership;
@@ -58,6 +59,7 @@ async fn hold(exchange: &Arc<Exchange>, term: u64, grants: Grants) {
         )
         .await,
     );
+    holder.has_listened.store(true, Ordering::Relaxed);
     tokio::join!(
         keep_locks(&holder),
         send_bursts(exchange, &holder),

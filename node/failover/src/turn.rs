@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
 use super::entry::{Author, DomainChange, decision_id, entry, ms};
+use super::guidance;
 use super::holder::{HeldDomain, Holder, ProposalProgress};
 use super::local::PATIENCE;
 use super::view::DomainView;
@@ -100,6 +101,7 @@ impl Holder {
             return Err(CommitError::NotHolder);
         }
         held.memory.lock().clone_from(&view.memory);
+        *held.hold.lock() = guidance::hold(&view.alerts);
         Ok(view)
     }
 }

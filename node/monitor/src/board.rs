@@ -62,6 +62,8 @@ struct State {
     silent: usize,
     /// When placement has to get new observations.
     publish_at: Option<Instant>,
+    /// A holder judges the machines behind names.
+    is_supervised: bool,
     stats: MonitorStats,
 }
 
@@ -143,7 +145,7 @@ impl Board {
         let record = &mut entry.record;
         let (old_vote, was_silent, was_writable) =
             (record.vote(), record.is_silent(), record.is_writable());
-        let change = record.on_probe(target, result);
+        let change = record.on_probe(target, result, state.is_supervised);
         let (vote, is_silent, is_writable) = (
             record.vote().unwrap_or_default(),
             record.is_silent(),
@@ -242,6 +244,29 @@ impl Board {
     pub(super) fn request(&self, server: &ServerId) {
         if let Some(entry) = self.state.lock().servers.get(server) {
             entry.requests.notify_one();
+        }
+    }
+
+    pub(super) fn set_supervised(&self, is_supervised: bool) {
+        let state = &mut *self.state.lock();
+        if std::mem::replace(&mut state.is_supervised, is_supervised) && !is_supervised {
+            for entry in state.servers.values_mut() {
+                entry.record.machine.stop_waiting();
+            }
+            self.publish_soon(state, ObservedChange::Status, Instant::now());
+        }
+    }
+
+    pub(super) fn admit(&self, server: &ServerId, machine: &str, admitted: bool) {
+        let state = &mut *self.state.lock();
+        let entry = state.servers.get_mut(server);
+        if entry.is_some_and(|entry| entry.record.machine.admit(machine, admitted)) {
+            self.publish_soon(state, ObservedChange::Status, Instant::now());
+            // There may be no receiver.
+            let _ = self.reports.send(ProbeNotice {
+                server: server.clone(),
+                changed: false,
+            });
         }
     }
 

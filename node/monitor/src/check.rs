@@ -8,6 +8,8 @@ use quorumsql_runtime::{RoleCheck, Schedule, Target};
 use quorumsql_topology::ServerFacts;
 use tokio::time::Instant;
 
+use super::machine::Sighting;
+
 /// One kind of question.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Check {
@@ -35,6 +37,8 @@ pub(super) enum CheckAnswer {
 pub(super) struct Failure {
     pub(super) text: String,
     pub(super) sign: Sign,
+    /// The server has said that it shuts down or is in `offline_mode`.
+    pub(super) is_shutdown: bool,
 }
 
 /// What a failure says about the server.
@@ -79,6 +83,7 @@ pub(super) struct ProbeResult {
     /// For how long this node did not run when it should have: at the probe's start, or at its deadline.
     pub(super) delay: Duration,
     pub(super) answer: Result<CheckAnswer, Failure>,
+    pub(super) sighting: Sighting,
 }
 
 impl Check {
@@ -144,6 +149,7 @@ impl Failure {
         Self {
             text: text.chars().take(Self::MAX_TEXT).collect(),
             sign,
+            is_shutdown: false,
         }
     }
 
@@ -194,7 +200,16 @@ impl From<ConnectError> for Failure {
             // It asks for a way to log in that we do not have (MySQL 9 does so for accounts that do not exist, too), or that we do not take.
             ConnectError::Unusable(_) | ConnectError::UnknownServer(_) => Sign::Answered,
         };
-        Self::new(sign, &text)
+        let is_shutdown = server_error(&error).is_some_and(|error| {
+            matches!(
+                (error.code, &error.sqlstate),
+                (1053 | 3032, _) | (0, b"57P01")
+            )
+        });
+        Self {
+            is_shutdown,
+            ..Self::new(sign, &text)
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use quorumsql_runtime::{RoleCheck, Target};
 use tokio::time::Instant;
 
 use super::check::{Cause, Check, CheckAnswer, Failure, Sign};
+use super::machine::Sighting;
 use super::querier::{Abandoned, Querier};
 use super::rounds::Probe;
 use super::{galera, group, mysql, pgsql};
@@ -21,6 +22,9 @@ pub(super) struct MonitorConnection {
     abandoned: Abandoned,
     replication: mysql::Replication,
     recovery: pgsql::Recovery,
+    sighting: Sighting,
+    /// The last role check found the server writable.
+    is_writable: bool,
 }
 
 impl Probe for MonitorConnection {
@@ -33,14 +37,20 @@ impl Probe for MonitorConnection {
         if cause != Cause::Schedule {
             self.replication.expire();
         }
-        // An old connection may have been closed for reasons that say nothing about the server.
-        if let Some(connection) = self.open.take()
-            && let Ok(answer) = self.ask_on(connection, check, deadline).await
-        {
-            return Ok(answer);
+        if let Some(connection) = self.open.take().filter(|open| !open.has_left()) {
+            self.refresh_name(&connection, cause);
+            match self.ask_on(connection, check, deadline).await {
+                Ok(answer) => return Ok(answer),
+                // An old connection may have been closed for reasons that say nothing about the
+                // server. But only there does PostgreSQL tell a shutdown from a crash.
+                Err(failure) => self.sighting.shut_down |= failure.is_shutdown,
+            }
         }
         // Boxed, as the state of a login would make every probe several times larger.
-        let connection = Box::pin(self.connect()).await?;
+        let connection = Box::pin(self.connect()).await.map_err(Failure::from);
+        let connection =
+            connection.inspect_err(|failure| self.sighting.shut_down |= failure.is_shutdown)?;
+        self.refresh_name(&connection, cause);
         // A server that has just accepted a login is not absent.
         let alive = |failure: Failure| {
             if failure.sign == Sign::Refused {
@@ -60,6 +70,10 @@ impl Probe for MonitorConnection {
     fn close(&mut self) {
         self.open = None;
     }
+
+    fn sighting(&self) -> Sighting {
+        self.sighting.clone()
+    }
 }
 
 impl MonitorConnection {
@@ -71,6 +85,18 @@ impl MonitorConnection {
             abandoned: Abandoned::new(),
             replication: mysql::Replication::default(),
             recovery: pgsql::Recovery::default(),
+            sighting: Sighting::default(),
+            is_writable: false,
+        }
+    }
+
+    /// The name is urgent where the writer may have moved: while there is none, and when this
+    /// server writes and somebody has asked for a probe.
+    fn refresh_name(&self, connection: &ProbeConnection, cause: Cause) {
+        if connection.address().is_some() {
+            let urgent = cause == Cause::Search || cause == Cause::Request && self.is_writable;
+            let (protocol, address) = &self.target.server;
+            self.connector.refresh_name(*protocol, address, urgent);
         }
     }
 
@@ -87,8 +113,8 @@ impl MonitorConnection {
             tls: tls.clone(),
         };
         let mut connection = self.connector.connect(&server, &settings.account).await?;
-        self.replication.expire();
-        self.recovery.expire();
+        self.replication.on_connect();
+        self.recovery.on_connect();
         for statement in setup(&self.target) {
             match connection.query(&statement).await {
                 // The checks work without these settings.
@@ -110,23 +136,27 @@ impl MonitorConnection {
             protocol: self.target.server.0,
             connection: &mut connection,
             abandoned: &mut self.abandoned,
+            machine: None,
         };
+        let settings = &self.target.settings;
         let answer = match (check, server.protocol) {
             (Check::Connect, _) => CheckAnswer::Connected,
-            (Check::Ping, _) => CheckAnswer::Ping(connection.ping().await?),
+            (Check::Ping, _) => CheckAnswer::Ping(server.connection.ping().await?),
             (Check::Role(_), Protocol::Pgsql) => self.recovery.role(server).await?,
             (Check::Role(RoleCheck::ReadOnly(flags)), Protocol::Mysql) => {
-                self.replication.role(server, flags, deadline).await?
+                self.replication
+                    .role(server, flags, &settings.channels, deadline)
+                    .await?
             }
             (Check::Role(RoleCheck::Galera), Protocol::Mysql) => galera::role(server).await?,
             (Check::Role(RoleCheck::Group), Protocol::Mysql) => group::role(server).await?,
             (Check::Lag, Protocol::Pgsql) => self.recovery.lag(server).await?,
-            (Check::Lag, Protocol::Mysql) => {
-                self.replication
-                    .lag(server, self.target.settings.heartbeat.as_deref())
-                    .await?
-            }
+            (Check::Lag, Protocol::Mysql) => self.replication.lag(server, settings).await?,
         };
+        if let CheckAnswer::Role(facts, _) = &answer {
+            self.is_writable = facts.read_only() == Some(false);
+            self.sighting = Sighting::new(server.machine.as_deref(), server.connection.address());
+        }
         self.open = Some(connection);
         Ok(answer)
     }

@@ -14,17 +14,16 @@ pub(super) const SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
 
 const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid', 'wsrep_cluster_status', 'wsrep_ready', \
     'wsrep_local_state', 'wsrep_cluster_conf_id', 'wsrep_cluster_size', 'wsrep_local_recv_queue', 'wsrep_local_recv_queue_max', \
-    'wsrep_last_committed')";
+    'wsrep_last_committed', 'wsrep_gcomm_uuid')";
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'wsrep_desync', 'wsrep_reject_queries', \
     'wsrep_sst_donor_rejects_queries', 'pxc_maint_mode', 'wsrep_provider_options')";
 
 pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
     let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
     let answer = pivot(status.rows.into_iter().chain(variables.rows));
-    Ok(CheckAnswer::Role(
-        ServerFacts::Galera(facts(ProbeRow::first(&answer)?)?),
-        None,
-    ))
+    let row = ProbeRow::first(&answer)?;
+    server.machine = row.text("wsrep_gcomm_uuid").map(String::from);
+    Ok(CheckAnswer::Role(ServerFacts::Galera(facts(row)?), None))
 }
 
 fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {

@@ -20,7 +20,11 @@ const MAX_MEMBERS: usize = 9;
 
 pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
     match server.query(STATEMENT).await {
-        Ok(answer) => Ok(CheckAnswer::Role(ServerFacts::Group(facts(&answer)?), None)),
+        Ok(answer) => {
+            let facts = facts(&answer)?;
+            server.machine = Some(facts.id.clone());
+            Ok(CheckAnswer::Role(ServerFacts::Group(facts), None))
+        }
         // It is certainly no member, and must lose the role that it had.
         Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {
             Ok(CheckAnswer::Role(

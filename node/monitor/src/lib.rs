@@ -21,13 +21,16 @@ mod connection;
 mod galera;
 mod group;
 mod history;
+mod machine;
 mod mysql;
+mod parts;
 mod pgsql;
 mod phase;
 mod querier;
 mod record;
 mod rounds;
 mod row;
+mod semi_sync;
 mod stats;
 mod task;
 
@@ -123,6 +126,17 @@ impl Monitor {
                 Err(RecvError::Closed) => return,
             }
         }
+    }
+
+    /// Says whether a holder judges the machines behind names. Without one, a name that moves is
+    /// followed at once.
+    pub fn set_supervised(&self, is_supervised: bool) {
+        self.board.set_supervised(is_supervised);
+    }
+
+    /// Takes the holder's word on whether `machine` may get writes under the name `server`.
+    pub fn admit(&self, server: &ServerId, machine: &str, admitted: bool) {
+        self.board.admit(server, machine, admitted);
     }
 
     /// Starts this node's rounds `rank / nodes` of an interval late.

@@ -1,26 +1,71 @@
 //! Role and lag of MySQL and MariaDB servers with asynchronous replication.
 
+use std::time::Duration;
+
 use quorumsql_dataplane::probe::QueryRows;
+use quorumsql_runtime::MonitorSettings;
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
 
 use super::check::{CheckAnswer, Failure, server_error};
+use super::parts::{Part, Parts, is_refusal};
 use super::querier::Querier;
-use super::row::ProbeRow;
+use super::row::{ProbeRow, pivot};
+use super::semi_sync::{self, SemiSync};
 
 /// Replication channels that are looked at; MySQL allows no more.
 const MAX_SOURCES: usize = 256;
+/// Longest time between two readings of the replica status.
+const SOURCES_AGE: Duration = Duration::from_secs(5);
+
+const GTID_SET: Part = Part {
+    what: "its position",
+    columns: "@@global.gtid_executed gtid_set",
+};
+const GTID_LIST: Part = Part {
+    what: "its position",
+    columns: "@@global.gtid_current_pos gtid_list, @@global.gtid_slave_pos replicated, \
+        @@global.gtid_binlog_state logged",
+};
+const SEMI_SYNC: Part = Part {
+    what: "whether it waits for replicas",
+    columns: "@@global.rpl_semi_sync_master_enabled semi_sync",
+};
+const HOST: Part = Part {
+    what: "its host name",
+    columns: "@@global.hostname hostname, @@global.port port",
+};
+/// Those of both products: a server's version string is no proof of what it is.
+const PARTS: [Part; 6] = [
+    GTID_SET,
+    GTID_LIST,
+    SEMI_SYNC,
+    HOST,
+    Part {
+        what: "its UUID",
+        columns: "@@global.server_uuid server_uuid",
+    },
+    Part {
+        what: "offline_mode",
+        columns: "@@global.offline_mode offline_mode",
+    },
+];
 
 /// What is remembered of a server between probes. The replica status has some 60 columns, so it is not read with every role check.
 #[derive(Default)]
 pub(super) struct Replication {
+    /// `None` until the first role check.
+    parts: Option<Parts>,
     /// The server does not know `SHOW REPLICA STATUS` (before MySQL 8.0.22).
     old_syntax: bool,
-    /// The flag with which `sources` were read, if they are not expected to change.
-    steady_with: Option<bool>,
+    /// The flag with which `sources` were read, and when, if they are not expected to change.
+    steady_with: Option<(bool, Instant)>,
     sources: Option<Vec<ReplicationSource>>,
     /// Why `sources` are unknown or old.
     error: Option<String>,
+    /// Why lag comes from the replica status although there should be a heartbeat table.
+    heartbeat_error: Option<String>,
+    semi_sync: SemiSync,
 }
 
 impl Replication {
@@ -29,26 +74,67 @@ impl Replication {
         self.steady_with = None;
     }
 
+    pub(super) fn on_connect(&mut self) {
+        self.expire();
+        if let Some(parts) = &mut self.parts
+            && position_error(parts).is_some()
+        {
+            parts.retry();
+        }
+    }
+
     pub(super) async fn role(
         &mut self,
         server: &mut Querier<'_>,
         check: CheckType,
+        channels: &[String],
         deadline: Instant,
     ) -> Result<CheckAnswer, Failure> {
-        let answer = server
-            .query(&role_statement(check, server.connection.is_mariadb()))
+        let is_mariadb = server.connection.is_mariadb();
+        let expected = |part| part == HOST || [GTID_LIST, SEMI_SYNC].contains(&part) == is_mariadb;
+        let parts = (self.parts).get_or_insert_with(|| Parts::new(&PARTS, expected));
+        let answer = parts
+            .query(server, |parts| role_statement(check, parts))
             .await?;
-        let facts = facts(ProbeRow::first(&answer)?, check);
-        if self.steady_with.is_none() || self.steady_with != facts.read_only {
-            self.read_sources(server, facts.read_only, deadline).await;
+        let (error, has_gtid_list) = (position_error(parts), parts.has(GTID_LIST));
+        let row = ProbeRow::first(&answer)?;
+        let mut facts = facts(row, check);
+        server.machine = machine(row);
+        let may_wait = row.flag("semi_sync") == Some(true) && facts.read_only == Some(false);
+        if has_gtid_list && may_wait && self.semi_sync.is_in_doubt(&facts) {
+            self.read_semi_sync(server, &mut facts, deadline).await;
+        }
+        let is_steady = |(read_only, since): (bool, Instant)| {
+            Some(read_only) == facts.read_only && since.elapsed() < SOURCES_AGE
+        };
+        if !self.steady_with.is_some_and(is_steady) {
+            self.read_sources(server, facts.read_only, channels, deadline)
+                .await;
         }
         Ok(CheckAnswer::Role(
             ServerFacts::Mysql(MysqlFacts {
                 sources: self.sources.clone(),
                 ..facts
             }),
-            self.error.clone(),
+            (self.error.clone())
+                .or(error)
+                .or_else(|| self.heartbeat_error.clone()),
         ))
+    }
+
+    /// Without an answer, all of the position counts as acknowledged.
+    async fn read_semi_sync(
+        &mut self,
+        server: &mut Querier<'_>,
+        facts: &mut MysqlFacts,
+        deadline: Instant,
+    ) {
+        let asked = server.query(semi_sync::STATEMENT);
+        if let Ok(Ok(status)) = timeout((deadline - Instant::now()) / 2, asked).await
+            && let Ok(status) = ProbeRow::first(&pivot(status.rows))
+        {
+            self.semi_sync.on_status(facts, status);
+        }
     }
 
     /// The status can hang while replication is being stopped, which must not make the server look silent.
@@ -56,23 +142,26 @@ impl Replication {
         &mut self,
         server: &mut Querier<'_>,
         read_only: Option<bool>,
+        channels: &[String],
         deadline: Instant,
     ) {
+        let now = |read_only| (read_only, Instant::now());
         match timeout((deadline - Instant::now()) / 2, self.status(server)).await {
             Ok(Ok(status)) => {
-                let sources: Vec<ReplicationSource> = ProbeRow::all(&status)
+                let sources: Vec<ReplicationSource> = chosen(&status, channels)
                     .take(MAX_SOURCES)
                     .map(source)
                     .collect();
                 let runs = sources
                     .iter()
                     .all(|source| source.receiving && source.applying);
-                self.steady_with =
-                    read_only.filter(|read_only| runs && !(*read_only && sources.is_empty()));
+                self.steady_with = read_only
+                    .filter(|read_only| runs && !(*read_only && sources.is_empty()))
+                    .map(now);
                 (self.sources, self.error) = (Some(sources), None);
             }
             Ok(Err(failure)) => {
-                self.steady_with = read_only;
+                self.steady_with = read_only.map(now);
                 (self.sources, self.error) = (
                     None,
                     Some(format!("cannot read the replica status: {}", failure.text)),
@@ -82,29 +171,40 @@ impl Replication {
         }
     }
 
-    /// By the heartbeat table if there is one, else by the replica status.
+    /// By the heartbeat table if there is one that can be read, else by the replica status.
     pub(super) async fn lag(
         &mut self,
         server: &mut Querier<'_>,
-        heartbeat: Option<&str>,
+        settings: &MonitorSettings,
     ) -> Result<CheckAnswer, Failure> {
-        let answer = match heartbeat {
-            Some(table) => {
-                let sql = format!(
-                    "SELECT MAX(ROUND(TIMESTAMPDIFF(MICROSECOND, ts, SYSDATE(6))/1000000)) AS Seconds_Behind_Master FROM {table}"
-                );
-                server
-                    .query(&sql)
-                    .await
-                    .map_err(|error| Failure::needing(&format!("SELECT ON {table}"), error))?
+        if let Some(table) = &settings.heartbeat {
+            let sql = format!(
+                "SELECT MAX(ROUND(TIMESTAMPDIFF(MICROSECOND, ts, SYSDATE(6))/1000000)) AS Seconds_Behind_Master FROM {table}"
+            );
+            match server.query(&sql).await {
+                Err(error) if is_refusal(&error) => {
+                    let why = Failure::needing(&format!("SELECT ON {table}"), error).text;
+                    self.heartbeat_error = Some(format!(
+                        "cannot read the heartbeat table, so lag comes from the replica status: {why}"
+                    ));
+                }
+                answer => {
+                    let lag = worst_lag(&answer?, &[]);
+                    self.heartbeat_error = None;
+                    return Ok(CheckAnswer::Lag(lag));
+                }
             }
-            None => self.status(server).await?,
-        };
-        Ok(CheckAnswer::Lag(worst_lag(&answer)))
+        }
+        let status = self.status(server).await?;
+        Ok(CheckAnswer::Lag(worst_lag(&status, &settings.channels)))
     }
 
     async fn status(&mut self, server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
-        if server.connection.is_mariadb() {
+        let has_gtid_list = self
+            .parts
+            .as_ref()
+            .is_some_and(|parts| parts.has(GTID_LIST));
+        if has_gtid_list || server.connection.is_mariadb() {
             return server
                 .query("SHOW ALL SLAVES STATUS")
                 .await
@@ -131,7 +231,7 @@ impl Replication {
     }
 }
 
-fn role_statement(check: CheckType, is_mariadb: bool) -> String {
+fn role_statement(check: CheckType, parts: &[Part]) -> String {
     let flags = match check {
         CheckType::ReadOnly => "@@global.read_only read_only",
         CheckType::InnodbReadOnly => "@@global.innodb_read_only innodb_read_only",
@@ -140,18 +240,24 @@ fn role_statement(check: CheckType, is_mariadb: bool) -> String {
             "@@global.read_only read_only, @@global.innodb_read_only innodb_read_only"
         }
     };
-    let position = if is_mariadb {
-        "@@global.gtid_current_pos gtid_list, @@global.gtid_slave_pos replicated"
-    } else {
-        "@@global.gtid_executed gtid_set"
-    };
-    [
-        "SELECT ",
-        flags,
-        ", @@global.server_id server_id, ",
-        position,
-    ]
-    .concat()
+    let columns: String = parts.iter().flat_map(|part| [", ", part.columns]).collect();
+    format!("SELECT {flags}, @@global.server_id server_id{columns}")
+}
+
+/// Each product lacks the other's variables, so only the lack of both is an error.
+fn position_error(parts: &Parts) -> Option<String> {
+    parts.error(&[GTID_LIST]).and(parts.error(&[GTID_SET]))
+}
+
+/// Copies of a server may share its id and its UUID, and containers their host name.
+fn machine(row: ProbeRow<'_>) -> Option<String> {
+    let (host, port) = (row.text("hostname")?, row.text("port")?);
+    let uuid = row.text("server_uuid").map(|uuid| format!(" {uuid}"));
+    let id = row.text("server_id")?;
+    Some(format!(
+        "{host}:{port} (server_id {id}{})",
+        uuid.unwrap_or_default()
+    ))
 }
 
 fn facts(row: ProbeRow<'_>, check: CheckType) -> MysqlFacts {
@@ -163,21 +269,31 @@ fn facts(row: ProbeRow<'_>, check: CheckType) -> MysqlFacts {
         CheckType::Either => both().map(|(server, engine)| server || engine),
         CheckType::Both => both().map(|(server, engine)| server && engine),
     };
-    let list = row
-        .text("gtid_list")
-        .map(|text| Position::GtidList(text.into()));
-    let position =
-        list.or_else(|| Some(Position::GtidSet(row.text("gtid_set")?.replace('\n', ""))));
-    let replicated = row
-        .text("replicated")
-        .map(|text| Position::GtidList(text.into()));
+    let list = |name| row.text(name).map(|text| Position::GtidList(text.into()));
+    let logged = list("logged");
+    let position = Position::completed(list("gtid_list").as_ref(), logged.as_ref())
+        .or_else(|| Some(Position::GtidSet(row.text("gtid_set")?.replace('\n', ""))));
+    let offline_mode = row.flag("offline_mode") == Some(true);
     MysqlFacts {
-        read_only,
+        read_only: read_only.map(|flag| flag || offline_mode),
         server_id: row.number("server_id").unwrap_or(0),
         position,
-        replicated,
-        sources: None,
+        replicated: list("replicated"),
+        logged,
+        offline_mode,
+        ..MysqlFacts::default()
     }
+}
+
+/// The rows of the replica status that belong to `channels`; all if none is named.
+fn chosen<'a>(status: &'a QueryRows, channels: &[String]) -> impl Iterator<Item = ProbeRow<'a>> {
+    ProbeRow::all(status).filter(|row| {
+        let name = row
+            .text("Channel_Name")
+            .or_else(|| row.text("Connection_name"));
+        let is_it = |channel: &String| channel.eq_ignore_ascii_case(name.unwrap_or("default"));
+        channels.is_empty() || channels.iter().any(is_it)
+    })
 }
 
 fn source(row: ProbeRow<'_>) -> ReplicationSource {
@@ -194,9 +310,13 @@ fn source(row: ProbeRow<'_>) -> ReplicationSource {
     }
 }
 
-/// Of all channels; NULL in one makes the whole unknown. Clocks that differ can make a lag negative.
-fn worst_lag(answer: &QueryRows) -> Option<u64> {
-    ProbeRow::all(answer).try_fold(0, |worst: u64, row| {
+/// NULL in one channel makes the whole unknown, and so does a replica that has other channels only.
+/// Clocks that differ can make a lag negative.
+fn worst_lag(answer: &QueryRows, channels: &[String]) -> Option<u64> {
+    if !answer.rows.is_empty() && chosen(answer, channels).next().is_none() {
+        return None;
+    }
+    chosen(answer, channels).try_fold(0, |worst: u64, row| {
         let lag: i64 = row
             .number("Seconds_Behind_Source")
             .or_else(|| row.number("Seconds_Behind_Master"))?;
@@ -228,7 +348,7 @@ mod tests {
                     .into_iter()
                     .enumerate();
                 let asked = flags.filter(|(_, name)| {
-                    role_statement(check, false).contains(&format!("@@global.{name} {name}"))
+                    role_statement(check, &[]).contains(&format!("@@global.{name} {name}"))
                 });
                 let answer: Vec<String> = asked
                     .map(|(bit, name)| format!("{name}={}", bits >> bit & 1))
@@ -260,6 +380,34 @@ mod tests {
     }
 
     #[test]
+    fn only_chosen_channels_count() {
+        let row = |name: &str, lag: Option<&str>| vec![Some(name.into()), lag.map(String::from)];
+        let status = QueryRows {
+            columns: vec!["Channel_Name".into(), "Seconds_Behind_Source".into()],
+            rows: vec![row("", Some("1")), row("eu", Some("9")), row("old", None)],
+        };
+        for (channels, expected) in [
+            ("", None),
+            ("default", Some(1)),
+            ("EU, default", Some(9)),
+            ("mistyped", None),
+        ] {
+            let settings = MonitorSettings::with(&[("replication_channels", channels)]);
+            assert_eq!(
+                worst_lag(&status, &settings.channels),
+                expected,
+                "{channels}"
+            );
+        }
+    }
+
+    #[test]
+    fn offline_mode_counts_as_read_only() {
+        let answer = "read_only=0 offline_mode=1";
+        assert_eq!(read_only(answer, CheckType::ReadOnly), Some(true));
+    }
+
+    #[test]
     fn the_worst_channel_counts() {
         for (lags, expected) in [
             (&[][..], Some(0)),
@@ -269,10 +417,13 @@ mod tests {
         ] {
             let rows = lags.iter().map(|lag| vec![lag.map(String::from)]).collect();
             assert_eq!(
-                worst_lag(&QueryRows {
-                    columns: vec!["Seconds_Behind_Source".into()],
-                    rows
-                }),
+                worst_lag(
+                    &QueryRows {
+                        columns: vec!["Seconds_Behind_Source".into()],
+                        rows
+                    },
+                    &[]
+                ),
                 expected,
                 "{lags:?}"
             );

@@ -1,75 +1,101 @@
 //! Role and lag of PostgreSQL servers.
 
-use quorumsql_dataplane::pool::ConnectError;
 use quorumsql_topology::{PgsqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::Instant;
 
-use super::check::{CheckAnswer, Failure, server_error};
+use super::check::{CheckAnswer, Failure};
+use super::parts::{Part, Parts};
 use super::querier::Querier;
 use super::row::ProbeRow;
 
-/// A `default_transaction_read_only` that is set for the monitor's role says nothing about the server. Without `pg_monitor`, all of the
-/// receiver's row but `pid` is NULL.
-const STATEMENT: &str = "SELECT in_recovery, \
-    CASE WHEN current_setting('default_transaction_read_only') = 'on' THEN (SELECT source NOT IN ('user', 'database user') \
-    FROM pg_settings WHERE name = 'default_transaction_read_only') END AS default_read_only, \
-    CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file, \
-    CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn, \
-    CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed, \
-    CASE WHEN in_recovery THEN pg_is_wal_replay_paused() END AS paused, \
-    floor(extract(epoch FROM now() - pg_last_xact_replay_timestamp())) AS replay_age, \
-    pid, status, received_tli, sender_host, sender_port, (pg_control_system()).system_identifier \
-    FROM pg_is_in_recovery() AS in_recovery LEFT JOIN pg_stat_wal_receiver ON true";
-/// For hosted services that forbid or lack the functions above.
-const RECOVERY_ONLY: &str = "SELECT pg_is_in_recovery() AS in_recovery";
+/// Without `pg_monitor`, all of the receiver's row but `pid` is NULL.
+const RECEIVER: Part = Part {
+    what: "its WAL receiver",
+    columns: "pid, status, received_tli, sender_host, sender_port",
+};
+/// Hosted services forbid or lack some of these.
+const PARTS: [Part; 9] = [
+    // A value that is set for the monitor's role says nothing about the server.
+    Part {
+        what: "default_transaction_read_only",
+        columns: "CASE WHEN current_setting('default_transaction_read_only') = 'on' THEN \
+            (SELECT source NOT IN ('user', 'database user') FROM pg_settings \
+            WHERE name = 'default_transaction_read_only') END AS default_read_only",
+    },
+    Part {
+        what: "its timeline",
+        columns: "CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file",
+    },
+    Part {
+        what: "its position",
+        columns: "CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn",
+    },
+    Part {
+        what: "its replayed position",
+        columns: "CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed",
+    },
+    Part {
+        what: "whether replay is paused",
+        columns: "CASE WHEN in_recovery THEN pg_is_wal_replay_paused() END AS paused",
+    },
+    Part {
+        what: "the time of its last replay",
+        columns: "floor(extract(epoch FROM now() - pg_last_xact_replay_timestamp())) AS replay_age",
+    },
+    RECEIVER,
+    Part {
+        what: "its system identifier",
+        columns: "(pg_control_system()).system_identifier",
+    },
+    // The servers of a cluster share their identifier; this is all that tells them apart.
+    Part {
+        what: "its start time",
+        columns: "pg_postmaster_start_time() AT TIME ZONE 'UTC' AS started",
+    },
+];
+
+fn statement(parts: &[Part]) -> String {
+    let columns: String = parts.iter().flat_map(|part| [", ", part.columns]).collect();
+    let join = if parts.contains(&RECEIVER) {
+        " LEFT JOIN pg_stat_wal_receiver ON true"
+    } else {
+        ""
+    };
+    format!("SELECT in_recovery{columns} FROM pg_is_in_recovery() AS in_recovery{join}")
+}
 
 /// What is remembered of a server between probes.
-#[derive(Default)]
 pub(super) struct Recovery {
     /// When it was last seen with nothing left to replay.
     caught_up: Option<Instant>,
-    /// Why it refused the full statement.
-    refusal: Option<String>,
+    parts: Parts,
+}
+
+impl Default for Recovery {
+    fn default() -> Self {
+        Self {
+            caught_up: None,
+            parts: Parts::new(&PARTS, |_| true),
+        }
+    }
 }
 
 impl Recovery {
-    /// Makes the next role check try the full statement.
-    pub(super) fn expire(&mut self) {
-        self.refusal = None;
+    /// A privilege may have been granted since the last connection.
+    pub(super) fn on_connect(&mut self) {
+        self.parts.retry();
     }
 
     pub(super) async fn role(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
-        if self.refusal.is_none() {
-            match server.query(STATEMENT).await {
-                Err(error) if is_unsupported(&error) => {
-                    self.refusal = Some(format!(
-                        "cannot read timeline and positions: {}",
-                        Failure::from(error).text
-                    ));
-                }
-                answer => {
-                    return Ok(CheckAnswer::Role(
-                        ServerFacts::Pgsql(
-                            self.read(ProbeRow::first(&answer?)?, Instant::now())?.0,
-                        ),
-                        None,
-                    ));
-                }
-            }
-        }
-        let in_recovery = ProbeRow::first(&server.query(RECOVERY_ONLY).await?)?
-            .required("in_recovery", ProbeRow::flag)?;
-        Ok(CheckAnswer::Role(
-            ServerFacts::Pgsql(PgsqlFacts {
-                in_recovery,
-                ..PgsqlFacts::default()
-            }),
-            self.refusal.clone(),
-        ))
+        let answer = self.parts.query(server, statement).await?;
+        let row = ProbeRow::first(&answer)?;
+        server.machine = (row.text("started")).map(|time| format!("the server started {time} UTC"));
+        let facts = ServerFacts::Pgsql(self.read(row, Instant::now())?.0);
+        Ok(CheckAnswer::Role(facts, self.parts.error(&PARTS)))
     }
 
     pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
-        let answer = server.query(STATEMENT).await?;
+        let answer = self.parts.query(server, statement).await?;
         Ok(CheckAnswer::Lag(
             self.read(ProbeRow::first(&answer)?, Instant::now())?.1,
         ))
@@ -81,12 +107,15 @@ impl Recovery {
         row: ProbeRow<'_>,
         now: Instant,
     ) -> Result<(PgsqlFacts, Option<u64>), Failure> {
-        let facts = facts(row)?;
+        let mut facts = facts(row)?;
+        facts.sources.take_if(|_| !self.parts.has(RECEIVER));
         let streams = facts
             .sources
             .as_ref()
             .is_none_or(|sources| sources.iter().any(|source| source.receiving));
-        if !facts.in_recovery || streams && facts.position == facts.replayed {
+        // Without both positions the age of the last replayed transaction is all there is.
+        let has_replayed_all = row.text("lsn").is_some() && facts.position == facts.replayed;
+        if !facts.in_recovery || streams && has_replayed_all {
             self.caught_up = Some(now);
         }
         // The last replayed transaction of an idle primary is old, but what the standby lacks is no older than `caught_up`.
@@ -96,11 +125,6 @@ impl Recovery {
         let behind = self.caught_up.map(|since| (now - since).as_secs());
         Ok((facts, age.into_iter().chain(behind).min()))
     }
-}
-
-/// Feature not supported; no privilege; no such function, view or column.
-fn is_unsupported(error: &ConnectError) -> bool {
-    server_error(error).is_some_and(|error| matches!(&error.sqlstate[..2], b"0A" | b"42"))
 }
 
 fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
@@ -183,6 +207,18 @@ mod tests {
                 "lsn=1/0 replayed=0/9 replay_age=7 pid=1 status=streaming",
                 Some(7),
                 "behind",
+            ),
+            (
+                60,
+                "replayed=0/9 replay_age=8 pid=1 status=streaming",
+                Some(8),
+                "the received position is forbidden",
+            ),
+            (
+                60,
+                "lsn=1/0 replayed=0/9 pid=1 status=streaming",
+                Some(57),
+                "the time of the last replay is forbidden",
             ),
             (
                 61,

@@ -19,6 +19,8 @@ pub(super) struct Querier<'a> {
     pub(super) protocol: Protocol,
     pub(super) connection: &'a mut ProbeConnection,
     pub(super) abandoned: &'a mut Abandoned,
+    /// Set by a role check: what tells this machine from others.
+    pub(super) machine: Option<String>,
 }
 
 impl Querier<'_> {

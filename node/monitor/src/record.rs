@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
+use super::machine::Machine;
 
 /// Pings whose mean is the latency.
 const PINGS: usize = 3;
@@ -40,6 +41,7 @@ pub(super) struct Record {
     unanswered: u32,
     /// The last answer to the role check, and when it was asked for.
     facts: Option<(Arc<ServerFacts>, Instant)>,
+    pub(super) machine: Machine,
     confirmed: bool,
     round: u64,
     /// Why a part of the facts, and why the lag, cannot be read.
@@ -56,8 +58,14 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn on_probe(&mut self, target: &Target, result: ProbeResult) -> ObservedChange {
+    pub(super) fn on_probe(
+        &mut self,
+        target: &Target,
+        result: ProbeResult,
+        is_supervised: bool,
+    ) -> ObservedChange {
         let before = (self.vote(), self.shun.is_some());
+        let moved = self.on_sighting(target, &result, is_supervised);
         if result.check == Check::main(target) {
             self.on_main_probe(target, &result);
         }
@@ -91,6 +99,32 @@ impl Record {
             (_, shunned) if shunned != self.shun.is_some() => change.max(ObservedChange::Status),
             _ => change,
         }
+        .max(moved)
+    }
+
+    /// Another machine is news for the cluster only if it writes: a readers' name may rotate.
+    fn on_sighting(
+        &mut self,
+        target: &Target,
+        result: &ProbeResult,
+        is_supervised: bool,
+    ) -> ObservedChange {
+        let (last, seen) = (&mut self.machine.last, &result.sighting);
+        let Ok(CheckAnswer::Role(facts, _)) = &result.answer else {
+            last.shut_down |= seen.shut_down;
+            return ObservedChange::Nothing;
+        };
+        let is_other = last.machine.is_some() && last.machine != seen.machine;
+        let change = if is_other && facts.read_only() == Some(false) {
+            info!(server = %target.server.1, before = last.machine, now = seen.machine, "server reports a new identity");
+            ObservedChange::Opinion
+        } else if last.address != seen.address || is_other && self.machine.is_withheld() {
+            ObservedChange::Status
+        } else {
+            ObservedChange::Nothing
+        };
+        self.machine.on_answer(seen, is_supervised);
+        change
     }
 
     fn on_main_probe(&mut self, target: &Target, result: &ProbeResult) {
@@ -302,6 +336,10 @@ impl Record {
                 .or(self.lag_error.as_ref())
                 .or(self.facts_error.as_ref())
                 .cloned(),
+            machine: self.machine.last.machine.clone(),
+            withheld: self.machine.is_withheld(),
+            shut_down: self.machine.last.shut_down,
+            overridden: false,
             local: self.local_status(target),
         })
     }
@@ -317,6 +355,8 @@ impl Record {
             unreachable: self.shun.as_ref().map(|(reason, _)| reason.clone()),
             latency_us: mean.map_or(0, |mean| (mean.as_micros() as u64).max(1)),
             lag: newest(&self.lags, target.settings.lag.tolerated as usize).collect(),
+            // A monitor that is locked out at a new address must not keep clients from it.
+            probed_at: (self.machine.last.address).filter(|_| self.vote() != Some(Vote::UpUnknown)),
             applier_queue: [
                 queue(target.settings.queue_count),
                 queue(2 * target.settings.queue_count),

@@ -10,6 +10,7 @@ use tracing::Instrument as _;
 
 use super::board::{Board, FollowUp};
 use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
+use super::machine::Sighting;
 use super::phase::{self, Phase};
 
 /// Every so many rounds the main check uses a new connection: a wedged server may still serve old ones.
@@ -33,6 +34,11 @@ pub(super) trait Probe {
 
     /// Makes the next check use a new connection.
     fn close(&mut self);
+
+    /// What the checks so far have shown of the machine.
+    fn sighting(&self) -> Sighting {
+        Sighting::default()
+    }
 }
 
 /// A probe to come.
@@ -113,6 +119,7 @@ pub(super) async fn run(
             took: ended - started,
             delay,
             answer,
+            sighting: probe.sighting(),
         };
         let follow_up = board.record(&target, result);
         if follow_up.reconnect {

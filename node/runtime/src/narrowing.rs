@@ -2,7 +2,7 @@
 //! also works in a frozen domain and without a quorum. Pure.
 
 use quorumsql_dataplane::config::{HostgroupId, ServerStatus};
-use quorumsql_topology::{Domain, DomainKind, DomainState, Observation, Vote};
+use quorumsql_topology::{Domain, DomainKind, DomainState, Observation, ServerFacts, Vote};
 
 use super::rows::ServerRow;
 
@@ -64,6 +64,7 @@ pub(super) fn in_domain(
         _ => None,
     };
     unreachable(seen)
+        .or_else(|| withheld(seat, hostgroup, seen))
         .or_else(|| unfit(seat, hostgroup, seen))
         .or_else(behind)
         .or_else(|| slow(row, seen, limits))
@@ -82,6 +83,16 @@ fn unreachable(seen: &Observation) -> Option<Exclusion> {
     Some((ServerStatus::Unreachable, seen.local.unreachable.clone()?))
 }
 
+/// Ends all work on a writer whose name leads this node to a machine that the cluster has not
+/// admitted.
+fn withheld(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Option<Exclusion> {
+    let is_only_writer =
+        hostgroup == seat.domain.id.writer && !seat.domain.has_independent_writers();
+    let why = "its name leads this node to another machine than the cluster's writer";
+    (is_only_writer && seen.withheld && seen.vote != Vote::UpUnknown)
+        .then(|| (ServerStatus::Unreachable, why.into()))
+}
+
 /// By the server's last answer. A monitor that has been locked out since must not keep the server out for ever.
 fn unfit(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Option<Exclusion> {
     let facts = seen
@@ -93,6 +104,9 @@ fn unfit(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Opti
         .map_or((None, 0), |state| state.lineage(seat.domain));
     let why = match quorumsql_topology::fault(facts, identity, timeline) {
         Some(reason) => reason.explanation(),
+        None if matches!(&**facts, ServerFacts::Mysql(facts) if facts.offline_mode) => {
+            "it is in offline_mode"
+        }
         None if hostgroup == seat.domain.id.writer && facts.read_only() == Some(true) => {
             "it is read-only"
         }

@@ -196,6 +196,7 @@ fn server(
         },
         latency_us: placed.latency_us,
         trouble: placed.trouble.clone(),
+        probed_at: placed.probed_at,
         attributes: Arc::clone(hostgroups.of(placed.hostgroup)),
     }
 }

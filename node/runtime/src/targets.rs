@@ -62,6 +62,8 @@ pub struct MonitorSettings {
     pub group: Schedule,
     /// `monitor_replication_lag_use_percona_heartbeat`, quoted.
     pub heartbeat: Option<String>,
+    /// `monitor_replication_channels`; empty = all.
+    pub channels: Vec<String>,
     /// `monitor_groupreplication_max_transactions_behind_count`.
     pub queue_count: usize,
     /// `monitor_groupreplication_max_transactions_behind_for_read_only`.
@@ -242,6 +244,11 @@ impl MonitorSettings {
             group: role("groupreplication_healthcheck", 5_000),
             heartbeat: heartbeat
                 .map(|table| format!("`{}`", table.replace('`', "").replace('.', "`.`"))),
+            channels: text("monitor_replication_channels", "")
+                .split(',')
+                .map(|name| name.trim().to_owned())
+                .filter(|name| !name.is_empty())
+                .collect(),
             queue_count: from.number("monitor_groupreplication_max_transactions_behind_count", 3),
             queue_limits_readers: queue_limits != 0,
             queue_limits_writers: queue_limits != 1,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorumsql_topology::{Domain, DomainKind, DomainState, MinorityPolicy};
+use quorumsql_topology::{
+    Assignment, Domain, DomainKind, DomainState, MinorityPolicy, Reason, Role,
+};
 
 use super::domains::row_name;
 use super::source::Committed;
@@ -63,9 +65,17 @@ fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
         one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address)
     })?;
     let (id, hostgroup) = (domain.id, domain.id.in_sql());
+    // The command takes a member that can write as it is.
+    let can_write =
+        state.assignment(domain, named) == Assignment::new(Role::Backup, Reason::SurplusWriter);
+    let how = if can_write {
+        format!("FAILOVER SWITCHOVER {hostgroup} TO '{}'", named.address)
+    } else {
+        "make that server the primary in the database".into()
+    };
     Some(format!(
-        "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: FAILOVER SWITCHOVER \
-         {hostgroup} TO '{named}'. To make the rows agree: FAILOVER SAVE PLACEMENT {hostgroup}",
+        "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: {how}. \
+         To make the rows agree: FAILOVER SAVE PLACEMENT {hostgroup}",
         writer.address,
         named = named.address
     ))

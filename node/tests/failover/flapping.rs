@@ -23,8 +23,9 @@ fn bursts_spread_a_change_and_the_budget_stops_flapping() {
             .map(|port| port.parse().expect("a port"))
             .collect();
         cluster.wait_writer(ports[0]).await;
-        the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
+        orderly_switchovers_are_outside_the_budget(&cluster, &ports).await;
         nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
+        the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
         state_tables_are_shown_and_cannot_be_written(&cluster).await;
     });
 }
@@ -44,24 +45,34 @@ async fn switch_over(from: u16, to: u16) {
     }
 }
 
-async fn the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Cluster, ports: &[u16]) {
+/// The server ends without a word to its other connections, and the demo promotes the next.
+async fn crash(port: u16) {
+    let conn = try_mysql("127.0.0.1", port, "demo", "demo", None).await;
+    execute(&mut conn.expect("a login"), &["SHUTDOWN"]).await;
+}
+
+async fn orderly_switchovers_are_outside_the_budget(cluster: &Cluster, ports: &[u16]) {
     cluster
         .execute(&[
             "SET failover-openings_max = 1",
             "LOAD FAILOVER VARIABLES TO RUNTIME",
         ])
         .await;
-    switch_over(ports[0], ports[1]).await;
+    for from in 0..2 {
+        switch_over(ports[from], ports[from + 1]).await;
+        cluster.wait_writer(ports[from + 1]).await;
+    }
+    cluster.wait(BUDGET, "0 0").await;
+}
+
+async fn the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Cluster, ports: &[u16]) {
+    crash(ports[0]).await;
     cluster.wait_writer(ports[1]).await;
-    switch_over(ports[1], ports[2]).await;
+    crash(ports[1]).await;
     cluster.wait(BUDGET, "1 1").await;
     cluster.wait_alert("blocked").await;
-    cluster
-        .wait(
-            "SELECT phase, writers FROM failover_state WHERE protocol = 'mysql'",
-            "closed []",
-        )
-        .await;
+    cluster.wait_online(10, &[]).await;
+    cluster.wait_held(1, "blocked").await;
 
     cluster
         .execute(&[

@@ -28,7 +28,7 @@ fn load_warns_of_rows_that_cannot_have_their_effect() {
             (
                 "UPDATE mysql_servers SET hostgroup_id = 30 - hostgroup_id",
                 "MYSQL SERVERS",
-                "To move it: FAILOVER SWITCHOVER MYSQL HOSTGROUP 10 TO",
+                "To move it: make that server the primary in the database",
             ),
             (
                 "INSERT INTO failover_domains (protocol, writer_hostgroup) VALUES ('mysql', 11)",

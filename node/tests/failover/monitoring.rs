@@ -23,6 +23,7 @@ fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
         lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
         lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
         all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
+        lag_falls_back_to_the_chosen_channels(&cluster, &replica).await;
         a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
         an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
     });
@@ -47,6 +48,7 @@ fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
         limit_lag(&cluster).await;
         lag_is_read_with_show_replica_status(&cluster, &replica).await;
         a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await;
+        a_writer_in_offline_mode_is_replaced(&cluster, &writer, &replica).await;
     });
 }
 
@@ -289,6 +291,20 @@ async fn all_rows_of_a_server_agree_on_its_lag(
     }
 }
 
+async fn lag_falls_back_to_the_chosen_channels(cluster: &Cluster, replica: &MariaDb) {
+    let _idle =
+        replica.root("CHANGE MASTER 'archive' TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1");
+    cluster
+        .set(&["monitor_replication_lag_use_percona_heartbeat = 'demo.missing'"])
+        .await;
+    wait_status(cluster, replica.port, "SHUNNED_REPLICATION_LAG").await;
+    cluster.wait_alert("cannot read the heartbeat table").await;
+    cluster
+        .set(&["monitor_replication_channels = 'default'"])
+        .await;
+    wait_status(cluster, replica.port, "ONLINE").await;
+}
+
 async fn a_server_slower_than_the_timeout_is_down(cluster: &Cluster, writer: &MariaDb) {
     let proxy = Toxiproxy::start(&writer.address());
     cluster.remove_servers().await;
@@ -444,4 +460,18 @@ async fn a_writer_whose_commits_hang_has_one_monitor_connection(
             "1",
         )
         .await;
+}
+
+/// The monitor is refused like any client, and never sees the old writer read-only.
+async fn a_writer_in_offline_mode_is_replaced(cluster: &Cluster, old: &Mysql9, new: &Mysql9) {
+    let _fenced = old.root("SET GLOBAL offline_mode = ON");
+    let position = old.root("SELECT @@gtid_executed");
+    let _promoted = new.root(&format!(
+        "START REPLICA; DO WAIT_FOR_EXECUTED_GTID_SET('{}', 60); STOP REPLICA; RESET REPLICA ALL; \
+         SET GLOBAL read_only = 0",
+        position.trim()
+    ));
+    cluster.wait_writer(new.port).await;
+    let budget = "SELECT openings_in_window FROM failover_state WHERE protocol = 'mysql'";
+    assert_eq!(cluster.ask(budget).await, "0");
 }

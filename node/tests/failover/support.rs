@@ -229,6 +229,32 @@ impl Cluster {
         .await;
     }
 
+    /// Waits until `SHOW FAILOVER STATUS` does not name an alert.
+    pub(crate) async fn wait_no_alert(&self, alert: &str) {
+        let is_over = |answer: &str| answer.starts_with("mysql") && !answer.contains(alert);
+        self.wait_node(self.nodes[0], "SHOW FAILOVER STATUS", "no alert", is_over)
+            .await;
+    }
+
+    /// Waits until a write through a MySQL port fails with an error that names `alert`.
+    pub(crate) async fn wait_held(&self, node: usize, alert: &str) {
+        self.set(&["connect_timeout_server_max = 200"]).await;
+        let mut client = mysql(&self.demo.host(node)).await;
+        let expected = format!("writes are held by the alert {alert}");
+        eventually(&expected, LIMIT, async || {
+            let answer = client.query_drop("SELECT 1 FOR UPDATE").await;
+            answer.is_err_and(|error| error.to_string().contains(&expected))
+        })
+        .await;
+        self.set(&["connect_timeout_server_max = 10000"]).await;
+    }
+
+    /// How many decisions operators have made.
+    pub(crate) async fn commands(&self) -> String {
+        self.ask("SELECT COUNT(*) FROM failover_decisions WHERE actor LIKE 'operator:%'")
+            .await
+    }
+
     /// Waits until every node has made `rounds` more checks (`read_only`, `galera` …) of a server: time for what must not happen.
     pub(crate) async fn wait_rounds(&self, check: &str, port: u16, rounds: u32) {
         let now = std::time::UNIX_EPOCH

@@ -30,6 +30,19 @@ pub struct MysqlFacts {
     pub position: Option<Position>,
     /// MariaDB's `gtid_slave_pos`: the part of that which it got from other servers.
     pub replicated: Option<Position>,
+    /// MariaDB's `gtid_binlog_state`: the last transaction of each server in its binary log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logged: Option<Position>,
+    /// Commits wait for a semi-synchronous replica: no client has been told of the end of
+    /// `position`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub commits_wait: bool,
+    /// With `commits_wait`: the last position that is known to have been acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledged: Option<Position>,
+    /// `@@offline_mode`, which refuses clients. It counts as `read_only`, too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub offline_mode: bool,
     /// One for each replication channel; `None` = unknown, as the monitor may not ask.
     pub sources: Option<Vec<ReplicationSource>>,
 }
@@ -195,6 +208,14 @@ impl ServerFacts {
         }
     }
 
+    /// How far it had come with writes of which clients may have been told.
+    pub(crate) fn acknowledged(&self) -> Option<&Position> {
+        match self {
+            Self::Mysql(facts) if facts.commits_wait => facts.acknowledged.as_ref(),
+            _ => self.position(),
+        }
+    }
+
     /// The servers that it replicates from; `None` = unknown.
     pub fn sources(&self) -> Option<&[ReplicationSource]> {
         match self {
@@ -224,6 +245,9 @@ impl ServerFacts {
             Self::Mysql(facts) => Self::Mysql(MysqlFacts {
                 position: None,
                 replicated: None,
+                logged: None,
+                commits_wait: false,
+                acknowledged: None,
                 ..facts
             }),
             Self::Galera(facts) => Self::Galera(GaleraFacts {
@@ -249,12 +273,46 @@ impl MysqlFacts {
     /// Whether it has all transactions up to `position`. MariaDB numbers a server's own writes on from the last replicated one, so they
     /// can reach the number of a transaction that never arrived.
     pub(crate) fn has_executed(&self, position: &Position) -> bool {
-        self.position
-            .as_ref()
-            .is_some_and(|own| own.contains(position))
-            && self.replicated.as_ref().is_none_or(|replicated| {
-                replicated.contains(&position.without_server(self.server_id))
-            })
+        if !matches!(position, Position::GtidList(_)) {
+            return self
+                .position
+                .as_ref()
+                .is_some_and(|own| own.contains(position));
+        }
+        position.gtids().all(|wanted| {
+            let reaches = |list: &Option<Position>, origin: Option<u64>| {
+                list.iter().flat_map(Position::gtids).any(|gtid| {
+                    gtid.domain == wanted.domain
+                        && gtid.sequence >= wanted.sequence
+                        && origin.is_none_or(|origin| origin == gtid.server_id)
+                })
+            };
+            let is_own = wanted.server_id == self.server_id;
+            reaches(&self.replicated, None)
+                || reaches(&self.logged, Some(wanted.server_id))
+                || is_own && reaches(&self.position, None)
+                || self.replicated.is_none() && reaches(&self.position, Some(wanted.server_id))
+        })
+    }
+
+    /// Whether it no longer says what it got from other servers, as it did `earlier`: after
+    /// `SET GLOBAL gtid_slave_pos = ''` or `RESET MASTER`.
+    pub(crate) fn is_cleared_since(&self, earlier: &Self) -> bool {
+        match &earlier.position {
+            Some(had @ Position::GtidSet(_)) => self
+                .position
+                .as_ref()
+                .is_none_or(|own| !own.shares_origin_with(had)),
+            _ => earlier.names_other_servers() && !self.names_other_servers(),
+        }
+    }
+
+    fn names_other_servers(&self) -> bool {
+        [&self.position, &self.replicated, &self.logged]
+            .into_iter()
+            .flatten()
+            .flat_map(Position::gtids)
+            .any(|gtid| gtid.server_id != self.server_id)
     }
 }
 

@@ -19,6 +19,14 @@ pub enum Position {
     Lsn(u64),
 }
 
+/// One transaction of MariaDB.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gtid {
+    pub(crate) domain: u64,
+    pub(crate) server_id: u64,
+    pub(crate) sequence: u64,
+}
+
 /// First and last numbers of runs of transactions, by their origin: a UUID and a tag, or a replication domain.
 type Runs<'a> = BTreeMap<(&'a str, &'a str), Vec<(u64, u64)>>;
 
@@ -45,18 +53,40 @@ impl Position {
             .fold(0, u64::saturating_add)
     }
 
-    /// Without the MariaDB GTIDs that this server wrote.
-    pub(super) fn without_server(&self, server_id: u64) -> Self {
-        let Self::GtidList(text) = self else {
-            return self.clone();
+    /// MariaDB's position with the replication domains that only `logged` has. `gtid_current_pos`
+    /// forgets replicated transactions when `gtid_slave_pos` is cleared; the binary log does not.
+    pub fn completed(current: Option<&Self>, logged: Option<&Self>) -> Option<Self> {
+        let mut gtids: Vec<Gtid> = logged.into_iter().flat_map(Self::gtids).collect();
+        gtids.sort_by_key(|gtid| gtid.sequence);
+        gtids.extend(current.into_iter().flat_map(Self::gtids));
+        let by_domain: BTreeMap<_, _> = gtids.iter().map(|gtid| (gtid.domain, gtid)).collect();
+        let texts: Vec<String> = by_domain
+            .values()
+            .map(|gtid| format!("{}-{}-{}", gtid.domain, gtid.server_id, gtid.sequence))
+            .collect();
+        (!texts.is_empty()).then(|| Self::GtidList(texts.join(",")))
+    }
+
+    /// The entries of a MariaDB position; none for the other kinds.
+    pub(crate) fn gtids(&self) -> impl Iterator<Item = Gtid> {
+        let text = match self {
+            Self::GtidList(text) => text.as_str(),
+            _ => "",
         };
-        let own = format!("-{server_id}-");
-        Self::GtidList(
-            text.split(',')
-                .filter(|gtid| !gtid.contains(&own))
-                .collect::<Vec<_>>()
-                .join(","),
-        )
+        text.split(',').filter_map(|gtid| {
+            let mut numbers = gtid.trim().split('-').map(|number| number.parse().ok());
+            Some(Gtid {
+                domain: numbers.next()??,
+                server_id: numbers.next()??,
+                sequence: numbers.next()??,
+            })
+        })
+    }
+
+    /// Whether both have transactions of one UUID or replication domain.
+    pub(crate) fn shares_origin_with(&self, other: &Self) -> bool {
+        let own = self.runs();
+        other.runs().keys().any(|origin| own.contains_key(origin))
     }
 
     fn runs(&self) -> Runs<'_> {
@@ -129,6 +159,19 @@ mod tests {
                 (contains, progress),
                 "{own} and {other}"
             );
+        }
+    }
+
+    #[test]
+    fn the_binary_log_gives_the_domains_that_the_current_position_lacks() {
+        let list = |text: &str| (!text.is_empty()).then(|| Position::GtidList(text.into()));
+        for (current, logged, expected) in [
+            ("", "", ""),
+            ("", "0-1-9,0-2-4", "0-1-9"),
+            ("1-2-3", "0-1-9,1-2-3,1-3-8", "0-1-9,1-2-3"),
+        ] {
+            let completed = Position::completed(list(current).as_ref(), list(logged).as_ref());
+            assert_eq!(completed, list(expected));
         }
     }
 }

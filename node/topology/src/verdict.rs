@@ -1,5 +1,6 @@
 //! From the votes of all nodes to the cluster's verdict on a server. Pure.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -96,14 +97,32 @@ impl<'a> Ballot<'a> {
 
     /// When the probe began that brought [`Self::facts`].
     pub(crate) fn probed_at(self) -> Option<Instant> {
+        self.began(self.newest()?)
+    }
+
+    /// When the probe began that brought the facts of one observation.
+    pub(crate) fn began(self, observation: &Observation) -> Option<Instant> {
         self.at
-            .checked_sub(Duration::from_millis(self.newest()?.age_ms))
+            .checked_sub(Duration::from_millis(observation.age_ms))
+    }
+
+    /// The machine that most nodes reach under this name; in a tie, one that gets writes.
+    pub(crate) fn machine(self) -> Option<&'a str> {
+        let merit = |one: &&'a Observation| {
+            let machine = one.fresh_machine();
+            let alike = self.all().filter(|other| other.fresh_machine() == machine);
+            (alike.count(), !one.withheld, Reverse(machine))
+        };
+        self.all()
+            .filter(|one| one.fresh_machine().is_some())
+            .max_by_key(merit)?
+            .fresh_machine()
     }
 
     /// Whether two nodes have fresh facts that pass `test`; in a cluster of one node, two connections.
     pub(crate) fn confirms(self, test: impl Fn(&ServerFacts) -> bool) -> bool {
         let mut agreeing = self
-            .all()
+            .fresh()
             .filter(|one| one.fresh_facts().is_some_and(&test));
         if self.observers == 1 {
             agreeing.any(|one| one.confirmed)
@@ -118,12 +137,20 @@ impl<'a> Ballot<'a> {
     }
 
     fn newest(self) -> Option<&'a Observation> {
-        self.all()
-            .filter(|one| one.fresh_facts().is_some())
-            .min_by_key(|one| one.age_ms)
+        self.fresh().min_by_key(|one| one.age_ms)
     }
 
-    fn all(self) -> impl Iterator<Item = &'a Observation> {
+    /// The fresh answers, without those of other machines than [`Self::machine`].
+    fn fresh(self) -> impl Iterator<Item = &'a Observation> {
+        let machine = self.machine();
+        self.all().filter(move |one| {
+            one.fresh_facts().is_some()
+                && (one.machine.is_none() || one.machine.as_deref() == machine)
+        })
+    }
+
+    /// The observations without the ids of their nodes.
+    pub(crate) fn all(self) -> impl Iterator<Item = &'a Observation> {
         self.observations.iter().map(|(_, observation)| observation)
     }
 }

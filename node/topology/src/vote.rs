@@ -2,6 +2,7 @@
 //! evidence of a decision.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_types::{Protocol, ServerAddress};
@@ -51,6 +52,19 @@ pub struct Observation {
     pub confirmed: bool,
     /// Why the newest probe failed. With [`Vote::Up`]: why replication or lag cannot be read.
     pub error: Option<String>,
+    /// The machine that gave `facts`, in words that do not depend on the name or address by which
+    /// it was reached. `None` = it does not say, or the node's build does not ask.
+    #[serde(default)]
+    pub machine: Option<String>,
+    /// This node sends no writes to `machine` until the holder admits it.
+    #[serde(default)]
+    pub withheld: bool,
+    /// Since it gave `facts`, the server has announced a shutdown or `offline_mode`.
+    #[serde(default)]
+    pub shut_down: bool,
+    /// A local override makes it this node's writer.
+    #[serde(default)]
+    pub overridden: bool,
     /// For this node's placement only.
     #[serde(skip)]
     pub local: LocalStatus,
@@ -69,6 +83,8 @@ pub struct LocalStatus {
     /// `max_transactions_behind` the first means SHUNNED and the second SHUNNED_REPLICATION_LAG. Both are 0 for members that
     /// `…_max_transactions_behind_for_read_only` exempts.
     pub applier_queue: [u64; 2],
+    /// The address at which the newest role check was answered, if the server has a host name.
+    pub probed_at: Option<IpAddr>,
 }
 
 impl Vote {
@@ -99,6 +115,11 @@ impl Observation {
     /// The facts, if the newest probe brought them.
     pub fn fresh_facts(&self) -> Option<&ServerFacts> {
         self.facts.as_deref().filter(|_| self.vote == Vote::Up)
+    }
+
+    /// The machine, if the newest probe reached it.
+    pub fn fresh_machine(&self) -> Option<&str> {
+        self.fresh_facts().and(self.machine.as_deref())
     }
 }
 

@@ -225,7 +225,7 @@ fn refusal(
             "; if this lasts, check the voters' CPU, disks and links",
         )
     } else {
-        ("no quorum", "")
+        ("no quorum", "; SET LOCAL OVERRIDE changes this node alone")
     };
     format!(
         "configuration is read-only: {cause}, {reachable} of {voters} voters reachable from node {node} (term {term}), {leader}{advice}"
@@ -251,7 +251,8 @@ mod tests {
         );
         assert_eq!(
             text,
-            "configuration is read-only: no quorum, 1 of 3 voters reachable from node 1 (term 7), last leader node 2, 14 s ago"
+            "configuration is read-only: no quorum, 1 of 3 voters reachable from node 1 (term 7), last leader node 2, 14 s ago; \
+             SET LOCAL OVERRIDE changes this node alone"
         );
         let starved = refusal((3, 3, true), 1, 7, None, LEADER_SILENCE);
         assert!(

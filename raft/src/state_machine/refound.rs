@@ -49,6 +49,14 @@ pub(crate) fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError
         runtime_index: index,
         ..Meta::read(&transaction)?
     };
+    if meta.schema_version >= crate::failover::LEVEL {
+        // The writer may have changed since. The new cluster opens a domain when it has looked.
+        transaction.execute(
+            "UPDATE failover_state SET phase = 'closed' WHERE phase = 'open'",
+            [],
+        )?;
+        hash::renew_failover(&transaction)?;
+    }
     let term = meta.last_term;
     let mut context = Context {
         connection: &transaction,

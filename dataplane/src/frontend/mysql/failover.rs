@@ -112,6 +112,9 @@ impl RunningCommand {
             // More than a transaction is given up only when the cluster has decided.
             let is_over =
                 server.row().is_demoted() || affinity.transaction && !affinity.is_irreplaceable();
+            if is_refused && is_uncommitted && is_over {
+                server.note_read_only();
+            }
             return (is_uncommitted && is_over).then_some(Remedy::GiveUp);
         }
         let is_single_write = sent.class == StatementClass::Write

@@ -211,6 +211,7 @@ impl PgsqlSession {
         if is_refused {
             server.conn.suspect();
             if server.has_transaction_on_standby() {
+                server.conn.note_read_only();
                 return Err("the writer has become a standby".into());
             }
         }

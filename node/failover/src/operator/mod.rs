@@ -158,7 +158,7 @@ impl Operator {
             .failover
             .ask(request, CHANGE_TIME + domain.policy.route_lease)
             .await
-            .map_err(rejected)??
+            .map_err(|rejection| self.with_way_out(rejected(rejection)))??
         {
             Outcome::Plans(mut plans) => plans.pop().ok_or_else(unexpected_answer),
             Outcome::Committed(id) => {
@@ -187,7 +187,17 @@ impl Operator {
         self.failover
             .ask(request, QUESTION_TIME)
             .await
-            .map_err(|_| CommandError::Unavailable(NO_HOLDER.into()))?
+            .map_err(|_| self.with_way_out(CommandError::Unavailable(NO_HOLDER.into())))?
+    }
+
+    /// Names the command that still moves the writes of a node without a quorum.
+    fn with_way_out(&self, error: CommandError) -> CommandError {
+        if self.consensus.status().read_only_reason.is_none() {
+            return error;
+        }
+        error.with_note(
+            "to name a writer here: SET LOCAL OVERRIDE WRITER OF HOSTGROUP n 'host:port'",
+        )
     }
 
     /// What is in force, once that is all that this node has applied.

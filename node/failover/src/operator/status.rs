@@ -1,7 +1,7 @@
 //! `SHOW FAILOVER STATUS` and `LOCKS`. They answer without a leader too: that is when they are needed most.
 
 use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus};
-use quorumsql_topology::{Domain, DomainKind, MinorityPolicy};
+use quorumsql_topology::{Domain, DomainKind, MinorityPolicy, Phase};
 use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Operator, Selector, number, servers};
@@ -40,6 +40,16 @@ impl Operator {
 
     /// Adds what the configuration and the data plane know.
     fn complete(&self, domain: &Domain, mut status: DomainStatus) -> DomainStatus {
+        // Only `restore` and `force-new-cluster` leave a closed domain with a writer.
+        if status.phase == Phase::Closed.as_str() && !status.writers.is_empty() {
+            let message = format!(
+                "this cluster has not decided yet: {} was the writer of the cluster that it was \
+                 made from, and has not been seen writable since",
+                status.writers.join(", ")
+            );
+            let name = "undecided".into();
+            status.alerts.insert(0, Alert { name, message });
+        }
         let fences = self.dataplane.fences();
         let fence = fences
             .iter()

@@ -126,10 +126,17 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
             .facts,
         Some(written)
     );
-    writer.restart();
-    node.until(writer.port, "its return", |seen| {
+    // It calls itself MySQL now, and is read as the MariaDB that it is.
+    writer.restart_with(&["--version=8.0.30"]);
+    let returned = node.until(writer.port, "its return", |seen| {
         seen.vote == Vote::Up && seen.local.unreachable.is_none()
     });
+    let facts = returned.fresh_facts().expect("it is up");
+    assert!(
+        facts.position() == applied.position() && facts.sources() == Some(&[]),
+        "{returned:?}"
+    );
+    assert_eq!((returned.error, returned.machine.is_some()), (None, true));
 
     node.check(
         &[writer.port],
@@ -192,8 +199,10 @@ async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
     let limited = node.until(primary.port, "a refusal", |seen| {
         has_error(seen, "pg_control_system")
     });
-    assert_eq!(
-        limited.fresh_facts().and_then(ServerFacts::read_only),
-        Some(false)
+    let facts = limited.fresh_facts().expect("the other parts are read");
+    assert!(
+        writes_on(1)(facts) && facts.position().is_some() && facts.cluster_identity().is_none(),
+        "{facts:?}"
     );
+    assert!(limited.machine.is_some() && !limited.shut_down);
 }

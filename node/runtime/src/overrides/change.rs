@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerStatus};
+use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_raft::tables::{Schema, is_secret_variable};
 use quorumsql_topology::Domain;
 use serde::{Deserialize, Serialize};
@@ -126,7 +126,13 @@ impl LocalChange {
         matches!(self, Self::Writer { protocol, hostgroup, .. } if protocol == domain.id.protocol_name() && *hostgroup == domain.id.writer.0)
     }
 
-    /// Has the last word on where servers stand. Roles stay as they were decided: nothing of an override may get into a decision.
+    /// The member of `domain` that it names as the writer.
+    pub fn named_writer<'d>(&self, domain: &'d Domain) -> Option<&'d ServerAddress> {
+        let mut members = domain.members.iter().map(|member| &member.address);
+        members.find(|address| self.names_writer_of(domain) && address.to_string() == self.value())
+    }
+
+    /// Has the last word on where servers stand. Roles stay as they were decided.
     pub(crate) fn apply<'a>(
         &self,
         committed: &'a Committed,
@@ -189,6 +195,7 @@ impl LocalChange {
                     status: ServerStatus::Online,
                     latency_us: 0,
                     trouble: None,
+                    probed_at: None,
                 };
                 layout.servers.insert((hostgroup, &row.address), writer);
             }

@@ -1,6 +1,7 @@
 //! `SET LOCAL OVERRIDE`: what an operator puts in force on one node that has no quorum.
 //!
-//! Overrides are in a file, so that a restart does not bring back what the operator has taken away. They end when the quorum returns.
+//! Overrides are in a file, so that a restart does not bring back what the operator has taken away. They end when the quorum returns
+//! and the cluster has learnt where this node sent its writes.
 
 mod change;
 
@@ -122,8 +123,14 @@ impl LocalOverrides {
     }
 
     /// Ends overrides when their time is over or the quorum is back, and reminds of the others.
-    pub async fn supervise(&self, consensus: &Consensus) {
+    /// `is_needed` keeps one although the quorum has been back for the given time.
+    pub async fn supervise(
+        &self,
+        consensus: &Consensus,
+        is_needed: impl Fn(&LocalOverride, Duration) -> bool,
+    ) {
         let (mut list, mut reminded) = (self.list.subscribe(), None::<Instant>);
+        let mut back_since = None::<Instant>;
         while list.wait_for(|list| !list.is_empty()).await.is_ok() {
             if reminded.is_none_or(|at| at.elapsed() >= REMIND_AFTER) {
                 reminded = Some(Instant::now());
@@ -136,6 +143,9 @@ impl LocalOverrides {
                 });
             }
             self.remove("its time is over", |one| one.expires <= SystemTime::now());
+            let back_for = back_since.map_or(Duration::ZERO, |since| since.elapsed());
+            let mut over = self.list();
+            over.retain(|one| !is_needed(one, back_for));
             // After the barrier this node knows all that the others have decided meanwhile.
             if consensus.status().read_only_reason.is_none()
                 && consensus
@@ -143,7 +153,11 @@ impl LocalOverrides {
                     .await
                     .is_ok()
             {
-                self.remove("the quorum is back", |_| true);
+                self.remove("the quorum is back", |one| over.contains(one));
+                back_since =
+                    (!self.list().is_empty()).then(|| back_since.unwrap_or_else(Instant::now));
+            } else {
+                back_since = None;
             }
             tokio::time::sleep(INTERVAL).await;
         }

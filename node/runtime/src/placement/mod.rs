@@ -2,6 +2,7 @@
 //! What this node observes can only take a server out of use: see `narrowing`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(super) struct Placed<'a> {
     pub(super) latency_us: u64,
     /// Why it is out of use.
     pub(super) trouble: Option<Arc<str>>,
+    /// In a domain's writer hostgroup: where the monitor found the server, if it has a host name.
+    pub(super) probed_at: Option<IpAddr>,
 }
 
 /// All servers of one protocol.
@@ -341,7 +344,10 @@ impl<'a> Placer<'a, '_> {
             (Some((ServerStatus::Shunned, _)), down @ Some((ServerStatus::Unreachable, _))) => down,
             (out, narrowed) => out.or(narrowed),
         };
-        self.insert(row, attributes, hostgroup, out);
+        let placed = self.insert(row, attributes, hostgroup, out);
+        if hostgroup == seat.domain.id.writer && !seat.domain.has_independent_writers() {
+            placed.probed_at = observed.and_then(|seen| seen.local.probed_at);
+        }
     }
 
     fn row(&self, member: &'a DomainMember, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
@@ -372,7 +378,7 @@ impl<'a> Placer<'a, '_> {
         attributes: &'a ServerRow,
         hostgroup: HostgroupId,
         out: Option<(ServerStatus, String)>,
-    ) {
+    ) -> &mut Placed<'a> {
         let (status, trouble) = out
             .filter(|_| !row.is_offline())
             .map_or((row.status, None), |(status, why)| {
@@ -382,17 +388,18 @@ impl<'a> Placer<'a, '_> {
             .conditions
             .observed(&row.address)
             .map_or(0, |seen| seen.local.latency_us);
-        self.layout.servers.insert(
-            (hostgroup, &row.address),
-            Placed {
-                row,
-                attributes,
-                hostgroup,
-                status,
-                latency_us,
-                trouble,
-            },
-        );
+        let placed = Placed {
+            row,
+            attributes,
+            hostgroup,
+            status,
+            latency_us,
+            trouble,
+            probed_at: None,
+        };
+        let key = (hostgroup, &row.address);
+        self.layout.servers.remove(&key);
+        self.layout.servers.entry(key).or_insert(placed)
     }
 }
 

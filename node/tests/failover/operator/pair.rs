@@ -90,6 +90,11 @@ async fn a_lagging_or_latched_server_needs_force(
     replica.promote();
     cluster.wait_alert("stale_data").await;
     assert_has(&cluster.ask(&promote).await, "Error: stale_data: ");
+    let position = writer.root("SELECT @@gtid_binlog_pos");
+    cluster
+        .wait_alert(&format!("the last writer had {}", position.trim()))
+        .await;
+    cluster.wait_held(2, "stale_data").await;
 
     cluster
         .execute(&[&format!("FAILOVER QUARANTINE '{}'", replica.address())])

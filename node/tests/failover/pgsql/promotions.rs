@@ -3,7 +3,7 @@
 use quorumsql_harness::process::{Signal, signal_pid};
 use tokio_postgres::error::SqlState;
 
-use super::{Lab, assert_unused, ledger_rows, read_from_writer_too, sql};
+use super::{Lab, assert_unused, ledger_rows, primary, read_from_writer_too, sql};
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
 use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql, run};
@@ -255,5 +255,27 @@ fn two_standbys_promoted_from_one_point() {
         let ledger = Ledger::start(cluster);
         cluster.wait_online(20, &[a.port, c.port]).await;
         ledger.finish().await;
+    });
+}
+
+/// Nobody writes meanwhile, so the former primary never shows progress as a standby.
+#[test]
+fn a_quiet_database_is_switched_over_and_back() {
+    run(async {
+        let mut old = primary();
+        let mut new = old.standby();
+        let cluster = Cluster::start(3, "pgsql", &[old.port, new.port]);
+        cluster.wait_writer(old.port).await;
+        for _ in 0..2 {
+            cluster.wait_role(new.port, "reader").await;
+            old.shut_down(Signal::INT);
+            new.promote();
+            sql(&new, "CHECKPOINT");
+            cluster.wait_writer(new.port).await;
+            old.restart_as_standby_of(&new);
+            std::mem::swap(&mut old, &mut new);
+        }
+        let budget = "SELECT openings_in_window FROM failover_state WHERE protocol = 'pgsql'";
+        assert_eq!(cluster.ask(budget).await, "0");
     });
 }

@@ -7,17 +7,25 @@ use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::AlertKind;
 use super::server::DraftServer;
+use super::{overrides, request};
 use crate::verdict::Verdict;
-use crate::{GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
+use crate::{CheckType, DomainKind, GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
 
 /// A server that takes longer to start may never accept connections, like a standby with `hot_standby=off`.
 const SLOW_START: Duration = Duration::from_secs(60);
+
+/// For how long a replica may be away or stopped without an alert, as it is while it is repointed.
+const REPLICA_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Adds them to the draft.
 pub(super) fn raise(draft: &mut Draft<'_>) {
     for at in draft.select(|server| !server.in_downtime) {
         of_role(draft, at);
         of_votes(draft, at);
+        if !draft.servers[at].is_writer() && !draft.servers[at].member.disabled {
+            of_unreached_replica(draft, at);
+            of_stopped_replica(draft, at);
+        }
     }
     of_domain(draft);
     unknown_members(draft);
@@ -33,7 +41,20 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         draft.domain.id.in_sql(),
     );
     let rejoin = "make it a read-only replica of the writer";
+    // A command is advised only if it would be carried out.
+    let is_rebuilt = reason == Reason::WrongCluster
+        && request::common_identity(draft).is_ok_and(|common| Some(common) != draft.identity);
     let (kind, advice) = match reason {
+        _ if server.after == overrides::NAMED => return,
+        Reason::WrongCluster if !is_rebuilt => {
+            (AlertKind::WrongCluster, "correct or delete its row".into())
+        }
+        Reason::TwoWritable if draft.obstacle(at).is_some() => {
+            (AlertKind::TwoWritable, rejoin.into())
+        }
+        Reason::Diverged if server.is_writable() || draft.fault(at).is_some() => {
+            (AlertKind::Diverged, rejoin.into())
+        }
         Reason::WrongCluster => (
             AlertKind::WrongCluster,
             format!(
@@ -123,6 +144,67 @@ fn of_votes(draft: &mut Draft<'_>, at: usize) {
     }
 }
 
+/// A server that is dead, or whose row has a wrong name or port.
+fn of_unreached_replica(draft: &mut Draft<'_>, at: usize) {
+    let server = draft.servers[at];
+    let error = server
+        .ballot
+        .all()
+        .filter_map(|one| one.error.as_deref())
+        .min();
+    let is_unreached =
+        server.verdict == Verdict::Down || server.verdict == Verdict::Unknown && error.is_some();
+    if is_unreached && draft.note(at, Topic::Unreached).duration >= REPLICA_PATIENCE {
+        let text = format!(
+            "no node reaches {}: {}. To do: start it, or correct or delete its row",
+            server.address(),
+            error.unwrap_or("it is down")
+        );
+        draft.alert(AlertKind::ReplicaDown, Some(at), text);
+    }
+}
+
+/// A reader that does not replicate although the writer is well.
+fn of_stopped_replica(draft: &mut Draft<'_>, at: usize) {
+    let server = draft.servers[at];
+    let writer = draft.writer().map(|writer| draft.servers[writer]);
+    let (Some(writer), Some(sources)) = (writer, server.facts.and_then(ServerFacts::sources))
+    else {
+        return;
+    };
+    if !writer.is_writable() || server.after.role != Role::Reader || !server.is_read_only() {
+        return;
+    }
+    // Servers on shared storage have no source: their writer has no position, or InnoDB's flag
+    // tells them apart.
+    let needs_source = writer.applied().is_some()
+        && matches!(
+            draft.domain.kind,
+            DomainKind::Pair(CheckType::ReadOnly | CheckType::SuperReadOnly)
+        );
+    let stopped = sources
+        .iter()
+        .find(|source| !source.receiving || !source.applying);
+    let why = match stopped {
+        Some(source) if source.receiving => "it does not apply what it receives".into(),
+        Some(source) if source.error != 0 => format!(
+            "it does not receive from {}:{} (error {})",
+            source.host, source.port, source.error
+        ),
+        Some(source) => format!("it does not receive from {}:{}", source.host, source.port),
+        None if sources.is_empty() && needs_source => "it is connected to no source".into(),
+        None => return,
+    };
+    if draft.note(at, Topic::Stopped).duration >= REPLICA_PATIENCE {
+        let text = format!(
+            "{} does not replicate: {why}. To do: repair its replication; without \
+             max_replication_lag it keeps serving reads",
+            server.address()
+        );
+        draft.alert(AlertKind::ReplicaStopped, Some(at), text);
+    }
+}
+
 fn of_domain(draft: &mut Draft<'_>) {
     let (domain, hostgroup) = (draft.domain, draft.domain.id.in_sql());
     let cannot_write = |server: &DraftServer<'_>| {
@@ -174,7 +256,7 @@ fn of_domain(draft: &mut Draft<'_>) {
     }
     if draft.state.blocked {
         let text = format!(
-            "the writer changed too often; no other server is opened until FAILOVER ACK {hostgroup}"
+            "writers failed too often; none that fails is replaced until FAILOVER ACK {hostgroup}"
         );
         draft.alert(AlertKind::Blocked, None, text);
     }

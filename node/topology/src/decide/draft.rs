@@ -53,7 +53,7 @@ impl<'a> Draft<'a> {
             .map(|member| DraftServer::new(member, domain, state, survey))
             .collect();
         servers.sort_by_cached_key(|server| server.rank(domain, first));
-        memory.begin(state, &servers, survey.at);
+        memory.begin(domain, state, &servers, survey.at);
         let (identity, highest_timeline) = state.lineage(domain);
         let identity = identity
             .or_else(|| usual_identity(&servers).filter(|_| !domain.has_independent_writers()));
@@ -226,7 +226,10 @@ impl<'a> Draft<'a> {
             {
                 "it is outside the main segment"
             }
-            None if self.state.blocked && self.is_new_writer(at) => "the opening budget is used up",
+            None if server.is_disputed => "nodes reach different machines under its name",
+            None if self.state.blocked && self.counts_as_opening(at) => {
+                "the opening budget is used up"
+            }
             None => return true,
         };
         self.servers[at].why = Some(why);
@@ -235,13 +238,33 @@ impl<'a> Draft<'a> {
 
     /// Whether opening the server would give the role to another one than had it last.
     pub(super) fn is_new_writer(&self, at: usize) -> bool {
-        let server = &self.servers[at];
-        let same = if self.memory.writers.is_empty() {
+        !self.first && !self.had_role_last(&self.servers[at])
+    }
+
+    fn had_role_last(&self, server: &DraftServer<'_>) -> bool {
+        if self.memory.writers.is_empty() {
             server.wrote_last()
         } else {
             self.memory.writers.contains(server.address())
-        };
-        !self.first && !same
+        }
+    }
+
+    /// Whether the server's name leads to the machine that was the last writer.
+    pub(super) fn is_last_machine(&self, at: usize) -> bool {
+        let machine = self.servers[at].machine;
+        machine.is_some() && machine == self.memory.machine.as_deref()
+    }
+
+    /// Whether the last writer has stepped down, as in a planned switchover.
+    pub(super) fn is_orderly(&self) -> bool {
+        self.servers
+            .iter()
+            .any(|server| self.had_role_last(server) && server.has_stepped_down())
+    }
+
+    /// Whether opening the server counts against the budget, which is for writers that fail.
+    pub(super) fn counts_as_opening(&self, at: usize) -> bool {
+        self.is_new_writer(at) && !self.is_last_machine(at) && !self.is_orderly()
     }
 }
 

@@ -5,11 +5,14 @@ use std::time::{Duration, Instant};
 
 use quorumsql_types::ServerAddress;
 
+use super::loss::Trail;
+use super::machines;
+use super::plan::Admission;
 use super::server::DraftServer;
-use crate::{DomainState, Position, Role, ServerFacts, Vote};
+use crate::{Domain, DomainState, Observation, Position, Role, ServerFacts, Vote};
 
 /// How long a state that servers normally just pass through must last before it counts.
-const TRANSITION: Duration = Duration::from_secs(1);
+pub(super) const TRANSITION: Duration = Duration::from_secs(1);
 
 /// The holder's counters of one domain.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +23,16 @@ pub struct RoundMemory {
     /// The writers, or the last ones while there are none, and since when this holder knows them.
     pub(super) writers: Vec<ServerAddress>,
     writers_since: Option<Instant>,
+    /// The machine that the last writer's name led to.
+    pub(super) machine: Option<String>,
+    /// The previous judgement found no writer.
+    was_closed: bool,
+    /// How far each MySQL replica was seen to come.
+    pub(super) trails: BTreeMap<ServerAddress, Trail>,
+    /// The machine that may get writes under each name; `None` = any.
+    pub(super) admitted: BTreeMap<ServerAddress, Option<String>>,
+    /// What voters have to be told about the machines that they reach.
+    pub admissions: Vec<Admission>,
     /// How far the last writer was seen to come. It outlasts that server's role and row.
     pub(super) written: Option<Position>,
     /// PostgreSQL servers seen in recovery since the writer is known.
@@ -46,6 +59,9 @@ pub(super) enum Topic {
     WriterLost,
     Successor,
     Behind,
+    OtherMachine,
+    Unreached,
+    Stopped,
 }
 
 /// How things stood when a condition was first noted.
@@ -76,13 +92,25 @@ impl Streak {
 
 impl RoundMemory {
     /// Starts a judgement.
-    pub(super) fn begin(&mut self, state: &DomainState, servers: &[DraftServer<'_>], now: Instant) {
+    pub(super) fn begin(
+        &mut self,
+        domain: &Domain,
+        state: &DomainState,
+        servers: &[DraftServer<'_>],
+        now: Instant,
+    ) {
         self.previous = std::mem::take(&mut self.current);
         if state.writers().next().is_some() && !state.writers().eq(&self.writers) {
             (self.writers, self.writers_since) = (state.writers().cloned().collect(), Some(now));
-            (self.standbys, self.written) = Default::default();
+            (self.standbys, self.written, self.machine, self.trails) = Default::default();
         }
+        self.update_machine(
+            domain,
+            state,
+            servers.iter().find(|server| server.was_writer()),
+        );
         self.update_written(state, servers.iter().find(|server| server.wrote_last()));
+        self.update_trails(servers);
         for server in servers {
             if matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if facts.in_recovery)
                 && server.ballot.probed_at() >= self.writers_since
@@ -100,18 +128,83 @@ impl RoundMemory {
         });
     }
 
-    /// A writer that answers is believed. Of a lost one the furthest position counts: nodes that restart take their answers with them.
+    /// Another machine behind the writer's name takes a decision if nodes withhold their writes
+    /// from it. They do not after a restart, which also changes PostgreSQL's identity.
+    fn update_machine(
+        &mut self,
+        domain: &Domain,
+        state: &DomainState,
+        writer: Option<&DraftServer<'_>>,
+    ) {
+        let is_reopened = std::mem::replace(&mut self.was_closed, writer.is_none());
+        let Some(writer) = writer else { return };
+        let is_withheld = |one: &Observation| one.withheld && one.fresh_machine() == writer.machine;
+        let has_moved = !is_reopened
+            && machines::is_pinned(domain, state, writer)
+            && writer.ballot.all().any(is_withheld);
+        let machine = match &self.machine {
+            Some(_) if has_moved => None,
+            None if has_moved => {
+                let mut in_use = writer.ballot.all().filter(|one| !one.withheld);
+                in_use
+                    .find_map(Observation::fresh_machine)
+                    .or(writer.machine)
+            }
+            _ => writer.machine,
+        };
+        if let Some(machine) = machine {
+            self.machine = Some(machine.to_owned());
+        }
+    }
+
+    /// Whether the last judgement lets `machine` get writes under the name `server`.
+    pub fn admits(&self, server: &ServerAddress, machine: &str) -> bool {
+        let admitted = self.admitted.get(server);
+        admitted.is_some_and(|only| only.as_deref().is_none_or(|only| only == machine))
+    }
+
+    /// Whether `machine` is known to be another one than the last writer.
+    pub(super) fn is_other_machine(&self, machine: Option<&str>) -> bool {
+        machine
+            .zip(self.machine.as_deref())
+            .is_some_and(|(one, other)| one != other)
+    }
+
+    /// A writer that answers is believed. Of a lost one the furthest position counts: nodes that
+    /// restart take their answers with them.
     fn update_written(&mut self, state: &DomainState, writer: Option<&DraftServer<'_>>) {
-        if let Some(facts) = writer.and_then(|writer| writer.facts) {
-            self.written = facts.position().cloned();
+        let answer = writer
+            .filter(|writer| !self.is_other_machine(writer.machine))
+            .and_then(|writer| writer.facts)
+            .filter(|facts| facts.acknowledged().is_some() || facts.position().is_none());
+        if let Some(facts) = answer {
+            self.written = facts.acknowledged().cloned();
             return;
         }
         let known = self.written.as_ref().or(state.last_position.as_ref());
-        let seen = writer.and_then(|writer| writer.ballot.last_facts()?.position());
+        let seen = writer
+            .into_iter()
+            .flat_map(|writer| writer.ballot.all())
+            .filter(|one| one.facts.is_some() && !self.is_other_machine(one.machine.as_deref()))
+            .min_by_key(|one| one.age_ms)
+            .and_then(|one| one.facts.as_deref()?.acknowledged());
         self.written = seen
             .filter(|seen| known.is_none_or(|known| !known.contains(seen)))
             .or(known)
             .cloned();
+    }
+
+    fn update_trails(&mut self, servers: &[DraftServer<'_>]) {
+        let is_open = servers
+            .iter()
+            .any(|server| server.was_writer() && server.is_writable());
+        let mut earlier = std::mem::take(&mut self.trails);
+        for server in servers.iter().filter(|server| !server.was_writer()) {
+            let trail = earlier.remove(server.address());
+            if let Some(trail) = Trail::extend(trail, server, self.written.as_ref(), is_open) {
+                self.trails.insert(server.address().clone(), trail);
+            }
+        }
     }
 
     /// Notes that the condition holds now.

@@ -4,14 +4,19 @@
 //! Domain + DomainState + Survey ─► Draft ─► pair, replicas (asynchronous replication)          ─► outcome ─► Plan
 //!                                        └► views, condition, group (Galera, Group Replication) ─┘
 //! ```
-//! `request` makes plans of the same kind from an operator's command.
+//! `machines` looks behind the servers' names, `loss` weighs the evidence that a successor lacks
+//! writes, and `overrides` that of local overrides. `request` makes plans of the same kind from an
+//! operator's command.
 
 mod alerts;
 mod condition;
 mod draft;
 mod group;
+mod loss;
+mod machines;
 mod memory;
 mod outcome;
+mod overrides;
 mod pair;
 mod plan;
 mod replicas;
@@ -36,6 +41,7 @@ pub fn decide(
     memory: &mut RoundMemory,
 ) -> Plan {
     let mut draft = Draft::new(domain, state, survey, memory);
+    machines::compare(&mut draft);
     match domain.kind {
         DomainKind::Pair(_) => pair::assign(&mut draft),
         DomainKind::Galera(settings) | DomainKind::GroupReplication(settings) => {

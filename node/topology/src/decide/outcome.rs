@@ -166,7 +166,13 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
         })
         .chain(left)
         .collect();
-    let phase = if draft.writer().is_some() {
+    // A restored cluster begins closed, with the writer of its backup. That one has to answer.
+    let is_confirmed = |server: &DraftServer<'_>| {
+        let answers = server.verdict == Verdict::Healthy && server.is_writable();
+        state.phase != Phase::Closed || !server.was_writer() || answers
+    };
+    let mut writers = draft.servers.iter().filter(|server| server.is_writer());
+    let phase = if writers.any(is_confirmed) {
         Phase::Open
     } else {
         Phase::Closed
@@ -208,7 +214,7 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
         highest_timeline: draft.highest_timeline,
         after_fence: action == Action::Open
             && (state.phase == Phase::Moving || fences(draft) && !draft.first),
-        counts_as_opening: opened.iter().any(|at| draft.is_new_writer(*at)),
+        counts_as_opening: opened.iter().any(|at| draft.counts_as_opening(*at)),
     })
 }
 

@@ -1,10 +1,12 @@
 //! The writer of an asynchronous pair: MySQL and MariaDB, PostgreSQL.
 
+use quorumsql_types::Protocol;
+
 use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::AlertKind;
-use super::replicas;
 use super::server::{DraftServer, read_only, writable};
+use super::{loss, machines, overrides, replicas};
 use crate::verdict::Verdict;
 use crate::{Assignment, Position, Reason, Role, ServerFacts};
 
@@ -17,14 +19,18 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
         return follow_each(draft);
     }
     replicas::quarantine_faulty(draft);
+    machines::follow_names(draft);
+    overrides::weigh(draft);
     // Left over from `writers=many`.
     let mut writers = draft.select(DraftServer::is_writer);
     writers.sort_by_key(|at| !draft.servers[*at].is_writable());
     for at in writers.into_iter().skip(1) {
         retire(draft, at);
     }
-    let mut candidates = draft.select(|server| !server.is_writer());
+    // A writer whose name has moved is closed first, so that every node leaves the old machine.
+    let mut candidates = draft.select(|server| !server.was_writer());
     candidates.retain(|at| draft.eligible(*at));
+    machines::drop_aliases(draft, &mut candidates);
     match draft.writer() {
         Some(writer) => review(draft, writer, &candidates),
         None => replace(draft, &candidates),
@@ -79,6 +85,9 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
         replace(draft, candidates);
     } else if writer.is_down(policy) || writer.member.disabled {
         replace(draft, candidates);
+    } else if writer.is_starting() && draft.domain.id.protocol == Protocol::Mysql {
+        // It refuses clients: it is in `offline_mode`, or shutting down.
+        replace(draft, candidates);
     } else if writer.is_starting() {
         // Crash recovery can take minutes, and a standby that was promoted meanwhile is the primary.
         replace(draft, &promoted);
@@ -100,14 +109,18 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
         return;
     };
     let (name, hostgroup) = (draft.servers[at].address(), draft.domain.id.in_sql());
-    if let Some((kind, text)) = break_in_history(draft, at) {
+    if overrides::holds(draft, at) {
+        return;
+    }
+    if let Some((kind, text)) = loss::break_in_history(draft, at) {
         draft.servers[at].why = Some(text);
         // The position may just be older than the last writer's.
         if !draft.note(at, Topic::Successor).persists() {
             draft.probe.insert(name.clone());
         }
+        let positions = loss::positions(draft, at);
         let text = format!(
-            "{name} is writable, but {text}; to accept that: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"
+            "{name} is writable, but {text} ({positions}); to accept that: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"
         );
         return draft.hold_and_alert(kind, Some(at), text);
     }
@@ -158,35 +171,6 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     None
 }
 
-/// Why a writable server may not have what the last writer had.
-pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKind, &'static str)> {
-    let server = &draft.servers[at];
-    let last = draft
-        .servers
-        .iter()
-        .find(|other| other.wrote_last() || draft.memory.writers.contains(other.address()));
-    match server.facts.filter(|_| draft.is_new_writer(at))? {
-        ServerFacts::Pgsql(facts) => {
-            // Where the last writer's row is gone, a new row may be the same server under another name.
-            let handed_over = last.map_or(
-                matches!(server.before.reason, Reason::New | Reason::Configured),
-                DraftServer::is_read_only,
-            );
-            let clone = facts.timeline == Some(draft.highest_timeline)
-                && !handed_over
-                && !draft.memory.standbys.contains(server.address());
-            clone.then_some((
-                AlertKind::AmbiguousWriter,
-                "it has the last writer's timeline and was not seen as a standby since that one was opened",
-            ))
-        }
-        ServerFacts::Mysql(facts) if !facts.has_executed(draft.memory.written.as_ref()?) => {
-            Some((AlertKind::StaleData, Reason::StaleData.explanation()))
-        }
-        _ => None,
-    }
-}
-
 /// The position of a lost writer, if some server lacks it and the log does not have it yet: the check for lost transactions must outlast a restart of all nodes.
 pub(super) fn position_to_keep(draft: &mut Draft<'_>) -> Option<Position> {
     let lost = draft
@@ -232,7 +216,7 @@ pub(super) fn open(draft: &mut Draft<'_>, at: usize, reason: Reason) {
 }
 
 /// The role of a writer that has a successor. Unless it stepped down itself it is latched: it may have writes that the successor lacks.
-fn retire(draft: &mut Draft<'_>, at: usize) {
+pub(super) fn retire(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
     draft.servers[at].after = match draft.fault(at) {
         _ if server.facts.is_none() && server.member.disabled => Assignment {

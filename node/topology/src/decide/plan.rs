@@ -120,7 +120,25 @@ words! {
         AcksMissing = "acks_missing",
         StorageFull = "storage_full",
         Stalled = "stalled",
+        /// Nodes reach different machines under one name.
+        SeveralMachines = "several_machines",
+        /// No node reaches a server that is not the writer.
+        ReplicaDown = "replica_down",
+        ReplicaStopped = "replica_stopped",
     }
+}
+
+/// The holder's word to one node about a machine that it reaches.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Admission {
+    /// The node's id.
+    pub node: u64,
+    /// The name under which it reaches the machine.
+    pub server: ServerAddress,
+    /// The machine.
+    pub machine: String,
+    /// Whether it may send writes there.
+    pub admitted: bool,
 }
 
 /// Why an operator's request is not carried out.

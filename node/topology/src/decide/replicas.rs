@@ -6,6 +6,7 @@ use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::Witness;
 use super::server::{DraftServer, writable};
+use super::{machines, overrides};
 use crate::verdict::Verdict;
 use crate::{Position, Reason, Role, ServerFacts};
 
@@ -34,7 +35,8 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
         {
             draft.memory.were_writable.insert(server.address().clone());
         }
-        if server.verdict != Verdict::Healthy || draft.fault(at).is_some() {
+        let is_sound = server.verdict == Verdict::Healthy && draft.fault(at).is_none();
+        if !is_sound || machines::assign_alias(draft, at) {
             continue;
         }
         if server.is_writable() {
@@ -90,7 +92,7 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
         }
         draft.memory.were_writable.remove(server.address());
     }
-    if server.after.role != Role::Reader {
+    if server.after.role != Role::Reader || server.after == overrides::NAMED {
         draft.set(at, Role::Reader, Reason::FollowDatabase);
     }
 }
@@ -133,10 +135,12 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
         .position
         .as_ref()
         .is_some_and(|start| position.progress() > start.progress() && target.contains(start));
-    // Equal GTIDs are the same history. Equal LSNs of two servers that both wrote are not.
-    let level = position == target
-        && !(server.after.latched
-            && (replicating.is_none() || matches!(position, Position::Lsn(_))));
+    // Equal GTIDs are the same history. Equal LSNs are if the standby streams the writer's timeline,
+    // which PostgreSQL refuses to one that has gone beyond the fork.
+    let shares_timeline = !matches!(position, Position::Lsn(_))
+        || server.timeline().is_some() && server.timeline() == writer.timeline();
+    let level =
+        position == target && (!server.after.latched || replicating.is_some() && shares_timeline);
     (advanced || level) && streak.rounds >= draft.domain.policy.retry_up
 }
 

@@ -7,7 +7,7 @@ use super::draft::{Draft, Obstacle};
 use super::memory::RoundMemory;
 use super::plan::{Plan, Refusal};
 use super::server::DraftServer;
-use super::{group, outcome, pair, replicas};
+use super::{group, loss, outcome, pair, replicas};
 use crate::verdict::{Survey, Verdict};
 use crate::{Assignment, Domain, DomainState, Group, Reason, Role};
 
@@ -104,9 +104,18 @@ fn on<'a>(
     let changed = at
         .ok_or((Reason::Configured, "it has no row in these hostgroups"))
         .and_then(|at| change(draft, at));
-    changed.map_err(|(reason, why)| Refusal {
-        reason,
-        text: format!("{server} cannot {goal} in {}: {why}", draft.domain.id),
+    changed.map_err(|(reason, why)| {
+        let positions = at
+            .filter(|_| reason == Reason::StaleData)
+            .map(|at| format!(" ({})", loss::positions(draft, at)))
+            .unwrap_or_default();
+        Refusal {
+            reason,
+            text: format!(
+                "{server} cannot {goal} in {}: {why}{positions}",
+                draft.domain.id
+            ),
+        }
     })
 }
 
@@ -119,7 +128,8 @@ fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Res
     if force && draft.fault(at) == Some(Reason::StaleTimeline) {
         draft.highest_timeline = 0;
     }
-    if !force && server.before.latched && draft.fault(at) != Some(Reason::WrongCluster) {
+    let force_helps = matches!(draft.obstacle(at), None | Some((Reason::StaleTimeline, _)));
+    if !force && server.before.latched && force_helps {
         return Err((
             server.before.reason,
             "it is latched, because its data may differ from the writer's; PROMOTE … FORCE accepts that",
@@ -156,7 +166,8 @@ fn promote_in_pair(
     force: bool,
 ) -> Result<(), Obstacle> {
     let may_write = |other: &DraftServer<'_>| {
-        other.is_writable() && !other.before.latched || other.was_writer() && !other.is_judged()
+        let is_away = other.is_judged() || other.is_starting() && other.has_stepped_down();
+        other.is_writable() && !other.before.latched || other.was_writer() && !is_away
     };
     if !force && draft.select(may_write) != [at] {
         return Err((
@@ -164,11 +175,15 @@ fn promote_in_pair(
             "another server may take writes too (ambiguous_writer); make it read-only, or PROMOTE … FORCE",
         ));
     }
-    if !force && pair::break_in_history(draft, at).is_some() {
-        return Err((
-            Reason::StaleData,
-            "it may lack transactions that the last writer had; PROMOTE … FORCE accepts their loss",
-        ));
+    if loss::break_in_history(draft, at).is_some() {
+        if !force {
+            return Err((
+                Reason::StaleData,
+                "it may lack transactions that the last writer had; PROMOTE … FORCE accepts their loss",
+            ));
+        }
+        let positions = loss::positions(draft, at);
+        draft.hold = Some(format!("what it lacks is given up: {positions}"));
     }
     pair::open(draft, at, reason);
     replicas::assign(draft);
@@ -246,32 +261,35 @@ fn release(draft: &mut Draft<'_>, at: usize) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Takes the identity that more than half of the answering servers report.
-fn accept_identity(draft: &mut Draft<'_>) -> Result<(), Refusal> {
+/// The cluster identity that more than half of the answering servers report.
+pub(super) fn common_identity<'a>(draft: &Draft<'a>) -> Result<&'a str, &'static str> {
     let reported: Vec<&str> = draft
         .servers
         .iter()
         .filter_map(|server| server.facts?.cluster_identity())
         .collect();
-    let Some(identity) = reported
+    let common = reported
         .iter()
-        .find(|one| 2 * reported.iter().filter(|other| other == one).count() > reported.len())
-    else {
-        let why = if reported.is_empty() {
-            "none reports one"
-        } else {
-            "they disagree; stop or delete those of the other cluster"
-        };
+        .find(|one| 2 * reported.iter().filter(|other| other == one).count() > reported.len());
+    common.copied().ok_or(if reported.is_empty() {
+        "none reports one"
+    } else {
+        "they disagree; stop or delete those of the other cluster"
+    })
+}
+
+fn accept_identity(draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    let identity = common_identity(draft).map_err(|why| {
         let text = format!(
             "the servers of {} have no common cluster identity: {why}",
             draft.domain.id
         );
-        return Err(Refusal {
+        Refusal {
             reason: Reason::WrongCluster,
             text,
-        });
-    };
-    (draft.identity, draft.highest_timeline) = (Some(*identity), 0);
+        }
+    })?;
+    (draft.identity, draft.highest_timeline) = (Some(identity), 0);
     for at in draft
         .select(|server| server.before.reason == Reason::WrongCluster && server.facts.is_some())
     {

@@ -18,6 +18,10 @@ pub(super) struct DraftServer<'a> {
     pub(super) verdict: Verdict,
     /// What it says now.
     pub(super) facts: Option<&'a ServerFacts>,
+    /// The machine that says it.
+    pub(super) machine: Option<&'a str>,
+    /// Some node would send its writes to another machine under this name.
+    pub(super) is_disputed: bool,
     pub(super) in_downtime: bool,
     pub(super) before: Assignment,
     pub(super) after: Assignment,
@@ -40,6 +44,8 @@ impl<'a> DraftServer<'a> {
             ballot,
             verdict: survey.verdict(address),
             facts: ballot.facts(),
+            machine: ballot.machine(),
+            is_disputed: false,
             in_downtime,
             before,
             after: before,
@@ -91,6 +97,16 @@ impl<'a> DraftServer<'a> {
             }
             _ => false,
         }
+    }
+
+    /// Whether it has stopped taking writes because somebody wanted that, and not by a fault.
+    pub(super) fn has_stepped_down(&self) -> bool {
+        let on_purpose = |facts| match crate::fault(facts, None, 0) {
+            Some(reason) => reason == Reason::Maintenance,
+            None => read_only(facts),
+        };
+        self.ballot.all().any(|one| one.shut_down)
+            || self.ballot.last_facts().is_some_and(on_purpose)
     }
 
     /// Whether it is starting or shutting down.

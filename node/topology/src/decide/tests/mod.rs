@@ -6,7 +6,10 @@
 //! On the left is what changes before one round of a second (`observed` has the words), or an operator's command. On the right are the
 //! decisions of that round, joined by `|`, and the alerts after it. `*` marks a latch, `fence` an opening that waits for the fence.
 
+mod evidence;
 mod groups;
+mod liveness;
+mod machines;
 mod observed;
 mod pairs;
 mod properties;
@@ -216,6 +219,7 @@ impl Stage {
             ("frozen", _) => self.state.frozen = value == "1",
             ("blocked", _) => self.state.blocked = value == "1",
             ("new_holder", _) => self.memory = RoundMemory::default(),
+            ("restored", _) => self.state.phase = Phase::Closed,
             ("nodes", _) => self.observers = value.parse().unwrap(),
             ("later", _) => self.now += Duration::from_secs(value.parse().unwrap()),
             ("delete", _) => self
@@ -256,7 +260,12 @@ impl Stage {
 
     fn plan(&mut self) -> Plan {
         let survey = self.survey();
-        decide(&self.domain, &self.state, &survey, &mut self.memory)
+        let plan = decide(&self.domain, &self.state, &survey, &mut self.memory);
+        for admission in &self.memory.admissions {
+            let at = usize::from(admission.server.host.as_bytes()[0] - b'a');
+            self.servers[at].admit(admission);
+        }
+        plan
     }
 
     /// What the plan says about one server.

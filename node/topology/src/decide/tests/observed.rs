@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::Flavour;
+use super::{Admission, Flavour};
 use crate::{
     GaleraFacts, GroupFacts, GroupMember, MemberState, MysqlFacts, Observation, PgsqlFacts,
     Position, ReplicationSource, ServerFacts, Vote,
 };
 
-/// All settings with their defaults. `votes` has a letter for each node: `u`p, `d`own, `s`tarting, `l`ocked out, `?` for suspect.
+/// All settings with their defaults. `votes` has a letter for each node: `u`p, `d`own, `s`tarting, `l`ocked out, `n`o such name, `?` for suspect.
 /// A number that is `?` is unknown. A setting without a value is 1; `rw`, `up` and `down` are abbreviations.
+/// `machines`, `withheld` and `overridden` also have a character for each node.
 const SETTINGS: &str = "votes=uuu age=0 confirmed=1 ro=0 from=- at=5 replicated=? id=2 cluster=x timeline=1 default_ro=0 view=7 size=3 primary=1 ready=1 state=4 \
-    desync=0 rejects=0 donor_rejects=0 maintenance=0 queue=0 segment=0 member=online incarnation=1 unreachable=0 single=1";
+    desync=0 rejects=0 donor_rejects=0 maintenance=0 queue=0 segment=0 member=online incarnation=1 unreachable=0 single=1 \
+    logged=? acked=? applying=1 machines=--- withheld=000 overridden=000 shut_down=0";
 
 #[derive(Clone)]
 pub(super) struct Observed {
@@ -57,13 +59,27 @@ impl Observed {
         }
     }
 
+    /// Does what a node does with the holder's word.
+    pub(super) fn admit(&mut self, admission: &Admission) {
+        let node = admission.node as usize - 1;
+        let flag = if admission.admitted { "0" } else { "1" };
+        let flags = self.settings.get_mut("withheld").unwrap();
+        flags.replace_range(node..=node, flag);
+    }
+
+    pub(super) fn withheld(&self) -> &str {
+        &self.settings["withheld"]
+    }
+
     pub(super) fn observations(&self, observers: usize, round: u64) -> Vec<(u64, Observation)> {
-        let observation = |letter| {
+        let observation = |(node, letter): (usize, char)| {
+            let of_node = |key: &str| &self.settings[key][node..=node];
             let (vote, error) = match letter {
                 'u' => (Vote::Up, None),
                 'd' => (Vote::DownRefused, None),
                 's' => (Vote::Starting, None),
                 'l' => (Vote::UpUnknown, Some("Access denied".to_owned())),
+                'n' => (Vote::Abstain, Some("no such name".to_owned())),
                 _ => (Vote::Suspect, None),
             };
             let (facts, age_ms, confirmed) = (
@@ -78,6 +94,10 @@ impl Observed {
                 round,
                 confirmed,
                 error,
+                machine: Some(of_node("machines").to_owned()).filter(|name| name != "-"),
+                withheld: of_node("withheld") == "1",
+                overridden: of_node("overridden") == "1",
+                shut_down: self.flag("shut_down"),
                 ..Observation::default()
             }
         };
@@ -86,6 +106,7 @@ impl Observed {
                 self.settings["votes"]
                     .chars()
                     .take(observers)
+                    .enumerate()
                     .map(observation),
             )
             .collect()
@@ -93,6 +114,11 @@ impl Observed {
 
     fn number<N: std::str::FromStr>(&self, key: &str) -> Option<N> {
         self.settings[key].parse().ok()
+    }
+
+    fn gtid(&self, key: &str) -> Option<Position> {
+        let sequence: u64 = self.number(key)?;
+        Some(Position::GtidList(format!("0-1-{sequence}")))
     }
 
     fn flag(&self, key: &str) -> bool {
@@ -107,21 +133,21 @@ impl Observed {
                 host: host.into(),
                 port: 1,
                 receiving: true,
-                applying: true,
+                applying: self.flag("applying"),
                 ..ReplicationSource::default()
             }]),
         };
         match self.flavour {
             Flavour::Mysql => ServerFacts::Mysql(MysqlFacts {
                 read_only: self.number("ro").map(|flag: u8| flag == 1),
-                position: self
-                    .number("at")
-                    .map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
+                position: self.gtid("at"),
                 sources,
-                replicated: self
-                    .number("replicated")
-                    .map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
+                replicated: self.gtid("replicated"),
                 server_id: self.number("id").unwrap(),
+                logged: self.gtid("logged"),
+                commits_wait: self.gtid("acked").is_some(),
+                acknowledged: self.gtid("acked"),
+                offline_mode: false,
             }),
             Flavour::Pgsql => ServerFacts::Pgsql(PgsqlFacts {
                 in_recovery: self.flag("ro"),

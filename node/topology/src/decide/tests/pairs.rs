@@ -79,10 +79,12 @@ fn mysql_pairs() {
          set new_holder, a at=?, b rw at=6 => !no_writable_server !stale_data",
         // … unless the last writer had them from this server
         "a down, b rw id=1 replicated=1 => move writer_down: a offline writer_down*, b writer follow_database",
-        // A writer that is starting, or whose state cannot be read, stays
-        "a votes=sss, b rw =>
+        // A writer that refuses clients stays until another server is writable
+        "a votes=sss =>
          set later=60 => !starting
-         a votes=lll => !up_unknown
+         b rw => move writer_down: a offline writer_down*, b writer follow_database !starting",
+        // A writer whose state cannot be read stays
+        "a votes=lll, b rw => !up_unknown
          a votes=??d =>
          a up ro=? => !up_unknown",
         // Many writers, and back to one writer
@@ -115,9 +117,9 @@ fn postgresql() {
         // A new timeline and the return of the old one, with a primary that the standby knows by another name
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          a up, c from=b => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
-         a ro from=alias timeline=2 => quarantine diverged: a quarantined diverged* !diverged
+         a ro from=alias timeline=2 at=4 => quarantine diverged: a quarantined diverged* !diverged
          => !diverged
-         ab at=6 => place follow_database: a reader follow_database",
+         a at=6, b at=7 => place follow_database: a reader follow_database",
         // The writer's timeline, seen in recovery after the writer was opened
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          b down, c rw timeline=2 => move writer_down: b offline writer_down*, c writer follow_database",
@@ -172,10 +174,12 @@ fn freeze_downtime_and_budget_stop_automatic_changes() {
          PROMOTE b => move operator: a offline writer_down*, b writer operator",
         // Downtime
         "a downtime down, b rw =>",
-        // Blocked: closing works, and so does opening the same server
-        "set blocked=1, a ro, b rw => !no_writable_server !blocked
+        // Blocked: a writer that fails is not replaced
+        "set blocked=1, a down, b rw => !no_writable_server !blocked",
+        // Closing works, and so does opening the same server
+        "set blocked=1, a ro => !no_writable_server !blocked
          => close writer_read_only: a reader writer_read_only !no_writable_server !blocked
-         a rw, b ro from=a => open follow_database: a writer follow_database !blocked",
+         a rw => open follow_database: a writer follow_database !blocked",
     ] {
         Stage::open(Flavour::Mysql).play(script);
     }

@@ -2,9 +2,23 @@
 
 use std::time::Duration;
 
-use super::{Flavour, Stage, address, decide};
+use super::{Flavour, Stage, address, command, decide, request};
 use crate::verdict::Verdict;
 use crate::{Phase, Role};
+
+/// A generator of choices, from its seed.
+pub(super) struct Dice(pub(super) u64);
+
+impl Dice {
+    pub(super) fn pick(&mut self, words: &str) -> String {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        let mut words = words.split(' ').cycle();
+        words.nth((self.0 >> 56) as usize).unwrap().to_owned()
+    }
+}
 
 const ORDERS: [[usize; 3]; 6] = [
     [0, 1, 2],
@@ -83,18 +97,8 @@ fn random_faults_never_give_two_writers_and_decisions_come_to_rest() {
     ] {
         let events = format!("{ALL} {own}");
         for seed in 0..50_u64 {
-            let mut dice = seed;
-            let mut pick = |words: &str| {
-                dice = dice
-                    .wrapping_mul(6_364_136_223_846_793_005)
-                    .wrapping_add(1_442_695_040_888_963_407);
-                words
-                    .split(' ')
-                    .cycle()
-                    .nth((dice >> 56) as usize)
-                    .unwrap()
-                    .to_owned()
-            };
+            let mut dice = Dice(seed);
+            let mut pick = |words: &str| dice.pick(words);
             let (mut stage, mut story) = (Stage::open(flavour), format!("{flavour:?}"));
             for round in 0..30 {
                 let given = match round {
@@ -113,11 +117,32 @@ fn random_faults_never_give_two_writers_and_decisions_come_to_rest() {
                 let decisions = (0..3)
                     .filter(|_| checked_decision(&mut stage, &mut story))
                     .count();
+                assert_advice_is_accepted(&mut stage, &story);
                 assert!(
                     round < 28 || decisions == 0 && stage.plan().probe.is_empty(),
                     "no rest: {story}"
                 );
             }
+        }
+    }
+}
+
+/// No alert names a command that would be refused.
+fn assert_advice_is_accepted(stage: &mut Stage, story: &str) {
+    let plan = stage.plan();
+    for alert in plan.alerts.iter().filter(|_| plan.decision.is_none()) {
+        for (advice, verb) in [
+            ("FAILOVER PROMOTE '", "FORCE"),
+            ("FAILOVER RELEASE '", "RELEASE"),
+            ("FAILOVER ACCEPT ", "ACCEPT"),
+        ] {
+            let Some((_, rest)) = alert.text.split_once(advice) else {
+                continue;
+            };
+            let advised = command(&format!("{verb} {}", &rest[..1])).unwrap();
+            let (survey, memory) = (stage.survey(), &stage.memory);
+            let answer = request(&stage.domain, &stage.state, &survey, memory, &advised);
+            assert!(answer.is_ok(), "{alert:?} {answer:?}\n{story}");
         }
     }
 }

@@ -1,0 +1,60 @@
+//! What the holder tells a node with its lease: which machines may get its writes, and which alerts
+//! hold writes.
+
+use quorumsql_topology::decide::{Alert, AlertKind};
+use quorumsql_topology::{Observation, ServerId};
+
+use super::holder::Holder;
+use super::message::{Guidance, ReportedServer};
+
+/// The alerts that can be why a domain takes no writes, the most telling first.
+const HOLDS: [AlertKind; 10] = [
+    AlertKind::StaleData,
+    AlertKind::AmbiguousWriter,
+    AlertKind::SeveralMachines,
+    AlertKind::TwoComponents,
+    AlertKind::Frozen,
+    AlertKind::Blocked,
+    AlertKind::WrongCluster,
+    AlertKind::StaleTimeline,
+    AlertKind::TwoWritable,
+    AlertKind::NoWritableServer,
+];
+
+/// The alert to name to a statement that finds no writer.
+pub(super) fn hold(alerts: &[Alert]) -> Option<AlertKind> {
+    let is_raised = |kind: &AlertKind| alerts.iter().any(|alert| alert.kind == *kind);
+    // The others may be raised beside a writer that is well.
+    [AlertKind::NoWritableServer, AlertKind::SeveralMachines]
+        .iter()
+        .any(is_raised)
+        .then(|| HOLDS.into_iter().find(is_raised))?
+}
+
+impl Holder {
+    /// The guidance for a node that has just reported these `withheld` servers.
+    pub(super) fn guidance(&self, node: u64, withheld: &[(ServerId, Observation)]) -> Guidance {
+        let mut guidance = Guidance::default();
+        for (id, held) in self.domains.borrow().iter() {
+            let hold = held
+                .hold
+                .lock()
+                .map(|kind| (id.to_string(), kind.to_string()));
+            guidance.holds.extend(hold);
+            let memory = held.memory.lock();
+            let judged = memory.admissions.iter().filter(|one| one.node == node);
+            guidance.admissions.extend(judged.map(|one| {
+                let server = ReportedServer::from(&(id.protocol, one.server.clone()));
+                (server, one.machine.clone(), one.admitted)
+            }));
+            // A learner's observations are in no judgement.
+            for (server, seen) in withheld.iter().filter(|one| one.0.0 == id.protocol) {
+                let admitted = seen.machine.clone();
+                let admitted = admitted.filter(|machine| memory.admits(&server.1, machine));
+                (guidance.admissions)
+                    .extend(admitted.map(|machine| (server.into(), machine, true)));
+            }
+        }
+        guidance
+    }
+}

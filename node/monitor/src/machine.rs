@@ -1,0 +1,114 @@
+//! The machine behind a server's name, and whether this node may send writes there.
+
+use std::net::IpAddr;
+
+/// Characters of an identity that are kept: the server chooses its length.
+const MAX_IDENTITY: usize = 200;
+
+/// What a connection has learnt of the server beside the answers to its checks.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Sighting {
+    /// Who answered the last role check; `None` = it does not say.
+    pub(super) machine: Option<String>,
+    /// Where; `None` = the server has no host name.
+    pub(super) address: Option<IpAddr>,
+    /// Since then it has announced a shutdown or `offline_mode`.
+    pub(super) shut_down: bool,
+}
+
+impl Sighting {
+    pub(super) fn new(machine: Option<&str>, address: Option<IpAddr>) -> Self {
+        Self {
+            machine: machine.map(|text| text.chars().take(MAX_IDENTITY).collect()),
+            address,
+            shut_down: false,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Standing {
+    #[default]
+    Admitted,
+    /// The name has moved, and the holder has not judged the new machine yet.
+    Pending,
+    /// The holder has admitted another machine.
+    Barred,
+}
+
+/// The machine that this node reaches under one name.
+#[derive(Debug, Default)]
+pub(super) struct Machine {
+    pub(super) last: Sighting,
+    standing: Standing,
+}
+
+impl Machine {
+    /// Takes what an answered role check saw. A new identity at the same address is a restart, or
+    /// a virtual address that has moved for all nodes at once.
+    pub(super) fn on_answer(&mut self, seen: &Sighting, is_supervised: bool) {
+        if self.last.machine != seen.machine {
+            let has_moved = self.last.machine.is_some() && self.last.address != seen.address;
+            let waits =
+                is_supervised && seen.machine.is_some() && (has_moved || self.is_withheld());
+            self.standing = if waits {
+                Standing::Pending
+            } else {
+                Standing::Admitted
+            };
+        }
+        self.last.clone_from(seen);
+    }
+
+    /// Takes the holder's word, unless it is about an earlier machine; `true` = that is news.
+    pub(super) fn admit(&mut self, machine: &str, admitted: bool) -> bool {
+        let was_withheld = self.is_withheld();
+        if self.last.machine.as_deref() == Some(machine) {
+            self.standing = if admitted {
+                Standing::Admitted
+            } else {
+                Standing::Barred
+            };
+        }
+        was_withheld != self.is_withheld()
+    }
+
+    /// No holder will judge the machine. What the last one said stays.
+    pub(super) fn stop_waiting(&mut self) {
+        if self.standing == Standing::Pending {
+            self.standing = Standing::Admitted;
+        }
+    }
+
+    pub(super) fn is_withheld(&self) -> bool {
+        self.standing != Standing::Admitted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_are_withheld_from_another_machine_at_another_address() {
+        let at = |name, last: u8| Sighting::new(Some(name), Some([127, 0, 0, last].into()));
+        for (next, is_supervised, is_withheld) in [
+            (at("b", 2), true, true),
+            (at("b", 2), false, false),
+            (at("b", 1), true, false),
+            (at("a", 2), true, false),
+        ] {
+            let mut machine = Machine::default();
+            machine.on_answer(&at("a", 1), is_supervised);
+            assert!(!machine.is_withheld());
+            machine.on_answer(&next, is_supervised);
+            assert_eq!(machine.is_withheld(), is_withheld, "{next:?}");
+            machine.stop_waiting();
+            assert!(!machine.admit("earlier", false) && !machine.is_withheld());
+
+            assert!(machine.admit(next.machine.as_deref().unwrap(), false));
+            machine.stop_waiting();
+            assert!(machine.is_withheld(), "a bar outlasts the quorum");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! A statement of which a server may refuse parts: a function that a hosted service forbids, a
+//! variable that its product lacks. The other parts are still read.
+
+use quorumsql_dataplane::pool::ConnectError;
+use quorumsql_dataplane::probe::QueryRows;
+
+use super::check::{Failure, server_error};
+use super::querier::Querier;
+
+/// Columns without which a check can do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Part {
+    /// What they tell, for messages.
+    pub(super) what: &'static str,
+    pub(super) columns: &'static str,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum State {
+    Included,
+    /// To be tried alone. A check that runs out of time goes on with the next such part.
+    Untried,
+    Refused(String),
+}
+
+/// The parts of one statement, and what one server makes of them.
+#[derive(Debug)]
+pub(super) struct Parts(Vec<(Part, State)>);
+
+impl Parts {
+    /// Begins with those of `all` that the server is `expected` to have.
+    pub(super) fn new(all: &[Part], expected: impl Fn(Part) -> bool) -> Self {
+        let state = |part| {
+            if expected(part) {
+                State::Included
+            } else {
+                State::Refused(String::new())
+            }
+        };
+        Self(all.iter().map(|part| (*part, state(*part))).collect())
+    }
+
+    /// Runs the `statement` of all parts that the server accepts.
+    pub(super) async fn query(
+        &mut self,
+        server: &mut Querier<'_>,
+        statement: impl Fn(&[Part]) -> String,
+    ) -> Result<QueryRows, ConnectError> {
+        match self.query_included(server, &statement).await {
+            Err(error) if is_refusal(&error) => {
+                // If this fails too, no part is to blame.
+                server.query(&statement(&[])).await?;
+                self.0
+                    .iter_mut()
+                    .for_each(|(_, state)| *state = State::Untried);
+                self.query_included(server, &statement).await
+            }
+            answer => answer,
+        }
+    }
+
+    async fn query_included(
+        &mut self,
+        server: &mut Querier<'_>,
+        statement: &impl Fn(&[Part]) -> String,
+    ) -> Result<QueryRows, ConnectError> {
+        for (part, state) in self.0.iter_mut().filter(|one| one.1 == State::Untried) {
+            *state = match server.query(&statement(&[*part])).await {
+                Ok(_) => State::Included,
+                Err(error) if is_refusal(&error) => State::Refused(Failure::from(error).text),
+                Err(error) => return Err(error),
+            };
+        }
+        let included = self.0.iter().filter(|one| one.1 == State::Included);
+        let included: Vec<Part> = included.map(|(part, _)| *part).collect();
+        server.query(&statement(&included)).await
+    }
+
+    /// Has the next query try the refused parts again.
+    pub(super) fn retry(&mut self) {
+        for (_, state) in self.0.iter_mut().filter(|one| one.1 != State::Included) {
+            *state = State::Untried;
+        }
+    }
+
+    pub(super) fn has(&self, part: Part) -> bool {
+        self.0.contains(&(part, State::Included))
+    }
+
+    /// What is missing of `wanted`, with the server's reason for the first.
+    pub(super) fn error(&self, wanted: &[Part]) -> Option<String> {
+        let refused = self.0.iter().filter_map(|(part, state)| match state {
+            State::Refused(why) if wanted.contains(part) => Some((part.what, why)),
+            _ => None,
+        });
+        let (what, why): (Vec<_>, Vec<_>) = refused.unzip();
+        Some(format!("cannot read {}: {}", what.join(", "), why.first()?))
+    }
+}
+
+/// Whether the server lacks or forbids something that a statement names.
+pub(super) fn is_refusal(error: &ConnectError) -> bool {
+    server_error(error).is_some_and(|error| match error.code {
+        // PostgreSQL: feature not supported; no privilege; no such function, view or column.
+        0 => matches!(&error.sqlstate[..2], b"0A" | b"42"),
+        // No privilege; no such schema, column, table or variable; not supported.
+        code => matches!(
+            code,
+            1044 | 1142 | 1143 | 1227 | 1049 | 1054 | 1146 | 1193 | 1235
+        ),
+    })
+}

@@ -1,0 +1,74 @@
+//! Which part of a MariaDB writer's position has been acknowledged to clients.
+//!
+//! Its position includes commits that still wait for a semi-synchronous replica. If the writer dies
+//! then, the replica lacks them, and yet nothing is lost. MySQL with `AFTER_SYNC` adds a commit to
+//! `gtid_executed` only after the wait.
+
+use quorumsql_topology::{MysqlFacts, Position};
+
+use super::row::ProbeRow;
+
+/// To be asked after the position, so that a commit in the position is seen waiting.
+pub(super) const STATEMENT: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_%'";
+
+/// What is remembered of a writer between probes.
+#[derive(Default)]
+pub(super) struct SemiSync {
+    acknowledged: Option<Position>,
+    /// The position and the count of acknowledged commits at the last probe.
+    previous: Option<(Option<Position>, u64)>,
+}
+
+impl SemiSync {
+    /// Whether the status has to be read to tell what is acknowledged of `facts`.
+    pub(super) fn is_in_doubt(&self, facts: &MysqlFacts) -> bool {
+        self.acknowledged != facts.position
+    }
+
+    /// Completes `facts` by the answer to [`STATEMENT`].
+    pub(super) fn on_status(&mut self, facts: &mut MysqlFacts, status: ProbeRow<'_>) {
+        let number = |name| status.number::<u64>(name).unwrap_or(0);
+        let count = number("Rpl_semi_sync_master_yes_tx");
+        let previous = self.previous.replace((facts.position.clone(), count));
+        if number("Rpl_semi_sync_master_wait_sessions") == 0 {
+            return self.acknowledged.clone_from(&facts.position);
+        }
+        // Under load some commit always waits. They are acknowledged in their order.
+        if let Some((position, _)) = previous.filter(|(_, before)| count > *before) {
+            self.acknowledged = position;
+        }
+        (facts.commits_wait, facts.acknowledged) = (true, self.acknowledged.clone());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::row::scripted;
+    use super::*;
+
+    #[test]
+    fn a_position_is_acknowledged_when_no_commit_waits_or_later_ones_were() {
+        let mut semi_sync = SemiSync::default();
+        let position = |sequence: u64| Position::GtidList(format!("0-1-{sequence}"));
+        for (at, waiting, count, expected) in [
+            (5, 1, 4, None),
+            (5, 0, 5, Some(5)),
+            (20, 3, 17, Some(5)),
+            (40, 2, 38, Some(20)),
+            (41, 3, 38, Some(20)),
+        ] {
+            let mut facts = MysqlFacts {
+                position: Some(position(at)),
+                ..MysqlFacts::default()
+            };
+            let status = scripted(&format!(
+                "Rpl_semi_sync_master_wait_sessions={waiting} Rpl_semi_sync_master_yes_tx={count}"
+            ));
+            semi_sync.on_status(&mut facts, ProbeRow::first(&status).unwrap());
+            assert_eq!(
+                (facts.commits_wait, &semi_sync.acknowledged),
+                (waiting > 0, &expected.map(position))
+            );
+        }
+    }
+}
