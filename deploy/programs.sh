@@ -15,6 +15,8 @@ locate_programs() {
     export QUORUMSQL_CORPUS_JAVA="$programs/java:$programs/java/*"
     export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
     export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
+    # Patroni runs as `postgres`, which may not be able to enter the repository.
+    export QUORUMSQL_PATRONI="${QUORUMSQL_PATRONI:-${TMPDIR:-/tmp}/quorumsql-patroni}"
     if [ -x "$programs/mysql/bin/mysqld" ]; then
         export QUORUMSQL_MYSQL9="$programs/mysql"
     fi
@@ -98,6 +100,15 @@ install_newer_servers() {
     touch "$newer_servers/mariadb/installed"
 }
 
+install_patroni() {
+    packages etcd-server python3 python3-venv
+    [ -x "$QUORUMSQL_PATRONI/bin/patroni" ] && return
+    say "installing Patroni 4.1.5"
+    /usr/bin/python3 -m venv "$QUORUMSQL_PATRONI" || die "python3 -m venv failed"
+    "$QUORUMSQL_PATRONI/bin/pip" -q install 'patroni[etcd3,psycopg3]==4.1.5' 'psycopg[binary]==3.3.9' ||
+        die "pip failed"
+}
+
 install_linters() {
     local ruff=0.16.9
     if has_micromamba; then
@@ -140,4 +151,5 @@ install_test_programs() {
     go_clients
     node_clients
     java_clients
+    if [ -n "${QUORUMSQL_LONG:-}" ]; then install_patroni; fi
 }

@@ -2,6 +2,7 @@
 
 use std::env::{self, temp_dir};
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -10,7 +11,7 @@ use super::prepared::copy_data;
 use super::{directory, words};
 use crate::process::{Process, Signal, connects, free_port, run, signal_pid, wait_for};
 
-const ACCOUNTS: &str = "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
+pub(super) const ACCOUNTS: &str = "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
 
 /// A running PostgreSQL, SCRAM-SHA-256 for every TCP login.
 #[derive(Debug)]
@@ -312,15 +313,9 @@ impl Postgres {
 
     /// Its processes but the first: all of them work in the data directory.
     fn backends(&self) -> Vec<u32> {
-        let data = self.dir.path().join("data");
-        let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
-        let works_there = |entry: &fs::DirEntry| {
-            fs::read_link(entry.path().join("cwd")).is_ok_and(|directory| directory == data)
-        };
-        let pids = processes
-            .filter(works_there)
-            .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        pids.filter(|pid| *pid != self.process.pid()).collect()
+        let mut pids = processes_in(&self.dir.path().join("data"));
+        pids.retain(|pid| *pid != self.process.pid());
+        pids
     }
 
     fn wait_ready(&mut self) {
@@ -353,4 +348,16 @@ fn program(name: &str) -> String {
 fn spawn(argv: &[String], dir: &TempDir) -> Process {
     Process::start("postgres", Some("postgres"), argv, &dir.path().join("log"))
         .ended_by(Signal::QUIT)
+}
+
+/// The processes that work in a data directory: all of one server.
+pub(super) fn processes_in(data: &Path) -> Vec<u32> {
+    let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
+    let works_there = |entry: &fs::DirEntry| {
+        fs::read_link(entry.path().join("cwd")).is_ok_and(|directory| directory == data)
+    };
+    processes
+        .filter(works_there)
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .collect()
 }

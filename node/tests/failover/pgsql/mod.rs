@@ -1,5 +1,6 @@
 //! PostgreSQL with streaming replication.
 
+mod patroni;
 mod promotions;
 mod standbys;
 mod writer;
