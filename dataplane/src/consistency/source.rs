@@ -107,7 +107,7 @@ impl PositionSource {
 
     async fn ask_on_any_connection(&mut self) -> Result<Position, ConnectError> {
         // An old connection may have been closed for reasons that say nothing about the server.
-        if let Some(open) = self.open.take()
+        if let Some(open) = self.open.take().filter(|(open, _)| !open.has_left())
             && let Ok(position) = self.ask_on(open).await
         {
             return Ok(position);
