@@ -25,6 +25,8 @@ pub(super) struct Trail {
     advanced_at: Instant,
     /// The oldest position of the writer that it still lacked then, and since when.
     owed: Option<(Position, Instant)>,
+    /// When it was first seen without that position.
+    cleared_at: Option<Instant>,
 }
 
 impl Trail {
@@ -45,9 +47,10 @@ impl Trail {
             machines.is_none_or(|(earlier, present)| earlier == present)
         };
         let (advanced_at, owed) = match earlier.filter(is_same) {
-            Some(trail) if facts.is_cleared_since(&trail.facts) => {
+            Some(mut trail) if facts.is_cleared_since(&trail.facts) => {
                 // Beside a writer that goes on, it falls behind unseen.
-                let is_outrun = is_open && seen_at - trail.seen_at >= 2 * TRANSITION;
+                let cleared_at = *trail.cleared_at.get_or_insert(seen_at);
+                let is_outrun = is_open && seen_at - cleared_at >= TRANSITION;
                 return (!is_outrun).then_some(trail);
             }
             Some(trail) if trail.facts.position == facts.position => {
@@ -67,6 +70,7 @@ impl Trail {
             seen_at,
             advanced_at,
             owed,
+            cleared_at: None,
         })
     }
 
