@@ -342,7 +342,7 @@ impl<D: Dialect> Pool<D> {
             return full();
         }
         while let Some(mut idle) = self.pop_idle(row.peer, server, request) {
-            if !idle.is_alive() || idle.has_left() || row.refuses(request.key) {
+            if !idle.is_alive() || row.refuses(request.key) {
                 idle.close();
                 continue;
             }

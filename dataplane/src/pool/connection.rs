@@ -89,7 +89,8 @@ impl<D: Dialect> ServerConnection<D> {
 
     /// Whether a new connection to `server` would be made in the same way.
     pub(super) fn is_made_for(&self, server: &Server) -> bool {
-        self.tls == server.tls
+        !self.has_left()
+            && self.tls == server.tls
             && self.setup == server.attributes.setup
             && self.is_reserved != server.attributes.multiplex
     }

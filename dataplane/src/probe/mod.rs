@@ -144,6 +144,7 @@ impl ProbeConnector {
         Self {
             logins: Arc::clone(&worker.logins),
             chunks: worker.chunks().clone(),
+            is_looking_up: Rc::default(),
         }
     }
 
