@@ -19,6 +19,8 @@ use super::support::{ADMIN_MYSQL, admin, eventually, fingerprint, one, run, text
 const PATIENCE: Duration = Duration::from_secs(60);
 /// A build with one more level: `raft/src/tables/next_level.rs`.
 const NEXT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "1");
+/// A statement that needs feature level 5.
+const OF_LEVEL_5: &str = "SET mysql-read_consistency = 'session'";
 
 fn ctl(host: &str, arguments: &[&str]) -> Output {
     Command::new(binary())
@@ -103,6 +105,8 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
     let node = start(directory.path(), &host, &[]);
     run(async {
         assert_contents_of_level_4(&host, 0).await;
+        let refused = admin(&host).await.query_drop(OF_LEVEL_5).await;
+        assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
         assert_eq!(layout(&state), before, "one can go back");
     });
     drop(node);
@@ -122,6 +126,7 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
         assert_eq!(one(&mut conn, rules).await, "second");
         done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
         assert_eq!(one(&mut conn, rules).await, "first");
+        done(&mut conn, &[OF_LEVEL_5]).await;
     });
 }
 
