@@ -192,13 +192,9 @@ impl Session for MysqlSession {
             SessionEvent::Signal(Signal::Stalled) => return self.on_stall(),
             SessionEvent::Deadline if matches!(self.phase, Phase::Running(_)) => self.on_overdue(),
             _ if matches!(self.phase, Phase::Running(_)) => self.on_loss(LossCause::ClientGone),
-            SessionEvent::Signal(Signal::Drain) => {
-                let _ = self.send_error(
-                    0,
-                    error_code::SERVER_SHUTDOWN,
-                    "Server shutdown in progress",
-                );
-                self.end()
+            SessionEvent::Signal(Signal::Drain) => self.end_for_shutdown(),
+            SessionEvent::Signal(Signal::Kill) if self.session.is_draining() => {
+                self.end_for_shutdown()
             }
             SessionEvent::Deadline => return self.on_idle_expired(),
             SessionEvent::Signal(Signal::Kill) | SessionEvent::ClientClosed => self.end(),
@@ -267,6 +263,15 @@ impl MysqlSession {
             .activity
             .replace((self.ctx.ticker().now(), None));
         self.session.timer.arm(self.idle_limit());
+    }
+
+    /// Ends an idle session with error 1053, numbered as the answer to the client's next command.
+    /// Drivers report any other number as a lost connection, after which a write may be committed.
+    #[cold]
+    fn end_for_shutdown(&mut self) -> Next {
+        let message = "Server shutdown in progress";
+        let _ = self.send_error(1, error_code::SERVER_SHUTDOWN, message);
+        self.end()
     }
 
     /// The session ends; its connection goes back clean, or is closed.
