@@ -12,6 +12,7 @@ pub mod audit;
 pub mod checksums;
 pub mod figures;
 pub mod history;
+mod masking;
 pub mod members;
 mod processes;
 pub mod sampler;

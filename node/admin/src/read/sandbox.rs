@@ -77,7 +77,8 @@ pub(super) fn execute(
         .iter()
         .filter(|table| touched.contains(&table.name))
     {
-        let rows = table.statistics(context, connection, &mut notices)?;
+        let mut rows = table.statistics(context, connection, &mut notices)?;
+        table.mask_for_stats_accounts(&mut rows);
         sandbox.send(&rows.into_iter().map(cells).collect::<Vec<_>>())?;
     }
     let (names, rows): (Vec<String>, Vec<_>) = sandbox.receive(connection)?;

@@ -200,6 +200,13 @@ impl VirtualTable {
         table.rows(context.facts.statistics(), connection, warnings)
     }
 
+    /// Hides clients' values in `rows` of [`Self::statistics`].
+    pub(crate) fn mask_for_stats_accounts(&self, rows: &mut [Vec<Value>]) {
+        if let Source::Stats(table) = self.source {
+            table.mask(rows);
+        }
+    }
+
     /// Adds rows that have all its columns.
     pub(crate) fn insert(
         &self,

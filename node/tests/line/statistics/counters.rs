@@ -60,6 +60,9 @@ pub(super) async fn of_mysql(demo: &Demo) {
         "10 demo demo 1062 2 Duplicate entry '1' for key 'PRIMARY'",
     )
     .await;
+    let account = try_mysql(&demo.host(2), ADMIN_MYSQL, "stats", "stats", None).await;
+    let account = &mut account.expect("the stats account");
+    shows(account, errors, "10 demo demo 1062 2 Duplicate entry '***'").await;
     let prepared = "SELECT ref_count_client, ref_count_server, num_columns, num_params, query FROM stats_mysql_prepared_statements_info";
     shows(stats, prepared, "1 1 0 1 INSERT INTO counted VALUES (?)").await;
     shows(

@@ -1,0 +1,76 @@
+//! Hides clients' values in the servers' error texts from stats accounts.
+
+use rusqlite::types::Value;
+
+use crate::tables::StatsTable;
+
+/// The quotation marks of the servers' translations.
+const QUOTES: [char; 10] = ['\'', '"', '`', '«', '»', '„', '“', '”', '「', '」'];
+/// A text of so many bytes may have been cut, by the server or by the node, inside a value.
+const MAYBE_CUT: usize = 500;
+
+impl StatsTable {
+    /// Masks what a stats account must not read in `rows` of this table.
+    pub fn mask(&self, rows: &mut [Vec<Value>]) {
+        if !self.name.trim_end_matches("_reset").ends_with("sql_errors") {
+            return;
+        }
+        let mut columns = self.columns.split(" , ");
+        let at = columns.position(|column| column.starts_with("last_error "));
+        for row in rows {
+            if let Some(Value::Text(text)) = at.and_then(|at| row.get_mut(at)) {
+                *text = mask_quoted(text);
+            }
+        }
+    }
+}
+
+/// Masks all from the first quotation mark to the last. Servers do not escape the marks inside a
+/// value, so nothing between two values is known to be the server's own words.
+fn mask_quoted(text: &str) -> String {
+    let is_letter = |at: usize| text.as_bytes().get(at).is_some_and(u8::is_ascii_alphabetic);
+    let is_apostrophe =
+        |at: usize, mark: &str| mark == "'" && at > 0 && is_letter(at - 1) && is_letter(at + 1);
+    let mut marks = text
+        .match_indices(QUOTES)
+        .filter(|(at, mark)| !is_apostrophe(*at, mark));
+    let Some((first, mark)) = marks.next() else {
+        return text.to_owned();
+    };
+    let last = marks.next_back().filter(|_| text.len() < MAYBE_CUT);
+    let end = last.map_or(mark, |(at, _)| &text[at..]);
+    format!("{}{mark}***{end}", &text[..first])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_quoted_value_is_left() {
+        let cut = format!("invalid input syntax: \"a\" {}", "hunter2 ".repeat(70));
+        for (text, expected) in [
+            (
+                "Duplicate entry 'a' hunter2 'b' for key 'PRIMARY'",
+                "Duplicate entry '***'",
+            ),
+            (
+                "Table 'shop.it's' doesn't exist",
+                "Table '***' doesn't exist",
+            ),
+            (
+                "error near 'hunter2' at line 1",
+                "error near '***' at line 1",
+            ),
+            (
+                "ungültige Eingabesyntax: »hunter2«",
+                "ungültige Eingabesyntax: »***«",
+            ),
+            ("unterminated 'hunter2", "unterminated '***'"),
+            (&cut, "invalid input syntax: \"***\""),
+            ("Can't lock", "Can't lock"),
+        ] {
+            assert_eq!(mask_quoted(text), expected);
+        }
+    }
+}
