@@ -138,6 +138,9 @@ pub(crate) struct RunArgs {
     /// File that holds the process id while the node runs.
     #[arg(long, value_name = "FILE")]
     pub(crate) pid_file: Option<PathBuf>,
+    /// Takes the client listeners from `[listen]`, whatever `mysql-interfaces` and `pgsql-interfaces` say.
+    #[arg(long)]
+    pub(crate) reset_interfaces: bool,
     /// Stops when the process that started it ends.
     #[arg(long, hide = true)]
     pub(crate) stop_with_parent: bool,

@@ -32,9 +32,6 @@ pub(crate) fn serve_http(
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<http::HealthFacts> {
-    let http = sockets
-        .listen(&config.listen.http)
-        .with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::HealthFacts {
         build: BUILD,
         life: life.clone(),
@@ -51,7 +48,13 @@ pub(crate) fn serve_http(
         seen.decisions.clone(),
         operator.clone(),
     ));
-    http::spawn(http, seen.clone())?;
+    let address = &config.listen.http;
+    if !address.is_empty() {
+        let listener = sockets
+            .listen(address)
+            .with_context(|| format!("listen.http = {address}"))?;
+        http::spawn(listener, seen.clone())?;
+    }
     Ok(seen)
 }
 

@@ -1,11 +1,15 @@
-//! The traffic listeners: per node, seeded by the bootstrap file, afterwards ruled by the node's override rows.
+//! The traffic listeners. `[listen]` and `SET mysql-interfaces` both set them, and the later change
+//! wins: the node's row of `node_overrides` rules, unless the file was edited since the last start.
 
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_failover::operator::Operator;
-use quorumsql_host::config::ListenSection;
+use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
@@ -16,91 +20,161 @@ use crate::handover::Sockets;
 /// Between two attempts to write the seed rows.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Opens the listeners once there is a configuration, goes to `Serving` once every server of a pair has been probed,
-/// and writes the seed rows.
-pub(crate) async fn open(bootstrap: ListenSection, node: Operator, life: Arc<Lifecycle>) {
-    // A node that has just joined replays the log, with all former users and writers. Its id is the index of its own join.
-    let own = node.consensus.identity().node_id;
-    let Ok(joined) = node
-        .consensus
-        .watch()
-        .wait_for(|applied| applied.index >= own)
-        .await
-        .map(|applied| *applied)
-    else {
-        return;
-    };
-    let mut changes = node.runtime.watch();
-    // The senders live as long as `node`.
-    drop(
-        changes
-            .wait_for(|now| {
-                now.committed.index >= joined.runtime_index.max(1)
-                    && now.states.index >= joined.failover_index
-            })
-            .await,
-    );
-    if life.stage() == Stage::Starting {
-        if let Err(error) = listen(&bootstrap, &node, &mut Sockets::default()) {
-            tracing::error!(error, "cannot listen for clients; the node stops");
-            return life.request_shutdown();
-        }
-        drop(changes.wait_for(|_| node.runtime.unready().is_none()).await);
-        announce(&bootstrap, &node, &life);
+/// The client listeners of both protocols.
+pub(crate) struct Interfaces([Interface; 2]);
+
+/// The client listeners of one protocol.
+struct Interface {
+    protocol: Protocol,
+    /// The key in `[listen]`, which is also the prefix of the variable.
+    key: &'static str,
+    /// The value in `[listen]`; several addresses are separated by `;`.
+    configured: String,
+    /// Keeps `configured` for the next start, once the row has been reconciled with it.
+    record: PathBuf,
+    /// `configured` overrules the row, which is not rewritten yet.
+    is_edited: AtomicBool,
+}
+
+impl Interfaces {
+    /// With `reset`, `[listen]` counts as edited.
+    pub(crate) fn new(config: &NodeConfig, reset: bool) -> Self {
+        let both = [
+            (Protocol::Mysql, "mysql", &config.listen.mysql),
+            (Protocol::Pgsql, "pgsql", &config.listen.pgsql),
+        ];
+        Self(both.map(|(protocol, key, configured)| {
+            let record = config.node.data_dir.join(format!("listen-{key}"));
+            let is_edited = fs::read_to_string(&record).is_ok_and(|last| {
+                last.strip_suffix('\n')
+                    .is_some_and(|last| last != configured)
+            });
+            Interface {
+                protocol,
+                key,
+                configured: configured.clone(),
+                record,
+                is_edited: AtomicBool::new(reset || is_edited),
+            }
+        }))
     }
-    for (name, value) in [
-        ("mysql-interfaces", bootstrap.mysql),
-        ("pgsql-interfaces", bootstrap.pgsql),
-    ] {
-        if row(&node.runtime, name).is_none() {
-            seed(&node.consensus, name, &value).await;
+
+    /// Opens the listeners once there is a configuration, goes to `Serving` once every server of a
+    /// pair has been probed, and writes the rows.
+    pub(crate) async fn open(self: Arc<Self>, node: Operator, life: Arc<Lifecycle>) {
+        if replay_own_join(&node).await.is_none() {
+            return;
         }
+        if life.stage() == Stage::Starting {
+            if let Err(error) = self.listen(&node, &mut Sockets::default()) {
+                return life.fail(error);
+            }
+            let mut changes = node.runtime.watch();
+            drop(changes.wait_for(|_| node.runtime.unready().is_none()).await);
+            self.announce(&node, &life);
+        }
+        let [mysql, pgsql] = &self.0;
+        tokio::join!(mysql.reconcile(&node), pgsql.reconcile(&node));
+    }
+
+    /// Opens the listeners of a node that is ready: after a pause, or in place of an old process.
+    pub(crate) fn serve(
+        &self,
+        node: &Operator,
+        life: &Lifecycle,
+        sockets: &mut Sockets,
+    ) -> Result<(), String> {
+        self.listen(node, sockets)?;
+        self.announce(node, life);
+        Ok(())
+    }
+
+    fn announce(&self, node: &Operator, life: &Lifecycle) {
+        life.enter(Stage::Serving);
+        let [mysql, pgsql] = self.0.each_ref().map(|one| one.addresses(&node.runtime));
+        tracing::info!(mysql, pgsql, "in service");
+    }
+
+    fn listen(&self, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
+        self.0
+            .iter()
+            .try_for_each(|one| one.listen(node, sockets))
+            .inspect_err(|_| node.dataplane.stop_listening())
     }
 }
 
-/// Opens the listeners of a node that is ready: after a pause, or in place of an old process.
-pub(crate) fn serve(
-    bootstrap: &ListenSection,
-    node: &Operator,
-    life: &Lifecycle,
-    sockets: &mut Sockets,
-) -> Result<(), String> {
-    listen(bootstrap, node, sockets).inspect_err(|_| node.dataplane.stop_listening())?;
-    announce(bootstrap, node, life);
-    Ok(())
-}
+impl Interface {
+    fn variable(&self) -> String {
+        format!("{}-interfaces", self.key)
+    }
 
-fn announce(bootstrap: &ListenSection, node: &Operator, life: &Lifecycle) {
-    life.enter(Stage::Serving);
-    let [mysql, pgsql] = addresses(bootstrap, node);
-    tracing::info!(mysql, pgsql, "in service");
-}
+    /// The row, if it rules.
+    fn ruling_row(&self, runtime: &Runtime) -> Option<String> {
+        row(runtime, &self.variable()).filter(|_| !self.is_edited.load(Ordering::Relaxed))
+    }
 
-fn listen(bootstrap: &ListenSection, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
-    for (protocol, list) in [Protocol::Mysql, Protocol::Pgsql]
-        .into_iter()
-        .zip(addresses(bootstrap, node))
-    {
-        for address in list
-            .split(';')
-            .map(str::trim)
-            .filter(|address| !address.is_empty())
-        {
+    fn addresses(&self, runtime: &Runtime) -> String {
+        self.ruling_row(runtime)
+            .unwrap_or_else(|| self.configured.clone())
+    }
+
+    fn listen(&self, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
+        let list = self.addresses(&node.runtime);
+        let conflict = self.conflict(&list);
+        if let Some(conflict) = &conflict {
+            tracing::warn!("{conflict}");
+        }
+        for address in list.split(';').map(str::trim).filter(|one| !one.is_empty()) {
             node.dataplane
-                .listen_with(protocol, address, sockets.take(address))
-                .map_err(|error| format!("{address}: {error}"))?;
+                .listen_with(self.protocol, address, sockets.take(address))
+                .map_err(|error| {
+                    let origin = conflict.clone();
+                    let origin = origin.unwrap_or_else(|| format!("see [listen] {}", self.key));
+                    format!("cannot listen for clients on {address}: {error}; {origin}")
+                })?;
+        }
+        Ok(())
+    }
+
+    /// Names both values and the way out, if the node uses another one than the file has.
+    fn conflict(&self, in_use: &str) -> Option<String> {
+        let (variable, key, configured) = (self.variable(), self.key, &self.configured);
+        (in_use != configured).then(|| {
+            format!(
+                "this node's {variable} = '{in_use}' overrules [listen] {key} = '{configured}'. \
+                 To use the file's value, start once with `quorumsql run --reset-interfaces`; to \
+                 keep the other, write it into the file"
+            )
+        })
+    }
+
+    /// Writes the row if `[listen]` is new or edited, and remembers `[listen]`.
+    async fn reconcile(&self, node: &Operator) {
+        if self.ruling_row(&node.runtime).is_none() {
+            seed(&node.consensus, &self.variable(), &self.configured).await;
+            node.runtime.current().await;
+            self.is_edited.store(false, Ordering::Relaxed);
+        }
+        // The line end tells a whole record from one that a crash has cut.
+        if let Err(error) = fs::write(&self.record, format!("{}\n", self.configured)) {
+            let path = self.record.display();
+            tracing::warn!(%error, %path, "an edit of [listen] will not be noticed");
         }
     }
-    Ok(())
 }
 
-/// MySQL's and PostgreSQL's; several are separated by `;`.
-fn addresses(bootstrap: &ListenSection, node: &Operator) -> [String; 2] {
-    [
-        ("mysql-interfaces", &bootstrap.mysql),
-        ("pgsql-interfaces", &bootstrap.pgsql),
-    ]
-    .map(|(name, seed)| row(&node.runtime, name).unwrap_or_else(|| seed.clone()))
+/// Waits until the node's own join is in force. A node that has just joined replays the log, with
+/// all former users and writers; its id is the index of its join.
+async fn replay_own_join(node: &Operator) -> Option<()> {
+    let own = node.consensus.identity().node_id;
+    let mut applied = node.consensus.watch();
+    let joined = *applied.wait_for(|now| now.index >= own).await.ok()?;
+    let mut changes = node.runtime.watch();
+    let in_force = changes.wait_for(|now| {
+        now.committed.index >= joined.runtime_index.max(1)
+            && now.states.index >= joined.failover_index
+    });
+    in_force.await.ok().map(drop)
 }
 
 /// This node's row of `node_overrides`.

@@ -19,7 +19,8 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use clap::Parser as _;
 use quorumsql_ctl::args::TokenVerb;
-use quorumsql_host::config::NodeConfig;
+use quorumsql_host::config::{NodeConfig, TlsSection};
+use quorumsql_host::telemetry::Telemetry;
 use quorumsql_host::{admin_password, process, programs};
 use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
@@ -75,7 +76,7 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Ctl(args) => {
             process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, BUILD))
         }
-        CliCommand::CheckConfig(args) => check_config(&args),
+        CliCommand::CheckConfig(args) => process::control_runtime()?.block_on(check_config(&args)),
         CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),
         CliCommand::GuardProgram => programs::guard(),
         CliCommand::Version => {
@@ -218,10 +219,21 @@ fn accept_server(args: &AcceptServerArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
-    print!(
-        "{}",
-        toml::to_string(&NodeConfig::load(args.config.as_deref())?)?
+/// Refuses what `run` would, but for a data directory that `init` has yet to fill and ports that a
+/// running node may hold.
+async fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
+    let config = NodeConfig::load(args.config.as_deref())?;
+    let data_dir = &config.node.data_dir;
+    anyhow::ensure!(
+        data_dir.is_dir() || !data_dir.exists(),
+        "node.data_dir: {} is not a directory",
+        data_dir.display()
     );
+    config.listen.check_machine()?;
+    Telemetry::check(&config.log, &config.otel)?;
+    if config.tls != TlsSection::default() || config.server_certificate().0.exists() {
+        wiring::load_certificates(&config)?;
+    }
+    print!("{}", toml::to_string(&config)?);
     Ok(())
 }

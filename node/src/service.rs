@@ -10,7 +10,8 @@ use quorumsql_host::process::PidFile;
 use tokio::task::JoinSet;
 
 use crate::handover::{Sockets, Successor};
-use crate::{interfaces, shutdown};
+use crate::interfaces::Interfaces;
+use crate::shutdown;
 
 /// Time for answers on the admin ports to leave before their sessions end.
 const LAST_ANSWERS: Duration = Duration::from_millis(200);
@@ -21,6 +22,7 @@ const LAST_LOGINS: Duration = Duration::from_secs(1);
 pub(crate) struct Service<'a> {
     pub(crate) config: &'a NodeConfig,
     pub(crate) life: &'a Lifecycle,
+    pub(crate) interfaces: &'a Interfaces,
     pub(crate) node: Operator,
     pub(crate) sockets: Sockets,
     /// All that needs consensus; it ends when another process takes over.
@@ -118,12 +120,8 @@ impl Service<'_> {
                 }
             }
             (ProcessCommand::Resume | ProcessCommand::Start, Stage::Paused) => {
-                interfaces::serve(
-                    &self.config.listen,
-                    &self.node,
-                    life,
-                    &mut Sockets::default(),
-                )?;
+                self.interfaces
+                    .serve(&self.node, life, &mut Sockets::default())?;
             }
             (ProcessCommand::Restart, Stage::Serving) => {
                 return Successor::start(&self.node)

@@ -28,7 +28,7 @@ use crate::admin_port;
 use crate::cli::RunArgs;
 use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
 use crate::handover::{Predecessor, Sockets};
-use crate::interfaces;
+use crate::interfaces::Interfaces;
 use crate::kill;
 use crate::local::NodeFacts;
 use crate::scheduler;
@@ -43,9 +43,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let signals = Signals::install()?;
     // First of all files, so that a wiped directory is reported as that.
     quorumsql_raft::membership::identity(&raft_options(&config))?;
-    let (chain, key) = config.server_certificate();
-    let certificates = Certificates::load(chain, key, config.node.data_dir.clone())
-        .context("the certificate that clients are shown ([tls] server_cert, server_key)")?;
+    let certificates = load_certificates(&config)?;
+    let interfaces = Arc::new(Interfaces::new(&config, args.reset_interfaces));
     {
         let (life, telemetry, certificates) =
             (life.clone(), telemetry.clone(), certificates.clone());
@@ -81,7 +80,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     if let Some(predecessor) = &predecessor {
         tasks.spawn(predecessor.clone().inform(operator.clone()));
         Predecessor::catch_up(&operator).await?;
-        interfaces::serve(&config.listen, &operator, &life, &mut sockets)
+        interfaces
+            .serve(&operator, &life, &mut sockets)
             .map_err(anyhow::Error::msg)?;
     }
 
@@ -139,17 +139,14 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &mut sockets,
         &mut tasks,
     )?;
-    tasks.spawn(interfaces::open(
-        config.listen.clone(),
-        operator.clone(),
-        life.clone(),
-    ));
+    tasks.spawn(interfaces.clone().open(operator.clone(), life.clone()));
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
     Service {
         config: &config,
         life: &life,
+        interfaces: &interfaces,
         node: operator,
         sockets,
         tasks,
@@ -158,7 +155,14 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     .run()
     .await?;
     telemetry.finish();
-    Ok(())
+    life.failure().map(anyhow::Error::msg).map_or(Ok(()), Err)
+}
+
+/// The certificate and the key of the ports that clients use.
+pub(crate) fn load_certificates(config: &NodeConfig) -> anyhow::Result<Arc<Certificates>> {
+    let (chain, key) = config.server_certificate();
+    Certificates::load(chain, key, config.node.data_dir.clone())
+        .context("the certificate that clients are shown ([tls] server_cert, server_key)")
 }
 
 async fn start_consensus(

@@ -1,5 +1,6 @@
 //! Exit codes by which scripts tell failures apart.
 
+use quorumsql_host::escape::one_line;
 use tonic::{Code, Status};
 
 /// An error with its exit code.
@@ -34,7 +35,7 @@ impl From<Status> for ExitError {
         };
         Self {
             exit_code,
-            message: status.message().to_owned(),
+            message: one_line(status.message()).into_owned(),
         }
     }
 }

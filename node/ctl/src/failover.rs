@@ -4,6 +4,7 @@ use std::io::{Write as _, stdout};
 
 use anyhow::Context as _;
 use quorumsql_host::config::Span;
+use quorumsql_host::escape::one_line;
 use quorumsql_proto::admin::failover_client::FailoverClient;
 use quorumsql_proto::admin::{
     ChangeRequest, Decision, DomainFilter, DomainStatus, ListDecisionsRequest, PlanList,
@@ -14,7 +15,7 @@ use quorumsql_proto::unavailable::not_available;
 use serde_json::{Map, Value};
 use tonic::Code;
 
-use super::{Connection, columns, connect, refused};
+use super::{Connection, columns, connect, line, refused, warn};
 use crate::args::GrpcArgs;
 use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
 
@@ -185,7 +186,9 @@ async fn watch(
             .map_err(refused)
             .context(ENDED)?
             .context(ENDED)?;
-        writeln!(stdout(), "{}", decision.cells().join("\t"))?;
+        let cells = decision.cells();
+        let cells: Vec<_> = cells.iter().map(|cell| one_line(cell)).collect();
+        writeln!(stdout(), "{}", cells.join("\t"))?;
     }
 }
 
@@ -202,9 +205,7 @@ fn print(text: &str, warnings: &[String]) {
             text
         }
     );
-    warnings
-        .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
+    warn(warnings);
 }
 
 fn table<R: DisplayRow>(rows: &[R]) -> String {
@@ -244,7 +245,7 @@ fn status(domain: &DomainStatus) -> String {
             .map(|alert| format!("  ALERT   {}: {}", alert.name, alert.message)),
     );
     lines.extend(domain.risks.iter().map(|risk| format!("  risk    {risk}")));
-    lines.join("\n") + "\n"
+    lines.iter().map(|text| line(text)).collect()
 }
 
 /// The row, then the evidence: a line for each entry, and a paragraph for each server.
@@ -273,7 +274,7 @@ fn decision(decision: &Decision) -> String {
             .iter()
             .map(|(name, value)| (name.as_str(), plain(value))),
     );
-    let lines = entries.map(|(name, value)| format!("{name:<17} {value}\n"));
+    let lines = entries.map(|(name, value)| line(&format!("{name:<17} {value}")));
     lines
         .chain(
             servers
@@ -288,7 +289,10 @@ fn decision(decision: &Decision) -> String {
 fn server_evidence(server: &Value) -> String {
     let [name, verdict, role, reason, why] =
         ["server", "verdict", "role", "reason", "why"].map(|key| plain(&server[key]));
-    let mut text = format!("\n{name} is {verdict}; role {role} ({reason}): {why}\n");
+    let mut text = "\n".to_owned()
+        + &line(&format!(
+            "{name} is {verdict}; role {role} ({reason}): {why}"
+        ));
     for observer in server["observers"].as_array().into_iter().flatten() {
         let [node, vote, age_ms] = ["node", "vote", "age_ms"].map(|key| plain(&observer[key]));
         let error = observer["error"]
@@ -300,7 +304,7 @@ fn server_evidence(server: &Value) -> String {
         } else {
             format!("; {age_ms} ms before: {}", observer["facts"])
         };
-        text += &format!("  node id {node} votes {vote}{error}{facts}\n");
+        text += &line(&format!("  node id {node} votes {vote}{error}{facts}"));
     }
     text
 }
@@ -327,11 +331,11 @@ fn print_plans(list: &PlanList) {
                 text += &format!(", {name} {value}");
             }
         }
-        text += &format!("\n{}\n", plan.summary);
+        text = line(&text) + &line(&plan.summary);
         text.extend(
             plan.alerts
                 .iter()
-                .map(|alert| format!("ALERT {}: {}\n", alert.name, alert.message)),
+                .map(|alert| line(&format!("ALERT {}: {}", alert.name, alert.message))),
         );
         if plan.servers.is_empty() {
             text

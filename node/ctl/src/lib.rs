@@ -10,14 +10,14 @@ mod members;
 mod pxc_handler;
 
 use std::fmt::Write as _;
-use std::fs;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorumsql_host::admin_password;
 use quorumsql_host::config::NodeConfig;
+use quorumsql_host::escape::one_line;
+use quorumsql_host::{admin_password, user_file};
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
 use quorumsql_proto::admin::{
@@ -31,6 +31,9 @@ use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs
 
 /// Time for the whole call.
 const CALL_TIME: Duration = Duration::from_secs(15);
+
+/// Largest file of `--ca`.
+const MAX_CA_BYTES: usize = 16 << 20;
 
 /// To a node, in the name of an account.
 type Connection = InterceptedService<Channel, Authorization>;
@@ -99,7 +102,19 @@ async fn cluster_admin(connection: &GrpcArgs) -> anyhow::Result<ClusterAdminClie
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
 fn refused(status: tonic::Status) -> anyhow::Error {
-    anyhow::anyhow!("{}", status.message())
+    anyhow::anyhow!("{}", one_line(status.message()))
+}
+
+/// One line of output, whatever users have put into `text`.
+fn line(text: &str) -> String {
+    format!("{}\n", one_line(text))
+}
+
+/// Prints warnings to standard error, one a line.
+fn warn(warnings: &[String]) {
+    for warning in warnings {
+        eprintln!("warning: {}", one_line(warning));
+    }
 }
 
 /// Answers `token create`.
@@ -154,7 +169,8 @@ async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Con
         .timeout(call_time)
         .http2_keep_alive_interval(Duration::from_secs(20));
     if let Some(ca) = &args.ca {
-        let pem = fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
+        let pem = user_file::read(ca, MAX_CA_BYTES)
+            .with_context(|| format!("cannot read {}", ca.display()))?;
         endpoint = endpoint
             .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
     }
@@ -202,7 +218,7 @@ fn authorization(args: &GrpcArgs) -> anyhow::Result<AsciiMetadataValue> {
 fn table(status: &StatusResponse) -> String {
     let mut text = String::new();
     let mut line = |key: &str, value: &str| {
-        writeln!(text, "{key:<10} {value}").expect("writing to a String does not fail")
+        writeln!(text, "{key:<10} {}", one_line(value)).expect("writing to a String does not fail")
     };
     line("cluster", &status.cluster_id);
     line(
@@ -314,8 +330,9 @@ fn upgrade(status: &StatusResponse) -> String {
 
 /// Columns as wide as their widest cell.
 fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
-    let mut lines: Vec<Vec<String>> = vec![header.iter().map(|name| (*name).to_owned()).collect()];
-    lines.extend(rows);
+    let header = header.iter().map(|name| (*name).to_owned()).collect();
+    let escape = |row: Vec<String>| row.iter().map(|cell| one_line(cell).into()).collect();
+    let lines: Vec<Vec<String>> = std::iter::once(header).chain(rows).map(escape).collect();
     let width = |at: usize| {
         lines
             .iter()
@@ -324,13 +341,14 @@ fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
             .max()
             .unwrap_or(0)
     };
-    let widths: Vec<usize> = (0..header.len()).map(width).collect();
+    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
     let mut text = String::new();
     for line in &lines {
         let cells: Vec<String> = line
             .iter()
             .zip(&widths)
-            .map(|(cell, width)| format!("{cell:<width$}"))
+            // A width in a format string is limited to 65,535.
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count()))
             .collect();
         text.push_str(cells.join("  ").trim_end());
         text.push('\n');
@@ -343,6 +361,14 @@ mod tests {
     use quorumsql_proto::admin::{Member, Quorum};
 
     use super::*;
+
+    #[test]
+    fn a_cell_stays_in_its_line_at_any_length() {
+        let rows = ["a\nb\u{1b}[2J".to_owned(), "x".repeat(70_000)].map(|cell| vec![cell]);
+        let text = columns(&["na\rme"], rows.into_iter());
+        assert!(text.starts_with("na\\u000dme\na\\nb\\u001b[2J\nxxx"));
+        assert_eq!(text.lines().count(), 3);
+    }
 
     #[test]
     fn the_status_is_readable() {

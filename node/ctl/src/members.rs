@@ -6,7 +6,7 @@ use quorumsql_proto::admin::{
     StatusRequest, TransferLeadershipRequest,
 };
 
-use super::{cluster_admin, refused};
+use super::{cluster_admin, refused, warn};
 use crate::args::GrpcArgs;
 use crate::args::members::MemberVerb;
 
@@ -97,9 +97,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
 
 fn report(node_id: u64, what: &str, index: u64, warnings: &[String]) {
     println!("node {node_id} {what} at index {index}");
-    warnings
-        .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
+    warn(warnings);
 }
 
 /// A number is an id, anything else a name.

@@ -12,16 +12,25 @@ pub enum DocumentError {
         problem: String,
     },
     /// A part has the wrong type.
-    #[error("{place}: expected {expected}")]
+    #[error("{}: expected {expected}", place(section, *row, member.as_deref()))]
     Shape {
-        /// The part.
-        place: String,
+        /// The table or the group of variables.
+        section: String,
+        /// The position in the table, if the part is in a row.
+        row: Option<usize>,
+        /// The column or the variable, if the part is one.
+        member: Option<String>,
         /// What it must be.
         expected: &'static str,
     },
-    /// A table or a variable that the cluster does not take; the text names it.
-    #[error("{0}")]
-    Refused(String),
+    /// A table or a variable that the cluster does not take.
+    #[error("{problem}")]
+    Refused {
+        /// The table or the variable.
+        name: String,
+        /// What is wrong; the text repeats the name.
+        problem: String,
+    },
     /// A row cannot be used.
     #[error("{table}, row {number}: {problem}")]
     Row {
@@ -45,10 +54,20 @@ impl DocumentError {
         }
     }
 
-    pub(super) fn shape(place: &str, expected: &'static str) -> Self {
-        Self::Shape {
-            place: place.to_owned(),
-            expected,
+    pub(crate) fn refused(name: &str, problem: String) -> Self {
+        Self::Refused {
+            name: name.to_owned(),
+            problem,
         }
     }
+}
+
+fn place(section: &str, row: Option<usize>, member: Option<&str>) -> String {
+    let row = row.map(|number| format!(", row {number}"));
+    let member = member.map(|name| format!(", {name}"));
+    format!(
+        "{section}{}{}",
+        row.unwrap_or_default(),
+        member.unwrap_or_default()
+    )
 }

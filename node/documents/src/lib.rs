@@ -12,10 +12,14 @@
 mod error;
 pub mod import;
 mod libconfig;
+mod limits;
+mod lines;
 pub mod password_hashes;
 pub mod plan;
+mod spelling;
 pub mod stored;
 mod tree;
+pub mod unbuilt;
 pub mod yaml;
 
 use std::collections::BTreeMap;
@@ -23,6 +27,7 @@ use std::collections::BTreeMap;
 use quorumsql_raft::tables::{ModuleDescription, Schema};
 
 pub use self::error::DocumentError;
+pub use self::lines::Lines;
 use self::tree::Tree;
 
 /// The table that holds the variables.
@@ -51,26 +56,42 @@ impl Document {
     pub(crate) fn from_sections(sections: Vec<(String, Tree)>) -> Result<Self, DocumentError> {
         let mut document = Self::default();
         for (section, tree) in sections {
-            if let Some(prefix) = section.strip_suffix("_variables") {
-                for (name, value) in tree.into_row(&section)? {
-                    let value = value.ok_or_else(|| {
-                        DocumentError::shape(&section, "a value for each variable, not null")
-                    })?;
-                    document.variables.insert(format!("{prefix}-{name}"), value);
-                }
-                continue;
-            }
-            let Tree::List(items) = tree else {
-                return Err(DocumentError::shape(&section, "a list of rows"));
-            };
-            let rows = items
-                .into_iter()
-                .zip(1..)
-                .map(|(item, number)| item.into_row(&format!("{section}, row {number}")));
-            let rows = rows.collect::<Result<_, _>>()?;
-            document.tables.insert(section, rows);
+            document.add_section(&section, tree)?;
         }
         Ok(document)
+    }
+
+    /// Adds one section. Names, and the words of variables, may have any letter case.
+    pub(crate) fn add_section(&mut self, section: &str, tree: Tree) -> Result<(), DocumentError> {
+        let section = section.to_ascii_lowercase();
+        let shape = |row, (member, expected)| DocumentError::Shape {
+            section: section.clone(),
+            row,
+            member,
+            expected,
+        };
+        if let Some(prefix) = section.strip_suffix("_variables") {
+            for (name, value) in tree.into_row().map_err(|wrong| shape(None, wrong))? {
+                let value =
+                    value.ok_or_else(|| shape(None, (Some(name.clone()), "a value, not null")))?;
+                let (name, value) = spelling::variable(format!("{prefix}-{name}"), value);
+                self.variables.insert(name, value);
+            }
+            return Ok(());
+        }
+        let Tree::List(items) = tree else {
+            return Err(shape(None, (None, "a list of rows")));
+        };
+        let table = Schema::newest().table(&section);
+        let rows = items.into_iter().zip(1..).map(|(item, number)| {
+            let row = item
+                .into_row()
+                .map_err(|wrong| shape(Some(number), wrong))?;
+            Ok(spelling::columns(table, row))
+        });
+        let rows = rows.collect::<Result<_, DocumentError>>()?;
+        self.tables.insert(section, rows);
+        Ok(())
     }
 
     /// The sections of a file, with columns in the order of their table.

@@ -1,20 +1,34 @@
 //! The syntax of ProxySQL's configuration file (libconfig's manual, "Configuration File Grammar"). `@include` is resolved before.
 
-use super::tree::{MAX_DEPTH, Tree, check_unique};
-use super::{Document, DocumentError};
+use quorumsql_host::user_file::{FOREIGN, NOT_UTF8};
 
-/// The settings at the top of the file.
-pub(crate) fn parse(text: &str) -> Result<Vec<(String, Tree)>, DocumentError> {
-    SettingsReader {
+use super::limits::Budget;
+use super::tree::{MAX_DEPTH, Tree, check_unique};
+use super::{Document, DocumentError, Lines};
+
+/// The settings at the top of the file, and their lines.
+pub(crate) fn parse(text: &str) -> Result<(Vec<(String, Tree)>, Lines), DocumentError> {
+    let mut reader = SettingsReader {
         rest: text,
         line: 1,
+        lines: Lines::default(),
+        budget: Budget::default(),
+        open_comment: None,
+    };
+    let settings = reader.settings(None, 0);
+    match reader.open_comment {
+        Some(line) => Err(DocumentError::syntax(line, "the comment lacks its */")),
+        None => Ok((settings?, reader.lines)),
     }
-    .settings(None, 0)
 }
 
 struct SettingsReader<'a> {
     rest: &'a str,
     line: usize,
+    lines: Lines,
+    budget: Budget,
+    /// The line of a `/*` that has swallowed the rest of the file.
+    open_comment: Option<usize>,
 }
 
 impl<'a> SettingsReader<'a> {
@@ -26,7 +40,7 @@ impl<'a> SettingsReader<'a> {
     ) -> Result<Vec<(String, Tree)>, DocumentError> {
         let (line, mut members) = (self.line, Vec::new());
         while self.peek() != end {
-            let name = self.word();
+            let (name_line, name) = (self.line, self.word());
             if name.is_empty() || !self.accept("=:") {
                 return Err(self.error(if end.is_some() {
                     "expected name = value, or }"
@@ -34,6 +48,10 @@ impl<'a> SettingsReader<'a> {
                     "expected name = value"
                 }));
             }
+            self.budget
+                .add_value(members.len())
+                .map_err(|excess| self.error(&excess.to_string()))?;
+            self.lines.note_name(depth, name, name_line);
             members.push((name.to_owned(), self.value(depth + 1)?));
             self.accept(";,");
         }
@@ -50,6 +68,12 @@ impl<'a> SettingsReader<'a> {
         } else if self.accept("([") {
             let mut items = Vec::new();
             while !self.accept(")]") {
+                self.budget
+                    .add_rows(1)
+                    .map_err(|excess| self.error(&excess.to_string()))?;
+                if depth == 1 {
+                    self.lines.note_row(self.line);
+                }
                 items.push(self.value(depth + 1)?);
                 self.accept(",");
             }
@@ -83,7 +107,9 @@ impl<'a> SettingsReader<'a> {
                 bytes.push(byte);
                 at += length;
             }
-            self.take(at + 1);
+            if self.take(at + 1).contains(FOREIGN) {
+                return Err(self.error(NOT_UTF8));
+            }
         }
         String::from_utf8(bytes).map_err(|_| self.error("the text is not UTF-8"))
     }
@@ -108,8 +134,12 @@ impl<'a> SettingsReader<'a> {
         loop {
             self.take(self.rest.len() - self.rest.trim_start().len());
             let end = match self.rest.as_bytes() {
-                [b'#', ..] | [b'/', b'/', ..] => self.rest.find('\n'),
-                [b'/', b'*', ..] => self.rest[2..].find("*/").map(|at| at + 4),
+                [b'#', ..] | [b'/', b'/', ..] => self.rest.find(['\n', '\r']),
+                [b'/', b'*', ..] => {
+                    let end = self.rest[2..].find("*/").map(|at| at + 4);
+                    self.open_comment = end.is_none().then_some(self.line);
+                    end
+                }
                 _ => return self.rest.chars().next(),
             };
             self.take(end.unwrap_or(self.rest.len()));
@@ -161,6 +191,11 @@ fn value(tree: &Tree, indent: &str) -> String {
     let escaped = |sign: char| match sign {
         '"' | '\\' => format!("\\{sign}"),
         _ if sign.is_ascii_control() => format!("\\x{:02x}", u32::from(sign)),
+        FOREIGN => sign
+            .to_string()
+            .bytes()
+            .map(|byte| format!("\\x{byte:02x}"))
+            .collect(),
         _ => sign.to_string(),
     };
     let inner = format!("{indent}\t");
@@ -207,10 +242,16 @@ mod tests {
                 "a=1 a=2",
                 "line 1: a is given twice in the group that begins here",
             ),
+            ("a=1\n/* b=2", "line 2: the comment lacks its */"),
+            ("# \u{fdd0}\ra=1 /* \u{fdd0} */", r#"{"a":1}"#),
+            (
+                "\na=\"\u{fdd0}\"",
+                "line 2: the text is not UTF-8; save the file as UTF-8",
+            ),
             ("a=((((((((((", "line 1: nested too deeply"),
         ] {
-            let found =
-                parse(text).map(|settings| serde_json::to_string(&Tree::Group(settings)).unwrap());
+            let found = parse(text)
+                .map(|(settings, _)| serde_json::to_string(&Tree::Group(settings)).unwrap());
             assert_eq!(
                 found.unwrap_or_else(|error| error.to_string()),
                 expected,
@@ -228,7 +269,7 @@ mod tests {
                 ..Document::default()
             };
             assert_eq!(
-                Document::from_sections(parse(&write(&document)).unwrap()).unwrap(),
+                Document::from_sections(parse(&write(&document)).unwrap().0).unwrap(),
                 document
             );
         });

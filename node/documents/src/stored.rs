@@ -5,10 +5,11 @@ use quorumsql_raft::revisions::MASK;
 use quorumsql_raft::tables::{
     ColumnDescription, ModuleDescription, Schema, TableDescription, is_secret_variable,
 };
+use rusqlite::ffi::{SQLITE_CONSTRAINT_PRIMARYKEY, SQLITE_CONSTRAINT_UNIQUE};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params_from_iter};
 
-use super::{Cell, Document, DocumentError, MEMBERS, Row, VARIABLES, is_node_variable};
+use super::{Cell, Document, DocumentError, MEMBERS, Row, VARIABLES, is_node_variable, spelling};
 
 /// What [`complete`] makes of the mask. It is valid JSON, as the check of `attributes` demands.
 pub(super) const KEEP: &str = "\"********\"";
@@ -71,40 +72,80 @@ pub(super) fn complete(
     table: &'static TableDescription,
     rows: &[Row],
 ) -> Result<Vec<StoredRow>, DocumentError> {
-    let scratch = Connection::open_in_memory()?;
-    scratch.execute_batch(&format!("BEGIN; {}", table.ddl(Layer::Memory)))?;
+    let scratch = scratch(table)?;
     for (row, number) in rows.iter().zip(1..) {
         insert(&scratch, table, row).map_err(|problem| DocumentError::Row {
             table: table.name,
             number,
-            problem,
+            problem: problem.to_string(),
         })?;
     }
     Ok(self::rows(&scratch, table, Layer::Memory)?)
 }
 
-fn insert(scratch: &Connection, table: &TableDescription, row: &Row) -> Result<(), String> {
+/// An empty copy of `table`.
+pub(crate) fn scratch(table: &TableDescription) -> rusqlite::Result<Connection> {
+    let scratch = Connection::open_in_memory()?;
+    scratch.execute_batch(&format!("BEGIN; {}", table.ddl(Layer::Memory)))?;
+    Ok(scratch)
+}
+
+/// Why a table does not take a row.
+#[derive(thiserror::Error, Debug)]
+pub(crate) enum RowError {
+    /// Another row has its key.
+    #[error("{0}")]
+    Duplicate(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl From<rusqlite::Error> for RowError {
+    fn from(error: rusqlite::Error) -> Self {
+        match error.sqlite_error().map(|error| error.extended_code) {
+            Some(SQLITE_CONSTRAINT_PRIMARYKEY | SQLITE_CONSTRAINT_UNIQUE) => {
+                Self::Duplicate(error.to_string())
+            }
+            _ => Self::Invalid(error.to_string()),
+        }
+    }
+}
+
+/// Adds `row` to the [`scratch`] copy of `table`.
+pub(crate) fn insert(
+    scratch: &Connection,
+    table: &TableDescription,
+    row: &Row,
+) -> Result<(), RowError> {
     // A number that SQLite gives would depend on the row's position in the file.
     if row.is_empty()
         || (table.autoincrement && !matches!(row.get(table.primary_key[0]), Some(Some(_))))
     {
-        return Err(format!("{} is missing", table.primary_key[0]));
+        return Err(RowError::Invalid(format!(
+            "{} is missing",
+            table.primary_key[0]
+        )));
     }
     let (mut names, mut values) = (Vec::new(), Vec::new());
     for (name, cell) in row {
-        let column = table
-            .column(name)
-            .ok_or_else(|| format!("no column {name}; there are {}", table.column_list()))?;
+        let column = table.column(name).ok_or_else(|| {
+            RowError::Invalid(format!(
+                "no column {name}; there are {}",
+                table.column_list()
+            ))
+        })?;
         names.push(column.name);
         values.push(match cell.as_deref() {
             Some(MASK) if table.secrets.contains(&column.name) => Some(KEEP),
-            text if !is_integer(column) => text,
-            Some("true") => Some("1"),
-            Some("false") => Some("0"),
-            Some(text) if text.parse::<i64>().is_err() => {
-                return Err(format!("{name} must be an integer"));
+            Some(text) if is_integer(column) => {
+                let number = spelling::number(text);
+                if number.parse::<i64>().is_err() {
+                    return Err(RowError::Invalid(format!("{name} must be an integer")));
+                }
+                Some(number)
             }
-            number => number,
+            Some(text) => spelling::word(column, text).or(Some(text)),
+            None => None,
         });
     }
     let sql = format!(
@@ -117,7 +158,7 @@ fn insert(scratch: &Connection, table: &TableDescription, row: &Row) -> Result<(
         .prepare_cached(&sql)
         .and_then(|mut insert| insert.execute(params_from_iter(values)))
         .map(drop)
-        .map_err(|error| error.to_string())
+        .map_err(RowError::from)
 }
 
 impl Document {

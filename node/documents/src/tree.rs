@@ -29,19 +29,19 @@ impl Tree {
             .map_or_else(|| Self::Text(text.to_owned()), Self::Number)
     }
 
-    /// A group of single values; `place` names it in errors.
-    pub(super) fn into_row(self, place: &str) -> Result<Row, DocumentError> {
+    /// A group of single values. The error has the member that is wrong, if it is not the whole,
+    /// and what is expected.
+    pub(super) fn into_row(self) -> Result<Row, (Option<String>, &'static str)> {
         let Self::Group(members) = self else {
-            return Err(DocumentError::shape(place, "names with values"));
+            return Err((None, "names with values"));
         };
         let cell = |(name, tree)| match tree {
             Self::Null => Ok((name, None)),
             Self::Number(number) => Ok((name, Some(number.to_string()))),
             Self::Text(text) => Ok((name, Some(text))),
-            Self::List(_) | Self::Group(_) => Err(DocumentError::shape(
-                &format!("{place}, {name}"),
-                "a single value; put JSON in quotes",
-            )),
+            Self::List(_) | Self::Group(_) => {
+                Err((Some(name), "a single value; put JSON in quotes"))
+            }
         };
         members.into_iter().map(cell).collect()
     }
@@ -50,7 +50,10 @@ impl Tree {
 /// Refuses a group, beginning at `line`, in which one member would hide another.
 pub(super) fn check_unique(members: &[(String, Tree)], line: usize) -> Result<(), DocumentError> {
     let mut seen = HashSet::new();
-    match members.iter().find(|(name, _)| !seen.insert(name)) {
+    match members
+        .iter()
+        .find(|(name, _)| !seen.insert(name.to_ascii_lowercase()))
+    {
         Some((name, _)) => Err(DocumentError::syntax(
             line,
             format!("{name} is given twice in the group that begins here"),

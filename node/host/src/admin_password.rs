@@ -9,6 +9,9 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use crate::user_file;
+
+const MAX_FILE_BYTES: usize = 1 << 20;
 /// Bytes of randomness in a password that `init` makes.
 const RANDOM_BYTES: usize = 18;
 
@@ -17,19 +20,21 @@ pub fn kept_at(data_dir: &Path) -> PathBuf {
     data_dir.join("admin-password")
 }
 
-/// The content of a password file, without its end of line.
+/// The content of a password file, without the blanks and line ends behind it.
 pub fn read(file: &Path) -> anyhow::Result<String> {
-    let text =
-        fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let text = user_file::read(file, MAX_FILE_BYTES)
+        .and_then(user_file::require_utf8)
+        .with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(text.trim_ascii_end().to_owned())
 }
 
 /// The password that `init` has kept in `data_dir`; `None` on nodes that have joined.
 pub fn kept(data_dir: &Path) -> anyhow::Result<Option<String>> {
     let file = kept_at(data_dir);
-    match fs::exists(&file) {
-        Ok(true) => read(&file).map(Some),
-        Ok(false) => Ok(None),
+    // Not through `read`: every byte that `keep` has written is part of the password.
+    match fs::read_to_string(&file) {
+        Ok(text) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
     }
 }
@@ -127,6 +132,7 @@ mod tests {
             ("a\nb", false),
             ("*AB", false),
             (" a", false),
+            ("\u{feff}\r\n", false),
         ] {
             fs::write(&file, content).unwrap();
             assert_eq!(choose(Some(&file)).is_ok(), good, "{content:?}");

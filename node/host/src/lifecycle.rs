@@ -48,6 +48,7 @@ pub struct Lifecycle {
     started_at: SystemTime,
     shutdown: watch::Sender<u32>,
     longest_wait: Mutex<Option<Duration>>,
+    failure: Mutex<Option<String>>,
     orders: mpsc::Sender<Order>,
     inbox: Mutex<Option<mpsc::Receiver<Order>>>,
 }
@@ -70,6 +71,7 @@ impl Lifecycle {
             started_at: SystemTime::now(),
             shutdown: watch::Sender::new(0),
             longest_wait: Mutex::default(),
+            failure: Mutex::default(),
         }
     }
 
@@ -121,6 +123,18 @@ impl Lifecycle {
     /// Asks for an orderly end, as SIGTERM does; asking again hurries it.
     pub fn request_shutdown(&self) {
         self.shutdown.send_modify(|count| *count += 1);
+    }
+
+    /// Ends the process without a drain, and with `reason` as its error.
+    pub fn fail(&self, reason: String) {
+        *self.failure.lock() = Some(reason);
+        self.cut_waits(Duration::ZERO);
+        self.request_shutdown();
+    }
+
+    /// The reason given to [`Self::fail`].
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
     }
 
     /// No wait of the drain is to be longer than `most`.

@@ -56,6 +56,13 @@ pub(crate) const RULE_COLUMNS: [&str; 13] = [
     "log",
 ];
 
+/// Whether `value` in one of [`RULE_COLUMNS`] asks for something, rather than turning it off.
+pub(crate) fn asks_for_action(column: &str, value: &str) -> bool {
+    let zero_is_off =
+        column.starts_with("cache_") || ["sticky_conn", "delay", "log"].contains(&column);
+    !(value.is_empty() || (zero_is_off && value == "0"))
+}
+
 /// How LOAD treats the rows of a table whose feature is not built. The text says what is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum UnbuiltTable {

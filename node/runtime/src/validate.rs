@@ -20,6 +20,9 @@ impl Validator for RowValidator {
         for table in tables {
             warnings.extend(super::unbuilt::check(table)?);
             warnings.extend(super::unbuilt::ignored_values(table));
+            if matches!(table.table.as_str(), "mysql_servers" | "pgsql_servers") {
+                warnings.extend(check_hostnames(table)?);
+            }
             let protocol = if table.table.starts_with("pgsql_") {
                 Protocol::Pgsql
             } else {
@@ -91,6 +94,26 @@ impl Validator for RowValidator {
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
         quorumsql_documents::password_hashes::stored(table, column, clear)
     }
+}
+
+/// Warns of each `hostname` that no lookup will ever find.
+fn check_hostnames(table: &TableRows) -> Result<Vec<String>, String> {
+    let is_in_hosts = |sign: char| sign.is_ascii_alphanumeric() || "-_.:[]%".contains(sign);
+    let warnings = rows::each(table, |row| {
+        let host = row.text("hostname")?;
+        let mistake = match host.as_str() {
+            _ if host.starts_with('/') => None,
+            _ if !host.chars().all(is_in_hosts) => {
+                Some("is no name or address: it has a blank or another sign that those lack")
+            }
+            _ if host.matches(':').count() == 1 || host.contains("]:") => {
+                Some("is no name or address: the port belongs in the column port")
+            }
+            _ => None,
+        };
+        Ok(mistake.map(|mistake| row.error("hostname", mistake)))
+    })?;
+    Ok(warnings.into_iter().flatten().collect())
 }
 
 /// Warns of users of whom none can log in, and of a password that is meant for servers only.

@@ -2,8 +2,11 @@
 
 use std::env;
 use std::ffi::OsStr;
+use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixDatagram;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -50,8 +53,9 @@ impl Successor {
 
     async fn start_program(program: &OsStr, node: &Operator) -> anyhow::Result<Self> {
         let (channel, stdin) = Channel::pair()?;
-        let mut arguments = env::args_os()
-            .filter(|argument| argument != "--take-over" && argument != "--stop-with-parent");
+        let for_one_start = ["--take-over", "--stop-with-parent", "--reset-interfaces"];
+        let mut arguments =
+            env::args_os().filter(|argument| for_one_start.iter().all(|flag| argument != flag));
         let child = Command::new(program)
             .arg0(arguments.next().unwrap_or_default())
             .args(arguments)
@@ -149,10 +153,17 @@ impl Successor {
         let (Some(path), Some(pid)) = (env::var_os("NOTIFY_SOCKET"), self.child.id()) else {
             return;
         };
-        if let Err(error) = UnixDatagram::unbound()
-            .and_then(|socket| socket.send_to(format!("MAINPID={pid}").as_bytes(), path))
-        {
+        if let Err(error) = notify(&path, &format!("MAINPID={pid}")) {
             tracing::error!(%error, "systemd does not learn of the new process");
         }
     }
+}
+
+/// Sends `message` as sd_notify(3) does: a `socket` that begins with `@` has an abstract name.
+fn notify(socket: &OsStr, message: &str) -> io::Result<usize> {
+    let address = match socket.as_bytes() {
+        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
+        _ => SocketAddr::from_pathname(socket)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)
 }

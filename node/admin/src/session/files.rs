@@ -51,14 +51,13 @@ impl AdminSession {
         let unreadable = format!("Unable to open or parse config file {}", path.display());
         let read =
             blocking(move || proxysql::file::read(&path, FileScope::Below(&directory))).await;
-        let mut document = read
-            .map_err(|why| handler_error(format!("{unreadable}: {why}")))?
-            .document;
-        document.restrict(modules);
-        let Import { document, findings } = proxysql::adapt(Import {
-            document,
-            findings: Vec::new(),
-        });
+        let refuse = |why: String| handler_error(format!("{unreadable}: {why}"));
+        let mut import = read.map_err(refuse)?;
+        import.restrict(modules);
+        import.check().map_err(|why| refuse(why.to_string()))?;
+        let Import {
+            document, findings, ..
+        } = proxysql::adapt(import);
         findings
             .iter()
             .for_each(|finding| self.warn(finding.to_string()));

@@ -137,10 +137,13 @@ impl AdminSession {
         let at_start = schema
             .variable(&name)
             .is_some_and(|variable| variable.restart);
-        let is_unbuilt = value.is_some()
-            && schema
+        let is_unbuilt =
+            schema
                 .variable(&name)
-                .is_some_and(|variable| !variable.is_effective());
+                .zip(value.as_deref())
+                .is_some_and(|(variable, value)| {
+                    quorumsql_documents::unbuilt::is_unmet(variable, value)
+                });
         self.submit(Op::NodeOverride {
             node_id,
             name: name.clone(),

@@ -8,17 +8,18 @@ use std::time::Duration;
 use anyhow::Context as _;
 use mysql_async::OptsBuilder;
 use quorumsql_documents::import::{FileScope, Finding, Import, pgbouncer, proxysql};
-use quorumsql_documents::yaml;
+use quorumsql_documents::{unbuilt, yaml};
 use quorumsql_host::admin_password;
 use quorumsql_proto::admin::{ApplyRequest, CommitOptions, CommitResponse};
 use quorumsql_raft::command::Layer;
 use serde::Serialize;
+use tonic::Status;
 
 use super::{answer, client, options, print, text, warn, write};
 use crate::args::GrpcArgs;
 use crate::args::config::{ImportArgs, ImportSource, SourceLayer};
 use crate::exit::ExitError;
-use crate::pxc_handler;
+use crate::{line, pxc_handler};
 
 /// For reading a running ProxySQL.
 const READ_TIME: Duration = Duration::from_secs(120);
@@ -35,7 +36,7 @@ pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow:
     let (mut import, args, name) = match source {
         ImportSource::PxcHandler { file } => return write(&pxc_handler::import(file)?),
         ImportSource::ProxysqlConfig { file, import } => (
-            proxysql::migrate(proxysql::file::read(file, FileScope::Anywhere)?),
+            proxysql::migrate_file(proxysql::file::read(file, FileScope::Anywhere)?),
             import,
             file.display().to_string(),
         ),
@@ -84,6 +85,7 @@ pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow:
             "--skip {name}: the source has no such table or variable"
         );
     }
+    import.check()?;
     if let Some(path) = &args.write {
         let file = File::options()
             .write(true)
@@ -93,6 +95,7 @@ pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow:
         let written =
             file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
         written.with_context(|| format!("cannot write {}", path.display()))?;
+        warn(unbuilt::warning(&import.document, |_| true).as_slice());
         return report(&import, None, args);
     }
     submit(connection, &import, args, &name).await
@@ -132,7 +135,8 @@ async fn submit(
         options,
         discard_staged: false,
     };
-    let done = answer(client(connection).await?.apply(request).await);
+    let response = client(connection).await?.apply(request).await;
+    let done = answer(response.map_err(without_line));
     report(import, done.as_ref().ok(), args)?;
     warn(&done?.warnings);
     anyhow::ensure!(
@@ -142,6 +146,15 @@ async fn submit(
         )
     );
     Ok(())
+}
+
+/// The node counts the lines of the converted document, which the user has never seen.
+fn without_line(status: Status) -> Status {
+    let located = status.message().strip_prefix("line ");
+    match located.and_then(|rest| rest.split_once(": ")) {
+        Some((_, cause)) => Status::new(status.code(), cause),
+        None => status,
+    }
 }
 
 fn report(import: &Import, plan: Option<&CommitResponse>, args: &ImportArgs) -> anyhow::Result<()> {
@@ -155,7 +168,7 @@ fn report(import: &Import, plan: Option<&CommitResponse>, args: &ImportArgs) -> 
             report
                 .findings
                 .iter()
-                .map(|finding| format!("{finding}\n"))
+                .map(|finding| line(&finding.to_string()))
                 .chain(report.plan.map(text::commit))
                 .collect()
         },

@@ -5,8 +5,11 @@ mod sql;
 mod text;
 
 use std::io::{self, Write as _};
+use std::path::Path;
 
 use anyhow::Context as _;
+use quorumsql_documents::yaml;
+use quorumsql_host::user_file;
 use quorumsql_proto::admin::config_client::ConfigClient;
 use quorumsql_proto::admin::{
     ApplyRequest, Changes, CommitOptions, CommitResponse, DiffRequest, GetConfigRequest,
@@ -16,7 +19,7 @@ use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use serde::Serialize;
 
 use super::exit::ExitError;
-use super::{Connection, connect_for};
+use super::{Connection, connect_for, line, warn};
 use crate::args::GrpcArgs;
 use crate::args::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb, Format};
 
@@ -25,10 +28,8 @@ pub(super) async fn run(connection: &GrpcArgs, command: &ConfigCommand) -> anyho
         ConfigCommand::Apply {
             apply: args,
             output,
-        } => apply(client(connection).await?, args, output.format).await,
-        ConfigCommand::Config { verb, output } => {
-            config(client(connection).await?, verb, output.format).await
-        }
+        } => apply(connection, args, output.format).await,
+        ConfigCommand::Config { verb, output } => config(connection, verb, output.format).await,
         ConfigCommand::Import(source) => import::run(connection, source).await,
         ConfigCommand::Sql { execute, output } => {
             sql::run(connection, execute.clone(), output.format).await
@@ -41,13 +42,10 @@ async fn client(connection: &GrpcArgs) -> anyhow::Result<ConfigClient<Connection
         .max_decoding_message_size(MAX_DOCUMENT_BYTES))
 }
 
-async fn config(
-    mut client: ConfigClient<Connection>,
-    verb: &ConfigVerb,
-    format: Format,
-) -> anyhow::Result<()> {
+async fn config(connection: &GrpcArgs, verb: &ConfigVerb, format: Format) -> anyhow::Result<()> {
+    let client = async || client(connection).await;
     match verb {
-        ConfigVerb::Apply(args) => apply(client, args, format).await,
+        ConfigVerb::Apply(args) => apply(connection, args, format).await,
         ConfigVerb::Get {
             modules,
             from,
@@ -60,7 +58,7 @@ async fn config(
                 with_defaults: *with_defaults,
                 json,
             };
-            let got = answer(client.get(request).await)?;
+            let got = answer(client().await?.get(request).await)?;
             warn(&got.warnings);
             write(&if json {
                 got.document
@@ -75,7 +73,8 @@ async fn config(
             exit_code,
         } => {
             let diff = answer(
-                client
+                client()
+                    .await?
                     .diff(DiffRequest {
                         modules: modules.clone(),
                         from: from.clone(),
@@ -93,7 +92,8 @@ async fn config(
         }
         ConfigVerb::History { module, limit } => {
             let history = answer(
-                client
+                client()
+                    .await?
                     .history(HistoryRequest {
                         module: module.clone().unwrap_or_default(),
                         limit: *limit,
@@ -120,14 +120,14 @@ async fn config(
                 module: module.clone().unwrap_or_default(),
                 options,
             };
-            print_commit(format, &answer(client.rollback(request).await)?)
+            print_commit(format, &answer(client().await?.rollback(request).await)?)
         }
         ConfigVerb::Watch { module, after } => {
             let request = WatchRequest {
                 module: module.clone().unwrap_or_default(),
                 after_revision: *after,
             };
-            let mut revisions = answer(client.watch(request).await)?;
+            let mut revisions = answer(client().await?.watch(request).await)?;
             while let Some(revision) = revisions.message().await.map_err(ExitError::from)? {
                 print(format, &revision, text::revision)?;
             }
@@ -136,23 +136,16 @@ async fn config(
     }
 }
 
-async fn apply(
-    mut client: ConfigClient<Connection>,
-    args: &ApplyArgs,
-    format: Format,
-) -> anyhow::Result<()> {
-    let document = if args.file.as_os_str() == "-" {
-        io::read_to_string(io::stdin())
-    } else {
-        std::fs::read_to_string(&args.file)
-    };
-    let document = document.with_context(|| format!("cannot read {}", args.file.display()))?;
+async fn apply(connection: &GrpcArgs, args: &ApplyArgs, format: Format) -> anyhow::Result<()> {
+    let document = read_document(&args.file)
+        .with_context(|| format!("cannot read {}", args.file.display()))?;
     let options = Some(CommitOptions {
         dry_run: args.dry_run,
         ..options(&args.commit)
     });
     let done = answer(
-        client
+        client(connection)
+            .await?
             .apply(ApplyRequest {
                 document,
                 options,
@@ -166,6 +159,16 @@ async fn apply(
     } else {
         Ok(())
     }
+}
+
+fn read_document(file: &Path) -> anyhow::Result<String> {
+    let text = if file.as_os_str() == "-" {
+        user_file::read_from(io::stdin(), MAX_DOCUMENT_BYTES)?
+    } else {
+        user_file::read(file, MAX_DOCUMENT_BYTES)?
+    };
+    yaml::check_encoding(&text)?;
+    Ok(text)
 }
 
 fn options(args: &CommitArgs) -> CommitOptions {
@@ -203,17 +206,11 @@ fn print<T: Serialize>(
 ) -> anyhow::Result<()> {
     write(&match format {
         Format::Text => text(answer),
-        Format::Json => serde_json::to_string(answer)? + "\n",
+        Format::Json => line(&serde_json::to_string(answer)?),
     })
 }
 
 /// Unlike `print!`, this does not panic when the reader of a pipe has left.
 fn write(text: &str) -> anyhow::Result<()> {
     Ok(io::stdout().write_all(text.as_bytes())?)
-}
-
-fn warn(warnings: &[String]) {
-    warnings
-        .iter()
-        .for_each(|warning| eprintln!("warning: {warning}"));
 }

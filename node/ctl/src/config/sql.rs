@@ -1,5 +1,7 @@
 //! `ctl sql`
 
+use anyhow::Context as _;
+use quorumsql_host::user_file;
 use quorumsql_proto::admin::sql_client::SqlClient;
 use quorumsql_proto::admin::{ExecuteRequest, SqlResult};
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
@@ -8,14 +10,21 @@ use serde_json::json;
 use super::{answer, warn, write};
 use crate::args::GrpcArgs;
 use crate::args::config::Format;
-use crate::{columns, connect_for};
+use crate::{columns, connect_for, line};
+
+/// The most that the service Sql takes in one call.
+const MAX_SQL_BYTES: usize = 4 << 20;
 
 pub(super) async fn run(
     connection: &GrpcArgs,
     sql: Option<String>,
     format: Format,
 ) -> anyhow::Result<()> {
-    let sql = sql.map_or_else(|| std::io::read_to_string(std::io::stdin()), Ok)?;
+    let from_input =
+        || user_file::read_from(std::io::stdin(), MAX_SQL_BYTES).and_then(user_file::require_utf8);
+    let sql = sql
+        .map_or_else(from_input, Ok)
+        .context("cannot read the statements")?;
     let mut client = SqlClient::new(connect_for(connection, CALL_TIME).await?)
         .max_decoding_message_size(MAX_DOCUMENT_BYTES);
     for result in answer(client.execute(ExecuteRequest { sql }).await)?.results {
@@ -39,10 +48,8 @@ fn render(result: SqlResult, format: Format) -> String {
     match format {
         Format::Json => {
             let rows: Vec<Vec<_>> = rows.map(Iterator::collect).collect();
-            format!(
-                "{}\n",
-                json!({ "columns": names, "rows": rows, "affected": affected, "info": info, "warnings": warnings })
-            )
+            let answer = json!({ "columns": names, "rows": rows, "affected": affected, "info": info, "warnings": warnings });
+            line(&answer.to_string())
         }
         Format::Text if !names.is_empty() => {
             let names: Vec<_> = names.iter().map(String::as_str).collect();
@@ -55,6 +62,6 @@ fn render(result: SqlResult, format: Format) -> String {
             )
         }
         Format::Text if info.is_empty() => format!("OK, {affected} affected\n"),
-        Format::Text => format!("OK, {info}\n"),
+        Format::Text => line(&format!("OK, {info}")),
     }
 }

@@ -4,7 +4,7 @@ use quorumsql_proto::admin::{
     Changes, ColumnChange, CommitResponse, Revision, RowChange, TableChanges,
 };
 
-use crate::columns;
+use crate::{columns, line};
 
 pub(super) fn commit(done: &CommitResponse) -> String {
     let outcome = if done.committed {
@@ -67,12 +67,8 @@ fn row(change: &RowChange) -> String {
         ),
         _ => format!("  {name}={}", value(new.as_deref().or(old.as_deref()))),
     };
-    format!(
-        "  {} {}{}\n",
-        change.op,
-        change.key,
-        change.columns.iter().map(column).collect::<String>()
-    )
+    let columns: String = change.columns.iter().map(column).collect();
+    line(&format!("  {} {}{columns}", change.op, change.key))
 }
 
 fn value(text: Option<&str>) -> String {
@@ -113,10 +109,9 @@ pub(super) fn revision(revision: &Revision) -> String {
     } else {
         format!(" ({comment})")
     };
-    format!(
-        "revision {number} at {time} by {actor}@{client_addr}: {statement}{comment}\n{}\n",
-        changes(revision.changes.as_ref())
-    )
+    let head =
+        format!("revision {number} at {time} by {actor}@{client_addr}: {statement}{comment}");
+    line(&head) + &changes(revision.changes.as_ref()) + "\n"
 }
 
 fn cells(revision: &Revision) -> Vec<String> {

@@ -7,6 +7,7 @@ mod settings;
 use std::path::Path;
 
 use anyhow::Context as _;
+use quorumsql_host::{toml_file, user_file};
 
 use self::settings::HandlerSettings;
 
@@ -24,8 +25,8 @@ const ATTRIBUTES: [&str; 8] = [
 
 /// The statements, with comments on all that differs from the handler.
 pub(super) fn import(file: &Path) -> anyhow::Result<String> {
-    let text =
-        std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = user_file::read(file, toml_file::MAX_BYTES)
+        .with_context(|| format!("cannot read {}", file.display()))?;
     Ok(script(
         &HandlerSettings::parse(&text).with_context(|| file.display().to_string())?,
     ))

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, anyhow, ensure};
+use quorumsql_host::{toml_file, user_file};
 use toml::{Table, Value};
 
 /// What the file says. A missing key has the value that version 1.5 of the program gives it: 0 or false, but for the two ranges.
@@ -70,7 +71,7 @@ impl HandlerSettings {
             interval_ms: keys
                 .number("global.daemonInterval", 604_800_000)?
                 .unwrap_or(0),
-            unused: keys.0.into_values().map(|(name, _)| name).collect(),
+            unused: keys.unread.into_values().map(|(name, _)| name).collect(),
         };
         ensure!(
             !single_primary || settings.max_writers == 1,
@@ -94,19 +95,24 @@ impl HandlerSettings {
 /// A hostgroup plus a range still fits the tables.
 const MAX_HOSTGROUP: u32 = 1_000_000_000;
 
-/// The keys that are not read yet, by their names in lower case (the program ignores case): name as written, and value.
-struct Keys(BTreeMap<String, (String, Value)>);
+/// The keys of the file.
+struct Keys {
+    text: String,
+    /// By their names in lower case (the program ignores case): name as written, and value.
+    unread: BTreeMap<String, (String, Value)>,
+}
 
 impl Keys {
     fn parse(text: &str) -> anyhow::Result<Self> {
-        let sections: Table = toml::from_str(text).map_err(|error| {
-            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            anyhow!(
-                "line {} is not TOML: {}",
-                before.filter(|byte| *byte == b'\n').count() + 1,
-                error.message()
-            )
+        let text = toml_file::lower_booleans(text);
+        let sections: Table = toml::from_str(&text).map_err(|error| {
+            let line = user_file::line_at(&text, error.span().map_or(0, |span| span.start));
+            anyhow!("line {line} is not TOML: {}", error.message())
         })?;
+        ensure!(
+            !sections.is_empty(),
+            "nothing to import: the file has no settings"
+        );
         let mut keys = BTreeMap::new();
         for (section, table) in &sections {
             for (key, value) in table
@@ -114,14 +120,23 @@ impl Keys {
                 .with_context(|| format!("{section} stands outside a section"))?
             {
                 let name = format!("{section}.{key}");
-                keys.insert(name.to_lowercase(), (name, value.clone()));
+                let twice = keys.insert(name.to_lowercase(), (name.clone(), value.clone()));
+                ensure!(twice.is_none(), "{} is given twice", name.escape_debug());
             }
         }
-        Ok(Self(keys))
+        Ok(Self { text, unread: keys })
     }
 
     fn take(&mut self, key: &str) -> Option<Value> {
-        self.0.remove(&key.to_lowercase()).map(|(_, value)| value)
+        self.unread
+            .remove(&key.to_lowercase())
+            .map(|(_, value)| value)
+    }
+
+    /// `key` with its line, for an error.
+    fn place(&self, key: &str) -> String {
+        toml_file::line_of(&self.text, key)
+            .map_or_else(|| key.to_owned(), |line| format!("line {line}: {key}"))
     }
 
     fn number(&mut self, key: &str, max: u32) -> anyhow::Result<Option<u32>> {
@@ -132,7 +147,9 @@ impl Keys {
         };
         self.take(key)
             .map(|value| {
-                within(value).with_context(|| format!("{key} must be a number from 0 to {max}"))
+                within(value).with_context(|| {
+                    format!("{} must be a number from 0 to {max}", self.place(key))
+                })
             })
             .transpose()
     }
@@ -140,7 +157,7 @@ impl Keys {
     fn flag(&mut self, key: &str) -> anyhow::Result<bool> {
         self.take(key)
             .map_or(Some(false), |value| value.as_bool())
-            .with_context(|| format!("{key} must be true or false"))
+            .with_context(|| format!("{} must be true or false", self.place(key)))
     }
 }
 
@@ -161,10 +178,10 @@ mod tests {
             ),
             (
                 "hgW = 1\nhgR = 2\nfailBack = 1",
-                "pxccluster.failBack must be true or false",
+                "line 4: pxccluster.failBack must be true or false",
             ),
             (
-                "HGW = 1\nhgr = 2\nsinglePrimary = true\nmaxNumWriters = 2",
+                "HGW = 1\nhgr = 2\nsinglePrimary = True\nmaxNumWriters = 2",
                 "contradicts",
             ),
             ("hgW = 1\npassword = \"secret", "line 3 is not TOML"),

@@ -1,18 +1,20 @@
 //! Configuration files that include other files.
 
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use quorumsql_host::programs::file_below;
+use quorumsql_host::user_file::{self, FileError};
 
 use super::ImportError;
 use crate::DocumentError;
 
 /// Of a file with all that it includes.
-const MAX_BYTES: u64 = 64 << 20;
+const MAX_BYTES: usize = 64 << 20;
 /// As in libconfig and PgBouncer.
 const MAX_INCLUDE_DEPTH: usize = 10;
+/// Of all includes together. A file counts each time that it is included.
+const MAX_INCLUDES: usize = 1000;
 
 /// Which files an import may open.
 #[derive(Clone, Copy)]
@@ -27,9 +29,21 @@ pub enum FileScope<'a> {
 #[derive(Default)]
 pub(super) struct SourceText {
     pub(super) text: String,
-    files: Vec<PathBuf>,
-    /// For each line of `text`: its file, as a position in `files`, and its number there.
-    origins: Vec<(usize, usize)>,
+    /// The lines of `text`.
+    line_count: usize,
+    /// The parts of `text`, in order.
+    parts: Vec<Part>,
+    includes: usize,
+    bytes_read: usize,
+}
+
+/// Consecutive lines of one file.
+struct Part {
+    file: PathBuf,
+    /// The number of its first line in the file.
+    first_in_file: usize,
+    /// The number of its first line in the whole text.
+    first_in_text: usize,
 }
 
 impl SourceText {
@@ -39,51 +53,107 @@ impl SourceText {
         directive: &str,
         scope: FileScope<'_>,
     ) -> Result<Self, ImportError> {
-        let mut source = Self::default();
-        source.append(path, directive, scope, 0)?;
+        let (mut source, text) = (Self::default(), read(path, scope)?);
+        source.bytes_read = text.len();
+        source.append(path, &text, directive, scope, 0)?;
         Ok(source)
     }
 
     fn append(
         &mut self,
         path: &Path,
+        text: &str,
         directive: &str,
         scope: FileScope<'_>,
         depth: usize,
     ) -> Result<(), ImportError> {
-        if depth > MAX_INCLUDE_DEPTH || self.text.len() as u64 > MAX_BYTES {
-            return Err(ImportError::File(
-                path.to_owned(),
-                io::Error::other("includes are nested too deeply, or exceed 64 MiB"),
-            ));
+        self.begin_part(path, 1);
+        if !text.contains(directive) {
+            self.push(text);
+            return Ok(());
         }
-        let file = self.files.len();
-        self.files.push(path.to_owned());
-        for (line, number) in read(path, scope)?.split_terminator('\n').zip(1..) {
-            if let Some(name) = line.trim_start().strip_prefix(directive) {
-                self.append(
-                    &path.with_file_name(name.split('"').nth(1).unwrap_or(name.trim())),
-                    directive,
-                    scope,
-                    depth + 1,
-                )?;
-            } else {
-                self.text.extend([line, "\n"]);
-                self.origins.push((file, number));
-            }
+        for (line, number) in text.split_inclusive('\n').zip(1..) {
+            let Some(name) = line.trim_start().strip_prefix(directive) else {
+                self.push(line);
+                continue;
+            };
+            let included = path.with_file_name(name.split('"').nth(1).unwrap_or(name.trim()));
+            let text = self.include(&included, scope, depth).map_err(|problem| {
+                ImportError::Content(path.to_owned(), DocumentError::syntax(number, problem))
+            })?;
+            self.append(&included, &text, directive, scope, depth + 1)?;
+            self.begin_part(path, number + 1);
         }
         Ok(())
     }
 
+    /// The text of an included file, or why there is none.
+    fn include(
+        &mut self,
+        path: &Path,
+        scope: FileScope<'_>,
+        depth: usize,
+    ) -> Result<String, String> {
+        self.includes += 1;
+        if depth == MAX_INCLUDE_DEPTH {
+            return Err(format!(
+                "includes are nested too deeply: more than {MAX_INCLUDE_DEPTH} levels"
+            ));
+        }
+        if self.includes > MAX_INCLUDES {
+            return Err(format!("more than {MAX_INCLUDES} includes"));
+        }
+        let text = read(path, scope).map_err(|error| error.to_string())?;
+        self.bytes_read += text.len();
+        if self.bytes_read > MAX_BYTES {
+            return Err(format!(
+                "the files are larger than {} MiB together",
+                MAX_BYTES >> 20
+            ));
+        }
+        Ok(text)
+    }
+
+    fn begin_part(&mut self, file: &Path, first_in_file: usize) {
+        self.parts.push(Part {
+            file: file.to_owned(),
+            first_in_file,
+            first_in_text: self.line_count + 1,
+        });
+    }
+
+    /// Adds whole lines.
+    fn push(&mut self, lines: &str) {
+        self.text.push_str(lines);
+        self.line_count += lines.matches('\n').count();
+        if !lines.is_empty() && !lines.ends_with('\n') {
+            self.push("\n");
+        }
+    }
+
+    /// The file and the line that a line of `text` came from.
+    fn origin(&self, line: usize) -> (&Path, usize) {
+        let line = line.min(self.line_count).max(1);
+        let part = &self.parts[self
+            .parts
+            .partition_point(|part| part.first_in_text <= line)
+            - 1];
+        (&part.file, part.first_in_file + line - part.first_in_text)
+    }
+
+    /// A line of `text` as `FILE: line N`, for a finding.
+    pub(super) fn place(&self, line: usize) -> String {
+        let (file, line) = self.origin(line);
+        format!("{}: line {line}", file.display())
+    }
+
     /// An error in `text`, with the file and the line that it came from.
     pub(super) fn locate(&self, mut error: DocumentError) -> ImportError {
-        let mut file = 0;
-        if let DocumentError::Syntax { line, .. } = &mut error
-            && let Some(origin) = self.origins.get(*line - 1).or(self.origins.last())
-        {
-            (file, *line) = *origin;
+        let mut file = self.parts[0].file.as_path();
+        if let DocumentError::Syntax { line, .. } = &mut error {
+            (file, *line) = self.origin(*line);
         }
-        ImportError::Content(self.files[file].clone(), error)
+        ImportError::Content(file.to_owned(), error)
     }
 }
 
@@ -92,23 +162,15 @@ pub(super) fn read(path: &Path, scope: FileScope<'_>) -> Result<String, ImportEr
     let allowed = match scope {
         FileScope::Anywhere => Ok(path.to_owned()),
         FileScope::Below(directory) => file_below(directory, path).ok_or_else(|| {
-            io::Error::other(format!(
+            FileError::Io(io::Error::other(format!(
                 "it is missing, or not a file below [node] import_dir ({})",
                 directory.display()
-            ))
+            )))
         }),
     };
-    let text = allowed
-        .and_then(File::open)
-        .and_then(|file| io::read_to_string(file.take(MAX_BYTES + 1)));
-    let text = text.and_then(|text| {
-        if text.len() as u64 > MAX_BYTES {
-            Err(io::Error::other("larger than 64 MiB"))
-        } else {
-            Ok(text)
-        }
-    });
-    text.map_err(|error| ImportError::File(path.to_owned(), error))
+    allowed
+        .and_then(|file| user_file::read(&file, MAX_BYTES))
+        .map_err(|error| ImportError::File(path.to_owned(), error))
 }
 
 #[cfg(test)]
@@ -132,6 +194,7 @@ mod tests {
                 .to_string()
                 .ends_with("/inner: line 2: wrong")
         );
+        assert!(source.place(4).ends_with("/outer: line 3"));
         std::fs::write(&inner, "@include outer").unwrap();
         assert!(
             SourceText::read(&outer, "@include", FileScope::Anywhere)

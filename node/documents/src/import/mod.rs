@@ -6,13 +6,16 @@ mod files;
 pub mod pgbouncer;
 pub mod proxysql;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use quorumsql_raft::tables::Schema;
+use quorumsql_host::user_file::FileError;
+use quorumsql_raft::tables::{ModuleDescription, Schema};
 use serde::Serialize;
 
-use crate::{Document, DocumentError};
+pub use crate::limits::Excess;
+use crate::{Document, DocumentError, spelling};
 pub use files::FileScope;
 
 /// A source in our terms.
@@ -22,6 +25,10 @@ pub struct Import {
     pub document: Document,
     /// What the operator should know about the rest.
     pub findings: Vec<Finding>,
+    /// Mistakes by table. They fail the import unless the table is skipped.
+    mistakes: Vec<(String, ImportError)>,
+    /// `FILE: line N` of variables, if the source is a file.
+    places: BTreeMap<String, String>,
 }
 
 /// Something that is not the same here as in the source.
@@ -54,7 +61,13 @@ pub enum FindingClass {
 pub enum ImportError {
     /// A file cannot be read.
     #[error("cannot read {0}: {1}")]
-    File(PathBuf, std::io::Error),
+    File(PathBuf, FileError),
+    /// A file has nothing but comments.
+    #[error("{0}: nothing to import: the file has no settings")]
+    Empty(PathBuf),
+    /// A database or a running ProxySQL exceeds a limit.
+    #[error("the source has {0}")]
+    TooLarge(Excess),
     /// A file has a mistake.
     #[error("{0}: {1}")]
     Content(PathBuf, DocumentError),
@@ -79,7 +92,40 @@ pub enum ImportError {
     Unsteady,
 }
 
+impl From<Document> for Import {
+    fn from(document: Document) -> Self {
+        Self {
+            document,
+            ..Self::default()
+        }
+    }
+}
+
 impl Import {
+    /// Fails with the first mistake in a table that was not skipped.
+    pub fn check(&mut self) -> Result<(), ImportError> {
+        self.mistakes
+            .drain(..)
+            .next()
+            .map_or(Ok(()), |(_, error)| Err(error))
+    }
+
+    /// Drops what belongs to other modules, with its findings and mistakes.
+    pub fn restrict(&mut self, modules: &[&ModuleDescription]) {
+        let belongs = |section: &str| {
+            let variables = section
+                .strip_suffix("_variables")
+                .map(|prefix| format!("{prefix}-"));
+            modules.iter().any(|module| match module.variable_prefix {
+                Some(prefix) => variables.as_deref() == Some(prefix),
+                None => module.tables.contains(&section),
+            })
+        };
+        self.document.restrict(modules);
+        self.findings.retain(|finding| belongs(&finding.subject));
+        self.mistakes.retain(|(section, _)| belongs(section));
+    }
+
     /// Whether the operator must accept the report before the document is applied.
     pub fn needs_consent(&self) -> bool {
         self.findings
@@ -89,11 +135,11 @@ impl Import {
 
     /// Leaves out a table or a variable, with its findings; `false` if there is none of that name.
     pub fn skip(&mut self, name: &str) -> bool {
-        let reported = self
+        let findings = self
             .findings
-            .extract_if(.., |finding| finding.subject == name)
-            .count()
-            > 0;
+            .extract_if(.., |finding| finding.subject == name);
+        let mistakes = self.mistakes.extract_if(.., |(table, _)| table == name);
+        let reported = findings.count() + mistakes.count() > 0;
         self.document.tables.remove(name).is_some()
             || self.document.variables.remove(name).is_some()
             || reported
@@ -109,13 +155,14 @@ impl Import {
 
     /// Takes a variable if its value is valid here.
     fn set(&mut self, name: &str, value: String) {
-        match Schema::newest().check_variable(name, &value) {
-            Ok(()) => drop(self.document.variables.insert(name.to_owned(), value)),
-            Err(why) => self.report(
-                FindingClass::NeedsDecision,
-                name,
-                format!("left out: {why}"),
-            ),
+        let (name, value) = spelling::variable(name.to_owned(), value);
+        match Schema::newest().check_variable(&name, &value) {
+            Ok(()) => drop(self.document.variables.insert(name, value)),
+            Err(why) => {
+                let place = self.places.get(&name).map(|place| format!("{place}: "));
+                let explanation = format!("left out: {}{why}", place.unwrap_or_default());
+                self.report(FindingClass::NeedsDecision, &name, explanation);
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use quorumsql_raft::tables::{
 use super::stored::{self, StoredRow};
 use super::{Document, DocumentError, MEMBERS, VARIABLES, is_loadable_variable, is_node_variable};
 use crate::password_hashes::is_hash_of;
+use crate::spelling;
 
 /// Far below SQLite's limit of parameters for the widest table.
 const ROWS_PER_STATEMENT: usize = 200;
@@ -52,7 +53,7 @@ impl DocumentPlan {
         goal: Goal,
         read: impl Fn(&'static TableDescription, Layer) -> rusqlite::Result<Vec<StoredRow>>,
     ) -> Result<Self, DocumentError> {
-        check_names(schema, document).map_err(DocumentError::Refused)?;
+        check_names(schema, document)?;
         let mut plan = Self::default();
         for module in schema
             .modules
@@ -75,6 +76,9 @@ impl DocumentPlan {
                 };
                 for (key, mut row) in by_key(module, table, given_rows(document, table)?) {
                     keep_secrets(table, &mut row, base.get(&key))?;
+                    if let Some(stored) = base.get(&key) {
+                        spelling::keep_stored(table, &mut row, stored);
+                    }
                     if table
                         .position("password")
                         .is_some_and(|at| row[at] == Value::Null)
@@ -155,37 +159,39 @@ impl DocumentPlan {
     }
 }
 
-fn check_names(schema: &Schema, document: &Document) -> Result<(), String> {
-    let has = |schema: &Schema, table: &str| {
-        schema
-            .modules
-            .iter()
-            .any(|module| module.tables.contains(&table))
-    };
-    for table in document.tables.keys() {
-        match table.as_str() {
-            MEMBERS => {
-                return Err(format!(
-                    "{MEMBERS} follows the cluster's members and cannot be part of a document"
-                ));
-            }
-            _ if has(schema, table) => {}
-            _ if has(Schema::newest(), table) => {
-                return Err(needs_upgrade(&format!("table {table}")));
-            }
-            _ => return Err(format!("no such configuration table: {table}")),
-        }
+fn check_names(schema: &Schema, document: &Document) -> Result<(), DocumentError> {
+    for name in document.tables.keys() {
+        check_table(schema, name).map_err(|problem| DocumentError::refused(name, problem))?;
     }
-    for (name, value) in &document.variables {
-        schema.check_variable(name, value)?;
-        if !is_loadable_variable(name) {
-            return Err(format!("{name} belongs to no module of this version"));
-        }
-        if is_node_variable(name) {
-            return Err(format!(
-                "{name} cannot be part of a document: each node has its own, see its bootstrap file"
-            ));
-        }
+    document.variables.iter().try_for_each(|(name, value)| {
+        check_variable(schema, name, value).map_err(|problem| DocumentError::refused(name, problem))
+    })
+}
+
+fn check_table(schema: &Schema, table: &str) -> Result<(), String> {
+    let has = |schema: &Schema| {
+        let mut modules = schema.modules.iter();
+        modules.any(|module| module.tables.contains(&table))
+    };
+    match table {
+        MEMBERS => Err(format!(
+            "{MEMBERS} follows the cluster's members and cannot be part of a document"
+        )),
+        _ if has(schema) => Ok(()),
+        _ if has(Schema::newest()) => Err(needs_upgrade(&format!("table {table}"))),
+        _ => Err(format!("no such configuration table: {table}")),
+    }
+}
+
+fn check_variable(schema: &Schema, name: &str, value: &str) -> Result<(), String> {
+    schema.check_variable(name, value)?;
+    if !is_loadable_variable(name) {
+        return Err(format!("{name} belongs to no module of this version"));
+    }
+    if is_node_variable(name) {
+        return Err(format!(
+            "{name} cannot be part of a document: each node has its own, see its bootstrap file"
+        ));
     }
     Ok(())
 }
@@ -268,10 +274,13 @@ fn keep_secrets(
         };
         if keeps {
             let missing = || {
-                DocumentError::Refused(format!(
-                    "{} ('{name}'): {column} is {MASK}, but a new row needs the value",
-                    table.name
-                ))
+                DocumentError::refused(
+                    table.name,
+                    format!(
+                        "{} ('{name}'): {column} is {MASK}, but a new row needs the value",
+                        table.name
+                    ),
+                )
             };
             row[at] = present.ok_or_else(missing)?.clone();
         }

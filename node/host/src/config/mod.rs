@@ -4,6 +4,7 @@
 //! replicated variable. Unknown keys are errors, in the file and in the environment.
 
 mod environment;
+mod listeners;
 mod sections;
 mod span;
 
@@ -17,6 +18,9 @@ pub use self::sections::{
     OtelSection, RaftSection, TlsSection, is_loopback,
 };
 pub use self::span::Span;
+use crate::telemetry::normalize_level;
+use crate::toml_file;
+use crate::user_file::{self, FileError};
 
 /// Where the file is when `--config` does not say.
 pub(crate) const DEFAULT_FILE: &str = "/etc/quorumsql/quorumsql.toml";
@@ -52,7 +56,7 @@ pub enum ConfigError {
         /// Which file.
         path: PathBuf,
         /// Why.
-        source: std::io::Error,
+        source: FileError,
     },
     /// Syntax, unknown key or wrong type, with its place.
     #[error("{path}: {message}")]
@@ -80,13 +84,24 @@ pub enum ConfigError {
     },
 }
 
+impl ConfigError {
+    fn value(key: &'static str, message: impl Into<String>) -> Self {
+        Self::Value {
+            key,
+            message: message.into(),
+        }
+    }
+}
+
 impl NodeConfig {
     /// Reads `file` (the default place may be absent), lays the process environment over it, and checks the result.
     pub fn load(file: Option<&Path>) -> Result<Self, ConfigError> {
         let path = file.unwrap_or_else(|| Path::new(DEFAULT_FILE));
-        let text = match fs::read_to_string(path) {
+        let text = match user_file::read(path, toml_file::MAX_BYTES) {
             Ok(text) => text,
-            Err(error) if file.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
+            Err(FileError::Io(error))
+                if file.is_none() && error.kind() == std::io::ErrorKind::NotFound =>
+            {
                 String::new()
             }
             Err(source) => {
@@ -96,7 +111,9 @@ impl NodeConfig {
                 });
             }
         };
-        Self::parse(path, &text, std::env::vars())
+        let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let environment = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
+        Self::parse(path, &text, environment)
     }
 
     /// The pure part of [`Self::load`].
@@ -105,15 +122,41 @@ impl NodeConfig {
         text: &str,
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        let parse_error = |error: &toml::de::Error| ConfigError::Parse {
+        let in_file = |error: &dyn std::fmt::Display| ConfigError::Parse {
             path: path.into(),
             message: error.to_string().trim_end().to_owned(),
         };
+        let text = toml_file::lower_names(&toml_file::lower_booleans(text));
+        let of_file: toml::Table = toml::from_str(&text).map_err(|error| in_file(&error))?;
+        toml_file::check_encoding(&text, &of_file).map_err(|error| in_file(&error))?;
         // Parsed once by itself, so that a mistake in the file is reported with its line.
-        toml::from_str::<Self>(text).map_err(|error| parse_error(&error))?;
-        let mut table: toml::Table = toml::from_str(text).map_err(|error| parse_error(&error))?;
+        toml::from_str::<Self>(&text).map_err(|error| in_file(&error))?;
+        let mut table = of_file.clone();
         environment::overlay(&mut table, environment)?;
-        let mut config: Self = table.try_into().map_err(|error| parse_error(&error))?;
+        let config: Self = table.clone().try_into().map_err(|error| in_file(&error))?;
+        config.complete(&table).map_err(|error| {
+            let line = match &error {
+                ConfigError::Value { key, .. } if given(&table, key) == given(&of_file, key) => {
+                    toml_file::line_of(&text, key)
+                }
+                _ => None,
+            };
+            match line {
+                Some(line) => in_file(&format_args!("line {line}: {error}")),
+                None => error,
+            }
+        })
+    }
+
+    /// Fills in the defaults that depend on the machine or on other keys, and checks the result.
+    fn complete(self, table: &toml::Table) -> Result<Self, ConfigError> {
+        let mut config = self;
+        let raft = &mut config.raft;
+        if given(table, "raft.election_max").is_none() && raft.election_max <= raft.election_min {
+            raft.election_max = (raft.election_min * 2).min(raft.storage_timeout);
+        }
+        config.log.level = normalize_level(&config.log.level)
+            .map_err(|why| ConfigError::value("log.level", why))?;
         if config.node.name.is_empty() {
             config.node.name = fs::read_to_string("/proc/sys/kernel/hostname")
                 .map_or_else(|_| "quorumsql".into(), |name| name.trim().to_owned());
@@ -126,12 +169,7 @@ impl NodeConfig {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        let wrong = |key: &'static str, message: &str| {
-            Err(ConfigError::Value {
-                key,
-                message: message.into(),
-            })
-        };
+        let wrong = |key, message: &str| Err(ConfigError::value(key, message));
         let name = &self.node.name;
         if name.len() > 63
             || !name
@@ -168,17 +206,9 @@ impl NodeConfig {
                 "must not be less than raft.election_max",
             );
         }
-        for (key, value) in [
-            ("listen.admin_mysql", &self.listen.admin_mysql),
-            ("listen.admin_pgsql", &self.listen.admin_pgsql),
-            ("listen.grpc", &self.listen.grpc),
-            ("listen.peer", &self.listen.peer),
-            ("listen.http", &self.listen.http),
-        ] {
-            let optional = key != "listen.peer";
-            if !(optional && value.is_empty()) && value.parse::<std::net::SocketAddr>().is_err() {
-                return wrong(key, "must be ADDRESS:PORT");
-            }
+        self.listen.check()?;
+        if !listeners::is_host_and_port(self.advertise()) {
+            return wrong("cluster.advertise", "must be HOST:PORT");
         }
         if self
             .advertise()
@@ -217,6 +247,12 @@ impl NodeConfig {
             configured.to_owned()
         }
     }
+}
+
+/// The value of `section.key`, if the file or the environment sets it.
+fn given<'a>(table: &'a toml::Table, name: &str) -> Option<&'a toml::Value> {
+    let (section, key) = name.split_once('.')?;
+    table.get(section)?.get(key)
 }
 
 #[cfg(test)]
@@ -270,6 +306,25 @@ mod tests {
     }
 
     #[test]
+    fn letter_case_and_foreign_comments_make_no_difference() {
+        let clean = "[node]\nname = 'N'\n[listen]\nallow_insecure = true\n[raft]\nlog_store = 'sqlite'\n\
+                     heartbeat = '50ms'\n[log]\nlevel = 'warn'\nformat = 'json'\n";
+        let saved = clean.to_ascii_uppercase().replace("WARN", "Warning");
+        assert_eq!(
+            parse(&saved.replace('\n', " # B\u{fdd0}ro\n"), &[]),
+            Ok(parse(clean, &[]).unwrap())
+        );
+    }
+
+    #[test]
+    fn election_max_follows_an_election_min_that_reaches_it() {
+        for (min, max) in [("500ms", 600), ("700ms", 1400), ("3s", 5000)] {
+            let config = parse(&format!("[raft]\nelection_min = '{min}'"), &[]).unwrap();
+            assert_eq!(config.raft.election_max, Span::from_millis(max));
+        }
+    }
+
+    #[test]
     fn what_cannot_be_used_is_refused_with_its_place() {
         for (text, environment, expected) in [
             ("[node]\nnmae = 'a'\n", &[][..], "unknown field `nmae`"),
@@ -297,9 +352,39 @@ mod tests {
                 "raft.election_min: must be at least one and a half",
             ),
             (
-                "[raft]\nelection_min = '600ms'\n",
+                "[raft]\nelection_min = '600ms'\nelection_max = '600ms'\n",
                 &[],
-                "raft.election_max: must be more",
+                "line 3: raft.election_max: must be more",
+            ),
+            (
+                "[listen]\nmysql = '127.0.0.1:6O33'",
+                &[],
+                "f.toml: line 2: listen.mysql: must be HOST:PORT",
+            ),
+            (
+                "[listen]\nmysql = 'a:1, b:2'",
+                &[],
+                "line 2: listen.mysql: must be HOST:PORT",
+            ),
+            (
+                "[listen]\ngrpc = '127.0.0.1:6033'",
+                &[],
+                "line 2: listen.grpc: port 6033 is also that of listen.mysql",
+            ),
+            (
+                "[cluster]\nadvertise = 'node1'",
+                &[],
+                "line 2: cluster.advertise: must be HOST:PORT",
+            ),
+            (
+                "[log]\nlevel = 'verbose'",
+                &[],
+                "line 2: log.level: must be one of",
+            ),
+            (
+                "# \u{fdd0}\n[node]\nzone = 'B\u{fdd0}ro'",
+                &[],
+                "line 3: the text is not UTF-8",
             ),
             (
                 "[raft]\nstorage_timeout = '500ms'\n",

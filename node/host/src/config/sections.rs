@@ -28,9 +28,9 @@ pub struct NodeSection {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ListenSection {
-    /// MySQL clients; seeds this node's `mysql-interfaces`.
+    /// MySQL clients; sets this node's `mysql-interfaces` when it is new or edited.
     pub mysql: String,
-    /// PostgreSQL clients; seeds this node's `pgsql-interfaces`.
+    /// PostgreSQL clients; sets this node's `pgsql-interfaces` in the same way.
     pub pgsql: String,
     /// Admin, MySQL protocol.
     pub admin_mysql: String,
@@ -56,7 +56,7 @@ pub struct ClusterSection {
 
 /// Which store holds the Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "lowercase", try_from = "String")]
 pub enum LogStore {
     /// The embedded key-value store sled.
     #[default]
@@ -88,12 +88,12 @@ pub struct TlsSection {
     /// Certificate shown to clients of the admin listeners.
     pub server_cert: PathBuf,
     /// Its key.
-    pub(crate) server_key: PathBuf,
+    pub server_key: PathBuf,
 }
 
 /// How log lines look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "lowercase", try_from = "String")]
 pub enum LogFormat {
     /// For people.
     #[default]
@@ -132,6 +132,31 @@ pub struct DrainSection {
     pub idle_spread: Span,
     /// Time for open transactions to end.
     pub transactions: Span,
+}
+
+impl TryFrom<String> for LogStore {
+    type Error = String;
+
+    fn try_from(word: String) -> Result<Self, String> {
+        one_of(&word, [("sled", Self::Sled), ("sqlite", Self::Sqlite)])
+    }
+}
+
+impl TryFrom<String> for LogFormat {
+    type Error = String;
+
+    fn try_from(word: String) -> Result<Self, String> {
+        one_of(&word, [("text", Self::Text), ("json", Self::Json)])
+    }
+}
+
+/// The choice that `word` names, in any letter case.
+fn one_of<T: Copy>(word: &str, choices: [(&str, T); 2]) -> Result<T, String> {
+    let [(first, _), (second, _)] = choices;
+    choices
+        .into_iter()
+        .find_map(|(name, choice)| name.eq_ignore_ascii_case(word).then_some(choice))
+        .ok_or_else(|| format!("unknown variant `{word}`, expected `{first}` or `{second}`"))
 }
 
 impl Default for NodeSection {

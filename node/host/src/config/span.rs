@@ -42,7 +42,7 @@ impl FromStr for Span {
         let digits = text.bytes().take_while(u8::is_ascii_digit).count();
         let (number, unit) = text.split_at(digits);
         let number: u64 = number.parse().map_err(|_| wrong())?;
-        let millis = match unit {
+        let millis = match unit.to_ascii_lowercase().as_str() {
             "ms" => 1,
             "s" => 1_000,
             "m" => 60_000,
@@ -92,6 +92,7 @@ mod tests {
             ("0s", 0),
             ("100ms", 100),
             ("5s", 5_000),
+            ("5S", 5_000),
             ("10m", 600_000),
             ("1h", 3_600_000),
             ("7d", 604_800_000),

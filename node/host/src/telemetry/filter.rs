@@ -1,5 +1,9 @@
 //! Turns `[log] level` into the directives of the log filter.
 
+use tracing_subscriber::EnvFilter;
+
+const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+
 /// Targets that bootstrap files may name below `quorumsql::`, and the targets of that code, which
 /// stands in crates of its own.
 const ALIASES: [(&str, &str); 25] = [
@@ -49,6 +53,47 @@ pub(super) fn directives(level: &str) -> String {
     }
 }
 
+/// Spells the levels of `[log] level` as the filter knows them, or says what is wrong.
+///
+/// The filter takes any unknown word for the name of a crate, and would then log nothing else.
+pub(crate) fn normalize_level(given: &str) -> Result<String, String> {
+    let parts = given.split(',').map(str::trim);
+    let parts: Option<Vec<_>> = parts
+        .filter(|part| !part.is_empty())
+        .map(normalize_directive)
+        .collect();
+    parts
+        .map(|parts| parts.join(","))
+        .filter(|level| !level.is_empty() && EnvFilter::try_new(level).is_ok())
+        .ok_or_else(|| {
+            format!(
+                "must be one of {}, or directives such as info,quorumsql_raft=debug",
+                LEVELS.join(", ")
+            )
+        })
+}
+
+fn normalize_directive(directive: &str) -> Option<String> {
+    let level = |word: &str| match word.trim().to_ascii_lowercase().as_str() {
+        "warning" => Some("warn"),
+        word => LEVELS
+            .into_iter()
+            .zip(["0", "1", "2", "3", "4", "5"])
+            .find_map(|(name, number)| (word == name || word == number).then_some(name)),
+    };
+    let is_target = directive.starts_with("quorumsql")
+        || directive.starts_with("openraft")
+        || directive.contains("::")
+        || directive.ends_with(']');
+    match directive.rsplit_once('=') {
+        Some((target, word)) if !directive.ends_with(']') => {
+            Some(format!("{}={}", target.trim(), level(word)?))
+        }
+        _ if is_target => Some(directive.to_owned()),
+        _ => level(directive).map(str::to_owned),
+    }
+}
+
 fn resolve_alias(directive: &str) -> String {
     let resolved = directive
         .trim()
@@ -94,6 +139,22 @@ mod tests {
             "info,quorumsql_raft=trace",
         ] {
             assert_eq!(directives(given), given);
+        }
+    }
+
+    #[test]
+    fn no_unknown_word_turns_the_log_off() {
+        for (given, expected) in [
+            ("Warning", Some("warn")),
+            (" INFO ", Some("info")),
+            ("Info, hyper=WARNING,", Some("info,hyper=warn")),
+            ("warn,quorumsql_raft", Some("warn,quorumsql_raft")),
+            ("verbose", None),
+            ("info;debug", None),
+            ("info,quorumsql_raft=loud", None),
+            ("", None),
+        ] {
+            assert_eq!(normalize_level(given).ok().as_deref(), expected, "{given}");
         }
     }
 

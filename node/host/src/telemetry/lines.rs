@@ -7,6 +7,8 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
+use crate::escape::one_line;
+
 /// Writes events as the format within does, with `\\n` and `\\u0000` in place of what would begin a line, steer a terminal or turn text
 /// around. This is the only way into the log, so that who logs need not think of it; the escapes are those of JSON.
 pub(super) struct OneLine<F>(pub(super) F);
@@ -26,25 +28,8 @@ where
         let mut line = String::new();
         self.0
             .format_event(context, Writer::new(&mut line), event)?;
-        let mut rest = line.trim_end_matches('\n');
-        while let Some(at) = rest.find(is_unsafe) {
-            writer.write_str(&rest[..at])?;
-            let mut characters = rest[at..].chars();
-            match characters.next() {
-                Some('\n') => writer.write_str("\\n")?,
-                Some(character) => write!(writer, "\\u{:04x}", u32::from(character))?,
-                None => {}
-            }
-            rest = characters.as_str();
-        }
-        writeln!(writer, "{rest}")
+        writeln!(writer, "{}", one_line(line.trim_end_matches('\n')))
     }
-}
-
-/// Control characters, line and paragraph separators, and the marks that change the direction of text.
-fn is_unsafe(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -56,6 +41,7 @@ mod tests {
 
     use super::super::json::JsonLines;
     use super::*;
+    use crate::escape::is_unsafe;
 
     #[derive(Clone, Default)]
     struct Captured(Arc<Mutex<Vec<u8>>>);

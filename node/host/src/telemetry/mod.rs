@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
+use anyhow::Context as _;
 use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
@@ -25,6 +26,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
 use self::filter::directives;
+pub(crate) use self::filter::normalize_level;
 use self::json::JsonLines;
 use self::lines::OneLine;
 #[cfg(not(feature = "otlp"))]
@@ -88,6 +90,19 @@ impl Telemetry {
         Ok(Self { file, spans })
     }
 
+    /// Refuses what [`Self::start`] would, without creating a file or sending anything. Call it
+    /// inside a tokio runtime.
+    pub fn check(log: &LogSection, otel: &OtelSection) -> anyhow::Result<()> {
+        if !log.file.as_os_str().is_empty() {
+            check_writable(&log.file)
+                .with_context(|| format!("log.file: cannot open {}", log.file.display()))?;
+        }
+        if !otel.endpoint.is_empty() {
+            SpanExport::start(&otel.endpoint)?.finish();
+        }
+        Ok(())
+    }
+
     /// Closes the log file and opens its path again, for log rotation.
     pub fn reopen(&self) {
         if let Some(Err(error)) = self.file.as_ref().map(LogFile::reopen) {
@@ -101,6 +116,19 @@ impl Telemetry {
             spans.finish();
         }
     }
+}
+
+/// Whether this user can append to `file`, or create it.
+fn check_writable(file: &Path) -> io::Result<()> {
+    if file.is_dir() {
+        return Err(io::ErrorKind::IsADirectory.into());
+    }
+    let place = if file.exists() {
+        file.to_owned()
+    } else {
+        file.with_file_name(".")
+    };
+    Ok(rustix::fs::access(place, rustix::fs::Access::WRITE_OK)?)
 }
 
 /// A log file that can be reopened under its writers.

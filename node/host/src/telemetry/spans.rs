@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
@@ -19,7 +20,7 @@ pub(super) struct SpanExport(SdkTracerProvider);
 
 impl SpanExport {
     pub(super) fn start(endpoint: &str) -> anyhow::Result<Self> {
-        provider(endpoint).map(Self)
+        provider(endpoint).map(Self).context("otel.endpoint")
     }
 
     /// Exports the spans of consensus. The data plane emits none per query.

@@ -155,9 +155,7 @@ fn read(
     key_log: &Arc<KeyLogFile>,
     generation: u64,
 ) -> anyhow::Result<Shown> {
-    let file =
-        |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
-    let identity = TlsIdentity::from_pem(&file(chain)?, &file(key)?);
+    let identity = TlsIdentity::from_pem(&servers::read(chain)?, &servers::read(key)?);
     let pair = || format!("{} and {}", chain.display(), key.display());
     let identity = identity.with_context(pair)?;
     let tls = |protocol| {

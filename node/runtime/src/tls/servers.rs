@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use quorumsql_dataplane::config::TlsMode;
 use quorumsql_dataplane::tls::{Connector, ServerTls, TlsIdentity, Trust};
+use quorumsql_host::user_file;
 use rustls::KeyLog;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
@@ -19,7 +20,7 @@ const SYSTEM_ROOTS: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 /// Longest file and most files of a directory that are read.
-const FILE_LIMIT: u64 = 16 << 20;
+const FILE_LIMIT: usize = 16 << 20;
 const DIRECTORY_LIMIT: usize = 4096;
 
 /// Values of the variables; empty = not given.
@@ -109,15 +110,13 @@ fn pem_of(file: &Path, directory: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(all)
 }
 
-fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let name = || format!("cannot read {}", path.display());
-    let length = fs::metadata(path).with_context(name)?.len();
-    anyhow::ensure!(
-        length <= FILE_LIMIT,
-        "{} has {length} bytes, which no certificates need",
-        path.display()
-    );
-    fs::read(path).with_context(name)
+/// Reads a PEM file. Editors on Windows put a byte order mark in front, which would hide the first
+/// certificate.
+pub(super) fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
+    let bytes = user_file::read_bytes(path, FILE_LIMIT)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    let text = bytes.strip_prefix("\u{feff}".as_bytes());
+    Ok(text.unwrap_or(&bytes).to_vec())
 }
 
 #[cfg(test)]

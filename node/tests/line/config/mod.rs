@@ -3,6 +3,7 @@
 mod apply;
 mod files;
 mod import;
+mod saved;
 mod services;
 
 use std::process::Command;
@@ -46,6 +47,9 @@ fn configuration_is_applied_imported_and_exported() {
         apply::guards_refuse_the_whole_document(&cluster);
         apply::hashed_and_masked_passwords_are_no_difference(&cluster);
         apply::a_large_document_is_one_revision(&cluster);
+        saved::a_document_is_read_as_people_save_it(&cluster);
+        saved::warnings_name_what_will_not_happen(&cluster);
+        saved::names_stay_in_their_lines(&cluster);
         services::grpcurl_calls_every_method(&cluster);
         services::watch_tells_past_and_new_revisions(&cluster);
         services::sql_has_transactions_and_rights(&cluster);

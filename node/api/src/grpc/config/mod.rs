@@ -136,8 +136,8 @@ impl Config for ConfigService {
             options,
             discard_staged,
         } = request.into_inner();
-        let parsed = tokio::task::spawn_blocking(move || yaml::parse(&document)).await;
-        let document = parsed
+        let parsed = tokio::task::spawn_blocking(move || yaml::parse_with_lines(&document)).await;
+        let (document, lines) = parsed
             .map_err(|error| Status::internal(error.to_string()))?
             .map_err(ConfigError::from)
             .map_err(IntoStatus::into_status)?;
@@ -153,6 +153,10 @@ impl Config for ConfigService {
         let report = session
             .commit_document(document, Goal::Apply, staged, options)
             .await
+            .map_err(|error| match error {
+                ConfigError::Document(error) => lines.locate(error).into(),
+                other => other,
+            })
             .map_err(IntoStatus::into_status)?;
         Ok(Response::new(messages::commit(
             &report,

@@ -1,6 +1,6 @@
 //! `[databases]`: one hostgroup for each way of reaching servers, and one rule for each database.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use super::add_row;
 use super::ini::{Ini, Settings};
@@ -11,7 +11,7 @@ use crate::import::Import;
 const FALLBACK: &str = "*";
 
 /// What the databases of one hostgroup agree in.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct Destination {
     hosts: BTreeSet<String>,
     port: String,
@@ -42,7 +42,7 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) {
             .unwrap_or(100),
     };
     let mut hostgroups: Vec<(Destination, u64)> = Vec::new();
-    let mut rules = Vec::new();
+    let (mut ids, mut rules) = (HashMap::new(), Vec::new());
     for (name, settings) in &mut ini.databases {
         let destination = match destination(import, name, settings, &defaults) {
             Ok(destination) => destination,
@@ -57,13 +57,10 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) {
                 continue;
             }
         };
-        let id = hostgroups
-            .iter()
-            .position(|(other, _)| *other == destination)
-            .unwrap_or_else(|| {
-                hostgroups.push((destination, 0));
-                hostgroups.len() - 1
-            });
+        let id = *ids.entry(destination.clone()).or_insert_with(|| {
+            hostgroups.push((destination, 0));
+            hostgroups.len() - 1
+        });
         hostgroups[id].1 += connections(settings, &defaults, users);
         rules.push((name.as_str(), Some(id)));
     }
@@ -128,8 +125,7 @@ fn destination(
     });
     let mode = settings
         .remove("pool_mode")
-        .unwrap_or_else(|| defaults.mode.clone())
-        .to_ascii_lowercase();
+        .unwrap_or_else(|| defaults.mode.clone());
     if mode == "statement" {
         import.report(
             Changed,
@@ -157,7 +153,7 @@ fn connections(settings: &mut Settings, defaults: &PoolDefaults, users: usize) -
         .fold(defaults.client_limit, u64::min)
 }
 
-/// Takes a setting if it is a number; another value stays and is reported.
+/// Takes a setting that is a number.
 fn number(settings: &mut Settings, name: &str) -> Option<u64> {
     let number = settings.get(name)?.parse().ok()?;
     settings.remove(name);

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_host::user_file::{FOREIGN, NOT_UTF8};
+
+use super::values::normalize;
 use crate::DocumentError;
+use crate::limits::Budget;
 
 /// Values by name. What the import has used is removed, so that the rest can be reported.
 pub(super) type Settings = BTreeMap<String, String>;
@@ -16,40 +20,40 @@ pub(super) struct Ini {
     pub(super) has_peers: bool,
 }
 
-pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
-    let (mut ini, mut section) = (Ini::default(), "");
-    for (line, number) in lines(text) {
-        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            section = name;
-            continue;
-        }
-        let quoted_name = ['"', '\'']
-            .into_iter()
-            .find_map(|quote| quoted(line, quote));
-        let pair = match quoted_name {
-            Some((name, rest)) => rest.strip_prefix('=').map(|value| (name, value)),
-            None => line
-                .split_once('=')
-                .map(|(name, value)| (name.trim().to_owned(), value)),
-        };
-        let (name, value) =
-            pair.ok_or_else(|| DocumentError::syntax(number, "expected name = value"))?;
-        let pairs = || {
-            connection_string(value.trim()).ok_or_else(|| {
-                DocumentError::syntax(number, "expected name = key=value key='value' …")
-            })
-        };
+impl Ini {
+    pub(super) fn is_empty(&self) -> bool {
+        self.pgbouncer.is_empty() && self.databases.is_empty() && self.users.is_empty()
+    }
+
+    /// Adds a line of `section`, or says what is wrong with it.
+    fn add(&mut self, section: &str, line: &str, budget: &mut Budget) -> Result<(), String> {
+        let (name, value) = assignment(line).ok_or("expected name = value")?;
         match section {
-            "pgbouncer" => drop(ini.pgbouncer.insert(name, value.trim().to_owned())),
-            "databases" => drop(ini.databases.insert(name, pairs()?)),
-            "users" => drop(ini.users.insert(name, pairs()?)),
-            "peers" => ini.has_peers = true,
+            "pgbouncer" => add_setting(&mut self.pgbouncer, &name, value, budget)?,
+            "databases" => drop(
+                self.databases
+                    .insert(name, connection_string(value, budget)?),
+            ),
+            "users" => drop(self.users.insert(name, connection_string(value, budget)?)),
+            "peers" => self.has_peers = true,
             _ => {
-                return Err(DocumentError::syntax(
-                    number,
-                    "not in one of the sections [pgbouncer], [databases], [users] and [peers]",
-                ));
+                let sections = "[pgbouncer], [databases], [users] and [peers]";
+                return Err(format!("not in one of the sections {sections}"));
             }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
+    let (mut ini, mut section, mut budget) = (Ini::default(), String::new(), Budget::default());
+    for (line, number) in lines(text) {
+        match line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            Some((name, _)) => section = name.trim().to_ascii_lowercase(),
+            None if line.contains(FOREIGN) => return Err(DocumentError::syntax(number, NOT_UTF8)),
+            None => ini
+                .add(&section, line, &mut budget)
+                .map_err(|problem| DocumentError::syntax(number, problem))?,
         }
     }
     Ok(ini)
@@ -57,10 +61,19 @@ pub(super) fn parse(text: &str) -> Result<Ini, DocumentError> {
 
 /// Passwords by user.
 pub(super) fn user_list(text: &str) -> Result<Settings, DocumentError> {
-    let pair = |line| quoted(line, '"').and_then(|(user, rest)| Some((user, quoted(rest, '"')?.0)));
+    let mut budget = Budget::default();
+    let mut account = |line| {
+        budget.add_rows(1).map_err(|excess| excess.to_string())?;
+        let pair = quoted(line, '"').and_then(|(user, rest)| Some((user, quoted(rest, '"')?.0)));
+        let (user, password) = pair.ok_or(r#"expected "user" "password""#)?;
+        if user.contains(FOREIGN) || password.contains(FOREIGN) {
+            return Err(NOT_UTF8.to_owned());
+        }
+        Ok((user, password))
+    };
     lines(text)
         .map(|(line, number)| {
-            pair(line).ok_or_else(|| DocumentError::syntax(number, r#"expected "user" "password""#))
+            account(line).map_err(|problem| DocumentError::syntax(number, problem))
         })
         .collect()
 }
@@ -68,30 +81,73 @@ pub(super) fn user_list(text: &str) -> Result<Settings, DocumentError> {
 /// Lines with their numbers. Only whole lines can be comments.
 fn lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
     text.lines()
-        .map(str::trim)
         .zip(1..)
+        .flat_map(|(line, number)| line.split('\r').map(move |part| (part.trim(), number)))
         .filter(|(line, _)| !line.is_empty() && !line.starts_with([';', '#']))
 }
 
-fn connection_string(mut text: &str) -> Option<Settings> {
+fn assignment(line: &str) -> Option<(String, &str)> {
+    let quoted_name = ['"', '\'']
+        .into_iter()
+        .find_map(|quote| quoted(line, quote));
+    let (name, value) = match quoted_name {
+        Some((name, rest)) => (name, rest.strip_prefix('=')?),
+        None => line
+            .split_once('=')
+            .map(|(name, value)| (name.trim().to_owned(), value))?,
+    };
+    Some((name, value.trim()))
+}
+
+fn add_setting(
+    settings: &mut Settings,
+    name: &str,
+    value: &str,
+    budget: &mut Budget,
+) -> Result<(), String> {
+    let name = name.to_ascii_lowercase();
+    // Each host becomes a row.
+    let hosts = if name == "host" {
+        value.matches(',').count()
+    } else {
+        0
+    };
+    let counted = budget
+        .add_rows(hosts)
+        .and_then(|()| budget.add_value(settings.len()));
+    counted.map_err(|excess| excess.to_string())?;
+    let value = normalize(&name, value)?;
+    settings.insert(name, value);
+    Ok(())
+}
+
+fn connection_string(mut text: &str, budget: &mut Budget) -> Result<Settings, String> {
+    budget.add_rows(1).map_err(|excess| excess.to_string())?;
     let mut settings = Settings::new();
     while !text.is_empty() {
-        let (name, rest) = text
-            .split_once('=')
-            .map(|(name, rest)| (name.trim(), rest.trim_start()))?;
-        if name.contains(char::is_whitespace) {
-            return None;
+        if text.starts_with([';', '#']) {
+            return Err("a comment needs a line of its own".into());
         }
-        let (word, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
-        let (value, after) = if rest.starts_with('\'') {
-            quoted(rest, '\'')?
-        } else {
-            (word.to_owned(), after)
-        };
-        settings.insert(name.to_owned(), value);
-        text = after;
+        let (name, value, after) =
+            next_pair(text).ok_or("expected name = key=value key='value' …")?;
+        add_setting(&mut settings, name, &value, budget)?;
+        text = after.trim_start();
     }
-    Some(settings)
+    Ok(settings)
+}
+
+/// The `key=value` at the start of a connection string, and what follows it.
+fn next_pair(text: &str) -> Option<(&str, String, &str)> {
+    let (name, rest) = text.split_once('=')?;
+    let (name, rest) = (name.trim(), rest.trim_start());
+    if name.contains(char::is_whitespace) {
+        return None;
+    }
+    if rest.starts_with('\'') {
+        return quoted(rest, '\'').map(|(value, after)| (name, value, after));
+    }
+    let (word, after) = rest.split_once(char::is_whitespace).unwrap_or((rest, ""));
+    Some((name, word.to_owned(), after))
 }
 
 /// The quoted text at the start, in which a quote is doubled, and what follows it.

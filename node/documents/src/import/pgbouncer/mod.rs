@@ -5,6 +5,7 @@ mod ini;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::path::Path;
 
@@ -21,6 +22,9 @@ pub fn read(
 ) -> Result<Import, ImportError> {
     let source = SourceText::read(path, "%include", scope)?;
     let mut ini = ini::parse(&source.text).map_err(|error| source.locate(error))?;
+    if ini.is_empty() {
+        return Err(ImportError::Empty(path.to_owned()));
+    }
     let auth_file = ini
         .pgbouncer
         .remove("auth_file")
@@ -31,7 +35,18 @@ pub fn read(
             .map_err(|error| ImportError::Content(file.to_owned(), error))?,
         None => Settings::new(),
     };
-    Ok(convert(ini, &passwords))
+    let mut import = convert(ini, &passwords);
+    if let Some(file) = user_list
+        .or(auth_file.as_deref())
+        .filter(|_| passwords.is_empty())
+    {
+        let explanation = format!(
+            "{} has no users; pgsql_users stays as it is",
+            file.display()
+        );
+        import.report(NeedsDecision, "auth_file", explanation);
+    }
+    Ok(import.finish())
 }
 
 fn convert(mut ini: Ini, passwords: &Settings) -> Import {
@@ -58,6 +73,7 @@ fn convert(mut ini: Ini, passwords: &Settings) -> Import {
     for (name, value) in &ini.pgbouncer {
         settings::convert(&mut import, name, value);
     }
+    settings::carry_defaults(&mut import, &ini.pgbouncer);
     import.report(
         Changed,
         "monitoring",

@@ -2,6 +2,7 @@
 
 use quorumsql_raft::tables::Schema;
 
+use super::ini::Settings;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use crate::import::Import;
 
@@ -64,10 +65,43 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
         "idle connections are checked, and closed beyond pgsql-free_connections_pct",
     ),
     (
-        &["max_prepared_statements", "track_extra_", "ignore_startup_"],
+        &["max_prepared_statements", "track_extra_"],
         "prepared statements and parameters always follow their client",
     ),
 ];
+
+/// PgBouncer's defaults that differ from those of the variables.
+const OTHER_DEFAULTS: [(&str, &str); 8] = [
+    ("client_idle_timeout", "0"),
+    ("client_login_timeout", "60"),
+    ("idle_transaction_timeout", "0"),
+    ("max_client_conn", "100"),
+    ("query_timeout", "0"),
+    ("query_wait_timeout", "120"),
+    ("server_connect_timeout", "15"),
+    ("server_login_retry", "15"),
+];
+
+/// Whether the setting is imported as a time.
+pub(super) fn is_time(name: &str) -> bool {
+    name == "server_login_retry" || TIMES.iter().any(|(theirs, _)| *theirs == name)
+}
+
+/// Imports the defaults of the settings that the file lacks.
+pub(super) fn carry_defaults(import: &mut Import, given: &Settings) {
+    for (name, value) in OTHER_DEFAULTS
+        .into_iter()
+        .filter(|(name, _)| !given.contains_key(*name))
+    {
+        let mut converted = Import::default();
+        convert(&mut converted, name, value);
+        for (variable, ours) in converted.document.variables {
+            let explanation = format!("{ours} stands for PgBouncer's default, {name} = {value}");
+            import.report(Changed, &variable, explanation);
+            import.set(&variable, ours);
+        }
+    }
+}
 
 pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
     let counterpart = |list: &[(&str, &'static str)]| {
@@ -82,7 +116,10 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         if name.ends_with("_file") {
             import.report(NeedsDecision, name, "the path must exist on every node");
         }
-        return import.set(variable, value.to_owned());
+        // PgBouncer's manual writes seconds as `15.0`.
+        let seconds = value.parse::<f64>().ok().filter(|_| is_time(name));
+        let value = seconds.map_or_else(|| value.to_owned(), |seconds| seconds.ceil().to_string());
+        return import.set(variable, value);
     }
     match (name, value.to_ascii_lowercase().trim_end_matches(';')) {
         ("auth_type", "md5" | "scram-sha-256" | "plain")
@@ -97,6 +134,10 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
             name,
             "only the users in pgsql_users can log in",
         ),
+        ("ignore_startup_parameters", list) => report_ignored_parameters(import, name, list),
+        ("client_tls_protocols", "tlsv1.3") => {
+            import.report(NeedsDecision, name, "clients may also use TLS 1.2");
+        }
         ("server_reset_query", _) => import.report(
             NeedsDecision,
             name,
@@ -110,6 +151,20 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
             None if value == "0" => import.report(Ignored, name, "it is switched off"),
             None => import.report(NotSupported, name, "no such setting here"),
         },
+    }
+}
+
+/// PgBouncer drops these parameters of a client's login; here they take effect.
+fn report_ignored_parameters(import: &mut Import, name: &str, list: &str) {
+    for parameter in list.split(',').map(str::trim).filter(|one| !one.is_empty()) {
+        // Drivers send it to get floats with all their digits, as servers print them anyway.
+        let class = if parameter == "extra_float_digits" {
+            Changed
+        } else {
+            NeedsDecision
+        };
+        let explanation = format!("PgBouncer drops a client's {parameter}; here it takes effect");
+        import.report(class, name, explanation);
     }
 }
 

@@ -22,9 +22,15 @@ fn databases_become_hostgroups_and_rules() {
         query_wait_timeout = 0
         listen_port = 6432";
     let expected = r#"pgsql_variables:
+  connect_timeout_client: 60000
+  connect_timeout_server: 15000
   connect_timeout_server_max: 3600000
   default_query_timeout: 1500
+  max_connections: 100
+  max_transaction_idle_time: 1728000000
+  shun_recovery_time_sec: 15
   ssl_p2s_mode: "verify_full"
+  wait_timeout: 0
 pgsql_hostgroup_attributes:
   - {hostgroup_id: 0, init_connect: "", multiplex: 1}
   - {hostgroup_id: 1, init_connect: "SET x.y = 'a b'", multiplex: 0}
@@ -42,6 +48,12 @@ pgsql_users:
 changed: hostgroup 0
 changed: hostgroup 1
 changed: monitoring
+changed: pgsql-connect_timeout_client
+changed: pgsql-connect_timeout_server
+changed: pgsql-max_connections
+changed: pgsql-max_transaction_idle_time
+changed: pgsql-shun_recovery_time_sec
+changed: pgsql-wait_timeout
 changed: query_wait_timeout
 ignored: listen_port
 "#;
@@ -55,6 +67,15 @@ ignored: listen_port
 fn what_clients_would_notice_is_reported() {
     for (text, expected) in [
         ("", "needs decision: user open"),
+        ("", "connect_timeout_server_max: 120000"),
+        (
+            "[pgbouncer]\nserver_login_retry = 2.0",
+            "shun_recovery_time_sec: 2\n",
+        ),
+        (
+            "[pgbouncer]\nignore_startup_parameters = extra_float_digits, Options",
+            "needs decision: ignore_startup_parameters",
+        ),
         (
             "[pgbouncer]\nauth_type = trust",
             "needs decision: auth_type",
@@ -105,5 +126,72 @@ fn what_clients_would_notice_is_reported() {
                 .contains("hunter2"),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn letter_case_and_foreign_comments_make_no_difference() {
+    let clean = "[databases]\n* = host=1 pool_mode=statement\n[pgbouncer]\nauth_type = md5\n\
+                 client_tls_sslmode = require\nserver_tls_sslmode = verify-full\n";
+    let users = r#""ann" "a""#;
+    let saved = clean
+        .to_ascii_uppercase()
+        .replace('\n', "\n; B\u{fdd0}ro\r");
+    assert_eq!(
+        summary(&saved, &format!("{users} ; \u{fdd0}")),
+        summary(clean, users)
+    );
+    assert!(summary(clean, users).contains("password: \"a\", use_ssl: 1"));
+}
+
+#[test]
+fn an_unknown_value_is_refused_with_its_line() {
+    for (section, line, expected) in [
+        (
+            "pgbouncer",
+            "pool_mode = transaction ; web",
+            "pool_mode: expected one of session, transaction, statement; a comment",
+        ),
+        (
+            "pgbouncer",
+            "client_tls_sslmode = required",
+            "client_tls_sslmode: expected one of",
+        ),
+        (
+            "pgbouncer",
+            "max_client_conn = 1,000",
+            "max_client_conn: expected a whole number",
+        ),
+        (
+            "pgbouncer",
+            "query_timeout = nan",
+            "query_timeout: expected a number of seconds",
+        ),
+        (
+            "pgbouncer",
+            "auth_file = users.txt # all",
+            "auth_file: expected a path; a comment",
+        ),
+        (
+            "databases",
+            "a = host=h pool_mode=shared",
+            "pool_mode: expected one of",
+        ),
+        (
+            "databases",
+            "a = host=h port=70000",
+            "port: expected a port",
+        ),
+        (
+            "databases",
+            "a = host=h ;port=1",
+            "a comment needs a line of its own",
+        ),
+        ("databases", "B\u{fdd0}ro = host=h", "the text is not UTF-8"),
+    ] {
+        let error = ini::parse(&format!("[{section}]\n{line}"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.starts_with(&format!("line 2: {expected}")), "{error}");
     }
 }

@@ -9,6 +9,7 @@ use quorumsql_raft::command::Layer;
 use super::{from_tables, is_configuration, text};
 use crate::Row;
 use crate::import::{FindingClass, Import, ImportError};
+use crate::limits::Budget;
 
 /// The admin port has no transactions, so all is read until two readings agree, at most so many more times.
 const REREADS: usize = 5;
@@ -29,13 +30,14 @@ pub async fn read(login: OptsBuilder, layer: Layer) -> Result<Import, ImportErro
             .wait_timeout(Some(28_800)),
     )
     .await?;
-    let mut import = Import {
-        document: from_tables(steady_tables(&mut connection, layer).await?)?,
-        findings: Vec::new(),
-    };
+    let mut import = Import::from(from_tables(steady_tables(&mut connection, layer).await?)?);
     for table in ["mysql_servers", "pgsql_servers"] {
         if layer == Layer::Runtime && import.document.tables.contains_key(table) {
-            compare_placement(&mut import, table, &rows(&mut connection, table).await?);
+            compare_placement(
+                &mut import,
+                table,
+                &rows(&mut connection, table, &mut Budget::default()).await?,
+            );
         }
     }
     connection.disconnect().await?;
@@ -71,20 +73,24 @@ async fn tables(
         Layer::Runtime => "runtime_",
         Layer::Disk => "disk.",
     };
-    let mut tables = BTreeMap::new();
+    let (mut tables, mut budget) = (BTreeMap::new(), Budget::default());
     for name in names
         .iter()
         .filter(|name| is_configuration(name) && names.contains(&format!("runtime_{name}")))
     {
         tables.insert(
             name.clone(),
-            rows(connection, &format!("{prefix}{name}")).await?,
+            rows(connection, &format!("{prefix}{name}"), &mut budget).await?,
         );
     }
     Ok(tables)
 }
 
-async fn rows(connection: &mut Conn, table: &str) -> Result<Vec<Row>, ImportError> {
+async fn rows(
+    connection: &mut Conn,
+    table: &str,
+    budget: &mut Budget,
+) -> Result<Vec<Row>, ImportError> {
     let cell = |value: Option<&Value>| match value {
         Some(Value::Bytes(bytes)) => Some(String::from_utf8_lossy(bytes).into_owned()),
         _ => None,
@@ -96,9 +102,17 @@ async fn rows(connection: &mut Conn, table: &str) -> Result<Vec<Row>, ImportErro
             .map(|(at, column)| (column.name_str().into_owned(), cell(row.as_ref(at))))
             .collect()
     };
-    Ok(connection
-        .query_map(format!("SELECT * FROM {table}"), named)
-        .await?)
+    let mut result = connection
+        .query_iter(format!("SELECT * FROM {table}"))
+        .await?;
+    let mut rows = Vec::new();
+    while let Some(row) = result.next().await? {
+        budget
+            .add_row_of(row.len())
+            .map_err(ImportError::TooLarge)?;
+        rows.push(named(row));
+    }
+    Ok(rows)
 }
 
 /// RUNTIME also holds what ProxySQL's monitor has done: rows that wait to be purged, and servers that it has moved.

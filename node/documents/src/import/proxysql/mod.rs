@@ -4,6 +4,7 @@
 pub mod database;
 pub mod file;
 pub mod live;
+mod losses;
 #[cfg(test)]
 mod tests;
 
@@ -15,6 +16,13 @@ use quorumsql_raft::tables::{Schema, TableDescription};
 use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use super::{Import, ImportError};
 use crate::{Document, MEMBERS, Row, VARIABLES, is_loadable_variable, is_node_variable};
+
+/// ProxySQL's defaults that differ from ours: the servers that they concern, variable and value.
+const OTHER_DEFAULTS: [(&str, &str, &str); 3] = [
+    ("mysql_servers", "mysql-server_version", "8.0.11"),
+    ("mysql_servers", "mysql-connection_max_age_ms", "0"),
+    ("pgsql_servers", "pgsql-connection_max_age_ms", "0"),
+];
 
 /// Whether a table of ProxySQL holds what an operator has configured. Upgrades leave copies such as `mysql_servers_v144` behind.
 fn is_configuration(table: &str) -> bool {
@@ -118,7 +126,11 @@ fn adapt_columns(import: &mut Import, table: &TableDescription, rows: &mut [Row]
 }
 
 fn rename(row: &mut Row, from: &str, to: &str) {
-    if let Some(cell) = row.remove(from) {
+    let given = row
+        .keys()
+        .find(|name| name.eq_ignore_ascii_case(from))
+        .cloned();
+    if let Some(cell) = given.and_then(|given| row.remove(&given)) {
         row.entry(to.to_owned()).or_insert(cell);
     }
 }
@@ -179,22 +191,50 @@ pub fn migrate(import: Import) -> Import {
     }
     import.document.tables = tables;
     for (name, value) in import.document.variables.clone() {
-        let explanation = match name.as_str() {
-            "admin-admin_credentials" => "replaces the cluster's admin accounts, yours included",
-            "mysql-server_version" if !value.is_empty() => {
-                "clients are told this version instead of that of the servers"
-            }
-            "mysql-connection_max_age_ms" | "pgsql-connection_max_age_ms" if value == "0" => {
-                "with 0, pooled connections never notice changed rights; the default here is safer"
-            }
-            _ if name.contains("-ssl_") && value.starts_with('/') => {
-                "the path must exist on every node"
-            }
-            _ => continue,
-        };
-        import.report(NeedsDecision, &name, explanation);
+        if let Some(explanation) = caution(&name, &value) {
+            import.report(NeedsDecision, &name, explanation);
+        }
+    }
+    losses::report(&mut import);
+    import.finish()
+}
+
+/// [`migrate`] for `proxysql.cnf`. Unlike the other sources, it leaves out the variables that have
+/// ProxySQL's default.
+pub fn migrate_file(import: Import) -> Import {
+    let is_unset = |name: &str| !import.document.variables.contains_key(name);
+    let unset: Vec<_> = OTHER_DEFAULTS
+        .iter()
+        .filter(|(_, name, _)| is_unset(name))
+        .collect();
+    let mut import = migrate(import);
+    for (servers, name, value) in unset {
+        if import.document.tables.contains_key(*servers) {
+            let caution = caution(name, value).unwrap_or_default();
+            let explanation =
+                format!("gets ProxySQL's default, {value}, unless you skip it: {caution}");
+            import.set(name, (*value).to_owned());
+            import.report(Changed, name, explanation);
+        }
     }
     import.finish()
+}
+
+/// What the operator should know before a variable gets `value`.
+fn caution(name: &str, value: &str) -> Option<&'static str> {
+    Some(match name {
+        "admin-admin_credentials" => "replaces the cluster's admin accounts, yours included",
+        "mysql-server_version" if !value.is_empty() => {
+            "clients are told this version instead of that of the servers"
+        }
+        "mysql-connection_max_age_ms" | "pgsql-connection_max_age_ms" if value == "0" => {
+            "with 0, pooled connections never notice changed rights; the default here is safer"
+        }
+        _ if name.contains("-ssl_") && value.starts_with('/') => {
+            "the path must exist on every node"
+        }
+        _ => return None,
+    })
 }
 
 fn migrate_servers(import: &mut Import, table: &str, rows: &mut [Row]) {

@@ -78,10 +78,7 @@ fn what_the_monitor_did_is_not_taken_silently() {
         yaml::parse("s: [{hostgroup_id: 1, hostname: a}, {hostgroup_id: 1, hostname: b}]").unwrap();
     let runtime = "mysql_servers: [{hostgroup_id: 1, hostname: a, status: SHUNNED}, \
                    {hostgroup_id: 1, hostname: b, status: OFFLINE_HARD}, {hostgroup_id: 2, hostname: b}]";
-    let mut import = Import {
-        document: yaml::parse(runtime).unwrap(),
-        findings: Vec::new(),
-    };
+    let mut import = Import::from(yaml::parse(runtime).unwrap());
     live::compare_placement(&mut import, "mysql_servers", &memory.tables["s"]);
     let expected = r#"mysql_servers:
   - {hostgroup_id: 1, hostname: "a", status: "ONLINE"}
@@ -91,4 +88,138 @@ needs decision: mysql_servers
 changed: mysql_servers
 "#;
     assert_eq!(migrate(import).summary(), expected);
+}
+
+fn import_file(bytes: impl AsRef<[u8]>) -> Result<Import, ImportError> {
+    let source = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&source, bytes).unwrap();
+    file::read(source.path(), crate::import::FileScope::Anywhere).map(migrate_file)
+}
+
+fn findings(text: &str) -> (bool, String) {
+    let import = import_file(text).unwrap();
+    let lines = import.findings.iter().map(|finding| format!("{finding}\n"));
+    (import.needs_consent(), lines.collect())
+}
+
+#[test]
+fn a_file_as_people_save_it_gives_the_same_import() {
+    let clean = "# servers\nmysql_variables={ssl_p2s_mode=\"require\"}\n\
+                 mysql_servers=({address=\"1\" hostgroup=1 status=\"shunned\" use_ssl=\"true\"})\n";
+    let expected = r#"mysql_variables:
+  connection_max_age_ms: 0
+  server_version: "8.0.11"
+  ssl_p2s_mode: "require"
+mysql_servers:
+  - {hostgroup_id: 1, hostname: "1", status: "ONLINE", use_ssl: 1}
+changed: mysql-connection_max_age_ms
+changed: mysql-server_version
+changed: mysql_servers
+"#;
+    for saved in [
+        clean.into(),
+        clean.to_ascii_uppercase().into_bytes(),
+        format!("\u{feff}{}", clean.replace('\n', " // note\r\n")).into_bytes(),
+        clean.replace('\n', "\r").into_bytes(),
+        [b"# B\xfcro\n", clean.as_bytes()].concat(),
+    ] {
+        assert_eq!(
+            import_file(&saved).unwrap().summary(),
+            expected,
+            "{}",
+            saved.escape_ascii()
+        );
+    }
+    assert!(matches!(
+        import_file("# nothing\r"),
+        Err(ImportError::Empty(_))
+    ));
+}
+
+#[test]
+fn a_mistake_has_its_line_and_goes_with_its_table() {
+    for (table, value, expected) in [
+        (
+            "mysql_replication_hostgroups",
+            "{writer_hostgroup=1}",
+            "line 2: mysql_replication_hostgroups: expected a list",
+        ),
+        (
+            "mysql_users",
+            "\"ann\"",
+            "line 2: mysql_users: expected a list",
+        ),
+        (
+            "mysql_users",
+            "({username=\"a\"},\n{username=\"b\" active=\"yes\"})",
+            "line 3: mysql_users: active must be an integer",
+        ),
+    ] {
+        let text = format!("mysql_servers=({{address=\"a\" hostgroup=1}})\n{table}={value}");
+        let error = import_file(&text).unwrap().check().unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        let mut import = import_file(&text).unwrap();
+        assert!(import.skip(table) && import.check().is_ok());
+        assert_eq!(import.document.tables["mysql_servers"].len(), 1);
+    }
+}
+
+#[test]
+fn rows_that_proxysql_skips_or_replaces_are_reported() {
+    let text = "mysql_servers=({address=\"a\" hostgroup=1},\n{address=\"b\"},\n\
+                {address=\"a\" hostgroup=1 port=3306 weight=5})";
+    let summary = import_file(text).unwrap().summary();
+    let only =
+        "mysql_servers:\n  - {hostgroup_id: 1, hostname: \"a\", port: 3306, weight: 5}\nneeds";
+    assert!(summary.contains(only), "{summary}");
+    let (_, report) = findings(text);
+    assert!(
+        report.contains("line 1: replaced") && report.contains("line 2: left out"),
+        "{report}"
+    );
+}
+
+#[test]
+fn the_loss_of_a_result_or_a_protection_needs_consent() {
+    for (text, expected) in [
+        (
+            r#"mysql_query_rules=({rule_id=7 match_pattern="a" replace_pattern="b"})"#,
+            Some("replace_pattern of rule 7"),
+        ),
+        (
+            "mysql_query_rules=({rule_id=7 mirror_hostgroup=0})",
+            Some("not mirrored"),
+        ),
+        (
+            r#"mysql_users=({username="ann" schema_locked=true})"#,
+            Some("schema_locked of user ann"),
+        ),
+        (
+            r#"mysql_users=({username="ann" attributes="{\"default-transaction_isolation\": \"SERIALIZABLE\"}"})"#,
+            Some("isolation level"),
+        ),
+        (
+            "mysql_variables={firewall_whitelist_enabled=true}",
+            Some("no firewall"),
+        ),
+        (
+            "mysql_variables={\nwait_timeout=\"soon\"}",
+            Some("line 2: invalid value"),
+        ),
+        (
+            r#"mysql_query_rules=({rule_id=7 active=false replace_pattern="b"})"#,
+            None,
+        ),
+        ("mysql_query_rules=({rule_id=7 cache_ttl=100 log=0})", None),
+        (
+            "mysql_variables={firewall_whitelist_enabled=false have_compress=true}",
+            None,
+        ),
+    ] {
+        let (stops, report) = findings(text);
+        assert!(
+            stops == expected.is_some() && report.contains(expected.unwrap_or("")),
+            "{text}: {report}"
+        );
+    }
 }

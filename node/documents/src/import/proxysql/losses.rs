@@ -1,0 +1,222 @@
+//! Settings that the cluster stores without honouring them, and whose loss changes what clients
+//! get or how they are protected. They stop an import; LOAD warns of the harmless ones.
+
+use quorumsql_raft::tables::Schema;
+
+use super::text;
+use crate::import::FindingClass::{NeedsDecision, NotSupported};
+use crate::import::{Finding, Import};
+use crate::{Row, unbuilt};
+
+/// A part of the table's name, and what is lost.
+const TABLES: [(&str, &str); 4] = [
+    (
+        "_firewall_",
+        "there is no firewall; skip the table if you can do without it",
+    ),
+    (
+        "_servers_ssl_params",
+        "TLS is set for all servers together; skip the table if that will do",
+    ),
+    (
+        "_aws_aurora_",
+        "Aurora's instances and its writer are not discovered",
+    ),
+    ("_ldap_mapping", "there are no LDAP logins"),
+];
+
+/// The end of the table's name, a column, its values that ask for nothing, and what is lost.
+const COLUMNS: [(&str, &str, &[&str], &str); 11] = [
+    (
+        "_query_rules",
+        "replace_pattern",
+        &[],
+        "statements are not rewritten",
+    ),
+    (
+        "_query_rules",
+        "mirror_hostgroup",
+        &[],
+        "statements are not mirrored",
+    ),
+    (
+        "_query_rules",
+        "mirror_flagOUT",
+        &[],
+        "statements are not mirrored",
+    ),
+    (
+        "_query_rules",
+        "next_query_flagIN",
+        &[],
+        "the next statement starts at flagIN 0",
+    ),
+    (
+        "_query_rules",
+        "gtid_from_hostgroup",
+        &[],
+        "reads do not wait for the GTID",
+    ),
+    (
+        "_query_rules",
+        "sticky_conn",
+        &["0"],
+        "the session does not keep its connection",
+    ),
+    (
+        "_query_rules",
+        "delay",
+        &["0"],
+        "statements are not throttled",
+    ),
+    ("_query_rules", "log", &["0"], "statements are not logged"),
+    (
+        "_query_rules",
+        "attributes",
+        &["", "{}"],
+        "the rule's attributes are not used",
+    ),
+    (
+        "sql_users",
+        "schema_locked",
+        &["0"],
+        "the user can change the schema",
+    ),
+    (
+        "sql_users",
+        "fast_forward",
+        &["0"],
+        "the user's statements go by the rules and share connections",
+    ),
+];
+
+/// A key in the `attributes` of a user, and what is lost.
+const ATTRIBUTES: [(&str, &str); 2] = [
+    (
+        "default-transaction_isolation",
+        "sessions begin with the server's isolation level",
+    ),
+    ("spiffe_id", "client certificates are not checked"),
+];
+
+/// A variable without its prefix, and what is lost.
+const VARIABLES: [(&str, &str); 19] = [
+    ("firewall_whitelist_enabled", "there is no firewall"),
+    ("automatic_detect_sqli", "SQL injection is not detected"),
+    ("auditlog_filename", "logins are not written to this file"),
+    (
+        "eventslog_filename",
+        "statements are not written to this file",
+    ),
+    (
+        "client_host_error_counts",
+        "addresses are not blocked after failed logins",
+    ),
+    ("max_transaction_time", "long transactions are not ended"),
+    ("default_query_delay", "statements are not throttled"),
+    (
+        "throttle_max_bytes_per_second_to_client",
+        "results are not throttled",
+    ),
+    (
+        "enable_load_data_local_infile",
+        "LOAD DATA LOCAL INFILE is refused",
+    ),
+    (
+        "query_processor_iterations",
+        "the rules are passed only once",
+    ),
+    (
+        "passthrough_auth_enabled",
+        "only the users in the tables can log in",
+    ),
+    ("ldap_user_variable", "there are no LDAP logins"),
+    (
+        "ssl_p2s_cipher",
+        "the ciphers towards servers are not restricted to this list",
+    ),
+    ("default_datestyle", SERVER_DEFAULT),
+    ("default_intervalstyle", SERVER_DEFAULT),
+    ("default_timezone", SERVER_DEFAULT),
+    ("default_standard_conforming_strings", SERVER_DEFAULT),
+    ("default_client_encoding", SERVER_DEFAULT),
+    ("default_session_track_gtids", SERVER_DEFAULT),
+];
+const SERVER_DEFAULT: &str = "sessions begin with the server's value";
+
+/// Adds a finding for each such setting of the import.
+pub(super) fn report(import: &mut Import) {
+    let mut add = |class, subject: &str, explanation: String| {
+        import.findings.push(Finding {
+            class,
+            subject: subject.to_owned(),
+            explanation,
+        });
+    };
+    for (table, rows) in import
+        .document
+        .tables
+        .iter()
+        .filter(|(_, rows)| !rows.is_empty())
+    {
+        for (_, loss) in TABLES.iter().filter(|(part, _)| table.contains(part)) {
+            add(NotSupported, table, (*loss).to_owned());
+        }
+        for row in rows.iter().filter(|row| text(row, "active") != "0") {
+            for (setting, loss) in of_row(table, row) {
+                let name = row_name(row);
+                add(
+                    NotSupported,
+                    table,
+                    format!("{setting}{name} has no effect: {loss}"),
+                );
+            }
+            // The sources that are no files have replaced such bytes.
+            let is_damaged = |column: &&String| {
+                *column != "comment" && text(row, column).contains(char::REPLACEMENT_CHARACTER)
+            };
+            for column in row.keys().filter(is_damaged) {
+                let name = row_name(row);
+                add(
+                    NeedsDecision,
+                    table,
+                    format!("{column}{name} is not UTF-8; set it anew"),
+                );
+            }
+        }
+    }
+    for (name, value) in &import.document.variables {
+        if let Some(loss) = of_variable(name, value) {
+            add(NotSupported, name, format!("it has no effect: {loss}"));
+        }
+    }
+}
+
+/// The columns and attributes by which `row` asks for what is lost, with the loss.
+fn of_row(table: &str, row: &Row) -> impl Iterator<Item = (&'static str, &'static str)> {
+    let columns = COLUMNS.into_iter().filter(move |(end, column, unused, _)| {
+        let value = row.get(*column).and_then(Option::as_deref);
+        table.ends_with(end) && value.is_some_and(|value| !unused.contains(&value))
+    });
+    let json: serde_json::Value = serde_json::from_str(text(row, "attributes")).unwrap_or_default();
+    let attributes = ATTRIBUTES
+        .into_iter()
+        .filter(move |(key, _)| table.ends_with("sql_users") && json.get(key).is_some());
+    columns
+        .map(|(_, column, _, loss)| (column, loss))
+        .chain(attributes)
+}
+
+fn row_name(row: &Row) -> String {
+    match (text(row, "rule_id"), text(row, "username")) {
+        ("", "") => String::new(),
+        ("", user) => format!(" of user {user}"),
+        (id, _) => format!(" of rule {id}"),
+    }
+}
+
+fn of_variable(name: &str, value: &str) -> Option<&'static str> {
+    let (_, bare) = name.split_once('-')?;
+    let (_, loss) = VARIABLES.into_iter().find(|(listed, _)| *listed == bare)?;
+    unbuilt::is_unmet(Schema::newest().variable(name)?, value).then_some(loss)
+}

@@ -1,0 +1,66 @@
+//! Names and words in a file may have any letter case; the tables know one spelling.
+
+use quorumsql_raft::command::Value;
+use quorumsql_raft::tables::{ColumnDescription, Schema, TableDescription, VariableKind};
+
+use crate::{Row, VARIABLES, stored};
+
+/// A variable's name, and its value if that is one of a list, as the cluster spells them.
+pub(crate) fn variable(name: String, value: String) -> (String, String) {
+    let schema = Schema::newest();
+    let found = schema.variable(&name).or_else(|| {
+        let mut all = schema.variables.iter();
+        all.find(|variable| variable.name.eq_ignore_ascii_case(&name))
+    });
+    let Some(variable) = found else {
+        return (name, value);
+    };
+    let switch = (variable.kind == VariableKind::Bool).then(|| vec!["true", "false"]);
+    let mut words = switch.or_else(|| variable.allowed()).into_iter().flatten();
+    let word = words.find(|word| word.eq_ignore_ascii_case(&value));
+    (variable.name.to_owned(), word.map_or(value, str::to_owned))
+}
+
+/// A row with the names of its columns as `table` spells them.
+pub(crate) fn columns(table: Option<&TableDescription>, row: Row) -> Row {
+    let spell = |(name, cell): (String, _)| match table.and_then(|table| table.column(&name)) {
+        Some(column) if column.name != name => (column.name.to_owned(), cell),
+        _ => (name, cell),
+    };
+    row.into_iter().map(spell).collect()
+}
+
+/// The word of the column's `CHECK (… IN (…))` that `text` is.
+pub(crate) fn word(column: &ColumnDescription, text: &str) -> Option<&'static str> {
+    let (_, list) = column.clause.split_once(" IN ('")?;
+    let (list, _) = list.split_once("')")?;
+    let mut words = list.split('\'').step_by(2);
+    words.find(|word| word.eq_ignore_ascii_case(text))
+}
+
+/// Keeps the stored spelling of a word that SQL has written in another letter case, so that an
+/// exported document is no change.
+pub(crate) fn keep_stored(table: &TableDescription, row: &mut [Value], stored: &[Value]) {
+    let is_switch = table.name == VARIABLES
+        && stored::text(&row[0])
+            .and_then(|name| Schema::newest().variable(&name))
+            .is_some_and(|variable| variable.kind == VariableKind::Bool);
+    for ((column, given), stored) in table.columns.iter().zip(row).zip(stored) {
+        if let (Value::Text(new), Value::Text(old)) = (given, stored)
+            && new != old
+            && new.eq_ignore_ascii_case(old)
+            && (is_switch || word(column, new).is_some())
+        {
+            new.clone_from(old);
+        }
+    }
+}
+
+/// `1` for `true` and `0` for `false`, in any letter case; any other text as it is.
+pub(crate) fn number(text: &str) -> &str {
+    match text {
+        _ if text.eq_ignore_ascii_case("true") => "1",
+        _ if text.eq_ignore_ascii_case("false") => "0",
+        _ => text,
+    }
+}

@@ -1,0 +1,71 @@
+//! Variables that are stored and have no effect. A warning is due for a value that asks for
+//! something that will not happen, and for no other.
+
+use quorumsql_raft::tables::{Schema, VariableDescription, VariableKind};
+
+use crate::{Document, spelling};
+
+/// ProxySQL's defaults turn these features on. A node behaves as if they had the value given here.
+const TURNED_OFF: [(&str, &str); 4] = [
+    ("mysql-have_compress", "false"),
+    ("mysql-query_cache_size_MB", "0"),
+    ("pgsql-query_cache_size_MB", "0"),
+    ("admin-stats_mysql_query_cache", "0"),
+];
+
+/// Whether `value` asks for something that a node does not do.
+pub fn is_unmet(variable: &VariableDescription, value: &str) -> bool {
+    let turned_off = TURNED_OFF.iter().find(|(name, _)| *name == variable.name);
+    let actual = turned_off.map_or(variable.default, |(_, actual)| actual);
+    !variable.is_effective() && !is_same(variable, value, actual)
+}
+
+/// Whether `value` means the variable's default.
+pub fn is_default(variable: &VariableDescription, value: &str) -> bool {
+    is_same(variable, value, variable.default)
+}
+
+fn is_same(variable: &VariableDescription, one: &str, other: &str) -> bool {
+    match variable.kind {
+        VariableKind::Bool => spelling::number(one) == spelling::number(other),
+        VariableKind::Int | VariableKind::String => one == other,
+    }
+}
+
+/// The warning for the document's unmet variables. `include` is told whether a value is the
+/// default, of which LOAD does not warn because every cluster has it.
+pub fn warning(document: &Document, include: impl Fn(bool) -> bool) -> Option<String> {
+    let unmet = document.variables.iter().filter(|(name, value)| {
+        Schema::newest().variable(name).is_some_and(|variable| {
+            is_unmet(variable, value) && include(is_default(variable, value))
+        })
+    });
+    let names: Vec<_> = unmet.map(|(name, _)| name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "stored, and without effect in this version: {}",
+            names.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_will_not_happen_is_unmet() {
+        for (name, value, expected) in [
+            ("mysql-have_compress", "true", true),
+            ("mysql-have_compress", "FALSE", false),
+            ("mysql-have_compress", "0", false),
+            ("mysql-query_cache_size_MB", "0", false),
+            ("mysql-firewall_whitelist_enabled", "0", false),
+            ("mysql-firewall_whitelist_enabled", "1", true),
+            ("mysql-max_connections", "5", false),
+        ] {
+            let variable = Schema::newest().variable(name).unwrap();
+            assert_eq!(is_unmet(variable, value), expected, "{name} = {value}");
+        }
+    }
+}

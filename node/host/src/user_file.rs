@@ -1,0 +1,148 @@
+//! Reads the files that people write, as their editors save them. Every reader of such a file
+//! starts here, so that all accept the same forms and none reads without a limit.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// Stands for bytes that are not UTF-8. A parser skips it with a comment, and refuses it elsewhere
+/// with [`NOT_UTF8`]. Unicode reserves this code point for a program's internal use.
+pub const FOREIGN: char = '\u{fdd0}';
+
+/// The cause to give for a [`FOREIGN`] outside a comment.
+pub const NOT_UTF8: &str = "the text is not UTF-8; save the file as UTF-8";
+
+/// Why a file gives no text.
+#[derive(thiserror::Error, Debug)]
+pub enum FileError {
+    /// The operating system's reason.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// It has more bytes than this limit.
+    #[error("it is larger than {} MiB", .0 >> 20)]
+    TooLarge(usize),
+    /// This line has a NUL byte.
+    #[error("line {0}: a NUL byte; the file is binary, or UTF-16 without a byte order mark")]
+    Binary(usize),
+    /// This line has bytes that are not UTF-8.
+    #[error("line {0}: {NOT_UTF8}")]
+    Encoding(usize),
+}
+
+/// Reads a file of at most `limit` bytes, a whole number of MiB, as it is.
+pub fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, FileError> {
+    take(File::open(path)?, limit)
+}
+
+/// Reads a file as text: without a byte order mark, with LF line ends, and with [`FOREIGN`].
+pub fn read(path: &Path, limit: usize) -> Result<String, FileError> {
+    read_from(File::open(path)?, limit)
+}
+
+/// Reads a stream as [`read`] reads a file.
+pub fn read_from(source: impl Read, limit: usize) -> Result<String, FileError> {
+    let text = unify_line_ends(decode(take(source, limit)?));
+    match text.find('\0') {
+        Some(at) => Err(FileError::Binary(line_at(&text, at))),
+        None => Ok(text),
+    }
+}
+
+/// Refuses a [`FOREIGN`] anywhere, for formats without comments.
+pub fn require_utf8(text: String) -> Result<String, FileError> {
+    match text.find(FOREIGN) {
+        Some(at) => Err(FileError::Encoding(line_at(&text, at))),
+        None => Ok(text),
+    }
+}
+
+/// The number, from 1, of the line with the byte at `offset`.
+pub fn line_at(text: &str, offset: usize) -> usize {
+    let before = text.bytes().take(offset);
+    before.filter(|byte| *byte == b'\n').count() + 1
+}
+
+fn take(source: impl Read, limit: usize) -> Result<Vec<u8>, FileError> {
+    let mut bytes = Vec::new();
+    source.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        return Err(FileError::TooLarge(limit));
+    }
+    Ok(bytes)
+}
+
+fn decode(bytes: Vec<u8>) -> String {
+    let mut text = match &bytes[..] {
+        [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
+        [0xfe, 0xff, units @ ..] => decode_utf16(units, u16::from_be_bytes),
+        _ => String::from_utf8(bytes).unwrap_or_else(|error| mark_foreign(error.as_bytes())),
+    };
+    text.drain(..text.len() - text.trim_start_matches('\u{feff}').len());
+    text
+}
+
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
+    let (pairs, odd) = bytes.as_chunks();
+    char::decode_utf16(pairs.iter().copied().map(unit))
+        .map(|character| character.unwrap_or(FOREIGN))
+        .chain(odd.iter().map(|_| FOREIGN))
+        .collect()
+}
+
+fn mark_foreign(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        text.push_str(chunk.valid());
+        if !chunk.invalid().is_empty() && !text.ends_with(FOREIGN) {
+            text.push(FOREIGN);
+        }
+    }
+    text
+}
+
+/// A lone CR stays in a file that has LFs: there it may be part of a password hash.
+fn unify_line_ends(text: String) -> String {
+    match (text.contains('\r'), text.contains('\n')) {
+        (false, _) => text,
+        (true, false) => text.replace('\r', "\n"),
+        (true, true) => text.replace("\r\r\n", "\n").replace("\r\n", "\n"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text(bytes: &[u8]) -> Result<String, String> {
+        read_from(bytes, 1 << 20)
+            .and_then(require_utf8)
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn marks_encodings_and_line_ends_make_no_difference() {
+        let utf16 = |unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            let units = "\u{feff}ä\r\nb\r\n".encode_utf16();
+            units.flat_map(unit).collect()
+        };
+        for saved in [
+            "ä\nb\n".into(),
+            "\u{feff}ä\r\nb\r\n".into(),
+            "ä\rb\r".into(),
+            "ä\r\r\nb\n".into(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ] {
+            assert_eq!(text(&saved).as_deref(), Ok("ä\nb\n"), "{saved:?}");
+        }
+        assert_eq!(text(b"a\rb\n").as_deref(), Ok("a\rb\n"));
+    }
+
+    #[test]
+    fn what_is_no_text_is_refused_with_its_line() {
+        assert_eq!(text(b"a\r\nB\xfcro"), Err(format!("line 2: {NOT_UTF8}")));
+        assert!(text(b"a\0\n\0").unwrap_err().starts_with("line 1: a NUL"));
+        let endless = read(Path::new("/dev/zero"), 1 << 20).unwrap_err();
+        assert_eq!(endless.to_string(), "it is larger than 1 MiB");
+    }
+}

@@ -1,0 +1,167 @@
+//! The bootstrap file and the process: what `check-config` refuses, where a node listens, and how
+//! it ends.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::process::Command;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::cluster::{Demo, binary, gone, own_net};
+use quorumsql_harness::process::{Process, Signal, connects, wait_for};
+
+use crate::support::{ADMIN_MYSQL, admin, eventually, execute, mysql, one, run};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+#[test]
+fn check_config_refuses_what_run_would() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let check = |bytes: &[u8]| {
+        fs::write(directory.path().join("node.toml"), bytes).expect("a file");
+        let mut command = Command::new(binary());
+        command.args(["check-config", "--config", "node.toml"]);
+        command
+            .current_dir(&directory)
+            .env("QUORUMSQL_NODE__DATA_DIR", "data");
+        command.output().expect("it runs")
+    };
+    for (text, expected) in [
+        (
+            "[listen]\nmysql = '127.0.0.1:6O33'",
+            "node.toml: line 2: listen.mysql",
+        ),
+        (
+            "[listen]\nmysql = '/no/such/mysql.sock'",
+            "listen.mysql: cannot listen",
+        ),
+        ("[log]\nlevel = 'loud'", "line 2: log.level"),
+        ("[log]\nfile = 'no/such/log'", "log.file: cannot open"),
+        ("[otel]\nendpoint = 'no address'", "otel.endpoint"),
+        ("[tls]\nserver_cert = '/dev/zero'", "larger than 16 MiB"),
+    ] {
+        let output = check(text.as_bytes());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(1) && error.contains(expected),
+            "{text}: {output:?}"
+        );
+    }
+    let clean = check(b"[log]\nlevel = 'warn'\nfile = 'log'\n");
+    let saved =
+        check(b"\xef\xbb\xbf# B\xfcro\r\n[Log]\r\nlevel = 'Warning' # less\r\nfile = 'log'");
+    assert!(clean.status.success() && saved == clean, "{saved:?}");
+    assert!(!directory.path().join("log").exists());
+}
+
+/// Runs the demo's stopped node by hand, with `[listen] mysql` on `port`.
+fn start(demo: &Demo, port: u16, flags: &[&str]) -> Process {
+    let config = demo.node_dir(1).join("quorumsql.toml");
+    let listen = format!("QUORUMSQL_LISTEN__MYSQL={}:{port}", demo.host(1));
+    let (binary, config) = (binary().display().to_string(), config.display().to_string());
+    let argv = [
+        "env",
+        &listen,
+        "QUORUMSQL_LISTEN__HTTP=",
+        &binary,
+        "run",
+        "--config",
+        &config,
+    ];
+    let argv: Vec<_> = argv
+        .iter()
+        .chain(flags)
+        .map(|word| (*word).to_owned())
+        .collect();
+    let output = demo.node_dir(1).join(format!("output-{port}"));
+    Process::start("quorumsql run", None, &argv, &output)
+}
+
+#[test]
+fn the_later_of_listen_and_interfaces_wins_and_a_taken_port_is_an_error() {
+    let mut demo = Demo::start(1, &[]);
+    let (host, record) = (demo.host(1), demo.node_dir(1).join("data/listen-mysql"));
+    let serves = |node: &mut Process, port: u16| {
+        let ports = [port, ADMIN_MYSQL].map(|port| format!("{host}:{port}"));
+        node.wait_ready(PATIENCE, || ports.iter().all(|address| connects(address)));
+    };
+    let is_recorded = |port: u16| {
+        let expected = format!("{host}:{port}\n");
+        wait_for("the record", PATIENCE, || {
+            fs::read_to_string(&record)
+                .ok()
+                .filter(|text| *text == expected)
+        });
+    };
+    is_recorded(6033);
+    demo.kill(1);
+
+    let mut edited = start(&demo, 7001, &[]);
+    serves(&mut edited, 7001);
+    is_recorded(7001);
+    run(async {
+        let mut operator = admin(&host).await;
+        let row = one(&mut operator, "SELECT @@mysql-interfaces").await;
+        assert_eq!(row, format!("{host}:7001"));
+        execute(
+            &mut operator,
+            &[&format!("SET mysql-interfaces = '{host}:7002'")],
+        )
+        .await;
+    });
+    edited.kill();
+
+    let _taken = TcpListener::bind(format!("{host}:7002")).expect("the port is free");
+    let mut refused = start(&demo, 7001, &[]);
+    assert_eq!(refused.wait_exit(PATIENCE), Some(1));
+    let said = refused.output();
+    for part in [
+        format!("error: cannot listen for clients on {host}:7002"),
+        format!("[listen] mysql = '{host}:7001'"),
+        "--reset-interfaces".into(),
+    ] {
+        assert!(said.contains(&part), "{part} is not in {said}");
+    }
+    serves(&mut start(&demo, 7001, &["--reset-interfaces"]), 7001);
+}
+
+#[test]
+fn a_restart_tells_an_abstract_notify_socket_and_the_clients() {
+    let name = format!("quorumsql-test-{}", own_net());
+    let address = SocketAddr::from_abstract_name(&name).expect("a name");
+    let supervisor = UnixDatagram::bind_addr(&address).expect("a socket");
+    supervisor
+        .set_read_timeout(Some(PATIENCE))
+        .expect("a timeout");
+    let environment = [
+        ("NOTIFY_SOCKET", &*format!("@{name}")),
+        ("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s"),
+        ("QUORUMSQL_DRAIN__IDLE_SPREAD", "0s"),
+        ("QUORUMSQL_DRAIN__TRANSACTIONS", "1s"),
+    ];
+    let mut demo = Demo::start_with(1, &[], &environment);
+    run(async {
+        let (mut busy, mut cut) = (mysql(&demo.host(1)).await, mysql(&demo.host(1)).await);
+        execute(&mut cut, &["BEGIN", "SELECT 1"]).await;
+        let old = demo.pid(1);
+        demo.signal(1, Signal::USR2);
+        let is_told =
+            |error| matches!(error, mysql_async::Error::Server(error) if error.code == 1053);
+        eventually("the end of the busy session", PATIENCE, async || {
+            let error = busy.query_drop("SELECT 1").await.err();
+            error.map(|error| assert!(is_told(error))).is_some()
+        })
+        .await;
+        eventually("the old process to end", PATIENCE, async || gone(old)).await;
+        assert!(cut.query_drop("COMMIT").await.is_err_and(is_told));
+    });
+    let mut told = [0; 64];
+    let length = supervisor.recv(&mut told).expect("a notification");
+    assert_eq!(
+        &told[..length],
+        format!("MAINPID={}", demo.pid(1)).as_bytes()
+    );
+    demo.kill(1);
+}
