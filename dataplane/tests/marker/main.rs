@@ -27,6 +27,7 @@ mod pgsql_support;
 mod run;
 mod script;
 mod statements;
+mod twins;
 
 use std::time::{Duration, Instant};
 

@@ -153,7 +153,7 @@ impl MysqlSession {
             return Next::End;
         }
         if !matches!(unit.command, ServerCommand::Prepare { .. }) {
-            let untracked = changed.untracked && !self.is_proved_call(unit);
+            let untracked = changed.untracked && self.is_pinned_by_report(server, unit);
             self.note_affinity(
                 server,
                 unit,

@@ -183,17 +183,38 @@ impl MysqlSession {
         }
     }
 
-    /// Whether a command is a CALL of which the catalog proves that it leaves nothing. MySQL reports
-    /// a change of the session even for the SET of a procedure's local variable.
+    /// The server reports a change of the session that the command's text does not show; `true` =
+    /// that pins the session.
+    ///
+    /// Servers also report what is no state: MySQL the SET of a procedure's local variable, MariaDB
+    /// the first reading of a user variable.
     #[cold]
-    pub(super) fn is_proved_call(&self, unit: &PendingCommand) -> bool {
-        unit.traits.class == StatementClass::Call
-            && unit.traits.is_opaque()
-            && unit.pin.is_none()
-            && self.view(unit).is_some_and(|view| {
-                view.catalog()
-                    .is_verified(&self.schema_of(unit).to_lowercase())
-            })
+    pub(super) fn is_pinned_by_report(
+        &self,
+        server: &mut PooledConnection<Mysql>,
+        unit: &PendingCommand,
+    ) -> bool {
+        let is_verified = |view: Rc<View>| {
+            view.catalog()
+                .is_verified(&self.schema_of(unit).to_lowercase())
+        };
+        let is_proved = unit.pin.is_none() && self.view(unit).is_some_and(is_verified);
+        if unit.traits.class == StatementClass::Call && unit.traits.is_opaque() && is_proved {
+            return false;
+        }
+        let side = &unit.config.mysql;
+        let is_on_reader = side.writer_of(server.hostgroup()) != server.hostgroup()
+            && side.variables.routing_guard != GuardMode::Off;
+        if !is_on_reader || unit.traits.class != StatementClass::Read || unit.traits.tells_all() {
+            return true;
+        }
+        // No session is tied to a reader. The writer keeps what such a statement leaves from now on.
+        server.state.leave(Traces::OfSession);
+        if !is_proved {
+            let refusals = &self.ctx.shared().refusals[Protocol::Mysql.index()];
+            refusals.add_statement(&self.state.origin, unit.facts.digest);
+        }
+        false
     }
 
     /// A command has run: the session is pinned if stored code may have left state, also by failing.

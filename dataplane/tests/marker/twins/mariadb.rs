@@ -1,0 +1,115 @@
+//! The twins on MariaDB.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder, Row};
+use quorumsql_dataplane::PositionWatcher;
+use quorumsql_dataplane::config::ReadConsistency;
+use quorumsql_harness::servers::MariaDb;
+
+use super::Twins;
+use crate::mysql_support::{Proxy, Setup};
+
+pub(super) struct Mariadb([MariaDb; 2]);
+
+impl Mariadb {
+    pub(super) fn start() -> Self {
+        let servers = MariaDb::replicated();
+        // A reset does not bring the account's time limit back.
+        let _made = servers[0].root(
+            "SET GLOBAL log_bin_trust_function_creators = 1, GLOBAL binlog_format = ROW; \
+             CREATE USER app@'%' IDENTIFIED BY 'app' WITH MAX_STATEMENT_TIME 50; \
+             GRANT ALL ON demo.* TO app@'%'; GRANT ALL ON twin.* TO app@'%'",
+        );
+        let _set = servers[1].root("SET GLOBAL log_bin_trust_function_creators = 1");
+        Self(servers)
+    }
+}
+
+impl Twins for Mariadb {
+    type Client = Conn;
+    type Plane = (Proxy, PositionWatcher);
+
+    const ROUTINES: &[&str] = &[
+        "CREATE OR REPLACE PROCEDURE called() BEGIN DECLARE v TEXT; BODY; SELECT v; END",
+        "CREATE OR REPLACE FUNCTION in_view() RETURNS TEXT BEGIN DECLARE v TEXT; BODY; RETURN v; END",
+        "CREATE OR REPLACE FUNCTION in_trigger() RETURNS TEXT BEGIN DECLARE v TEXT; BODY; RETURN v; END",
+    ];
+    const SCHEMA: &[&str] = &[
+        "CREATE TABLE notes (who TEXT, fired TEXT)",
+        "CREATE TABLE scratch AS SELECT 'real' AS s",
+        "CREATE TRIGGER fires BEFORE INSERT ON notes FOR EACH ROW SET NEW.fired = in_trigger()",
+        "CREATE VIEW seen AS SELECT in_view() AS v",
+    ];
+    const CLEAN: &[&str] = &["SET v = 'plain'", "SET v = @@time_zone", "SET v = @t"];
+    const STATEFUL: &[&str] = &[
+        "SELECT CONCAT_WS('', @n, 'x') INTO @n; SET v = @n",
+        "CREATE TEMPORARY TABLE IF NOT EXISTS scratch AS SELECT 'temporary' AS s",
+    ];
+    const SETTINGS: &[&str] = &["SET time_zone = '+09:00'"];
+    const STATEMENTS: &[&[&str]] = &[
+        &["CALL called()"],
+        &["SELECT v FROM seen"],
+        &[
+            "INSERT INTO notes (who) VALUES ('ME')",
+            "SELECT * FROM notes WHERE who = 'ME'",
+        ],
+        &["BEGIN", "INSERT INTO notes (who) VALUES ('ME')", "COMMIT"],
+        &["SELECT * FROM notes WHERE who = 'ME'"],
+        &["SELECT s, @@max_statement_time FROM scratch"],
+        &["SELECT s, @@max_statement_time FROM scratch FOR UPDATE"],
+        &["SELECT @n", "SET @t = 'ME'"],
+    ];
+
+    fn begin(&self) -> Self::Plane {
+        let _made =
+            self.0[0].root("CREATE OR REPLACE DATABASE demo; CREATE OR REPLACE DATABASE twin");
+        let mut setup = Setup::sharing(self.0[0].port);
+        (setup.reader, setup.connections) = (Some(self.0[1].port), 16);
+        setup.users.push(("app".into(), "app".into()));
+        setup.variables.read_consistency = ReadConsistency::Session;
+        let proxy = setup.start();
+        let watcher = proxy.plane.watch_positions().unwrap();
+        (proxy, watcher)
+    }
+
+    async fn connect(&self, plane: Option<&Self::Plane>) -> Conn {
+        let (port, schema) =
+            plane.map_or((self.0[0].port, "twin"), |(proxy, _)| (proxy.port, "demo"));
+        let login = OptsBuilder::default()
+            .ip_or_hostname("127.0.0.1")
+            .tcp_port(port)
+            .prefer_socket(false);
+        Conn::new(
+            login
+                .user(Some("app"))
+                .pass(Some("app"))
+                .db_name(Some(schema)),
+        )
+        .await
+        .unwrap()
+    }
+
+    async fn ask(client: &mut Conn, sql: &str) -> String {
+        let text = |row: Row| {
+            row.unwrap()
+                .iter()
+                .map(|value| value.as_sql(true))
+                .collect::<Vec<_>>()
+        };
+        match client.query::<Row, _>(sql).await {
+            Ok(rows) => format!("{:?}", rows.into_iter().map(text).collect::<Vec<_>>()),
+            Err(mysql_async::Error::Server(error)) => error.code.to_string(),
+            Err(error) => panic!("{sql}: {error}"),
+        }
+    }
+
+    async fn leave(client: Conn) {
+        client.disconnect().await.unwrap();
+    }
+
+    fn catch_up(&self) {
+        let _started = self.0[1].root("START SLAVE SQL_THREAD");
+        self.0[1].catch_up(&self.0[0]);
+        let _stopped = self.0[1].root("STOP SLAVE SQL_THREAD");
+    }
+}

@@ -1,0 +1,183 @@
+//! Random stored code, changed while clients run, in two equal databases: one is used directly, the
+//! other through a read/write split whose replica lags. Every answer is the same.
+
+mod mariadb;
+mod postgres;
+
+use std::time::{Duration, Instant};
+
+use quorumsql_harness::depth;
+use quorumsql_harness::random::SeededRandom;
+
+use crate::script::dice;
+use crate::{block_on, variable};
+
+const CLIENTS: usize = 4;
+const TURNS: usize = 120;
+
+/// A server with its replica and the two databases. `ME` in a statement is the client's marker.
+trait Twins {
+    type Client;
+    type Plane;
+    /// Makes tables and the objects that call the routines, which exist by then.
+    const SCHEMA: &[&str];
+    /// For each routine its definition, with `BODY` in it.
+    const ROUTINES: &[&str];
+    /// Bodies that leave nothing, and those that do.
+    const CLEAN: &[&str];
+    const STATEFUL: &[&str];
+    /// A client says each of these behind its login, or never.
+    const SETTINGS: &[&str];
+    const STATEMENTS: &[&[&str]];
+
+    /// Empties both databases, and starts a data plane.
+    fn begin(&self) -> Self::Plane;
+    /// Through the plane, or directly to the other database.
+    async fn connect(&self, plane: Option<&Self::Plane>) -> Self::Client;
+    /// The rows or the error.
+    async fn ask(client: &mut Self::Client, sql: &str) -> String;
+    async fn leave(client: Self::Client);
+    /// The replica applies everything, and stops again.
+    fn catch_up(&self);
+}
+
+/// One client of each database.
+struct Pair<T: Twins> {
+    both: [T::Client; 2],
+    marker: String,
+}
+
+struct Run<'t, T: Twins> {
+    twins: &'t T,
+    plane: T::Plane,
+    seed: u64,
+    dice: SeededRandom,
+    lines: Vec<String>,
+}
+
+impl<T: Twins> Run<'_, T> {
+    async fn log_in(&mut self, settings: &[&str]) -> Pair<T> {
+        let both = [
+            self.twins.connect(None).await,
+            self.twins.connect(Some(&self.plane)).await,
+        ];
+        let mut pair = Pair {
+            both,
+            marker: format!("c{}", self.lines.len()),
+        };
+        self.lines.push(format!("{} logs in", pair.marker));
+        for sql in settings {
+            if !self.dice.once_in(3) {
+                self.say(&mut pair, sql).await;
+            }
+        }
+        pair
+    }
+
+    async fn say(&mut self, pair: &mut Pair<T>, sql: &str) -> String {
+        let sql = sql.replace("ME", &pair.marker);
+        let wanted = T::ask(&mut pair.both[0], &sql).await;
+        let seen = T::ask(&mut pair.both[1], &sql).await;
+        self.lines
+            .push(format!("{}: {sql} => {wanted}", pair.marker));
+        assert!(
+            seen == wanted,
+            "seed {}:\n{}\nthrough the data plane: {seen}",
+            self.seed,
+            self.lines.join("\n")
+        );
+        seen
+    }
+
+    /// Defines these routines anew, and runs `then`.
+    async fn define(&mut self, routines: &[&str], then: &[&str]) {
+        let mut owner = self.log_in(&[]).await;
+        let mut statements = Vec::new();
+        for routine in routines {
+            let bodies = if self.dice.once_in(5) {
+                T::STATEFUL
+            } else {
+                T::CLEAN
+            };
+            let volatility = self.dice.of(&["STABLE", "IMMUTABLE"]);
+            statements.push(
+                routine
+                    .replace("BODY", self.dice.of(bodies))
+                    .replace("VOLATILITY", volatility),
+            );
+        }
+        for sql in statements
+            .iter()
+            .map(String::as_str)
+            .chain(then.iter().copied())
+        {
+            assert_eq!(self.say(&mut owner, sql).await, "[]", "{sql}");
+        }
+        Self::leave(owner).await;
+        // Other sessions may read what a lagging replica has, the old code too.
+        self.twins.catch_up();
+    }
+
+    async fn leave(pair: Pair<T>) {
+        for client in pair.both {
+            T::leave(client).await;
+        }
+    }
+
+    async fn play(&mut self) {
+        self.define(T::ROUTINES, T::SCHEMA).await;
+        let mut clients = Vec::new();
+        for _ in 0..CLIENTS {
+            clients.push(self.log_in(T::SETTINGS).await);
+        }
+        for _ in 0..TURNS {
+            let at = self.dice.below(CLIENTS);
+            if self.dice.once_in(40) {
+                let routine = self.dice.of(T::ROUTINES);
+                self.define(&[routine], &[]).await;
+            } else if self.dice.once_in(10) {
+                Self::leave(clients.remove(at)).await;
+                clients.push(self.log_in(T::SETTINGS).await);
+            } else {
+                for sql in self.dice.of(T::STATEMENTS) {
+                    self.say(&mut clients[at], sql).await;
+                }
+            }
+        }
+        for pair in clients {
+            Self::leave(pair).await;
+        }
+    }
+}
+
+async fn hunt<T: Twins>(twins: T) {
+    let number =
+        |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
+    let (first, end) = (
+        number("SEED", 1),
+        Instant::now() + Duration::from_secs(number("SECONDS", depth(0, 30))),
+    );
+    // So many seeds meet every kind of code, however slow the machine is.
+    for seed in (first..).take_while(|seed| *seed < first + 5 || Instant::now() < end) {
+        let (plane, dice) = (twins.begin(), dice(seed));
+        Run {
+            twins: &twins,
+            plane,
+            seed,
+            dice,
+            lines: Vec::new(),
+        }
+        .play()
+        .await;
+    }
+}
+
+#[test]
+fn stored_code_of_postgresql_does_what_it_does_directly() {
+    block_on(hunt(postgres::Postgresql::start()));
+}
+
+#[test]
+fn stored_code_of_mariadb_does_what_it_does_directly() {
+    block_on(hunt(mariadb::Mariadb::start()));
+}

@@ -1,0 +1,142 @@
+//! The twins on PostgreSQL.
+
+use quorumsql_dataplane::PositionWatcher;
+use quorumsql_dataplane::config::{ReadConsistency, Variables};
+use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_harness::servers::Postgres;
+use tokio_postgres::{Client, SimpleQueryMessage};
+
+use super::Twins;
+use crate::pgsql_support::{Plane, READER, Setup, config_at, connect, quick, told};
+
+pub(super) struct Postgresql {
+    primary: Postgres,
+    standby: Postgres,
+}
+
+impl Postgresql {
+    pub(super) fn start() -> Self {
+        let primary = Postgres::start(&["wal_level=replica"]);
+        for sql in [
+            "CREATE ROLE app LOGIN PASSWORD 'app'",
+            "CREATE DATABASE twin",
+        ] {
+            let _made = primary.root("demo", sql);
+        }
+        let standby = primary.standby();
+        // Replay that has stood still would cancel the statement that lets it go on.
+        standby.set("max_standby_streaming_delay", "-1");
+        Self { primary, standby }
+    }
+}
+
+impl Twins for Postgresql {
+    type Client = Client;
+    type Plane = (Plane, PositionWatcher);
+
+    const ROUTINES: &[&str] = &[
+        "CREATE OR REPLACE FUNCTION tenant() RETURNS text VOLATILITY LANGUAGE sql AS $$ SELECT current_setting('app.t', true) $$",
+        "CREATE OR REPLACE FUNCTION called() RETURNS text LANGUAGE plpgsql AS $$ BEGIN BODY; END $$",
+        "CREATE OR REPLACE FUNCTION in_view() RETURNS text LANGUAGE plpgsql AS $$ BEGIN BODY; END $$",
+        "CREATE OR REPLACE FUNCTION in_policy() RETURNS text LANGUAGE plpgsql AS $$ BEGIN BODY; END $$",
+        "CREATE OR REPLACE FUNCTION in_trigger() RETURNS text LANGUAGE plpgsql AS $$ BEGIN BODY; END $$",
+        "CREATE OR REPLACE FUNCTION in_default() RETURNS text LANGUAGE plpgsql AS $$ BEGIN BODY; END $$",
+    ];
+    const SCHEMA: &[&str] = &[
+        "CREATE TABLE notes (who text, fired text, given text DEFAULT in_default())",
+        "CREATE FUNCTION fire() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN new.fired := in_trigger(); RETURN new; END $$",
+        "CREATE TRIGGER fires BEFORE INSERT ON notes FOR EACH ROW EXECUTE FUNCTION fire()",
+        "CREATE VIEW seen AS SELECT in_view()",
+        "CREATE TABLE guarded AS SELECT 1 AS a; ALTER TABLE guarded ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY",
+        "CREATE POLICY some_rows ON guarded USING (length(in_policy()) % 2 = 1)",
+    ];
+    const CLEAN: &[&str] = &[
+        "RETURN 'plain'",
+        "RETURN (SELECT tenant())",
+        "RETURN extract(epoch FROM timestamptz '2024-01-01 12:00')",
+    ];
+    const STATEFUL: &[&str] = &[
+        "RETURN set_config('app.n', concat(current_setting('app.n', true), 'x'), false)",
+        "CREATE TEMP TABLE IF NOT EXISTS scratch (i int); INSERT INTO scratch VALUES (1); RETURN count(*) FROM scratch",
+    ];
+    const SETTINGS: &[&str] = &["SET app.t = 'ME'", "SET timezone = 'Asia/Tokyo'"];
+    const STATEMENTS: &[&[&str]] = &[
+        &["SELECT called()"],
+        &["SELECT * FROM seen"],
+        &["SELECT * FROM guarded"],
+        &[
+            "INSERT INTO notes (who) VALUES ('ME')",
+            "SELECT * FROM notes WHERE who = 'ME'",
+        ],
+        &[
+            "BEGIN",
+            "INSERT INTO notes (who) VALUES ('ME') RETURNING *",
+            "COMMIT",
+        ],
+        &["SELECT * FROM notes WHERE who = 'ME'"],
+        &["SELECT current_setting('app.t', true), current_setting('app.n', true)"],
+        &["SELECT count(*) FROM scratch"],
+    ];
+
+    fn begin(&self) -> Self::Plane {
+        for database in ["demo", "twin"] {
+            let _made = self.primary.root(
+                database,
+                "DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION app",
+            );
+        }
+        let selects = RuleRow {
+            rule_id: 1,
+            match_digest: Some("^SELECT".into()),
+            destination_hostgroup: Some(READER),
+            apply: true,
+            ..RuleRow::default()
+        };
+        let mut setup = Setup::writer(&self.primary, 16)
+            .reader(&self.standby, 16)
+            .rule(selects)
+            .user("app", "app");
+        setup.variables = Some(Variables {
+            read_consistency: ReadConsistency::Session,
+            ..quick()
+        });
+        let plane = setup.start();
+        let watcher = plane.plane.watch_positions().unwrap();
+        (plane, watcher)
+    }
+
+    async fn connect(&self, plane: Option<&Self::Plane>) -> Client {
+        let (port, database) = plane.map_or((self.primary.port, "twin"), |(plane, _)| {
+            (plane.port, "demo")
+        });
+        connect(config_at(port).user("app").password("app").dbname(database))
+            .await
+            .unwrap()
+    }
+
+    async fn ask(client: &mut Client, sql: &str) -> String {
+        let values = |message: &SimpleQueryMessage| match message {
+            SimpleQueryMessage::Row(row) => Some(
+                (0..row.len())
+                    .map(|at| row.get(at).map(str::to_owned))
+                    .collect::<Vec<_>>(),
+            ),
+            _ => None,
+        };
+        match client.simple_query(sql).await {
+            Ok(messages) => format!(
+                "{:?}",
+                messages.iter().filter_map(values).collect::<Vec<_>>()
+            ),
+            Err(error) => format!("{:?}", told(&error)),
+        }
+    }
+
+    async fn leave(_client: Client) {}
+
+    fn catch_up(&self) {
+        let _resumed = self.standby.root("demo", "SELECT pg_wal_replay_resume()");
+        self.standby.catch_up(&self.primary);
+        let _paused = self.standby.root("demo", "SELECT pg_wal_replay_pause()");
+    }
+}
