@@ -94,7 +94,9 @@ impl<T: Twins> Run<'_, T> {
         let mut owner = self.log_in(&[]).await;
         let mut statements = Vec::new();
         for routine in routines {
-            let bodies = if self.dice.once_in(5) {
+            // Each seed has one routine that surely leaves state, so that a few seeds meet them all.
+            let is_its_turn = *routine == T::ROUTINES[self.seed as usize % T::ROUTINES.len()];
+            let bodies = if is_its_turn && !then.is_empty() || self.dice.once_in(8) {
                 T::STATEFUL
             } else {
                 T::CLEAN
@@ -158,7 +160,7 @@ async fn hunt<T: Twins>(twins: T) {
         Instant::now() + Duration::from_secs(number("SECONDS", depth(0, 30))),
     );
     // So many seeds meet every kind of code, however slow the machine is.
-    for seed in (first..).take_while(|seed| *seed < first + 5 || Instant::now() < end) {
+    for seed in (first..).take_while(|seed| *seed < first + 6 || Instant::now() < end) {
         let (plane, dice) = (twins.begin(), dice(seed));
         Run {
             twins: &twins,
