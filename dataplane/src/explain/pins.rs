@@ -107,7 +107,5 @@ fn of_stored_code(
     } else {
         Judgement::default()
     };
-    catalog
-        .judge(schema, facts.class, &facts.qualifiers, calls)
-        .pin
+    catalog.judge(schema, facts, calls).pin
 }

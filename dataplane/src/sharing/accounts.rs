@@ -85,6 +85,10 @@ impl<'a> Accounts<'a> {
             .is_some_and(ProbeConnection::is_mariadb)
     }
 
+    pub(super) fn has_catalog(&self) -> bool {
+        self.database.state.lock().catalog.is_read
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.both.iter().any(|account| account.connection.is_some())
     }
@@ -116,9 +120,8 @@ impl<'a> Accounts<'a> {
             };
             let answer = match connection.query_up_to(sql, MAX_ANSWER).await {
                 Ok(answer) => Ok(answer.rows),
-                // Connection exceptions, and an operator's or a timeout's end of the session.
                 Err(ConnectError::Server { error, .. })
-                    if ![&b"08"[..], b"57", b"70"].contains(&&error.sqlstate[..2]) =>
+                    if is_refusal(self.server.protocol, error.sqlstate) =>
                 {
                     Err(Failure::Refused(error.message))
                 }
@@ -195,6 +198,15 @@ impl Account {
                 .map(|(.., text)| text.clone())
                 .unwrap_or_default(),
         )
+    }
+}
+
+/// Whether an error is about the account or the query, and so will come again.
+fn is_refusal(protocol: Protocol, [first, second, ..]: [u8; 5]) -> bool {
+    match protocol {
+        // All but a lost or killed connection.
+        Protocol::Mysql => !matches!(&[first, second], b"08" | b"70"),
+        Protocol::Pgsql => matches!(&[first, second], b"42" | b"28" | b"0A"),
     }
 }
 

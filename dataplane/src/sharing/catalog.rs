@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use quorumsql_wire::sql::{Code, Effects, StatementClass, StatementFacts};
 
-use super::pins;
+use super::{may_add_code, pins};
 use crate::config::Protocol;
 
 /// Which statements run an object without naming it. The order is that of how many do.
@@ -182,11 +182,25 @@ impl Catalog {
         }
     }
 
+    /// What stays when the server no longer tells its code: all that was found, and no proof.
+    pub(super) fn without_proofs(&self) -> Self {
+        Self {
+            routines: HashMap::new(),
+            keeps: self.keeps.clone(),
+            is_read: false,
+            account: self.account.clone(),
+            schemas: self.schemas.clone(),
+            ..*self
+        }
+    }
+
     /// Whether all objects of a schema are known, by its key.
     pub(crate) fn is_verified(&self, schema: &str) -> bool {
-        self.schemas
-            .get(schema)
-            .is_some_and(|schema| schema.problem.is_none())
+        self.is_read
+            && self
+                .schemas
+                .get(schema)
+                .is_some_and(|schema| schema.problem.is_none())
     }
 
     /// The verdict on a schema, by its key.
@@ -282,24 +296,40 @@ impl Catalog {
         }
     }
 
-    /// Adds what runs without being named in a statement of `class` in `schema`, whose text has
-    /// these `qualifiers`. `calls` is the judgement of its calls.
+    /// Adds what runs without being named in a text in `schema`. `calls` is the judgement of its calls.
     #[inline]
     pub(crate) fn judge(
         &self,
         schema: &str,
-        class: StatementClass,
-        qualifiers: &[Box<str>],
+        facts: &StatementFacts,
         calls: Judgement,
     ) -> Judgement {
         if self.keeps.is_empty() && self.names_settings.is_none() {
             return calls;
         }
-        let needed = Some(match class {
-            StatementClass::Ddl | StatementClass::Other => Runs::OnDdl,
-            StatementClass::Write | StatementClass::Call => Runs::OnWrite,
-            _ if calls.calls_write => Runs::OnWrite,
-            _ => Runs::Always,
+        self.judge_objects(schema, runs_in(facts), &facts.qualifiers, calls)
+    }
+
+    /// The same for what any statement of a PostgreSQL database runs, even one that is only planned.
+    #[inline]
+    pub(crate) fn judge_any(&self, calls: Judgement) -> Judgement {
+        if self.keeps.is_empty() && self.names_settings.is_none() {
+            return calls;
+        }
+        self.judge_objects("", Runs::Always, &[], calls)
+    }
+
+    fn judge_objects(
+        &self,
+        schema: &str,
+        runs: Runs,
+        qualifiers: &[Box<str>],
+        calls: Judgement,
+    ) -> Judgement {
+        let needed = Some(if calls.calls_write {
+            runs.min(Runs::OnWrite)
+        } else {
+            runs
         });
         let of_qualifier = |name: &str| match name {
             "" => self.keeps.values().copied().max(),
@@ -312,6 +342,30 @@ impl Catalog {
             names_settings: calls.names_settings || self.names_settings >= needed,
             ..calls
         }
+    }
+}
+
+/// The rarest kind of object that a text may run.
+fn runs_in(facts: &StatementFacts) -> Runs {
+    match facts.class {
+        StatementClass::Ddl | StatementClass::Other
+            if may_add_code(Protocol::Pgsql, facts) || facts.verb() == "REFRESH" =>
+        {
+            Runs::OnDdl
+        }
+        // Such as `BEGIN; SELECT …`.
+        StatementClass::Other
+            if facts.statements > 1
+                && !facts.writes
+                && !facts.effects.contains(Effects::EXECUTE_TEXT) =>
+        {
+            Runs::Always
+        }
+        StatementClass::Ddl
+        | StatementClass::Other
+        | StatementClass::Write
+        | StatementClass::Call => Runs::OnWrite,
+        _ => Runs::Always,
     }
 }
 

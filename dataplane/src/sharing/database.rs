@@ -112,7 +112,7 @@ impl Database {
             age: state.answered.map(|answered| answered.elapsed()),
             problem: state.problem.clone().or_else(|| schema.problem.clone()),
         };
-        if catalog.is_read {
+        if catalog.is_read || !catalog.schemas.is_empty() {
             catalog
                 .schemas
                 .iter()

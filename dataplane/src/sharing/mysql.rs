@@ -103,7 +103,9 @@ pub(super) async fn read(
     memory.read = None;
     for who in [Who::Monitor, Who::Client] {
         match see(accounts, who).await {
-            Err(Failure::Refused(_)) if who == Who::Monitor || !sights.is_empty() => {}
+            // What only the client's account has seen is not forgotten because it cannot log in now.
+            Err(Failure::Refused(_))
+                if who == Who::Monitor || !sights.is_empty() && !accounts.has_catalog() => {}
             sight => sights.push((who, sight?)),
         }
         if sights

@@ -64,6 +64,7 @@ pub(super) async fn read(
             }
         }
     }
+    memory.fingerprint.clear();
     let monitor = Some(accounts.user(Who::Monitor)).filter(|name| !name.is_empty());
     answer.refusal = Some(format!(
         "{}. The account needs CONNECT on the database, and: GRANT SELECT ON {} TO {}",

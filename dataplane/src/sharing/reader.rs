@@ -196,6 +196,12 @@ fn publish(
             accounts,
             refusal,
         }) => {
+            if refusal.is_some()
+                && state.catalog.is_read
+                && database.key.protocol == Protocol::Pgsql
+            {
+                state.catalog = Arc::new(state.catalog.without_proofs());
+            }
             state.has_gone_without |= refusal.is_some() && !state.catalog.is_read;
             (state.problem, state.answered) = (refusal, Some(Instant::now()));
             if let Some(accounts) = accounts

@@ -38,9 +38,7 @@ fn pin(catalog: &Catalog, schema: &str, sql: &str) -> Option<&'static str> {
             key.ends_with("builtin")
         })
     };
-    catalog
-        .judge(schema, facts.class, &facts.qualifiers, calls)
-        .pin
+    catalog.judge(schema, &facts, calls).pin
 }
 
 #[test]
@@ -114,7 +112,7 @@ fn a_trigger_pins_whatever_writes_to_its_schema_from_anywhere() {
         assert_eq!(pin(&catalog, schema, sql), Some(pins::STORED_CODE), "{sql}");
     }
     assert_eq!(pin(&catalog, "other", "SELECT note()"), Some(pins::ROUTINE));
-    assert_eq!(pin(&catalog, "shop", "SELECT * FROM t"), None);
+    assert_eq!(pin(&catalog, "shop", "BEGIN; SELECT * FROM t"), None);
     assert_eq!(pin(&catalog, "other", "DELETE FROM t"), None);
 }
 

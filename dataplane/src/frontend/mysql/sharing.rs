@@ -98,10 +98,7 @@ impl MysqlSession {
         } else {
             Judgement::default()
         };
-        unit.pin = view
-            .catalog()
-            .judge(schema, unit.facts.class, &unit.facts.qualifiers, calls)
-            .pin;
+        unit.pin = view.catalog().judge(schema, &unit.facts, calls).pin;
     }
 
     #[inline]

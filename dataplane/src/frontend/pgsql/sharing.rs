@@ -92,7 +92,7 @@ impl PgsqlSession {
             .view(&self.ctx, config, hostgroup)
             .map_or_else(Judgement::default, |view| {
                 view.catalog()
-                    .judge("", facts.class, &[], self.judge_calls(&view, facts))
+                    .judge("", facts, self.judge_calls(&view, facts))
             })
     }
 
@@ -158,7 +158,7 @@ impl PgsqlSession {
         if !calls.calls_write && !unit.texts.is_empty() {
             unit.effects = unit.effects.without(Effects::CALLS_UNKNOWN);
         }
-        let all = catalog.judge("", unit.class, &[], calls);
+        let all = catalog.judge_any(calls);
         unit.pin = all.pin.map(Pin::of_stored_code);
         if all.names_settings {
             self.identity.login.names.add(UNKNOWN_NAMES);

@@ -267,6 +267,10 @@ MySQL_Thread_Workers | 1
 mysql_listener_paused | false
 Backend_query_forwarded | 0
 Routing_guard_redirected | 0
+Reads_on_writer_session | 0
+Reads_on_writer_strong | 0
+Reads_on_writer_refused | 0
+Sessions_pinned | 0
 MySQL_Monitor_connect_check_OK | 0
 MySQL_Monitor_connect_check_ERR | 0
 MySQL_Monitor_ping_check_OK | 0
@@ -321,6 +325,10 @@ PgSQL_Thread_Workers | 1
 pgsql_listener_paused | false
 Backend_query_forwarded | 0
 Routing_guard_redirected | 0
+Reads_on_writer_session | 0
+Reads_on_writer_strong | 0
+Reads_on_writer_refused | 0
+Sessions_pinned | 0
 PgSQL_Monitor_connect_check_OK | 0
 PgSQL_Monitor_connect_check_ERR | 0
 PgSQL_Monitor_ping_check_OK | 0
