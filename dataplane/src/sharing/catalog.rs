@@ -217,7 +217,7 @@ impl Catalog {
 
     /// Whether connections that were shared under `older` may hold what this one finds.
     pub(super) fn is_stricter_than(&self, older: &Self) -> bool {
-        let is_worse = |(key, now): (&Box<str>, &Traces)| {
+        let is_worse = |key: &str, now: &Traces| {
             older.routines.get(key).is_some_and(|before| {
                 now.keeps && !before.keeps || now.names_settings && !before.names_settings
             })
@@ -226,7 +226,7 @@ impl Catalog {
             .iter()
             .any(|(schema, runs)| older.keeps.get(schema) < Some(runs))
             || self.names_settings > older.names_settings
-            || self.routines.iter().any(is_worse)
+            || self.routines.iter().any(|(key, now)| is_worse(key, now))
     }
 
     pub(crate) fn is_read(&self) -> bool {

@@ -1,4 +1,8 @@
 //! What runs once more on another connection: a plain read whose connection is lost, a single write that was refused as read-only.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
