@@ -1,6 +1,6 @@
 //! What a client that reads session state is told of changes: the same as by the server itself.
 
-use quorumsql_wire::mysql::track::changes;
+use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
 use crate::raw::{PLAIN, Raw};
@@ -38,7 +38,9 @@ pub(crate) fn all(server: u16, proxy: u16) {
         Raw::log_in(proxy, READS_STATE),
     );
     for sql in SHARED {
-        assert_eq!(told(&mut one, sql), told(&mut direct, sql), "{sql}");
+        let directly = told(&mut direct, sql);
+        let expected = without_echo(sql, directly);
+        assert_eq!(told(&mut one, sql), expected, "{sql}");
         assert_eq!(
             told(&mut other, "DO 1"),
             (false, Vec::new()),
@@ -53,6 +55,17 @@ pub(crate) fn all(server: u16, proxy: u16) {
     assert_eq!(changes.len(), 1, "{changes:?}");
     for sql in KEPT {
         assert_eq!(told(&mut one, sql), told(&mut direct, sql), "{sql}");
+    }
+}
+
+/// MariaDB 11.8 reports the unchanged `autocommit` behind this SET, which the session answers itself.
+fn without_echo(sql: &str, told: (bool, Vec<String>)) -> (bool, Vec<String>) {
+    let (name, value) = (&b"autocommit"[..], &b"ON"[..]);
+    let is_echo = told.1 == [format!("{:?}", Change::Variable { name, value })];
+    if is_echo && sql.contains("foreign_key_checks") {
+        (false, Vec::new())
+    } else {
+        told
     }
 }
 
