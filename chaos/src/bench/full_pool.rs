@@ -80,6 +80,9 @@ async fn limit(node: &Way) -> anyhow::Result<()> {
     let statements = [
         format!("UPDATE pgsql_servers SET max_connections = {CONNECTIONS}"),
         "LOAD PGSQL SERVERS TO RUNTIME".into(),
+        // PgBouncer, too, keeps its idle connections while the other has its turn.
+        "SET pgsql-free_connections_pct = 100".into(),
+        "LOAD PGSQL VARIABLES TO RUNTIME".into(),
         "DELETE FROM pgsql_query_rules".into(),
         "LOAD PGSQL QUERY RULES TO RUNTIME FORCE".into(),
     ];
