@@ -254,7 +254,7 @@ fn rules_and_the_guard_decide_where_statements_go() {
     }
     let _everywhere = writer.root("CREATE DATABASE far");
     block_on(async {
-        let (mut client, sql) = (proxy.client().await, "SHOW VARIABLES LIKE 'server_id'");
+        let (mut client, sql) = (proxy.client().await, "(SELECT 'id', @@server_id)");
         let statement = client.prep(sql).await.unwrap();
         run(&mut client, &["USE far"]).await;
         let id = |row: Option<(String, u32)>| row.unwrap().1;
