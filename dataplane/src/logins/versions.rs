@@ -13,13 +13,13 @@ use crate::ids::ServerAddress;
 const MAX_SERVERS: usize = 100_000;
 /// Characters of a version that are kept.
 const MAX_TEXT: usize = 100;
-/// Drivers expect it before MariaDB's version, and take it off.
+/// MariaDB 10 puts it before its version, and drivers take it off.
 const MARIADB_PREFIX: &str = "5.5.5-";
 
 /// One server's greeting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerVersion {
-    /// In the form that drivers expect.
+    /// As the server has sent it.
     pub(crate) text: String,
     pub(crate) collation: u8,
     pub(crate) has_extended_metadata: bool,
@@ -29,13 +29,8 @@ pub(crate) struct ServerVersion {
 
 impl ServerVersion {
     pub(crate) fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
-        let prefix = if is_mariadb(text) && !text.starts_with(MARIADB_PREFIX) {
-            MARIADB_PREFIX
-        } else {
-            ""
-        };
         Self {
-            text: prefix.chars().chain(text.chars().take(MAX_TEXT)).collect(),
+            text: text.chars().take(MAX_TEXT).collect(),
             collation,
             has_extended_metadata,
             no_backslash_escapes: false,

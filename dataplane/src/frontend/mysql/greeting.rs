@@ -190,19 +190,9 @@ mod tests {
         for (servers, set, of_listener, expected) in [
             (vec![], "", None, ("8.0.11", 33, false)),
             (vec![mysql], "", None, ("9.1.0", 255, false)),
-            (vec![new], "", None, ("5.5.5-11.4.2-MariaDB", 45, true)),
-            (
-                vec![new, old],
-                "",
-                None,
-                ("5.5.5-11.4.2-MariaDB", 45, false),
-            ),
-            (
-                vec![new, mysql],
-                "",
-                None,
-                ("5.5.5-11.4.2-MariaDB", 45, false),
-            ),
+            (vec![new], "", None, ("11.4.2-MariaDB", 45, true)),
+            (vec![new, old], "", None, ("11.4.2-MariaDB", 45, false)),
+            (vec![new, mysql], "", None, ("11.4.2-MariaDB", 45, false)),
             (vec![new], "8.4.0", None, ("8.4.0", 33, false)),
             (
                 vec![],
