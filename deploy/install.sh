@@ -127,7 +127,7 @@ node_clients() {
     local lock=node/tests/corpus/drivers/node/package-lock.json own=target/deploy/node
     [ -d "$QUORUMSQL_NODE_MODULES" ] && cmp -s "$lock" "$own/package-lock.json" && return
     command -v npm >/dev/null || packages nodejs npm
-    say "installing mysql2 and node-postgres"
+    say "installing mysql2, node-postgres and Sequelize"
     mkdir -p "$own" && cp "${lock%/*}/package.json" "$own/" && cp "$lock" "$own/" || die "cannot write to $own"
     (cd "$own" && npm ci --silent --no-audit --no-fund) || die "npm failed"
 }

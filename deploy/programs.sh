@@ -14,6 +14,7 @@ locate_programs() {
     export QUORUMSQL_CORPUS_GO="$programs/bin/corpus"
     export QUORUMSQL_CORPUS_JAVA="$programs/java:$programs/java/*"
     export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
+    export QUORUMSQL_GRAPHILE_MODULES="$programs/graphile/node_modules"
     export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
     # Patroni runs as `postgres`, which may not be able to enter the repository.
     export QUORUMSQL_PATRONI="${QUORUMSQL_PATRONI:-${TMPDIR:-/tmp}/quorumsql-patroni}"
@@ -109,6 +110,26 @@ install_patroni() {
         die "pip failed"
 }
 
+# Django, beside the Python clients.
+install_django() {
+    "$QUORUMSQL_PYTHON" -c 'import django' 2>/dev/null && return
+    say "installing Django 5.2.20"
+    "$QUORUMSQL_PYTHON" -m pip -q install --no-compile django==5.2.20 || die "pip failed"
+}
+
+# The applications of node/tests/corpus/applications/long.rs.
+install_long_applications() {
+    dpkg -s mediawiki php-pgsql >/dev/null 2>&1 ||
+        apt_install --no-install-recommends mediawiki php-cli php-intl php-mysql php-pgsql
+    local source=node/tests/corpus/applications/graphile own=$programs/graphile
+    [ -d "$QUORUMSQL_GRAPHILE_MODULES" ] &&
+        cmp -s "$source/package-lock.json" "$own/package-lock.json" && return
+    say "installing graphile-worker"
+    mkdir -p "$own"
+    cp "$source"/package*.json "$own/" || die "cannot write to $own"
+    (cd "$own" && npm ci --silent --no-audit --no-fund) || die "npm failed"
+}
+
 install_linters() {
     local ruff=0.16.9
     if has_micromamba; then
@@ -146,10 +167,14 @@ install_test_programs() {
     install_grpcurl
     toxiproxy
     python_clients
+    install_django
     ansible_modules
     dolphie
     go_clients
     node_clients
     java_clients
-    if [ -n "${QUORUMSQL_LONG:-}" ]; then install_patroni; fi
+    if [ -n "${QUORUMSQL_LONG:-}" ]; then
+        install_patroni
+        install_long_applications
+    fi
 }

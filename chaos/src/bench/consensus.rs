@@ -226,8 +226,10 @@ async fn loads(demo: &Demo, nodes: usize) -> anyhow::Result<(Vec<f64>, Vec<f64>)
         admins.push(admin(&demo.host(node)).await?);
         clients.push(traffic(&demo.host(node)).await?);
     }
-    // The demo's own rules send what is FOR UPDATE to the writer.
-    let writer: Option<String> = clients[0]
+    // The demo's own rules send what is FOR UPDATE to the writer. Its session's next reads would
+    // follow it there, so it is none of those that are timed.
+    let writer: Option<String> = traffic(&demo.host(1))
+        .await?
         .query_first("SELECT @@server_id FOR UPDATE")
         .await?;
     let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (0, 1, '^SELECT @@server_id$', 10, 1)";

@@ -191,7 +191,8 @@ fn count_on_writer(ctx: &WorkerContext, protocol: Protocol, is_strong: bool) {
 }
 
 /// [`Pool::acquire`] for a statement with this route. The connection is the writer's if no reader
-/// catches up in time, or if those that have go out of service.
+/// catches up in time, if those that have go out of service, or if one refuses the login: a new
+/// database or account may not have arrived there yet.
 pub(crate) async fn acquire<D: Dialect>(
     ctx: &WorkerContext,
     pool: &Rc<Pool<D>>,
@@ -199,32 +200,37 @@ pub(crate) async fn acquire<D: Dialect>(
     mut request: ConnectionRequest<'_, D>,
     read: ReadRoute,
 ) -> Result<PooledConnection<D>, AcquireError> {
-    if let Some(writer) = read.writer.filter(|_| read.since > 0) {
-        let reader = request.hostgroup;
-        let is_ready = || {
-            let outlook = outlook(ctx.candidates().of(D::PROTOCOL, reader), read.since);
-            matches!(outlook, ReaderChoice::Ready(_))
-        };
-        if read.must_wait {
-            let pair = ReplicationPair { writer, reader };
-            wait_for_reader(ctx, D::PROTOCOL, pair, read.since).await;
-        }
-        let none_left = async {
-            while is_ready() {
-                ctx.ticker().next_tick().await;
-            }
-        };
-        if is_ready() {
-            tokio::select! {
-                biased;
-                found = Box::pin(pool.acquire(config, ConnectionRequest { ..request })) => return found,
-                () = none_left => {}
-            }
-        }
-        count_on_writer(ctx, D::PROTOCOL, read.must_wait);
-        (request.hostgroup, request.since) = (writer, 0);
+    let Some(writer) = read.writer else {
+        return pool.acquire(config, request).await;
+    };
+    let reader = request.hostgroup;
+    if read.must_wait {
+        let pair = ReplicationPair { writer, reader };
+        wait_for_reader(ctx, D::PROTOCOL, pair, read.since).await;
     }
-    pool.acquire(config, request).await
+    let is_ready = || {
+        let outlook = || outlook(ctx.candidates().of(D::PROTOCOL, reader), read.since);
+        read.since == 0 || matches!(outlook(), ReaderChoice::Ready(_))
+    };
+    let none_left = async {
+        while is_ready() {
+            ctx.ticker().next_tick().await;
+        }
+    };
+    let found = tokio::select! {
+        biased;
+        found = pool.acquire(config, ConnectionRequest { ..request }), if is_ready() => Some(found),
+        () = none_left => None,
+    };
+    match found {
+        Some(Err(AcquireError::Refused(_))) if read.may_rerun => {
+            ctx.stats(D::PROTOCOL).refused_reads.add(1);
+        }
+        Some(found) => return found,
+        None => count_on_writer(ctx, D::PROTOCOL, read.must_wait),
+    }
+    (request.hostgroup, request.since) = (writer, 0);
+    Box::pin(pool.acquire(config, request)).await
 }
 
 /// Waits until a reader has applied `since`, or none is expected to. The watcher says so sooner

@@ -43,7 +43,11 @@ fn state(mode: GuardMode) -> RuntimeState {
         apply: true,
         ..RuleRow::default()
     };
-    let rules = vec![other, later, no, to(4, "^SELECT", reader)];
+    let strong = RuleRow {
+        read_consistency: Some(ReadConsistency::Strong),
+        ..to(5, "^TABLE", reader)
+    };
+    let rules = vec![other, later, no, to(4, "^SELECT", reader), strong];
     let user = User {
         name: "app".into(),
         password: String::new(),
@@ -134,6 +138,19 @@ fn a_read_is_followed_to_its_candidates() {
         "server | not eligible | b:3306 SHUNNED weight 5, connections 0 of 10, latency 0 us | shunned",
     ];
     assert_eq!(told(GuardMode::Redirect, "SELECT 1", "app"), want);
+}
+
+#[test]
+fn what_a_reader_must_have_is_told() {
+    let asks =
+        "guard | redirected | a question about the server's role or replication | hostgroup 10";
+    for mode in [GuardMode::Redirect, GuardMode::Reject] {
+        assert_eq!(told(mode, "SELECT @@read_only", "app")[4], asks);
+    }
+    let left = "guard | kept | may run on reader hostgroup 20 of writer 10 (routing_guard is off) | hostgroup 20";
+    assert_eq!(told(GuardMode::Off, "SELECT @@read_only", "app")[4], left);
+    let strong = "consistency | applied | read_consistency is strong | a reader that has every acknowledged write, else hostgroup 10";
+    assert_eq!(told(GuardMode::Redirect, "TABLE t", "app")[6], strong);
 }
 
 #[test]

@@ -132,6 +132,12 @@ async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &MariaDb) {
         assert_eq!(counters(proxy).refused_reads, 1);
         assert_eq!(text(&mut client, SERVER).await, "1", "it has written");
     }
+    run(&mut proxy.client().await, &["CREATE DATABASE fresh"]).await;
+    let options = proxy.login_options("demo", "demo").db_name(Some("fresh"));
+    let mut newcomer = Conn::new(options).await.unwrap();
+    let before = counters(proxy).refused_reads;
+    assert_eq!(text(&mut newcomer, SERVER).await, "1", "no such schema yet");
+    assert_eq!(counters(proxy).refused_reads - before, 1);
     let _started = replica.root("START SLAVE");
     let mut client = proxy.client().await;
     let prepared = client
@@ -139,7 +145,7 @@ async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &MariaDb) {
         .await;
     assert_eq!(
         (prepared.unwrap(), counters(proxy).refused_reads),
-        (Some(13), 2)
+        (Some(13), before + 2)
     );
 }
 

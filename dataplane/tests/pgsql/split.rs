@@ -1,4 +1,8 @@
 //! The read/write split in front of a real standby: to its client the proxy is one server.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use std::time::Duration;
 
@@ -128,6 +132,7 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     serializable_sessions_read(&pair, &plane).await;
     a_batch_is_routed_by_all_its_statements(&pair, &plane).await;
     a_read_only_role_is_refused_by_its_server(&plane).await;
+    a_database_that_the_standby_lacks_is_read_on_the_primary(&pair, &plane).await;
 
     let client = plane.client().await;
     let pinned = format!("{PORT} AS pinned");
@@ -239,6 +244,15 @@ async fn a_batch_is_routed_by_all_its_statements(pair: &Pair, plane: &Plane) {
         assert_eq!(row[6..], *server.port.to_string().as_bytes(), "{second}");
         assert_eq!(raw.tags().await, "C12DCZI", "{second}");
     }
+}
+
+async fn a_database_that_the_standby_lacks_is_read_on_the_primary(pair: &Pair, plane: &Plane) {
+    pair.pause();
+    let _made = pair.primary.root("demo", "CREATE DATABASE fresh");
+    let client = connect(plane.config().dbname("fresh")).await.unwrap();
+    assert!(!pair.is_on_standby(&client, PORT).await);
+    pair.resume();
+    pair.until_on_standby(&client).await;
 }
 
 /// Its 25006 is no sign of a failover: the write is not tried again on another connection.

@@ -545,6 +545,40 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn users_and_rules_override_the_read_consistency() {
+        let user = |json: &str| table("mysql_users", &[&format!("{USER}{json}")]);
+        let rule = |json: &str| table("mysql_query_rules", &[&format!("{RULE};attributes={json}")]);
+        let strong = Some(ReadConsistency::Strong);
+        for (json, level, warnings, is_loaded) in [
+            ("", None, 0, true),
+            (r#"{"read_consistency": "strong"}"#, strong, 0, true),
+            (
+                r#"{"read_consistency": "STRONG", "flagOUTs": []}"#,
+                strong,
+                1,
+                true,
+            ),
+            (r#"{"read_consistency": "strict"}"#, None, 0, false),
+            (r#"{"read_consistency": 1}"#, None, 0, false),
+        ] {
+            let (rules, told) = rules(&rule(json), Protocol::Mysql).unwrap();
+            assert_eq!(
+                (rules[0].read_consistency, told.len()),
+                (level, warnings),
+                "{json}"
+            );
+            assert_eq!(
+                users(&user(json)).unwrap()[0].read_consistency,
+                level,
+                "{json}"
+            );
+            for table in [user(json), rule(json)] {
+                assert_eq!(check_read_consistency(&table).is_ok(), is_loaded, "{json}");
+            }
+        }
+    }
+
+    #[test]
     fn bad_servers_and_users_are_refused() {
         let wrong = servers(&table("mysql_servers", &[&server(10, "a", "UP")])).unwrap_err();
         assert_eq!(

@@ -8,8 +8,9 @@
 //!
 //! What may differ is in [`differences`], by name and with its reason; there is no other exception.
 //!
-//! [`own_tests`] does the same with the tests that Go drivers bring along.
+//! [`own_tests`] does the same with the tests that Go drivers bring along. [`applications`] runs whole programs.
 
+mod applications;
 mod cases;
 mod differences;
 mod driver;

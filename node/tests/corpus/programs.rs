@@ -60,7 +60,7 @@ pub(crate) fn node_js(file: &str) -> Program {
 }
 
 /// What `deploy/install.sh` exports about what it installed.
-fn variable(name: &str) -> String {
+pub(crate) fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; deploy/test sets it"))
 }
 

@@ -3,6 +3,7 @@
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::GroupReplication;
 
+use crate::consistency::reads_see_writes;
 use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, writers_in_turn};
 use crate::support::*;
@@ -25,6 +26,7 @@ fn the_writer_is_the_primary_that_the_group_elects() {
             group,
         };
         the_primary_is_the_writer_and_the_others_read(&setup).await;
+        reads_see_writes(&setup.cluster, setup.ports()[0]).await;
         the_writer_follows_set_as_primary(&setup).await;
         a_member_in_offline_mode_is_not_used(&setup).await;
         long_applier_queues_leave_the_writer(&setup).await;

@@ -5,6 +5,7 @@
 #[path = "../line/support.rs"]
 #[allow(dead_code, reason = "shared with the tests in `line`")]
 mod clients;
+mod consistency;
 mod flapping;
 mod galera;
 mod group_replication;

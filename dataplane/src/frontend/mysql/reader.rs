@@ -2,11 +2,14 @@
 
 use quorumsql_wire::sql::{ISOLATION, StatementClass};
 
-use super::MysqlSession;
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
+use super::{MysqlSession, Task};
+use crate::backend::mysql::Mysql;
 use crate::config::{HostgroupId, Protocol};
+use crate::frontend::drive::Next;
 use crate::pipeline::reader::{ReadRoute, ReaderFacts};
+use crate::pool::PooledConnection;
 
 impl PendingCommand {
     /// It goes to `writer` after all.
@@ -56,6 +59,20 @@ impl MysqlSession {
         unit.on_held = false;
         unit.move_to_writer(writer);
         unit.assume_write();
+    }
+
+    /// A reader's connection cannot be prepared for the command, which goes to the writer.
+    #[cold]
+    pub(super) fn prepare_on_writer(
+        &mut self,
+        server: PooledConnection<Mysql>,
+        mut unit: PendingCommand,
+    ) -> Next {
+        self.ctx.stats(Protocol::Mysql).refused_reads.add(1);
+        unit.move_to_writer(unit.read.writer.unwrap_or(unit.hostgroup));
+        // It is given back from there.
+        (self.held, unit.on_held) = (Some(server), false);
+        self.begin(Task::Run(unit, None))
     }
 
     /// The command is answered, and may have written.

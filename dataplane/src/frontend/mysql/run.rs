@@ -304,6 +304,10 @@ impl MysqlSession {
         };
         match self.align(&mut server, &unit).await {
             Ok(Ok(())) => self.send_to_server(server, unit),
+            // A new schema or table may not have arrived on a reader yet.
+            Ok(Err(AlignError::Refused(_))) if unit.read.may_rerun => {
+                self.prepare_on_writer(server, unit)
+            }
             Ok(Err(AlignError::Refused(payload))) => {
                 self.fail_on(server, unit, |client, sequence| {
                     client.send_payload(sequence, &payload)

@@ -3,12 +3,14 @@
 use mysql_async::prelude::Queryable as _;
 
 use super::{A, B, C, LOAD, Site};
+use crate::consistency::reads_see_writes;
 use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::{execute, mysql, try_mysql};
 
 pub(super) async fn all(site: &Site) {
     equal_weights_are_ordered_by_address(site).await;
     the_heaviest_member_writes(site).await;
+    reads_see_writes(&site.cluster, site.ports[A]).await;
     sync_wait_works_behind_a_client_that_left_state(site).await;
     a_read_only_writer_reads_and_returns_only_with_fail_back(site).await;
     desynced_members_leave_but_for_the_last(site).await;
@@ -50,6 +52,8 @@ async fn the_heaviest_member_writes(site: &Site) {
 
 /// MariaDB ignores `wsrep_sync_wait` on a connection that has been reset.
 async fn sync_wait_works_behind_a_client_that_left_state(site: &Site) {
+    // The node's own questions for the writer's position are causal reads, too.
+    site.cluster.set(&["read_consistency = 'eventual'"]).await;
     let mut client = mysql(&site.cluster.demo.host(1)).await;
     for _ in 0..5 {
         execute(&mut client, &["SET @state = 1", "SET wsrep_sync_wait = 1"]).await;
@@ -58,6 +62,7 @@ async fn sync_wait_works_behind_a_client_that_left_state(site: &Site) {
         assert_ne!(site.galera.status(A, "causal_reads"), before);
         assert!(client.reset().await.expect("a reset"));
     }
+    site.cluster.set(&["read_consistency = 'session'"]).await;
 }
 
 async fn a_read_only_writer_reads_and_returns_only_with_fail_back(site: &Site) {

@@ -81,7 +81,7 @@ impl Questions {
             }
             Token::Word(_, name) | Token::Quoted(name) => {
                 let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
-                self.is_behind_sys = is(&"sys");
+                self.is_behind_sys = name.eq_ignore_ascii_case(b"sys");
                 if STATE_NAMES.iter().any(is) {
                     self.effects |= Effects::ASKS_STATE;
                 } else if ROLE_NAMES.iter().any(is) || is_show && SHOWN.iter().any(is) {
