@@ -239,14 +239,12 @@ impl Cluster {
     /// Waits until a write through a MySQL port fails with an error that names `alert`.
     pub(crate) async fn wait_held(&self, node: usize, alert: &str) {
         let mut client = mysql(&self.demo.host(node)).await;
-        self.set(&["connect_timeout_server_max = 1000"]).await;
         let expected = format!("writes are held by the alert {alert}");
         eventually(&expected, LIMIT, async || {
             let answer = client.query_drop("SELECT 1 FOR UPDATE").await;
             answer.is_err_and(|error| error.to_string().contains(&expected))
         })
         .await;
-        self.set(&["connect_timeout_server_max = 10000"]).await;
     }
 
     /// How many decisions operators have made.
