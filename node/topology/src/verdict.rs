@@ -119,6 +119,11 @@ impl<'a> Ballot<'a> {
             .fresh_machine()
     }
 
+    /// Whether more than half of all nodes reach [`Self::machine`], as far as their builds can tell.
+    pub(crate) fn has_majority_machine(self) -> bool {
+        self.fresh().count() > self.observers / 2
+    }
+
     /// Whether two nodes have fresh facts that pass `test`; in a cluster of one node, two connections.
     pub(crate) fn confirms(self, test: impl Fn(&ServerFacts) -> bool) -> bool {
         let mut agreeing = self

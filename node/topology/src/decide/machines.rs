@@ -86,7 +86,7 @@ fn is_split(draft: &mut Draft<'_>, at: usize) -> bool {
 pub(super) fn follow_names(draft: &mut Draft<'_>) {
     for at in draft.select(DraftServer::is_writer) {
         let server = draft.servers[at];
-        if !draft.memory.is_other_machine(server.machine) {
+        if !draft.memory.is_other_machine(server.machine) || !server.ballot.has_majority_machine() {
             continue;
         }
         if server.is_read_only() {

@@ -45,6 +45,12 @@ fn a_restart_and_a_readers_name_that_rotates_take_no_decision() {
 }
 
 #[test]
+fn one_node_does_not_move_the_writer_while_the_others_are_silent() {
+    let stage = stage(Flavour::Mysql).play("a machines=XAA withheld=100 votes=u?? =>");
+    assert_eq!(stage.servers[0].withheld(), "100");
+}
+
+#[test]
 fn a_frozen_domain_follows_its_writers_name() {
     let stage = stage(Flavour::Mysql).play("set frozen=1, a machines=XXX withheld=111 => !frozen");
     assert_eq!(stage.servers[0].withheld(), "000");
