@@ -43,11 +43,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         apply: true,
         ..RuleRow::default()
     };
-    let strong = RuleRow {
-        read_consistency: Some(ReadConsistency::Strong),
-        ..to(5, "^TABLE", reader)
-    };
-    let rules = vec![other, later, no, to(4, "^SELECT", reader), strong];
+    let rules = vec![other, later, no, to(4, "^SELECT", reader)];
     let user = User {
         name: "app".into(),
         password: String::new(),
@@ -61,8 +57,13 @@ fn state(mode: GuardMode) -> RuntimeState {
         read_consistency: None,
         max_connections: 1,
     };
+    let strong = User {
+        name: "strong".into(),
+        read_consistency: Some(ReadConsistency::Strong),
+        ..user.clone()
+    };
     let side = ProtocolConfig {
-        users: HashMap::from([("app".to_owned(), Arc::new(user))]),
+        users: HashMap::from([user, strong].map(|user| (user.name.clone(), Arc::new(user)))),
         rules: Arc::new(
             RuleSet::compile(rules, CompileOptions::default())
                 .unwrap()
@@ -150,7 +151,7 @@ fn what_a_reader_must_have_is_told() {
     let left = "guard | kept | may run on reader hostgroup 20 of writer 10 (routing_guard is off) | hostgroup 20";
     assert_eq!(told(GuardMode::Off, "SELECT @@read_only", "app")[4], left);
     let strong = "consistency | applied | read_consistency is strong | a reader that has every acknowledged write, else hostgroup 10";
-    assert_eq!(told(GuardMode::Redirect, "TABLE t", "app")[6], strong);
+    assert_eq!(told(GuardMode::Redirect, "SELECT 1", "strong")[5], strong);
 }
 
 #[test]
