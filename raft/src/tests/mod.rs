@@ -5,3 +5,4 @@ mod crash;
 mod machine;
 pub(crate) mod sim;
 mod storage;
+mod wire;
