@@ -7,6 +7,7 @@ pub(crate) mod client;
 pub(crate) mod convert;
 pub(crate) mod credentials;
 pub(crate) mod gate;
+pub(crate) mod install;
 pub(crate) mod limited_stream;
 pub(crate) mod pending_logins;
 pub(crate) mod refusals;

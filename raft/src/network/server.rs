@@ -160,10 +160,7 @@ impl RaftTransport for Service {
             ));
         }
         self.core.contact.heard(vote.leader_id.voted_for);
-        let response = self
-            .core
-            .raft
-            .install_full_snapshot(vote, snapshot)
+        let response = super::install::install_snapshot(&self.core.raft, vote, snapshot)
             .await
             .map_err(stopped)?;
         Ok(Response::new(pb::SnapshotResponse {

@@ -9,7 +9,7 @@ use super::{
     disk::Tail,
     node::{Mutation, Node},
 };
-use crate::command::Outcome;
+use crate::{command::Outcome, network::install::install_snapshot};
 
 /// All messages and flushes take the same, short time: what a schedule says is what happens.
 fn plan() -> Plan {
@@ -416,4 +416,54 @@ fn a_majority_behind_a_bridge_elects() {
             .any(|failure| matches!(failure, Violation::NoProgress(_))),
         "{failures:?}"
     );
+}
+
+/// A follower with a slow disk gets a snapshot of entries that it knows to be committed. Returns
+/// whether it has applied, and so flushed, them when it answers.
+fn follower_answers_a_needless_snapshot(waits: bool) -> bool {
+    simulate(async {
+        let cluster = Cluster::form(plan()).await;
+        let (leader, [follower, ..]) = roles(&cluster).await;
+        let follower = cluster.network.node(follower).expect("runs");
+        cluster.settle().await;
+        cluster.disk(follower.id).flushes_within(ms(3000)..ms(3001));
+        let outcome = Client::new(1, 1)
+            .insert(&cluster, Some(leader.id), ms(5000))
+            .await;
+        let index = index_of(&outcome);
+        let triggering = leader.clone();
+        leader
+            .host
+            .spawn(async move { triggering.raft.trigger().snapshot().await });
+        let has_entry =
+            |id: Option<crate::type_config::LogId>| id.is_some_and(|id| id.index >= index);
+        let snapshot = cluster
+            .until("the snapshot and the commit", ms(2000), || {
+                let current = leader.snapshots.current();
+                current.filter(|it| {
+                    has_entry(it.meta.last_log_id) && has_entry(follower.metrics().local_committed)
+                })
+            })
+            .await
+            .expect("both come long before the flush");
+        let vote = leader.metrics().vote;
+        if waits {
+            install_snapshot(&follower.raft, vote, snapshot)
+                .await
+                .unwrap();
+        } else {
+            follower
+                .raft
+                .install_full_snapshot(vote, snapshot)
+                .await
+                .unwrap();
+        }
+        follower.state.applied().index >= index
+    })
+}
+
+#[test]
+fn a_snapshot_is_answered_only_when_its_entries_are_flushed() {
+    assert!(follower_answers_a_needless_snapshot(true));
+    assert!(!follower_answers_a_needless_snapshot(false));
 }

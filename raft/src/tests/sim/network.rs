@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 
 use super::{dice::SeededRandom, node::Node};
 use crate::{
-    network::{client::patience, convert},
+    network::{client::patience, convert, install::install_snapshot},
     snapshots,
     type_config::{Member, Snapshot, SnapshotData, TypeConfig, Vote},
 };
@@ -391,7 +391,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
                 meta: snapshots::meta_of(&header).ok()?,
                 snapshot: incoming.finish().ok()?,
             };
-            let response = node.raft.install_full_snapshot(vote, received).await.ok()?;
+            let response = install_snapshot(&node.raft, vote, received).await.ok()?;
             Some(pb::SnapshotResponse {
                 vote: Some(convert::vote_to(&response.vote)),
             })

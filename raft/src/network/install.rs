@@ -1,0 +1,26 @@
+//! Hands a received snapshot to openraft, and answers only for what is on the disk.
+
+use openraft::raft::SnapshotResponse;
+
+use crate::type_config::{Raft, Snapshot, TypeConfig, Vote};
+
+/// Installs `snapshot` from the leader with `vote`. The error says why consensus has ended.
+///
+/// The leader takes the answer to mean that this node keeps the snapshot's entries. openraft
+/// answers at once if it knows them to be committed, although its own copy may not be flushed yet.
+/// An entry is applied only after its flush (R2), so the answer waits for that.
+pub(crate) async fn install_snapshot(
+    raft: &Raft,
+    vote: Vote,
+    snapshot: Snapshot,
+) -> Result<SnapshotResponse<TypeConfig>, String> {
+    let last = snapshot.meta.last_log_id.map(|id| id.index);
+    let response = raft.install_full_snapshot(vote, snapshot).await;
+    let response = response.map_err(|e| e.to_string())?;
+    if response.vote == vote {
+        let wait = raft.wait(None);
+        let applied = wait.applied_index_at_least(last, "the snapshot's entries");
+        applied.await.map_err(|e| e.to_string())?;
+    }
+    Ok(response)
+}
