@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig as _};
+use opentelemetry_otlp::tonic_types::transport::ClientTlsConfig;
+use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig as _, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
@@ -42,11 +43,16 @@ impl SpanExport {
 }
 
 fn provider(endpoint: &str) -> anyhow::Result<SdkTracerProvider> {
-    let inner = Otlp::builder()
+    let mut builder = Otlp::builder()
         .with_tonic()
         .with_endpoint(endpoint)
-        .with_timeout(EXPORT_TIME)
-        .build()?;
+        .with_timeout(EXPORT_TIME);
+    // The exporter uses TLS for an endpoint without a scheme too, and by itself trusts no authority.
+    let scheme = endpoint.split_once("://").map(|(scheme, _)| scheme);
+    if scheme.is_none_or(|scheme| scheme.eq_ignore_ascii_case("https")) {
+        builder = builder.with_tls_config(ClientTlsConfig::new().with_native_roots());
+    }
+    let inner = builder.build()?;
     let exporter = Patient {
         inner,
         failing: AtomicBool::new(false),
