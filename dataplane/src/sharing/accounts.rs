@@ -78,13 +78,6 @@ impl<'a> Accounts<'a> {
         &self.both[who as usize].user
     }
 
-    pub(super) fn is_mariadb(&self, who: Who) -> bool {
-        self.both[who as usize]
-            .connection
-            .as_ref()
-            .is_some_and(ProbeConnection::is_mariadb)
-    }
-
     pub(super) fn has_catalog(&self) -> bool {
         self.database.state.lock().catalog.is_read
     }

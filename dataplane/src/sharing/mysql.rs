@@ -34,8 +34,8 @@ const MAY_BE_WAITING: Duration = Duration::from_secs(600);
 const DUTY: u32 = 40;
 
 /// Kind, schema, name, definition, `sql_mode`.
-fn queries(is_mariadb: bool) -> Vec<String> {
-    let mut all = vec![
+fn queries() -> [String; 6] {
+    [
         format!(
             "SELECT 'schema', SCHEMA_NAME, '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_OWN}"
         ),
@@ -53,15 +53,12 @@ fn queries(is_mariadb: bool) -> Vec<String> {
             "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '' \
              FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_OWN}"
         ),
-    ];
-    // MySQL allows nothing of the session in a default.
-    if is_mariadb {
-        all.push(format!(
+        // MySQL allows nothing of the session in a default, and skips the comment.
+        format!(
             "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '' FROM information_schema.COLUMNS \
-             WHERE TABLE_SCHEMA {NOT_OWN} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
-        ));
-    }
-    all
+             WHERE (0 /*M! OR 1 */) AND TABLE_SCHEMA {NOT_OWN} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
+        ),
+    ]
 }
 
 /// What one account sees.
@@ -168,7 +165,7 @@ fn is_due(memory: &mut Memory, counters: &Rows) -> bool {
 async fn see(accounts: &mut Accounts<'_>, who: Who) -> Result<Sight, Failure> {
     let grants = accounts.grants(who).await?;
     let mut rows = Vec::new();
-    for sql in queries(accounts.is_mariadb(who)) {
+    for sql in queries() {
         rows.append(&mut accounts.ask(who, &sql).await?);
     }
     Ok(Sight {
