@@ -91,6 +91,8 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
         "demo",
         "CREATE PROCEDURE commits() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'",
     );
+    // From 18 on, a pipeline is a transaction block, in which no procedure commits.
+    let commits = server.root("demo", "SHOW server_version_num").trim() < "180000";
     for (name, behind) in [
         ("transaction_context.tenant", &[][..]),
         ("transaction.tenant", &[]),
@@ -110,7 +112,14 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
                 batch(&mut other, &[&look]).await,
                 batch(&mut raw, &[&look]).await
             ],
-            ["", "mine"],
+            [
+                "",
+                if behind.is_empty() || commits {
+                    "mine"
+                } else {
+                    ""
+                }
+            ],
             "{name}"
         );
     }
