@@ -35,6 +35,8 @@ async fn an_isolated_writer_is_replaced_from_the_majority(site: &Site) {
 
 async fn a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &Site) {
     site.configure("writer_is_also_reader = 1").await;
+    // The guard would send the question for a member's view to the writer.
+    site.cluster.set(&["routing_guard = 'off'"]).await;
     let (ledger, old_view) = (
         site.start_writes().await,
         site.galera.status(A, "cluster_conf_id"),
@@ -69,6 +71,7 @@ async fn a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &
         site.writers_in_turn(&ledger.finish().await)
             .starts_with(&site.ports[..2])
     );
+    site.cluster.set(&["routing_guard = 'redirect'"]).await;
     site.restore().await;
 }
 
