@@ -223,7 +223,10 @@ async fn a_released_connection_is_nobody_elses(proxy: &Proxy) {
 }
 
 /// Tells the server's id of the connection without keeping it.
-const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here'";
+// By its state, because another connection may still show the text that it has just answered.
+const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist \
+    WHERE state IN ('Filling schema table', 'executing') \
+    AND (info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here')";
 
 /// The server's id of the connection.
 async fn server_connection(client: &mut Conn) -> String {

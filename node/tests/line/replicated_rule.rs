@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::depth::depth;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use super::support::{admin, execute, mysql, one, percentile, pg_one, pgsql, run};
@@ -37,7 +38,7 @@ fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
         )
         .await;
         let mut live = Vec::new();
-        for round in 0..300 {
+        for round in 0..depth(60, 300) {
             let (hostgroup, node) = if round % 2 == 0 {
                 (20, round % 3)
             } else {
@@ -105,7 +106,7 @@ fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
         )
         .await;
         let mut live = Vec::new();
-        for round in 0..60 {
+        for round in 0..depth(30, 60) {
             let (hostgroup, node) = if round % 2 == 0 {
                 (20, round % 3)
             } else {

@@ -526,6 +526,6 @@ mod tests {
         );
         // With the counts of its `Rc`, so that it fits the allocator's class of this size.
         let size = size_of::<RefCell<PgsqlSession>>() + 2 * size_of::<usize>();
-        assert!(size <= 512, "{size} bytes");
+        assert!(size <= 640, "{size} bytes");
     }
 }

@@ -21,7 +21,13 @@ fn who_asks_often_keeps_nobody_waiting() {
             let order = Arc::clone(&order);
             hashing.run(asker, move || order.lock().push_str(asker))
         });
-        futures::future::join_all(asked).await;
+        let mut all = pin!(futures::future::join_all(asked));
+        // The first is held up until all have asked.
+        {
+            let _held = order.lock();
+            assert!(futures::FutureExt::now_or_never(&mut all).is_none());
+        }
+        all.await;
         assert_eq!(*order.lock(), "abcabaa");
     });
 }

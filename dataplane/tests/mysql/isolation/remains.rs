@@ -145,7 +145,15 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
         ],
     )
     .await;
+    let is_kept = || {
+        let rows = proxy.plane.sharing(Protocol::Mysql);
+        rows.iter().any(|row| row.verdict == "kept after a write")
+    };
     let none = outcomes(&mut proxy.client().await, LAST).await;
+    // The DDL has not passed the node.
+    while !is_kept() {
+        tokio::task::yield_now().await;
+    }
     for take in [
         "SELECT NEXTVAL(sq)",
         "SELECT NEXT VALUE FOR sq",
@@ -161,12 +169,7 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
     }
     // While the default is there, every write keeps its connection.
     outcomes(&mut direct, &["DROP TABLE numbered"]).await;
-    while proxy
-        .plane
-        .sharing(Protocol::Mysql)
-        .iter()
-        .any(|row| row.verdict == "kept after a write")
-    {
+    while is_kept() {
         tokio::task::yield_now().await;
     }
     close(direct).await;

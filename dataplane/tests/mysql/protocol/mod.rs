@@ -37,7 +37,7 @@ fn cursors_types_and_long_data_pass_through() {
     for port in [mariadb.port, mysql.port] {
         reports::all(port, Setup::sharing(port).start().port);
     }
-    block_on(a_refused_setting_fails_statements_and_stays(
+    block_on(a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(
         mariadb.port,
         mysql.port,
     ));
@@ -52,7 +52,7 @@ fn cursors_types_and_long_data_pass_through() {
 }
 
 /// A mode that the writer takes and the reader does not know: no statement runs without it, until the client sets another.
-async fn a_refused_setting_fails_statements_and_stays(mariadb: u16, mysql: u16) {
+async fn a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(mariadb: u16, mysql: u16) {
     let proxy = Setup {
         reader: Some(mysql),
         ..Setup::sharing(mariadb)
@@ -68,14 +68,17 @@ async fn a_refused_setting_fails_statements_and_stays(mariadb: u16, mysql: u16) 
     )
     .await;
     for _ in 0..2 {
-        assert_eq!(error(&mut client, "SELECT 1 + 1").await, 1231);
+        assert_eq!(
+            text(&mut client, "SELECT @@sql_mode").await,
+            "STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER"
+        );
         assert_eq!(
             error(&mut client, "INSERT INTO short VALUES ('abcdef')").await,
             1406
         );
     }
     run(&mut client, &["SET sql_mode = 'STRICT_TRANS_TABLES'"]).await;
-    assert_eq!(text(&mut client, "SELECT 1 + 1").await, "2");
+    assert_eq!(text(&mut client, "SELECT @@port").await, mysql.to_string());
     assert_eq!(
         error(&mut client, "INSERT INTO short VALUES ('abcdef')").await,
         1406
