@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::depth::depth;
+use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use super::support::{admin, execute, mysql, one, percentile, pg_one, pgsql, run};
