@@ -134,11 +134,12 @@ pub(crate) async fn a_reset_has_ended_what_was_open(proxy: &Proxy, server: u16) 
 }
 
 /// MariaDB: what a session took from a sequence last is its own, however it took it.
-pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
+pub(crate) async fn sequences_are_ones_own(proxy: &Proxy) {
     const LAST: &[&str] = &["SELECT LASTVAL(sq)", "SELECT PREVIOUS VALUE FOR sq"];
-    let mut direct = direct(server).await;
+    // Through the node: a default that is made elsewhere is found late on a slow server.
+    let mut owner = proxy.client().await;
     outcomes(
-        &mut direct,
+        &mut owner,
         &[
             "CREATE SEQUENCE sq",
             "CREATE TABLE numbered (a INT DEFAULT NEXTVAL(sq), b INT)",
@@ -150,7 +151,6 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
         rows.iter().any(|row| row.verdict == "kept after a write")
     };
     let none = outcomes(&mut proxy.client().await, LAST).await;
-    // The DDL has not passed the node.
     while !is_kept() {
         tokio::task::yield_now().await;
     }
@@ -168,9 +168,9 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
         close(b).await;
     }
     // While the default is there, every write keeps its connection.
-    outcomes(&mut direct, &["DROP TABLE numbered"]).await;
+    outcomes(&mut owner, &["DROP TABLE numbered"]).await;
+    close(owner).await;
     while is_kept() {
         tokio::task::yield_now().await;
     }
-    close(direct).await;
 }

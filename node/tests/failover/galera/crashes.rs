@@ -187,7 +187,7 @@ async fn a_member_of_another_cluster_is_quarantined(site: &mut Site) {
             "40 OFFLINE_HARD",
         )
         .await;
-    site.cluster.wait_alert("ACCEPT IDENTITY").await;
+    site.cluster.wait_alert("correct or delete its row").await;
     let refusal = site
         .cluster
         .ask(&format!(
