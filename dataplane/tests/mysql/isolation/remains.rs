@@ -146,6 +146,7 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy) {
         ],
     )
     .await;
+    close(owner).await;
     let is_kept = || {
         let rows = proxy.plane.sharing(Protocol::Mysql);
         rows.iter().any(|row| row.verdict == "kept after a write")
@@ -168,6 +169,7 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy) {
         close(b).await;
     }
     // While the default is there, every write keeps its connection.
+    let mut owner = proxy.client().await;
     outcomes(&mut owner, &["DROP TABLE numbered"]).await;
     close(owner).await;
     while is_kept() {
