@@ -128,7 +128,10 @@ fn a_dump_equals_a_direct_one(site: &Site) {
         CREATE TABLE orders (id serial PRIMARY KEY); INSERT INTO orders DEFAULT VALUES;
         SELECT lo_from_bytea(0, 'large')";
     let dump = |host: &str, port: &str| {
-        let text = program(&["pg_dump", &conninfo(host, port)]);
+        // pg_dump refuses a server that is newer than itself.
+        let pg_dump = std::env::var("QUORUMSQL_POSTGRES")
+            .map_or_else(|_| "pg_dump".into(), |bin| format!("{bin}/pg_dump"));
+        let text = program(&[&pg_dump, &conninfo(host, port)]);
         // These lines hold a random key.
         let lines = text.lines().filter(|line| !line.contains("restrict "));
         lines.collect::<Vec<_>>().join("\n")
