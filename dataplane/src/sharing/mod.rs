@@ -29,6 +29,9 @@ pub(crate) use view::{Lookup, View};
 
 use std::time::Duration;
 
+use quorumsql_wire::sql::StatementClass;
+
+use crate::config::ProtocolConfig;
 use crate::ids::HostgroupId;
 
 /// `attributes.sharing` of a user.
@@ -93,4 +96,17 @@ pub struct PinRow {
     pub sessions: u64,
     /// How often it has pinned one.
     pub count: u64,
+}
+
+/// Whether a statement for `wanted` does work in another failover domain than that of `held`.
+pub(crate) fn leaves_domain(
+    side: &ProtocolConfig,
+    class: StatementClass,
+    held: HostgroupId,
+    wanted: HostgroupId,
+) -> bool {
+    !matches!(
+        class,
+        StatementClass::Set | StatementClass::Neutral | StatementClass::Empty
+    ) && side.writer_of(held) != side.writer_of(wanted)
 }

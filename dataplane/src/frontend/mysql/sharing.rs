@@ -14,7 +14,9 @@ use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::ConnectionAffinity;
-use crate::sharing::{ClientLogin, Judgement, UserSharing, View, may_add_code, pins};
+use crate::sharing::{
+    ClientLogin, Judgement, UserSharing, View, leaves_domain, may_add_code, pins,
+};
 
 /// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
 /// be called.
@@ -131,14 +133,10 @@ impl MysqlSession {
         wanted: HostgroupId,
     ) -> bool {
         self.state.affinity.is_only_hidden()
-            && !matches!(
-                class,
-                StatementClass::Set | StatementClass::Neutral | StatementClass::Empty
-            )
             && self
                 .held
                 .as_ref()
-                .is_some_and(|held| side.writer_of(held.hostgroup()) != side.writer_of(wanted))
+                .is_some_and(|held| leaves_domain(side, class, held.hostgroup(), wanted))
     }
 
     /// Takes the session's own connection to the command's domain in hand, if it has one.

@@ -12,7 +12,7 @@ use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeCon
 use crate::rules::Multiplex;
 use crate::session::pgsql::names::UNKNOWN_NAMES;
 use crate::session::pgsql::pins::Pin;
-use crate::sharing::{ClientLogin, Judgement, UserSharing, View, pins};
+use crate::sharing::{ClientLogin, Judgement, UserSharing, View, leaves_domain, pins};
 use crate::worker::WorkerContext;
 
 /// In `planned_by`: several sessions.
@@ -177,11 +177,7 @@ impl PgsqlSession {
             server.pins.is_only_stored_code()
                 && server.conn.status == TransactionStatus::Idle
                 && server.conn.due.is_idle()
-                && !matches!(
-                    class,
-                    StatementClass::Set | StatementClass::Neutral | StatementClass::Empty
-                )
-                && side.writer_of(server.conn.hostgroup()) != side.writer_of(wanted)
+                && leaves_domain(side, class, server.conn.hostgroup(), wanted)
         })
     }
 
