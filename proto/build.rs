@@ -8,7 +8,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let all = protox::compile(
-        ["log.proto", "peer.proto", "admin.proto", "config.proto"],
+        [
+            "log.proto",
+            "peer.proto",
+            "admin.proto",
+            "config.proto",
+            "ai.proto",
+        ],
         ["proto"],
     )?;
     tonic_prost_build::configure()

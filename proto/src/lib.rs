@@ -3,6 +3,7 @@
 //! - [`log`]: what a log entry is made of; stored, never sent to people.
 //! - [`peer`]: what nodes say to each other on port 6035.
 //! - [`admin`]: what operators and tools call on port 6034.
+//! - [`ai`]: what a node and its child `ai-worker` say to each other.
 #![forbid(unsafe_code)]
 
 pub mod limits;
@@ -31,6 +32,18 @@ pub mod log {
 )]
 pub mod peer {
     tonic::include_proto!("quorumsql.peer.v1");
+}
+
+/// Package `quorumsql.ai.v1`.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    reason = "generated code; the .proto files carry the documentation"
+)]
+pub mod ai {
+    tonic::include_proto!("quorumsql.ai.v1");
 }
 
 /// Package `quorumsql.admin.v1`.
