@@ -23,7 +23,7 @@ use quorumsql_wire::sql::{Encoding, ScanOptions};
 use crate::config::{Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig};
 use crate::consistency::{ReaderChoice, Refusals};
 use crate::origin::Origin;
-use crate::rules::{Multiplex, RuleInput, RuleOutcome};
+use crate::rules::{Multiplex, RuleActions, RuleInput, RuleOutcome};
 use hints::HintResult;
 use reader::{ReadRoute, ReaderFacts};
 use route::{Destination, Route, RouteError, RouteInput};
@@ -63,6 +63,8 @@ pub(crate) struct Run {
     pub(crate) multiplex: Option<Multiplex>,
     /// `timeout` of the rules, in milliseconds.
     pub(crate) timeout: Option<u32>,
+    /// The other columns of the rules.
+    pub(crate) actions: Option<Box<RuleActions>>,
 }
 
 /// What the steps ask about the session that sends a statement.
@@ -193,6 +195,7 @@ pub(crate) fn plan<S: SessionFacts>(
             read,
             multiplex: rules.multiplex,
             timeout: rules.timeout,
+            actions: rules.actions,
         }),
     };
     Plan { facts, action }

@@ -3,11 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::Multiplex;
-use super::RuleRow;
 use super::criterion::Criterion;
 use super::fast_routing::FastRoutes;
 use super::pattern::Pattern;
+use super::{Multiplex, RuleActions, RuleRow};
 use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 use crate::stats::{Counter, RuleHits};
@@ -74,6 +73,7 @@ pub(super) struct Rule {
     pub(super) timeout: Option<u32>,
     pub(super) multiplex: Option<Multiplex>,
     pub(super) read_consistency: Option<ReadConsistency>,
+    pub(super) actions: Option<Box<RuleActions>>,
 }
 
 impl RuleSet {
@@ -180,6 +180,7 @@ fn compile_row(
         timeout: row.timeout,
         multiplex: row.multiplex,
         read_consistency: row.read_consistency,
+        actions: row.actions.boxed(),
     })
 }
 

@@ -3,11 +3,11 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::Multiplex;
 use super::cache::{CandidateRules, MAX_TEXT, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::Criterion;
 use super::fast_routing::FastRoute;
+use super::{Multiplex, RuleActions};
 use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 use crate::origin::{Origin, OriginCache};
@@ -42,6 +42,8 @@ pub struct RuleOutcome {
     pub multiplex: Option<Multiplex>,
     /// `attributes.read_consistency`.
     pub read_consistency: Option<ReadConsistency>,
+    /// The other columns; `None` = no rule has set any.
+    pub actions: Option<Box<RuleActions>>,
 }
 
 impl RuleOutcome {
@@ -249,6 +251,9 @@ impl Rule {
         decision.timeout = self.timeout.or(decision.timeout);
         if self.multiplex.is_some() {
             decision.multiplex = self.multiplex;
+        }
+        if let Some(actions) = &self.actions {
+            decision.actions.get_or_insert_default().overwrite(actions);
         }
     }
 }

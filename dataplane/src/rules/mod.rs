@@ -6,6 +6,7 @@
 //! flags are tried per statement. A text that is known remembers its last combination itself, so that nothing is hashed. Hit
 //! counters count as without the cache.
 
+mod actions;
 mod cache;
 mod compile;
 mod criterion;
@@ -16,6 +17,7 @@ mod pattern;
 use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 
+pub use actions::RuleActions;
 pub(crate) use cache::{CandidateRules, RuleCache};
 pub use compile::{CompileOptions, RuleError, RuleSet};
 pub use evaluate::{RuleInput, RuleOutcome, Tried};
@@ -64,6 +66,8 @@ pub struct RuleRow {
     pub multiplex: Option<Multiplex>,
     /// `attributes.read_consistency`.
     pub read_consistency: Option<ReadConsistency>,
+    /// The other columns.
+    pub actions: RuleActions,
 }
 
 /// What a rule's `multiplex` says about the server connection. The numbers are the column's values.

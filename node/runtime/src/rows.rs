@@ -5,7 +5,7 @@ use std::str::FromStr;
 use quorumsql_dataplane::config::{
     HostgroupId, Protocol, ReadConsistency, ServerAddress, ServerStatus, User,
 };
-use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleRow};
+use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
 use quorumsql_documents::password_hashes;
 use quorumsql_raft::command::{TableRows, Value};
 
@@ -184,12 +184,34 @@ pub(crate) fn rules(
                 .optional_number::<u64>("timeout")?
                 .map(|millis| u32::try_from(millis).unwrap_or(u32::MAX)),
             multiplex: row.optional_number("multiplex")?,
+            actions: rule_actions(&row),
             read_consistency: read_consistency(&attributes),
         }))
     })?;
     let mut rules: Vec<RuleRow> = rules.into_iter().flatten().collect();
     rules.sort_by_key(|rule| rule.rule_id);
     Ok((rules, warnings))
+}
+
+/// A value that is no number counts as NULL: an older build may have put the row in force.
+fn rule_actions(row: &Row<'_>) -> RuleActions {
+    let number = |column| row.optional_number::<u64>(column).ok().flatten();
+    let small = |column| row.optional_number::<u32>(column).ok().flatten();
+    let flag = |column| number(column).map(|number| number != 0);
+    RuleActions {
+        cache_ttl: number("cache_ttl"),
+        cache_empty_result: flag("cache_empty_result"),
+        cache_timeout: number("cache_timeout"),
+        retries: small("retries"),
+        delay: number("delay"),
+        reconnect: flag("reconnect"),
+        sticky_conn: flag("sticky_conn"),
+        next_query_flag_in: small("next_query_flagIN"),
+        mirror_hostgroup: small("mirror_hostgroup").map(HostgroupId),
+        mirror_flag_out: small("mirror_flagOUT"),
+        gtid_from_hostgroup: small("gtid_from_hostgroup").map(HostgroupId),
+        log: flag("log"),
+    }
 }
 
 /// The key of users' and rules' `attributes` that overrides the variable.

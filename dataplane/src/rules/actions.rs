@@ -1,0 +1,57 @@
+//! The columns that few rules set. They travel in one box, which most statements do not have.
+
+use crate::ids::HostgroupId;
+
+/// What a rule asks for beyond a statement's route; `None` = the column is NULL.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct RuleActions {
+    /// `cache_ttl`, in milliseconds.
+    pub cache_ttl: Option<u64>,
+    /// `cache_empty_result`.
+    pub cache_empty_result: Option<bool>,
+    /// `cache_timeout`, in milliseconds.
+    pub cache_timeout: Option<u64>,
+    /// `retries`.
+    pub retries: Option<u32>,
+    /// `delay`, in milliseconds.
+    pub delay: Option<u64>,
+    /// `reconnect`.
+    pub reconnect: Option<bool>,
+    /// `sticky_conn`.
+    pub sticky_conn: Option<bool>,
+    /// `next_query_flagIN`.
+    pub next_query_flag_in: Option<u32>,
+    /// `mirror_hostgroup`.
+    pub mirror_hostgroup: Option<HostgroupId>,
+    /// `mirror_flagOUT`.
+    pub mirror_flag_out: Option<u32>,
+    /// `gtid_from_hostgroup`.
+    pub gtid_from_hostgroup: Option<HostgroupId>,
+    /// `log`.
+    pub log: Option<bool>,
+}
+
+impl RuleActions {
+    /// `None` if no column is set.
+    pub(super) fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
+
+    /// Takes over the columns that a `later` rule sets.
+    pub(super) fn overwrite(&mut self, later: &Self) {
+        *self = Self {
+            cache_ttl: later.cache_ttl.or(self.cache_ttl),
+            cache_empty_result: later.cache_empty_result.or(self.cache_empty_result),
+            cache_timeout: later.cache_timeout.or(self.cache_timeout),
+            retries: later.retries.or(self.retries),
+            delay: later.delay.or(self.delay),
+            reconnect: later.reconnect.or(self.reconnect),
+            sticky_conn: later.sticky_conn.or(self.sticky_conn),
+            next_query_flag_in: later.next_query_flag_in.or(self.next_query_flag_in),
+            mirror_hostgroup: later.mirror_hostgroup.or(self.mirror_hostgroup),
+            mirror_flag_out: later.mirror_flag_out.or(self.mirror_flag_out),
+            gtid_from_hostgroup: later.gtid_from_hostgroup.or(self.gtid_from_hostgroup),
+            log: later.log.or(self.log),
+        };
+    }
+}
