@@ -1,0 +1,136 @@
+//! The arguments of a call, checked against the tool's parameters before the tool sees them.
+
+use serde_json::{Map, Value};
+
+use super::parameter::{Parameter, integer};
+use super::{ErrorCode, ToolError};
+
+/// How much of an unknown name an error message repeats.
+const MAX_QUOTED_CHARS: usize = 64;
+
+/// Arguments that fit their parameters. Every reader gives `None` for one that was left out.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Arguments(Map<String, Value>);
+
+impl Arguments {
+    /// Checks `given`. A null counts as left out: many clients send one for that.
+    pub fn check(
+        parameters: &[Parameter],
+        mut given: Map<String, Value>,
+    ) -> Result<Self, ToolError> {
+        given.retain(|_, value| !value.is_null());
+        let is_known = |name: &str| parameters.iter().any(|parameter| parameter.name == name);
+        if let Some(name) = given.keys().find(|name| !is_known(name)) {
+            let name: String = name.chars().take(MAX_QUOTED_CHARS).collect();
+            let known: Vec<_> = parameters.iter().map(|parameter| parameter.name).collect();
+            return Err(ToolError::new(
+                ErrorCode::InvalidArgument,
+                format!("there is no parameter {name}"),
+            )
+            .detail("pointer", format!("/{name}"))
+            .detail("expected", known));
+        }
+        for Parameter { name, kind, required, .. } in parameters {
+            match given.get(*name) {
+                None if *required => {
+                    return Err(ToolError::argument(name, format!("given: {}", kind.expected())));
+                }
+                Some(value) if !kind.admits(value) => {
+                    return Err(ToolError::argument(name, kind.expected()));
+                }
+                _ => {}
+            }
+        }
+        Ok(Self(given))
+    }
+
+    /// An argument of any kind.
+    pub fn value(&self, name: &str) -> Option<&Value> {
+        self.0.get(name)
+    }
+
+    /// A `Text` or a `Choice`.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.value(name)?.as_str()
+    }
+
+    /// A `Text` or a `Choice` that the tool cannot do without.
+    pub fn required_text(&self, name: &str) -> Result<&str, ToolError> {
+        self.text(name).ok_or_else(|| ToolError::argument(name, "given"))
+    }
+
+    /// An `Integer`.
+    pub fn integer(&self, name: &str) -> Option<i64> {
+        integer(self.value(name)?)
+    }
+
+    /// An `Integer` that counts something.
+    pub fn count(&self, name: &str) -> Option<usize> {
+        self.integer(name)?.try_into().ok()
+    }
+
+    /// A `Number`.
+    pub fn number(&self, name: &str) -> Option<f64> {
+        self.value(name)?.as_f64()
+    }
+
+    /// A `Flag`.
+    pub fn flag(&self, name: &str) -> Option<bool> {
+        self.value(name)?.as_bool()
+    }
+
+    /// The items of a `List`; none if it was left out.
+    pub fn list(&self, name: &str) -> &[Value] {
+        self.value(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    }
+
+    /// The strings of a `List`; none if it was left out.
+    pub fn texts(&self, name: &str) -> Vec<&str> {
+        self.list(name).iter().filter_map(Value::as_str).collect()
+    }
+
+    /// All of them.
+    pub fn all(&self) -> &Map<String, Value> {
+        &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::mcp::Kind;
+
+    const PARAMETERS: &[Parameter] = &[
+        Parameter::required("sql", Kind::Text(8)),
+        Parameter::optional("limit", Kind::Integer(1, 10)),
+        Parameter::optional("params", Kind::List(&Kind::Scalar, 2)),
+    ];
+
+    fn check(given: Value) -> Result<Arguments, String> {
+        let given = given.as_object().unwrap().clone();
+        Arguments::check(PARAMETERS, given).map_err(|error| error.message)
+    }
+
+    #[test]
+    fn arguments_that_do_not_fit_are_named() {
+        for (given, expected) in [
+            (json!({}), "sql must be given: a string of at most 8 bytes"),
+            (json!({"sql": "123456789"}), "sql must be a string of at most 8 bytes"),
+            (json!({"sql": "", "limit": 1.5}), "limit must be an integer from 1 to 10"),
+            (json!({"sql": "", "rows": 1}), "there is no parameter rows"),
+            (json!({"sql": "", "params": [[]]}), "params must be a list of at most 2 values"),
+        ] {
+            let error = check(given).unwrap_err();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn null_is_left_out_and_a_whole_float_is_an_integer() {
+        let arguments = check(json!({"sql": "x", "limit": 5.0, "params": null})).unwrap();
+        assert_eq!(arguments.count("limit"), Some(5));
+        assert_eq!(arguments.value("params"), None);
+    }
+}

@@ -1,0 +1,190 @@
+//! Why a tool failed. A failure is a result with `isError`, which a model can read and act on.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+/// The kinds of failure. Their names are part of the interface.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ErrorCode {
+    /// An argument does not fit the tool's schema.
+    InvalidArgument,
+    /// The target does not exist, or the caller may not use it.
+    UnknownTarget,
+    /// A schema, table, run or other object does not exist.
+    NotFound,
+    /// The target's settings forbid the call.
+    Forbidden,
+    /// An MCP query rule refuses the call.
+    BlockedByRule,
+    /// The SQL text cannot be read.
+    ParseError,
+    /// The SQL text could change something.
+    NotReadOnly,
+    /// The call asks for more than a cap allows.
+    LimitExceeded,
+    /// The planner's estimate is above `max_cost`.
+    CostExceeded,
+    /// The time limit has passed.
+    Timeout,
+    /// The client has left, or an admin has ended the call.
+    Cancelled,
+    /// Too many calls run at once, or the cluster has no quorum.
+    Busy,
+    /// No server of the target can be used.
+    BackendUnavailable,
+    /// The database server has answered with an error.
+    BackendError,
+    /// The catalogue is missing or behind.
+    StaleCatalog,
+    /// Somebody else has changed the row.
+    Conflict,
+    /// A fault of ours. The caller gets the call's id; the log gets the message.
+    Internal,
+}
+
+impl ErrorCode {
+    /// The name that clients see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::InvalidArgument => "INVALID_ARGUMENT",
+            Self::UnknownTarget => "UNKNOWN_TARGET",
+            Self::NotFound => "NOT_FOUND",
+            Self::Forbidden => "FORBIDDEN",
+            Self::BlockedByRule => "BLOCKED_BY_RULE",
+            Self::ParseError => "PARSE_ERROR",
+            Self::NotReadOnly => "NOT_READ_ONLY",
+            Self::LimitExceeded => "LIMIT_EXCEEDED",
+            Self::CostExceeded => "COST_EXCEEDED",
+            Self::Timeout => "TIMEOUT",
+            Self::Cancelled => "CANCELLED",
+            Self::Busy => "BUSY",
+            Self::BackendUnavailable => "BACKEND_UNAVAILABLE",
+            Self::BackendError => "BACKEND_ERROR",
+            Self::StaleCatalog => "STALE_CATALOG",
+            Self::Conflict => "CONFLICT",
+            Self::Internal => "INTERNAL",
+        }
+    }
+
+    fn is_retryable(self) -> bool {
+        matches!(
+            self,
+            Self::Timeout
+                | Self::Cancelled
+                | Self::Busy
+                | Self::BackendUnavailable
+                | Self::StaleCatalog
+                | Self::Conflict
+        )
+    }
+}
+
+/// A failed call.
+#[derive(Clone, PartialEq, Debug, thiserror::Error)]
+#[error("{}: {message}", code.name())]
+pub struct ToolError {
+    /// The kind.
+    pub code: ErrorCode,
+    /// What happened.
+    pub message: String,
+    /// What the caller can do about it.
+    pub hint: Option<&'static str>,
+    /// Whether the same call may succeed later.
+    pub retryable: bool,
+    /// Facts for programs, such as `errno` or `rule_id`.
+    pub details: Map<String, Value>,
+}
+
+impl ToolError {
+    /// An error without hint and details.
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            hint: None,
+            retryable: code.is_retryable(),
+            details: Map::new(),
+        }
+    }
+
+    /// The argument `name` is wrong; `expected` continues the sentence "`name` must be …".
+    pub fn argument(name: &str, expected: impl Into<String>) -> Self {
+        let expected = expected.into();
+        Self::new(
+            ErrorCode::InvalidArgument,
+            format!("{name} must be {expected}"),
+        )
+        .detail("pointer", format!("/{name}"))
+        .detail("expected", expected)
+    }
+
+    /// The time limit `limit` has passed.
+    pub fn timeout(limit: Duration) -> Self {
+        let ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
+        Self::new(
+            ErrorCode::Timeout,
+            format!("the call took longer than {ms} ms"),
+        )
+        .detail("ms", ms)
+    }
+
+    /// A fault of ours.
+    pub fn internal(cause: impl std::fmt::Display) -> Self {
+        Self::new(ErrorCode::Internal, cause.to_string())
+    }
+
+    /// Adds advice.
+    pub fn hint(mut self, hint: &'static str) -> Self {
+        self.hint = Some(hint);
+        self
+    }
+
+    /// Adds a fact.
+    pub fn detail(mut self, key: &str, value: impl Into<Value>) -> Self {
+        self.details.insert(key.into(), value.into());
+        self
+    }
+
+    /// The `structuredContent` of the result.
+    pub fn to_json(&self) -> Value {
+        let mut error = json!({
+            "code": self.code.name(),
+            "message": self.message,
+            "retryable": self.retryable,
+        });
+        if let Some(hint) = self.hint {
+            error["hint"] = hint.into();
+        }
+        if self.code == ErrorCode::Busy {
+            error["retry_after_ms"] = RETRY_AFTER_MS.into();
+        }
+        if !self.details.is_empty() {
+            error["details"] = self.details.clone().into();
+        }
+        json!({ "error": error })
+    }
+}
+
+/// When a caller that was told `BUSY` should try again.
+const RETRY_AFTER_MS: u32 = 250;
+
+/// What the node has answered to a request of the worker.
+impl From<tonic::Status> for ToolError {
+    fn from(status: tonic::Status) -> Self {
+        use tonic::Code;
+        let code = match status.code() {
+            Code::InvalidArgument | Code::FailedPrecondition | Code::AlreadyExists => {
+                ErrorCode::InvalidArgument
+            }
+            Code::NotFound => ErrorCode::NotFound,
+            Code::PermissionDenied => ErrorCode::Forbidden,
+            Code::ResourceExhausted | Code::OutOfRange => ErrorCode::LimitExceeded,
+            Code::DeadlineExceeded => ErrorCode::Timeout,
+            Code::Aborted => ErrorCode::Conflict,
+            Code::Unavailable => ErrorCode::Busy,
+            _ => ErrorCode::Internal,
+        };
+        Self::new(code, status.message())
+    }
+}

@@ -1,0 +1,155 @@
+//! A tool's parameters. One description gives both the input schema and the check of arguments.
+
+use serde_json::{Map, Value, json};
+
+/// The values that a parameter takes.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub enum Kind {
+    /// A string of at most so many bytes.
+    Text(usize),
+    /// A whole number within bounds, both included.
+    Integer(i64, i64),
+    /// A number within bounds, both included.
+    Number(f64, f64),
+    /// `true` or `false`.
+    Flag,
+    /// One of these strings.
+    Choice(&'static [&'static str]),
+    /// A string, a number, a boolean or null.
+    Scalar,
+    /// Any object whose JSON text has at most so many bytes.
+    Object(usize),
+    /// At most so many values of one kind.
+    List(&'static Kind, usize),
+    /// A value of either kind.
+    Either(&'static Kind, &'static Kind),
+}
+
+impl Kind {
+    /// The name of a schema, a table or a column.
+    pub const NAME: Self = Self::Text(256);
+    /// An id or a count that has no bound of its own.
+    pub const ID: Self = Self::Integer(0, i64::MAX);
+
+    /// The JSON Schema. Models pay for every byte of it, so it leaves out caps on lengths.
+    fn schema(&self) -> Value {
+        match *self {
+            Self::Text(_) => json!({"type": "string"}),
+            Self::Integer(_, i64::MAX) => json!({"type": "integer"}),
+            Self::Integer(min, max) => json!({"type": "integer", "minimum": min, "maximum": max}),
+            Self::Number(min, max) => json!({"type": "number", "minimum": min, "maximum": max}),
+            Self::Flag => json!({"type": "boolean"}),
+            Self::Choice(words) => json!({"type": "string", "enum": words}),
+            Self::Scalar => json!({"type": ["string", "number", "boolean", "null"]}),
+            Self::Object(_) => json!({"type": "object"}),
+            Self::List(item, _) => json!({"type": "array", "items": item.schema()}),
+            Self::Either(first, second) => json!({"anyOf": [first.schema(), second.schema()]}),
+        }
+    }
+
+    /// Whether `value` is of this kind.
+    pub(super) fn admits(&self, value: &Value) -> bool {
+        match *self {
+            Self::Text(max) => value.as_str().is_some_and(|text| text.len() <= max),
+            Self::Integer(min, max) => integer(value).is_some_and(|n| (min..=max).contains(&n)),
+            Self::Number(min, max) => value.as_f64().is_some_and(|n| (min..=max).contains(&n)),
+            Self::Flag => value.is_boolean(),
+            Self::Choice(words) => value.as_str().is_some_and(|word| words.contains(&word)),
+            Self::Scalar => !value.is_array() && !value.is_object(),
+            Self::Object(max) => value.is_object() && value.to_string().len() <= max,
+            Self::List(item, max) => value
+                .as_array()
+                .is_some_and(|items| items.len() <= max && items.iter().all(|v| item.admits(v))),
+            Self::Either(first, second) => first.admits(value) || second.admits(value),
+        }
+    }
+
+    /// The kind in words, for an error message.
+    pub(super) fn expected(&self) -> String {
+        match *self {
+            Self::Text(max) => format!("a string of at most {max} bytes"),
+            Self::Integer(min, i64::MAX) => format!("an integer of {min} or more"),
+            Self::Integer(min, max) => format!("an integer from {min} to {max}"),
+            Self::Number(min, max) => format!("a number from {min} to {max}"),
+            Self::Flag => "true or false".into(),
+            Self::Choice(words) => format!("one of {}", words.join(", ")),
+            Self::Scalar => "a string, a number, a boolean or null".into(),
+            Self::Object(max) => format!("an object of at most {max} bytes"),
+            Self::List(item, max) => {
+                format!("a list of at most {max} values, each {}", item.expected())
+            }
+            Self::Either(first, second) => format!("{} or {}", first.expected(), second.expected()),
+        }
+    }
+}
+
+/// JSON Schema counts `5.0` as an integer, and some models write it so.
+pub(super) fn integer(value: &Value) -> Option<i64> {
+    const EXACT: f64 = (1_u64 << 53) as f64;
+    let whole = |number: &f64| number.fract() == 0.0 && number.abs() < EXACT;
+    value
+        .as_i64()
+        .or_else(|| value.as_f64().filter(whole).map(|number| number as i64))
+}
+
+/// One parameter of a tool or a prompt.
+#[derive(Clone, Copy, Debug)]
+pub struct Parameter {
+    /// Its name.
+    pub name: &'static str,
+    /// Its values.
+    pub kind: Kind,
+    /// Whether a call must give it.
+    pub required: bool,
+    /// What the name does not say, such as the default; may be empty.
+    pub about: &'static str,
+}
+
+impl Parameter {
+    /// A parameter that every call gives.
+    pub const fn required(name: &'static str, kind: Kind) -> Self {
+        Self {
+            required: true,
+            ..Self::optional(name, kind)
+        }
+    }
+
+    /// A parameter that a call may leave out.
+    pub const fn optional(name: &'static str, kind: Kind) -> Self {
+        Self {
+            name,
+            kind,
+            required: false,
+            about: "",
+        }
+    }
+
+    /// Adds a description.
+    pub const fn about(mut self, about: &'static str) -> Self {
+        self.about = about;
+        self
+    }
+}
+
+/// The input schema of a tool with these parameters.
+pub(super) fn input_schema(parameters: &[Parameter]) -> Map<String, Value> {
+    let property = |parameter: &Parameter| {
+        let mut schema = parameter.kind.schema();
+        if !parameter.about.is_empty() {
+            schema["description"] = parameter.about.into();
+        }
+        (parameter.name.to_owned(), schema)
+    };
+    let required: Vec<_> = parameters.iter().filter(|p| p.required).map(|p| p.name).collect();
+    let mut schema = Map::new();
+    schema.insert("type".into(), "object".into());
+    schema.insert(
+        "properties".into(),
+        Value::Object(parameters.iter().map(property).collect()),
+    );
+    if !required.is_empty() {
+        schema.insert("required".into(), required.into());
+    }
+    schema.insert("additionalProperties".into(), false.into());
+    schema
+}
