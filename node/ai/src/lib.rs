@@ -1,1 +1,7 @@
 //! The AI layer. It runs in a child process, so that nothing here can touch a client's query.
+//!
+//! - [`worker`]: the process, and its link to the node.
+//! - [`mcp`]: the server, the way of a call, and the tools on the proxy itself.
+
+pub mod mcp;
+pub mod worker;

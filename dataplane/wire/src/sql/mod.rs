@@ -15,6 +15,7 @@ mod code;
 mod collapse;
 mod effects;
 mod encoding;
+mod fold;
 mod hints;
 mod keyword;
 mod mysql;
@@ -33,6 +34,7 @@ pub use class::{StatementClass, Transaction};
 pub use code::Code;
 pub use effects::Effects;
 pub use encoding::Encoding;
+pub use fold::{Folded, fold};
 pub use hints::Hints;
 pub use mysql::{
     ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue,

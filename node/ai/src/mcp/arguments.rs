@@ -30,10 +30,19 @@ impl Arguments {
             .detail("pointer", format!("/{name}"))
             .detail("expected", known));
         }
-        for Parameter { name, kind, required, .. } in parameters {
+        for Parameter {
+            name,
+            kind,
+            required,
+            ..
+        } in parameters
+        {
             match given.get(*name) {
                 None if *required => {
-                    return Err(ToolError::argument(name, format!("given: {}", kind.expected())));
+                    return Err(ToolError::argument(
+                        name,
+                        format!("given: {}", kind.expected()),
+                    ));
                 }
                 Some(value) if !kind.admits(value) => {
                     return Err(ToolError::argument(name, kind.expected()));
@@ -56,7 +65,8 @@ impl Arguments {
 
     /// A `Text` or a `Choice` that the tool cannot do without.
     pub fn required_text(&self, name: &str) -> Result<&str, ToolError> {
-        self.text(name).ok_or_else(|| ToolError::argument(name, "given"))
+        self.text(name)
+            .ok_or_else(|| ToolError::argument(name, "given"))
     }
 
     /// An `Integer`.
@@ -81,7 +91,9 @@ impl Arguments {
 
     /// The items of a `List`; none if it was left out.
     pub fn list(&self, name: &str) -> &[Value] {
-        self.value(name).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+        self.value(name)
+            .and_then(Value::as_array)
+            .map_or(&[], Vec::as_slice)
     }
 
     /// The strings of a `List`; none if it was left out.
@@ -117,10 +129,19 @@ mod tests {
     fn arguments_that_do_not_fit_are_named() {
         for (given, expected) in [
             (json!({}), "sql must be given: a string of at most 8 bytes"),
-            (json!({"sql": "123456789"}), "sql must be a string of at most 8 bytes"),
-            (json!({"sql": "", "limit": 1.5}), "limit must be an integer from 1 to 10"),
+            (
+                json!({"sql": "123456789"}),
+                "sql must be a string of at most 8 bytes",
+            ),
+            (
+                json!({"sql": "", "limit": 1.5}),
+                "limit must be an integer from 1 to 10",
+            ),
             (json!({"sql": "", "rows": 1}), "there is no parameter rows"),
-            (json!({"sql": "", "params": [[]]}), "params must be a list of at most 2 values"),
+            (
+                json!({"sql": "", "params": [[]]}),
+                "params must be a list of at most 2 values",
+            ),
         ] {
             let error = check(given).unwrap_err();
             assert!(error.starts_with(expected), "{error}");

@@ -140,7 +140,11 @@ pub(super) fn input_schema(parameters: &[Parameter]) -> Map<String, Value> {
         }
         (parameter.name.to_owned(), schema)
     };
-    let required: Vec<_> = parameters.iter().filter(|p| p.required).map(|p| p.name).collect();
+    let required: Vec<_> = parameters
+        .iter()
+        .filter(|p| p.required)
+        .map(|p| p.name)
+        .collect();
     let mut schema = Map::new();
     schema.insert("type".into(), "object".into());
     schema.insert(

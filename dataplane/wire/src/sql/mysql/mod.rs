@@ -5,7 +5,7 @@ mod code;
 mod command;
 mod digest;
 mod functions;
-mod lexer;
+pub(super) mod lexer;
 mod named;
 mod questions;
 mod set;

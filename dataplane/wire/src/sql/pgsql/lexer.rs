@@ -65,6 +65,13 @@ impl<'a> Lexer<'a> {
         }
     }
 
+    /// Next token, and where it is in the text.
+    pub(crate) fn next_with_span(&mut self) -> (Token<'a>, std::ops::Range<usize>) {
+        self.skip_blank();
+        let start = self.at;
+        (self.next(), start..self.at)
+    }
+
     /// Digits, a fraction, an exponent. To servers before 15 whatever follows is the next token, to others it is an error.
     fn number(&mut self) {
         self.at = bytes::skip(self.text, self.at, DIGIT);

@@ -7,7 +7,7 @@ mod database;
 mod digest;
 mod functions;
 mod kill;
-mod lexer;
+pub(super) mod lexer;
 mod literal;
 mod questions;
 mod session;

@@ -1,0 +1,66 @@
+//! What a tool is given.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorumsql_proto::ai;
+use tokio::time::Instant;
+
+use super::{Arguments, Config, ErrorCode, ToolError, User};
+use crate::worker::Worker;
+
+/// The tightest of the limits of the target, the user, the rules and the node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Limits {
+    /// Rows of a result. An argument such as `max_rows` is the tool's to apply.
+    pub rows: usize,
+    /// Bytes of a result's values.
+    pub bytes: usize,
+    /// Bytes of one value.
+    pub cell_bytes: usize,
+    /// The planner's estimate, if there is a limit.
+    pub cost: Option<u64>,
+    /// The whole call, with the argument `timeout_sec`. A target's time limit counts only for
+    /// [`TargetUse::Connection`](super::TargetUse::Connection).
+    pub time: Duration,
+}
+
+/// One call of a tool, after it has passed the checks and the rules.
+///
+/// The tool's future is dropped when the client leaves, when an admin kills the call, and soon
+/// after the deadline. Whatever has to end then, ends in a `Drop`.
+pub struct Call {
+    /// The id in the audit and in the result.
+    pub id: String,
+    /// What all calls share.
+    pub worker: Arc<Worker>,
+    /// The configuration under which the call runs.
+    pub config: Arc<Config>,
+    /// The caller.
+    pub user: Arc<User>,
+    /// The arguments, as the rules have left them.
+    pub arguments: Arguments,
+    /// A rule has changed the arguments.
+    pub rewritten: bool,
+    /// Its limits.
+    pub limits: Limits,
+    /// When `limits.time` has passed.
+    pub deadline: Instant,
+    pub(super) target: Option<Arc<ai::Target>>,
+    pub(super) violation: Mutex<Option<String>>,
+}
+
+impl Call {
+    /// The target, which the caller may use. Only a tool without one gets an error.
+    pub fn target(&self) -> Result<&Arc<ai::Target>, ToolError> {
+        self.target
+            .as_ref()
+            .ok_or_else(|| ToolError::new(ErrorCode::Internal, "the tool has no target"))
+    }
+
+    /// Audits that a server's session was not in the state that a read leaves.
+    pub fn report_violation(&self, what: impl Into<String>) {
+        *self.violation.lock() = Some(what.into());
+    }
+}

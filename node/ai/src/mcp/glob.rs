@@ -1,0 +1,52 @@
+//! Patterns over names.
+
+/// Whether `name` fits `pattern`, in which `*` is any text and `?` one character.
+pub fn glob(pattern: &str, name: &str) -> bool {
+    let (mut pattern, mut name) = (pattern.chars(), name.chars());
+    // Only the last star ever has to take more, so the time is at most the product of the lengths.
+    let mut star = None;
+    loop {
+        match (pattern.next(), name.clone().next()) {
+            (Some('*'), _) => star = Some((pattern.clone(), name.clone())),
+            (None, None) => return true,
+            (Some(wanted), Some(found)) if wanted == '?' || wanted == found => {
+                name.next();
+            }
+            _ => {
+                let Some((after, rest)) = &mut star else {
+                    return false;
+                };
+                if rest.next().is_none() {
+                    return false;
+                }
+                (pattern, name) = (after.clone(), rest.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::glob;
+
+    #[test]
+    fn stars_and_question_marks() {
+        for (pattern, name) in [
+            ("*", ""),
+            ("a*c", "abcbc"),
+            ("?é*", "çé"),
+            ("*_*_x", "a_b_c_x"),
+        ] {
+            assert!(glob(pattern, name), "{pattern} {name}");
+        }
+        for (pattern, name) in [
+            ("", "a"),
+            ("a*c", "abcb"),
+            ("?", ""),
+            ("a", "A"),
+            ("a*?", "a"),
+        ] {
+            assert!(!glob(pattern, name), "{pattern} {name}");
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! MCP query rules: one pure function for calls and for EXPLAIN MCP RULES.
+
+mod explain;
+#[cfg(test)]
+mod tests;
+
+use quorumsql_proto::ai;
+use quorumsql_wire::sql::{Dialect, fold};
+use regex::{Captures, Regex, RegexBuilder};
+
+pub use self::explain::explain;
+use super::glob;
+use super::registry::plain_name;
+
+/// The most memory that one compiled pattern takes.
+const MAX_PATTERN_BYTES: usize = 1 << 20;
+/// The longest text that a rule may make.
+const MAX_SUBJECT_BYTES: usize = 1 << 20;
+
+/// Refuses rules that could not be used, and names the first.
+pub fn check(rules: &[ai::Rule]) -> Result<(), String> {
+    Rules::compile(rules).map(drop)
+}
+
+/// The active rules, by id.
+#[derive(Debug)]
+pub struct Rules(Vec<(ai::Rule, Option<Regex>)>);
+
+/// A call as the rules see it.
+#[derive(Clone, Debug)]
+pub struct Question<'a> {
+    /// The MCP user.
+    pub user: &'a str,
+    /// The tool's name, with dots or without.
+    pub tool: &'a str,
+    /// The target, if the tool has one.
+    pub target: Option<&'a ai::Target>,
+    /// The argument `schema`.
+    pub schema: Option<&'a str>,
+    /// What patterns are matched with.
+    pub subject: Subject<'a>,
+}
+
+/// What patterns are matched with.
+#[derive(Clone, Copy, Debug)]
+pub enum Subject<'a> {
+    /// The argument `sql`.
+    Sql(&'a str),
+    /// The arguments of a tool without `sql`, as JSON with sorted keys and no blanks.
+    Arguments(&'a str),
+}
+
+/// How the rules end.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub enum Action {
+    /// The call runs.
+    #[default]
+    Run,
+    /// The call is refused with this text, by this rule or by the default policy.
+    Block(Option<i64>, String),
+    /// The call is answered with this text, and nothing runs.
+    Answer(String),
+}
+
+/// What the rules say of a call.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Verdict {
+    /// Whether it runs.
+    pub action: Action,
+    /// The rules that matched.
+    pub matched: Vec<i64>,
+    /// The last rule that changed the subject, and the new subject.
+    pub rewritten: Option<(i64, String)>,
+    /// The lowest `timeout_ms` of these rules.
+    pub timeout_ms: Option<u64>,
+    /// Their lowest `max_rows`.
+    pub max_rows: Option<u64>,
+    /// Their lowest `max_bytes`.
+    pub max_bytes: Option<u64>,
+    /// Their lowest `max_cost`.
+    pub max_cost: Option<u64>,
+    /// The last `log`.
+    pub log: Option<bool>,
+}
+
+impl Verdict {
+    /// The word in the audit and in statistics.
+    pub fn word(&self) -> &'static str {
+        match self.action {
+            Action::Block(..) => "block",
+            Action::Answer(_) => "answer",
+            Action::Run if self.rewritten.is_some() => "rewrite",
+            Action::Run if self.timeout_ms.is_some() => "timeout",
+            Action::Run => "allow",
+        }
+    }
+
+    fn lower_limits(&mut self, rule: &ai::Rule) {
+        for (limit, given) in [
+            (&mut self.timeout_ms, rule.timeout_ms),
+            (&mut self.max_rows, rule.max_rows),
+            (&mut self.max_bytes, rule.max_bytes),
+            (&mut self.max_cost, rule.max_cost),
+        ] {
+            *limit = limit.iter().copied().chain(given.filter(|&n| n > 0)).min();
+        }
+    }
+}
+
+/// What became of one rule.
+#[derive(Clone, Copy, Debug)]
+enum Step<'a> {
+    /// Its `flagIN` is not this, the current flag.
+    OtherChain(i64),
+    /// The column of this name does not fit.
+    NoMatch(&'static str),
+    /// It matched and left this subject.
+    Matched(&'a str),
+}
+
+impl Rules {
+    /// Compiles the patterns.
+    pub fn compile(rules: &[ai::Rule]) -> Result<Self, String> {
+        let compile = |rule: &ai::Rule| {
+            let pattern =
+                pattern(rule).map_err(|why| format!("rule_id {}: {why}", rule.rule_id))?;
+            Ok((rule.clone(), pattern))
+        };
+        rules
+            .iter()
+            .map(compile)
+            .collect::<Result<_, _>>()
+            .map(Self)
+    }
+
+    /// Decides about a call. With `block_by_default`, a rule with `apply` has to allow it.
+    pub fn evaluate(&self, question: &Question<'_>, block_by_default: bool) -> Verdict {
+        self.trace(question, block_by_default, &mut |_, _| {})
+    }
+
+    fn trace(
+        &self,
+        question: &Question<'_>,
+        block_by_default: bool,
+        observe: &mut dyn FnMut(&ai::Rule, Step<'_>),
+    ) -> Verdict {
+        let mut verdict = Verdict::default();
+        let mut subject = if self.0.is_empty() {
+            String::new()
+        } else {
+            question.folded()
+        };
+        let mut flag = 0;
+        for (rule, pattern) in &self.0 {
+            if rule.flag_in != flag {
+                observe(rule, Step::OtherChain(flag));
+                continue;
+            }
+            if let Some(column) = question.mismatch(rule, pattern.as_ref(), &subject) {
+                observe(rule, Step::NoMatch(column));
+                continue;
+            }
+            verdict.matched.push(rule.rule_id);
+            if !rule.shadow {
+                verdict.action = act(rule, pattern.as_ref(), question, &mut subject, &mut verdict);
+                flag = rule.flag_out.unwrap_or(flag);
+            }
+            observe(rule, Step::Matched(&subject));
+            if !rule.shadow && (rule.apply || verdict.action != Action::Run) {
+                return verdict;
+            }
+        }
+        if block_by_default {
+            verdict.action = Action::Block(None, "no rule allows this call".into());
+        }
+        verdict
+    }
+}
+
+/// Does what a rule that has matched says.
+fn act(
+    rule: &ai::Rule,
+    pattern: Option<&Regex>,
+    question: &Question<'_>,
+    subject: &mut String,
+    verdict: &mut Verdict,
+) -> Action {
+    let block = |text: &str| Action::Block(Some(rule.rule_id), text.into());
+    verdict.lower_limits(rule);
+    verdict.log = rule.log.or(verdict.log);
+    if let Some(text) = &rule.error_msg {
+        return block(text);
+    }
+    if let Some(text) = &rule.ok_msg {
+        return Action::Answer(text.clone());
+    }
+    if let (Some(pattern), Some(replacement)) = (pattern, &rule.replace_pattern) {
+        match replace(pattern, subject, replacement, rule.global) {
+            None => return block("the rewritten call is longer than 1 MiB"),
+            Some(new) if new == *subject => {}
+            Some(new) => {
+                verdict.rewritten = Some((rule.rule_id, new.clone()));
+                *subject = new;
+            }
+        }
+    }
+    let is_sql = matches!(question.subject, Subject::Sql(_));
+    if rule.require_where && is_sql && !fold(subject, question.dialect()).has_where {
+        return block("the statement needs a WHERE clause");
+    }
+    Action::Run
+}
+
+impl Question<'_> {
+    fn dialect(&self) -> Dialect {
+        match self.target.map(ai::Target::protocol) {
+            Some(ai::Protocol::Pgsql) => Dialect::Pgsql,
+            Some(ai::Protocol::Mysql) | None => Dialect::Mysql,
+        }
+    }
+
+    fn folded(&self) -> String {
+        match self.subject {
+            Subject::Sql(sql) => fold(sql, self.dialect()).text,
+            Subject::Arguments(json) => json.into(),
+        }
+    }
+
+    /// The schema in which the call looks for names.
+    pub fn effective_schema(&self) -> &str {
+        match (self.schema, self.target, self.dialect()) {
+            (Some(schema), ..) => schema,
+            (None, None, _) => "",
+            (None, Some(_), Dialect::Pgsql) => "public",
+            (None, Some(target), Dialect::Mysql) => &target.default_schema,
+        }
+    }
+
+    /// The first column of `rule` that does not fit.
+    fn mismatch(
+        &self,
+        rule: &ai::Rule,
+        pattern: Option<&Regex>,
+        subject: &str,
+    ) -> Option<&'static str> {
+        let differs = |column: &Option<String>, fits: &dyn Fn(&str) -> bool| {
+            column.as_deref().is_some_and(|wanted| !fits(wanted))
+        };
+        let is_schema = |wanted: &str| match self.dialect() {
+            Dialect::Mysql => wanted.eq_ignore_ascii_case(self.effective_schema()),
+            Dialect::Pgsql => wanted == self.effective_schema(),
+        };
+        let target = self.target;
+        Some(
+            if differs(&rule.username, &|wanted| glob(wanted, self.user)) {
+                "username"
+            } else if differs(&rule.target_id, &|wanted| {
+                target.is_some_and(|t| t.id == wanted)
+            }) {
+                "target_id"
+            } else if differs(&rule.db_username, &|wanted| {
+                target.is_some_and(|t| t.db_username == wanted)
+            }) {
+                "db_username"
+            } else if differs(&rule.schemaname, &is_schema) {
+                "schemaname"
+            } else if differs(&rule.tool_name, &|wanted| {
+                glob(&plain_name(wanted), &plain_name(self.tool))
+            }) {
+                "tool_name"
+            } else if pattern.is_some_and(|p| p.is_match(subject) == rule.negate_match_pattern) {
+                "match_pattern"
+            } else {
+                return None;
+            },
+        )
+    }
+}
+
+fn pattern(rule: &ai::Rule) -> Result<Option<Regex>, String> {
+    let Some(text) = &rule.match_pattern else {
+        return match rule.replace_pattern {
+            Some(_) => Err("replace_pattern needs a match_pattern".into()),
+            None => Ok(None),
+        };
+    };
+    // After folding, a line break can only be inside a literal; `.*` must not stop there.
+    let built = RegexBuilder::new(text)
+        .case_insensitive(rule.caseless)
+        .dot_matches_new_line(true)
+        .size_limit(MAX_PATTERN_BYTES)
+        .build();
+    built.map(Some).map_err(|error| {
+        let error = error.to_string();
+        let why = error.lines().last().unwrap_or_default();
+        let hint = match why.contains("look-around") {
+            true => "; use negate_match_pattern, or two rules joined by flagOUT",
+            false => "",
+        };
+        format!("match_pattern: {}{hint}", why.trim_start_matches("error: "))
+    })
+}
+
+/// `subject` with the first match replaced, or with all; `None` if that is too long.
+fn replace(pattern: &Regex, subject: &str, replacement: &str, all: bool) -> Option<String> {
+    let (mut text, mut copied) = (String::new(), 0);
+    for captures in pattern
+        .captures_iter(subject)
+        .take(if all { usize::MAX } else { 1 })
+    {
+        let found = captures.get(0)?;
+        text.push_str(&subject[copied..found.start()]);
+        expand(replacement, &captures, &mut text)?;
+        copied = found.end();
+    }
+    text.push_str(&subject[copied..]);
+    (text.len() <= MAX_SUBJECT_BYTES).then_some(text)
+}
+
+/// Appends `replacement`, in which `\1` is a group and `\\` a backslash. `$` is plain: it begins
+/// PostgreSQL's parameters.
+fn expand(replacement: &str, captures: &Captures<'_>, text: &mut String) -> Option<()> {
+    let mut characters = replacement.chars().peekable();
+    while let Some(character) = characters.next() {
+        let escaped =
+            characters.next_if(|next| character == '\\' && matches!(next, '0'..='9' | '\\'));
+        match escaped.and_then(|digit| digit.to_digit(10)) {
+            Some(group) => text.push_str(captures.get(group as usize).map_or("", |m| m.as_str())),
+            None => text.push(character),
+        }
+        if text.len() > MAX_SUBJECT_BYTES {
+            return None;
+        }
+    }
+    Some(())
+}

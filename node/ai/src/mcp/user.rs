@@ -1,0 +1,68 @@
+//! Who calls, and what they may use.
+
+use std::net::IpAddr;
+
+use quorumsql_proto::ai;
+use quorumsql_wire::proxy_protocol::Networks;
+
+use super::registry::plain_name;
+use super::{Scope, Tool, glob};
+
+/// A row of `mcp_users`.
+#[derive(Clone, Debug)]
+pub struct User {
+    /// The row.
+    pub row: ai::User,
+    networks: Addresses,
+}
+
+impl User {
+    pub(super) fn new(row: ai::User) -> Self {
+        let networks = Addresses::new(&row.client_cidrs);
+        Self { row, networks }
+    }
+
+    /// The name.
+    pub fn name(&self) -> &str {
+        &self.row.name
+    }
+
+    /// Whether the user has this right.
+    pub fn has(&self, scope: Scope) -> bool {
+        self.row.scopes.iter().any(|word| word == scope.name())
+    }
+
+    /// Whether the user may use this target.
+    pub fn has_target(&self, id: &str) -> bool {
+        self.row.targets.iter().any(|pattern| glob(pattern, id))
+    }
+
+    /// Whether the scopes and both lists of tools admit `tool`.
+    pub fn has_tool(&self, tool: &Tool) -> bool {
+        let name = plain_name(tool.name);
+        let listed = |patterns: &[String]| patterns.iter().any(|p| glob(&plain_name(p), &name));
+        self.has(tool.scope)
+            && !listed(&self.row.tool_deny)
+            && (self.row.tool_allow.is_empty() || listed(&self.row.tool_allow))
+    }
+
+    /// Whether the user may call from `address`.
+    pub fn may_call_from(&self, address: IpAddr) -> bool {
+        self.networks.admit(address)
+    }
+}
+
+/// A list of networks. An empty one admits everybody, one that cannot be read nobody.
+#[derive(Clone, Debug)]
+pub(super) struct Addresses(Option<Networks>);
+
+impl Addresses {
+    pub(super) fn new(list: &[String]) -> Self {
+        Self((!list.is_empty()).then(|| list.join(",").parse().unwrap_or_default()))
+    }
+
+    pub(super) fn admit(&self, address: IpAddr) -> bool {
+        let contains = |networks: &Networks| networks.contains(address.to_canonical());
+        self.0.as_ref().is_none_or(contains)
+    }
+}

@@ -1,0 +1,59 @@
+//! `quorumsql ai-worker`: follows its node's configuration, and serves until the node is gone.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use quorumsql_proto::ai::{self, node_client::NodeClient};
+use tokio::sync::watch;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::mcp::Config;
+
+/// The largest message from the node. A configuration has all users, tokens and rules.
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
+
+/// What all calls share.
+pub struct Worker {
+    /// The connection to the node, for any of its services.
+    pub channel: Channel,
+    /// The configuration in force.
+    pub config: watch::Receiver<Arc<Config>>,
+}
+
+impl Worker {
+    /// A client of the node's own service.
+    pub fn node(&self) -> NodeClient<Channel> {
+        node_client(&self.channel)
+    }
+}
+
+fn node_client(channel: &Channel) -> NodeClient<Channel> {
+    NodeClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+/// Serves on `listeners` for as long as the node at `node_socket` sends its configuration.
+pub async fn run(
+    node_socket: PathBuf,
+    listeners: Vec<std::net::TcpListener>,
+) -> anyhow::Result<()> {
+    let channel = Endpoint::try_from(format!("unix://{}", node_socket.display()))?
+        .connect()
+        .await
+        .with_context(|| format!("cannot reach the node at {}", node_socket.display()))?;
+    let mut updates = node_client(&channel)
+        .watch(ai::WatchRequest {})
+        .await?
+        .into_inner();
+    let first = updates
+        .message()
+        .await?
+        .context("the node sent no configuration")?;
+    let (configs, config) = watch::channel(Arc::new(Config::new(first)));
+    let _worker = Arc::new(Worker { channel, config });
+    let _listeners = listeners;
+    while let Ok(Some(update)) = updates.message().await {
+        configs.send_replace(Arc::new(Config::new(update)));
+    }
+    Ok(())
+}
