@@ -1,7 +1,7 @@
 //! The reader step: a statement that the route step has left on a reader stays there only if the
 //! reader answers it as the writer would.
 
-use quorumsql_wire::sql::{Effects, StatementClass};
+use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::route::{Affinity, Destination, RouteInput};
 use super::scan::KnownStatement;
@@ -121,9 +121,21 @@ fn needs_writer(
     } else if keeps_connection || input.rules.multiplex == Some(Multiplex::Pin) && !is_readers_user
     {
         Some("a statement that keeps its connection")
+    } else if may_leave_state(input) && !is_readers_user {
+        Some("a transaction whose statements may keep their connection")
     } else {
         None
     }
+}
+
+/// Whether a transaction begins for which no rule vouches. Its statements are not known yet, and
+/// state that one of them leaves can neither move to the writer nor be dropped.
+fn may_leave_state(input: &RouteInput<'_>) -> bool {
+    let begins = matches!(
+        input.class,
+        StatementClass::Transaction(Transaction::Begin { .. })
+    );
+    begins && input.rules.multiplex != Some(Multiplex::AssumeStateless)
 }
 
 /// Whether the answer depends on what the server has applied.

@@ -37,6 +37,7 @@ fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
         read_consistency: Some(ReadConsistency::Strong),
         ..rule(1, "AS strong", READER)
     });
+    setup.rules.push(rule(2, "^START TRANSACTION", READER));
     let proxy = setup.start();
     let config = proxy.plane.config();
     let monitor = ProbeAccount {
@@ -90,6 +91,7 @@ fn to_its_client_the_proxy_is_one_server() {
         questions_go_to_the_source(&proxy).await;
         a_refused_read_runs_on_the_source(&proxy, replica).await;
         a_cursor_ties_nobody_to_a_replica(&proxy);
+        a_transaction_ties_nobody_to_a_replica(&proxy).await;
         a_session_reads_its_own_writes(&proxy, replica).await;
         only_replicas_that_have_the_write_are_used(source, replica, slow).await;
         without_positions_time_decides(source, replica).await;
@@ -160,6 +162,18 @@ fn a_cursor_ties_nobody_to_a_replica(proxy: &Proxy) {
         assert_eq!(raw.until_eof().0, 1);
         raw.query("UPDATE t SET v = v - 1");
         raw.ok();
+    }
+}
+
+async fn a_transaction_ties_nobody_to_a_replica(proxy: &Proxy) {
+    for (makes_state, reads_state) in [
+        ("SELECT 5 INTO @a", "SELECT @a"),
+        ("PREPARE p FROM 'SELECT 5'", "EXECUTE p"),
+    ] {
+        let mut client = proxy.client().await;
+        run(&mut client, &["START TRANSACTION READ ONLY", makes_state]).await;
+        run(&mut client, &["COMMIT", "UPDATE t SET v = 0"]).await;
+        assert_eq!(text(&mut client, reads_state).await, "5");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Rules, guard, limits.
 
 use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::Target;
 use quorumsql_wire::pgsql::{frame, frontend};
@@ -141,6 +141,7 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
     let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
     let begin = RuleRow {
         match_digest: Some("^BEGIN READ ONLY".into()),
+        multiplex: Some(Multiplex::AssumeStateless),
         ..to_reader()
     };
     let plane = Setup::writer(&server, 5)
@@ -222,6 +223,7 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     let begin = RuleRow {
         rule_id: 2,
         match_digest: Some("^BEGIN READ ONLY".into()),
+        multiplex: Some(Multiplex::AssumeStateless),
         ..to_reader()
     };
     let plane = Setup::writer(&server, 5)

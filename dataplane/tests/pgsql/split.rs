@@ -124,6 +124,11 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
         .rule(RuleRow {
             multiplex: Some(Multiplex::Pin),
             ..rule(2, "AS pinned")
+        })
+        .rule(rule(3, "^BEGIN"))
+        .rule(RuleRow {
+            multiplex: Some(Multiplex::AssumeStateless),
+            ..rule(4, "^START")
         });
     setup.users.push(analyst);
     let plane = setup.start();
@@ -131,6 +136,7 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     refused_reads_run_on_the_primary(&plane).await;
     serializable_sessions_read(&pair, &plane).await;
     a_batch_is_routed_by_all_its_statements(&pair, &plane).await;
+    a_transaction_ties_nobody_to_the_standby(&pair, &plane).await;
     a_read_only_role_is_refused_by_its_server(&plane).await;
     a_database_that_the_standby_lacks_is_read_on_the_primary(&pair, &plane).await;
 
@@ -243,6 +249,27 @@ async fn a_batch_is_routed_by_all_its_statements(pair: &Pair, plane: &Plane) {
         let (_, row) = raw.next().await.unwrap();
         assert_eq!(row[6..], *server.port.to_string().as_bytes(), "{second}");
         assert_eq!(raw.tags().await, "C12DCZI", "{second}");
+    }
+}
+
+async fn a_transaction_ties_nobody_to_the_standby(pair: &Pair, plane: &Plane) {
+    for (makes_state, reads_state) in [
+        ("DECLARE c CURSOR WITH HOLD FOR SELECT 5", "FETCH c"),
+        ("PREPARE p AS SELECT 5", "EXECUTE p"),
+    ] {
+        let client = plane.client().await;
+        for sql in ["BEGIN READ ONLY", makes_state, "COMMIT", "DELETE FROM t"] {
+            client.simple_query(sql).await.expect(sql);
+        }
+        assert_eq!(one(&client, reads_state).await, "5");
+    }
+    let (analyst, client) = (login(plane, "loose").await, plane.client().await);
+    for (client, begin) in [
+        (analyst, "BEGIN READ ONLY"),
+        (client, "START TRANSACTION READ ONLY"),
+    ] {
+        client.simple_query(begin).await.unwrap();
+        assert!(pair.is_on_standby(&client, PORT).await, "{begin}");
     }
 }
 
