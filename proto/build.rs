@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "admin.proto",
             "config.proto",
             "ai.proto",
+            "feed.proto",
         ],
         ["proto"],
     )?;

@@ -61,3 +61,15 @@ pub mod admin {
     pub const DESCRIPTOR_SET: &[u8] =
         include_bytes!(concat!(env!("OUT_DIR"), "/admin_descriptor.bin"));
 }
+
+/// Package `quorumsql.feed.v1`: what the AI workers of all nodes share.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    reason = "generated code; the .proto files carry the documentation"
+)]
+pub mod feed {
+    tonic::include_proto!("quorumsql.feed.v1");
+}

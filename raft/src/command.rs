@@ -151,6 +151,13 @@ pub enum Op {
     LayerCopy(LayerCopy),
     /// The steps and conditions of a transaction, from [`crate::Draft::into_commit`].
     Commit(bytes::Bytes),
+    /// Commits the next batch of a feed. [`Committed::affected`] is its number.
+    FeedAppend(quorumsql_proto::log::FeedAppend),
+    /// Removes the oldest batches of a feed.
+    FeedCut(quorumsql_proto::log::FeedCut),
+    /// Stores or removes a curated row. [`Committed::last_insert_id`] is its id, and
+    /// [`Committed::affected`] its version.
+    Curate(quorumsql_proto::log::Curate),
     /// `SET NODE id name=value`, or per-node variables: a row of `node_overrides`; `None` removes it.
     NodeOverride {
         /// Whose override.

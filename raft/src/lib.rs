@@ -31,6 +31,7 @@ mod core;
 mod divergence;
 pub mod error;
 pub mod failover;
+pub mod feeds;
 pub mod handle;
 mod identity;
 mod log_store;

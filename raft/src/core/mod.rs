@@ -112,6 +112,8 @@ pub(crate) struct Core {
     /// Closes idle connections to a database.
     pub(crate) vacate_handler: OnceLock<VacateHandler>,
     pub(crate) stats_handler: OnceLock<StatsHandler>,
+    /// Stores and hands out the batch files of feeds.
+    pub(crate) batch_handler: OnceLock<crate::feeds::BatchHandler>,
 }
 
 impl Core {

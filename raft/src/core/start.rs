@@ -121,6 +121,7 @@ impl Core {
             ceded_term: AtomicU64::new(0),
             vacate_handler: OnceLock::new(),
             stats_handler: OnceLock::new(),
+            batch_handler: OnceLock::new(),
         });
         core.run(listener, doubts);
         Ok(core)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_proto::peer::{KillOutcome, KillRequest};
+use quorumsql_proto::peer::{BatchAnswer, BatchCall, KillOutcome, KillRequest};
 
 use crate::{
     core::{self, KillHandler, VacateHandler},
@@ -49,6 +49,37 @@ impl Consensus {
     /// Says who answers such questions here. The first call counts.
     pub fn stats_by(&self, handler: core::StatsHandler) {
         let _ = self.inner.core.stats_handler.set(handler);
+    }
+
+    /// Sends another member a piece of a batch file, or asks it for one.
+    ///
+    /// # Errors
+    /// The member's own, or it did not answer within `limit`.
+    pub async fn call_batch(
+        &self,
+        member: &crate::MemberStatus,
+        call: BatchCall,
+        limit: Duration,
+    ) -> Result<BatchAnswer, tonic::Status> {
+        let (core, member) = (self.inner.core.clone(), member.clone());
+        let answer = self.inner.handle.spawn(async move {
+            let mut client = core.peers.internal(member.node_id, &member.raft_addr)?;
+            match tokio::time::timeout(limit, client.batch(call)).await {
+                Ok(answer) => answer.map(tonic::Response::into_inner),
+                Err(_) => Err(tonic::Status::deadline_exceeded(format!(
+                    "no answer within {} ms",
+                    limit.as_millis()
+                ))),
+            }
+        });
+        answer
+            .await
+            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?
+    }
+
+    /// Says who answers such calls here. The first call counts.
+    pub fn batches_by(&self, handler: crate::feeds::BatchHandler) {
+        let _ = self.inner.core.batch_handler.set(handler);
     }
 
     /// Asks all other members to close their idle connections to a database.

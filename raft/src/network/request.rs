@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use prost::Message;
 use quorumsql_proto::peer::{
     self as pb, forward_request::Op as PbOp, forward_response::Result as PbResult,
     outcome_response::Result as PbKnown,
@@ -82,6 +83,9 @@ fn op_to(op: &Op) -> PbOp {
             masked: cut(masked, proposer::MAX_HISTORY_BYTES).into(),
         }),
         Op::Commit(commit) => PbOp::Commit(commit.clone()),
+        Op::FeedAppend(op) => PbOp::FeedAppend(op.encode_to_vec().into()),
+        Op::FeedCut(op) => PbOp::FeedCut(op.encode_to_vec().into()),
+        Op::Curate(op) => PbOp::Curate(op.encode_to_vec().into()),
         Op::LayerCopy(copy) => PbOp::LayerCopy(copy_to(copy)),
         Op::NodeOverride {
             node_id,
@@ -130,6 +134,9 @@ fn op_from(op: PbOp) -> Result<Op, Malformed> {
             }
         }
         PbOp::Commit(commit) => Op::Commit(commit),
+        PbOp::FeedAppend(op) => Op::FeedAppend(decoded(op)?),
+        PbOp::FeedCut(op) => Op::FeedCut(decoded(op)?),
+        PbOp::Curate(op) => Op::Curate(decoded(op)?),
         PbOp::LayerCopy(copy) => Op::LayerCopy(copy_from(copy)?),
         PbOp::NodeOverride(row) => Op::NodeOverride {
             node_id: row.node_id,
@@ -150,6 +157,10 @@ fn op_from(op: PbOp) -> Result<Op, Malformed> {
         },
         PbOp::RemoveNode(pb::RemoveNode { node_id, force }) => Op::RemoveNode { node_id, force },
     })
+}
+
+fn decoded<M: Message + Default>(op: bytes::Bytes) -> Result<M, Malformed> {
+    M::decode(op).map_err(|_| Malformed("operation"))
 }
 
 fn value_to(value: &Value) -> pb::Value {

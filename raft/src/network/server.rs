@@ -295,6 +295,19 @@ impl Internal for Service {
         }))
     }
 
+    async fn batch(
+        &self,
+        request: Request<pb::BatchCall>,
+    ) -> Result<Response<pb::BatchAnswer>, Status> {
+        let from = peer(&request)?;
+        let handler = self
+            .core
+            .batch_handler
+            .get()
+            .ok_or_else(|| Status::unavailable("it is starting"))?;
+        handler(from, request.into_inner()).await.map(Response::new)
+    }
+
     async fn vacate(
         &self,
         request: Request<pb::VacateRequest>,

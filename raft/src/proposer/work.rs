@@ -44,6 +44,9 @@ impl What {
                 masked,
             },
             Op::Commit(commit) => Self::Commit(commit),
+            Op::FeedAppend(op) => Self::Op(Box::new(pb::log_entry::Op::FeedAppend(op))),
+            Op::FeedCut(op) => Self::Op(Box::new(pb::log_entry::Op::FeedCut(op))),
+            Op::Curate(op) => Self::Op(Box::new(pb::log_entry::Op::Curate(op))),
             Op::LayerCopy(copy) => Self::LayerCopy(copy),
             Op::NodeOverride {
                 node_id,
@@ -97,7 +100,7 @@ impl What {
 
     pub(super) fn lane(&self) -> Lane {
         match self {
-            Self::Op(op) if !depends_on_rows(op) => Lane::Decisions,
+            Self::Op(op) if !depends_on_rows(op) && !comes_from_agents(op) => Lane::Decisions,
             Self::Sql { .. } | Self::LayerCopy(_) | Self::Commit(_) | Self::Op(_) => {
                 Lane::Statements
             }
@@ -135,6 +138,12 @@ pub(super) fn depends_on_rows(op: &pb::log_entry::Op) -> bool {
         op,
         Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Migrate(_)
     )
+}
+
+/// Whether an AI agent can cause the entry. A failover must never wait behind those.
+fn comes_from_agents(op: &pb::log_entry::Op) -> bool {
+    use pb::log_entry::Op;
+    matches!(op, Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_))
 }
 
 /// How far a task has come, seen by both ends.

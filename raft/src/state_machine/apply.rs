@@ -13,7 +13,7 @@ use super::hash::{self, HashKey, TableHash};
 use super::result::ApplyResult;
 use super::schema::Meta;
 use super::{
-    ApplyOutcome, StorageError, audit, change, failover, layer_copy, nodes, parts, requests,
+    ApplyOutcome, StorageError, audit, change, failover, feeds, layer_copy, nodes, parts, requests,
     row_versions, transaction, upgrade,
 };
 use crate::tables::{Schema, newest_level};
@@ -95,6 +95,7 @@ pub(crate) fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::NodeUpsert(op) if op.replaces.is_some() || op.cert_sha256().len() > 32 => 4,
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,
         Op::LockAcquire(_) | Op::Decision(_) => crate::failover::LEVEL,
+        Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_) => crate::feeds::LEVEL,
     }
 }
 
@@ -219,6 +220,14 @@ fn operate(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
         Some(Op::Migrate(op)) => upgrade::migrate(context, op),
         Some(Op::LockAcquire(op)) => failover::acquire_locks(context, op),
         Some(Op::Decision(op)) => failover::decision::apply(context, op),
+        Some(Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_))
+            if feeds::lacks_tables(context) =>
+        {
+            Ok(feeds::refuse_until_upgrade(context))
+        }
+        Some(Op::FeedAppend(op)) => feeds::append(context, op),
+        Some(Op::FeedCut(op)) => feeds::cut(context, op),
+        Some(Op::Curate(op)) => feeds::curate(context, op),
         Some(Op::Tick(pb::Tick {})) => Ok(ApplyResult::ok(context.index)),
         Some(Op::Part(_)) | None => Err(context.damaged("no operation")),
     }

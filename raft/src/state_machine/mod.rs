@@ -12,6 +12,7 @@ mod changes;
 mod connection;
 mod error;
 mod failover;
+mod feeds;
 mod hash;
 mod history;
 mod layer_copy;

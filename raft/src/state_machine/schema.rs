@@ -8,7 +8,7 @@ use crate::failover;
 use crate::tables::{Schema, TableDescription, newest_level};
 
 /// Tables besides the admin tables, by the schema version that brought them or changed them. What has landed never changes.
-static INTERNAL: [(u32, &str); 3] = [
+static INTERNAL: [(u32, &str); 4] = [
     (
         2,
         r#"
@@ -90,6 +90,7 @@ CREATE TABLE config_audit (
 CREATE INDEX config_audit_by_index ON config_audit (log_index);
 "#,
     ),
+    (crate::feeds::LEVEL, crate::feeds::TABLES),
 ];
 
 pub(crate) const LAYERS: [Layer; 3] = [Layer::Memory, Layer::Runtime, Layer::Disk];

@@ -2,6 +2,7 @@
 
 mod dml;
 mod failover;
+mod feeds;
 pub(super) mod hold;
 mod lanes;
 mod layers;
