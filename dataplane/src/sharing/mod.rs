@@ -12,6 +12,7 @@
 
 mod accounts;
 mod catalog;
+mod changes;
 mod database;
 mod grants;
 mod mysql;

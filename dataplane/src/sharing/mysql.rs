@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorumsql_wire::sql::{Code, is_mysql_builtin, read_mysql_code};
 
@@ -16,22 +16,7 @@ use super::grants::Grants;
 use super::reader::{Answer, Memory, judge_elsewhere};
 use crate::config::Protocol;
 
-/// The server counts the statements that change code, also those that it replicates.
-const CHANGES: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
-    'Com_create_view', 'Com_drop_view', 'Com_create_function', 'Com_drop_function', 'Com_create_procedure', \
-    'Com_drop_procedure', 'Com_create_package_body', 'Com_create_db', 'Com_drop_db', 'Com_rename_table', \
-    'Com_alter_table', 'Com_create_table', 'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all')";
-
-/// Those of [`CHANGES`] that come often, and seldom add code.
-const OF_TABLES: [&str; 3] = ["Com_alter_table", "Com_create_table", "Com_drop_table"];
-
 const NOT_OWN: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
-
-/// A statement is counted when it begins, and may wait for a lock. For so long behind a change the
-/// catalog is read again and again.
-const MAY_BE_WAITING: Duration = Duration::from_secs(600);
-/// Such repeated reads take one part in so many of the time.
-const DUTY: u32 = 40;
 
 /// Kind, schema, name, definition, `sql_mode`.
 fn queries() -> [String; 6] {
@@ -89,15 +74,14 @@ pub(super) async fn read(
     memory: &mut Memory,
     is_asked: bool,
 ) -> Result<Answer, Failure> {
-    let counters = match accounts.ask(Who::Monitor, CHANGES).await {
-        Err(Failure::Refused(_)) => accounts.ask(Who::Client, CHANGES).await?,
-        counters => counters?,
-    };
-    if !is_due(memory, &counters) && !is_asked {
+    memory.changes.look(accounts).await?;
+    if is_asked {
+        memory.changes.require_read();
+    }
+    if !memory.changes.is_due() {
         return Ok(Answer::default());
     }
-    let (began, mut sights) = (Instant::now(), Vec::new());
-    memory.read = None;
+    let mut sights = Vec::new();
     for who in [Who::Monitor, Who::Client] {
         match see(accounts, who).await {
             // What only the client's account has seen is not forgotten because it cannot log in now.
@@ -116,50 +100,15 @@ pub(super) async fn read(
     if sights[0].0 == Who::Monitor {
         accounts.close(Who::Client);
     }
-    let (mut hasher, took) = (DefaultHasher::new(), began.elapsed());
+    let mut hasher = DefaultHasher::new();
     sights.iter().for_each(|(_, sight)| sight.hash(&mut hasher));
     let mut answer = Answer::default();
     if hasher.finish() != memory.hash {
         answer.catalog = Some(judge_elsewhere(accounts.ctx, move || catalog(&sights)).await?);
     }
-    (memory.hash, memory.read) = (hasher.finish(), Some((Instant::now(), took)));
+    memory.hash = hasher.finish();
+    memory.changes.note_read(Instant::now());
     Ok(answer)
-}
-
-/// Notes the server's counters, and says whether the catalog is to be read.
-fn is_due(memory: &mut Memory, counters: &Rows) -> bool {
-    let text = |of_tables: bool| {
-        let is_meant = |row: &&Vec<String>| {
-            row.first()
-                .is_some_and(|name| OF_TABLES.contains(&name.as_str()))
-                == of_tables
-        };
-        counters
-            .iter()
-            .filter(is_meant)
-            .map(|row| row.concat())
-            .collect::<String>()
-    };
-    let of_code = text(false) + ";";
-    let has_new_code = !memory.fingerprint.starts_with(&of_code);
-    let before = std::mem::replace(&mut memory.fingerprint, of_code + &text(true));
-    if !before.is_empty() && before != memory.fingerprint {
-        memory.changed = Some(Instant::now());
-    }
-    let may_change = memory
-        .changed
-        .is_some_and(|changed| changed.elapsed() < MAY_BE_WAITING);
-    let pause = |took: Duration| {
-        if may_change {
-            took * DUTY
-        } else {
-            (took * DUTY).max(MAY_BE_WAITING)
-        }
-    };
-    has_new_code
-        || memory
-            .read
-            .is_none_or(|(when, took)| when.elapsed() >= pause(took))
 }
 
 async fn see(accounts: &mut Accounts<'_>, who: Who) -> Result<Sight, Failure> {

@@ -9,6 +9,7 @@ use quorumsql_io::driver;
 
 use super::accounts::{Accounts, Failure};
 use super::catalog::Catalog;
+use super::changes::Changes;
 use super::database::{Database, Key, MAX_READERS, State};
 use super::{mysql, pgsql};
 use crate::config::{Protocol, Server, ServerStatus};
@@ -35,12 +36,11 @@ pub(super) struct Answer {
 /// What a reader remembers of its server, to see cheaply that nothing has changed.
 #[derive(Default)]
 pub(super) struct Memory {
+    /// PostgreSQL.
     pub(super) fingerprint: String,
-    /// MySQL: a hash of the last full answer, when it was read and how long that took, and when
-    /// the fingerprint changed last.
+    /// MySQL: a hash of the last full answer.
     pub(super) hash: u64,
-    pub(super) read: Option<(Instant, Duration)>,
-    pub(super) changed: Option<Instant>,
+    pub(super) changes: Changes,
 }
 
 /// Starts the reader of `database` on this worker. Statements wait for its first answer.

@@ -136,16 +136,19 @@ const CASES: &[(&[&str], &str, &[&str], u64)] = &[
 #[test]
 fn stored_code_of_mariadb_reaches_no_other_client() {
     let server = MariaDb::start(1, &[]);
-    block_on(all(server.port));
+    block_on(all(
+        server.port,
+        "ALTER TABLE demo.t ADD n BIGINT DEFAULT (CONNECTION_ID())",
+    ));
 }
 
 #[test]
 fn stored_code_of_mysql_9_reaches_no_other_client() {
     let server = Mysql9::start(1, &[]);
-    block_on(all(server.port));
+    block_on(all(server.port, REMEMBERS));
 }
 
-async fn all(server: u16) {
+async fn all(server: u16, waiting_ddl: &'static str) {
     let start = || {
         Setup {
             connections: 4,
@@ -182,6 +185,44 @@ async fn all(server: u16) {
         }
     }
     only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
+    ddl_that_waits_is_noticed_at_its_end(&start(), server, waiting_ddl).await;
+}
+
+/// The catalog is not read again and again meanwhile.
+async fn ddl_that_waits_is_noticed_at_its_end(proxy: &Proxy, server: u16, ddl: &'static str) {
+    let (mut admin, mut author) = (direct(server).await, direct(server).await);
+    run(&mut admin, &ANEW).await;
+    run(&mut admin, &["BEGIN", "SELECT * FROM t"]).await;
+    let author = tokio::spawn(async move {
+        run(&mut author, &[ddl]).await;
+        close(author).await;
+    });
+    let waiting =
+        "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE '%metadata lock'";
+    while text(&mut admin, waiting).await == "0" {}
+    let mut client = proxy.client().await;
+    client.query_drop("SELECT 1").await.unwrap();
+    // Each read of the catalog begins with SHOW GRANTS.
+    let mut reads_after_next_question = async || {
+        let asked = Instant::now();
+        while row(proxy).age.is_none_or(|age| age >= asked.elapsed()) {
+            admin.query_drop("DO SLEEP(0.05)").await.unwrap();
+        }
+        let sql = "SHOW GLOBAL STATUS LIKE 'Com_show_grants'";
+        admin.query_first::<(String, u64), _>(sql).await.unwrap()
+    };
+    let reads = reads_after_next_question().await;
+    assert_eq!(reads_after_next_question().await, reads);
+    assert_eq!(row(proxy).verdict, "shared");
+    run(&mut admin, &["COMMIT"]).await;
+    author.await.unwrap();
+    let limit = Instant::now() + PATIENCE;
+    while row(proxy).verdict != "kept after a write" {
+        assert!(Instant::now() < limit, "{:?}", row(proxy));
+        client.query_drop("DO SLEEP(0.05)").await.unwrap();
+    }
+    close(client).await;
+    close(admin).await;
 }
 
 fn row(proxy: &Proxy) -> SharingRow {

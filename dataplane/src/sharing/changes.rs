@@ -1,0 +1,178 @@
+//! Cheap signs that a MySQL catalog has changed, because reading it opens every table of a MariaDB.
+//!
+//! The server counts DDL when it begins, and DDL may then wait for a lock or copy a table for
+//! hours. So the catalog is read when a counter moves, and again when a statement ends that was
+//! running at that time.
+
+use std::time::{Duration, Instant};
+
+use super::accounts::{Accounts, Failure, Rows, Who};
+use super::grants::Grants;
+
+/// The server counts the statements that change code, also those that it replicates. Only MariaDB
+/// allows code in a table's defaults; MySQL skips the comment.
+const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
+    'Com_create_view', 'Com_drop_view', 'Com_create_function', 'Com_drop_function', 'Com_create_procedure', \
+    'Com_drop_procedure', 'Com_create_package_body', 'Com_create_db', 'Com_drop_db', 'Com_rename_table', \
+    'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all' /*M! , 'Com_alter_table', 'Com_create_table' */)";
+
+/// All statements that are running. Their texts do not tell DDL for sure: comments, procedures.
+const RUNNING: &str = "SELECT ID, CRC32(INFO) FROM information_schema.PROCESSLIST \
+    WHERE INFO IS NOT NULL AND ID <> CONNECTION_ID()";
+
+/// Longest time between two reads. For an account that does not see the process list, also the time
+/// for which DDL is taken to be running.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+
+/// What a reader remembers between two questions.
+#[derive(Default)]
+pub(super) struct Changes {
+    counters: Option<Rows>,
+    unfinished: Unfinished,
+    /// When the catalog was read; `None` = a read is due.
+    read: Option<Instant>,
+}
+
+/// Statements that may be DDL which the last read has not seen.
+#[derive(Default)]
+enum Unfinished {
+    #[default]
+    None,
+    Listed(Rows),
+    /// The account lacks PROCESS. A counter has moved at this time.
+    Unseen(Instant),
+}
+
+impl Changes {
+    /// Asks the server for the signs.
+    pub(super) async fn look(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
+        let (who, counters) = match accounts.ask(Who::Monitor, COUNTERS).await {
+            Err(Failure::Refused(_)) => (Who::Client, accounts.ask(Who::Client, COUNTERS).await?),
+            counters => (Who::Monitor, counters?),
+        };
+        let needs_list = if self.counters.as_ref() == Some(&counters) {
+            matches!(self.unfinished, Unfinished::Listed(_))
+        } else {
+            let grants = accounts.grants(who).await?;
+            Grants::parse(grants.iter().map(String::as_str)).allow("PROCESS", None)
+        };
+        let running = if needs_list {
+            running(accounts, who).await?
+        } else {
+            None
+        };
+        self.note(counters, running, Instant::now());
+        Ok(())
+    }
+
+    /// `running` was listed after `counters` were read; `None` = it is not known.
+    fn note(&mut self, counters: Rows, running: Option<Rows>, now: Instant) {
+        let is_first = self.counters.is_none();
+        let has_moved = self.counters.as_ref() != Some(&counters);
+        self.counters = Some(counters);
+        let (unfinished, is_due) = match (std::mem::take(&mut self.unfinished), running) {
+            (_, Some(running)) if has_moved => (Unfinished::of(running), true),
+            (_, None) if is_first => (Unfinished::None, true),
+            (_, None) if has_moved => (Unfinished::Unseen(now), true),
+            (Unfinished::Listed(mut listed), Some(running)) => {
+                let before = listed.len();
+                listed.retain(|statement| running.binary_search(statement).is_ok());
+                let has_ended = listed.len() < before;
+                (Unfinished::of(listed), has_ended)
+            }
+            (Unfinished::Listed(_), None) => (Unfinished::Unseen(now), true),
+            (Unfinished::Unseen(since), _) if now - since < LONGEST_PAUSE => {
+                (Unfinished::Unseen(since), true)
+            }
+            (Unfinished::Unseen(_) | Unfinished::None, _) => (Unfinished::None, false),
+        };
+        self.unfinished = unfinished;
+        self.read
+            .take_if(|read| is_due || now - *read >= LONGEST_PAUSE);
+    }
+
+    /// Whether the catalog is to be read. That holds until a read succeeds.
+    pub(super) fn is_due(&self) -> bool {
+        self.read.is_none()
+    }
+
+    pub(super) fn require_read(&mut self) {
+        self.read = None;
+    }
+
+    pub(super) fn note_read(&mut self, now: Instant) {
+        self.read = Some(now);
+    }
+}
+
+impl Unfinished {
+    fn of(statements: Rows) -> Self {
+        if statements.is_empty() {
+            Self::None
+        } else {
+            Self::Listed(statements)
+        }
+    }
+}
+
+/// The running statements, sorted; `None` = the server does not tell them.
+async fn running(accounts: &mut Accounts<'_>, who: Who) -> Result<Option<Rows>, Failure> {
+    match accounts.ask(who, RUNNING).await {
+        Err(Failure::Refused(_)) => Ok(None),
+        rows => {
+            let mut rows = rows?;
+            rows.sort_unstable();
+            Ok(Some(rows))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step: seconds since the start, the counter, the running statements (one letter each),
+    /// and whether the catalog is read.
+    fn play(steps: &[(u64, u32, Option<&str>, bool)]) {
+        let (mut changes, start) = (Changes::default(), Instant::now());
+        for step @ (seconds, counter, running, is_due) in steps {
+            let now = start + Duration::from_secs(*seconds);
+            let running = running.map(|all| all.chars().map(|one| vec![one.into()]).collect());
+            changes.note(vec![vec![counter.to_string()]], running, now);
+            assert_eq!(changes.is_due(), *is_due, "{step:?}");
+            if *is_due {
+                changes.note_read(now);
+            }
+        }
+    }
+
+    #[test]
+    fn the_catalog_is_read_when_ddl_begins_and_when_it_may_have_ended() {
+        play(&[
+            (0, 1, Some("a"), true),
+            (2, 1, Some("ab"), false),
+            (4, 1, Some("b"), true),
+            (6, 1, None, false),
+            (8, 2, Some("cd"), true),
+            (10, 2, Some("d"), true),
+            (12, 2, Some("de"), false),
+            (7200, 2, Some("d"), true),
+            (7202, 2, Some("d"), false),
+            (7204, 2, Some("f"), true),
+            (7206, 2, None, false),
+        ]);
+    }
+
+    #[test]
+    fn without_the_process_list_it_is_read_each_time_for_ten_minutes() {
+        play(&[
+            (0, 1, None, true),
+            (2, 1, None, false),
+            (4, 2, None, true),
+            (6, 2, None, true),
+            (603, 2, None, true),
+            (605, 2, None, false),
+            (1203, 2, None, true),
+        ]);
+    }
+}
