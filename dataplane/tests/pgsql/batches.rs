@@ -73,31 +73,51 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
     );
 }
 
-/// A cursor of node-postgres leaves its batch open.
+/// A cursor of node-postgres leaves its batch open. PostgreSQL 15 commits it with the Query;
+/// 18 keeps its transaction open.
 #[tokio::test]
 async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
-    let (_server, plane) = in_front_of_server(2);
+    let (server, plane) = in_front_of_server(2);
     let other = plane.client().await;
     other
         .simple_query("CREATE TABLE flushed (i int PRIMARY KEY)")
         .await
         .unwrap();
-    let mut raw = Raw::login(&plane).await;
-    for (value, sql, answer, count) in [
-        (1, "SELECT 1", "TDCZI", "1"),
-        (2, "SELECT 1/0", "EZI", "1"),
-        (3, "BEGIN", "CZT", "1"),
-        (4, "COMMIT", "CZI", "3"),
-    ] {
-        insert_and_flush(&mut raw, value).await;
-        raw.send(|out| frontend::query(out, sql.as_bytes())).await;
-        assert_eq!(raw.tags().await, answer, "{sql}");
-        assert_eq!(
-            one(&other, "SELECT count(*) FROM flushed").await,
-            count,
-            "behind {sql}"
-        );
+    let mut seen = Vec::new();
+    for port in [server.port, plane.port] {
+        other.simple_query("TRUNCATE flushed").await.unwrap();
+        let (mut raw, mut steps) = (Raw::login_at(port).await, Vec::new());
+        for (value, sql) in (1..).zip(["SELECT 1", "SELECT 1/0", "BEGIN", "COMMIT"]) {
+            insert_and_flush(&mut raw, value).await;
+            raw.send(|out| frontend::query(out, sql.as_bytes())).await;
+            let answer = raw.tags().await;
+            let count = one(&other, "SELECT count(*) FROM flushed").await;
+            steps.push(format!("{answer} {count}"));
+        }
+        seen.push(steps.join(", "));
     }
+    assert_eq!(seen[1], seen[0], "as on a direct connection");
+    let known = [
+        "TDCZI 1, EZI 1, CZT 1, CZI 3",
+        "TDCZT 0, EZI 0, CZT 0, CZI 2",
+    ];
+    assert!(known.contains(&seen[0].as_str()), "{}", seen[0]);
+
+    // 18 now reports no transaction, but has one, and would fail the next client's statement.
+    let mut raw = Raw::login(&plane).await;
+    insert_and_flush(&mut raw, 5).await;
+    raw.send(|out| {
+        frontend::query(out, b"SELECT 1");
+        frontend::close(out, Target::Portal, b"");
+        frontend::sync(out);
+    })
+    .await;
+    assert!(raw.tags().await.starts_with("TDCZ"));
+    assert_eq!(raw.tags().await, "3ZI");
+    other
+        .simple_query("SET lock_timeout = '20s'; TRUNCATE flushed")
+        .await
+        .unwrap();
 }
 
 /// What a client leaves behind that has not sent the Sync of its last batch.
@@ -256,7 +276,8 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         ("DO $$BEGIN SET work_mem = '8MB'; END$$", true),
         ("SELECT setseed(0.5)", true),
         ("LOAD 'plpgsql'", true),
-        ("SET TIME ZONE -7", true),
+        // Its value is read from the server, and follows the session from then on.
+        ("SET TIME ZONE -7", false),
         ("SELECT set_config('app' || '.x', 'y', false)", true),
         ("LISTEN news", true),
         ("SELECT pg_advisory_lock(1)", true),
@@ -300,6 +321,9 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         })
         .await;
         assert!(raw.tags().await.ends_with("ZI"), "{hidden}");
+        // What the node asks the server behind that answer is answered before this is.
+        raw.send(|out| frontend::query(out, b"SELECT 1")).await;
+        assert_eq!(raw.tags().await, "TDCZI", "{hidden}");
         assert_eq!(used(), u64::from(makes), "{hidden}: run");
         raw.send(|out| frontend::query(out, b"DISCARD ALL")).await;
         assert_eq!((raw.tags().await, used()), ("CZI".into(), 0), "{hidden}");

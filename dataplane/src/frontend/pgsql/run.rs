@@ -61,6 +61,8 @@ pub(super) struct Unit {
     pub(super) may_read_numbers: bool,
     /// It runs again only if this has ended it by a server's shutdown.
     pub(super) terminated: Option<Box<Terminated>>,
+    /// It is a Query that ends a batch outside of a transaction block, and begins none.
+    pub(super) ends_pipeline: bool,
     /// Something was bound in its batch.
     pub(super) has_bound: bool,
     /// When it may run again, and whether this is its second connection.
@@ -152,6 +154,9 @@ impl PgsqlSession {
             unit.class = unit.class.join(server.unit.class);
             unit.effects |= server.unit.effects;
             unit.ends |= server.unit.ends;
+            unit.ends_pipeline = server.conn.status == TransactionStatus::Idle
+                && !unit.begins
+                && !server.unit.begins;
             server.pins.follow_rule(unit.multiplex);
             server.awaits_write = unit.writes;
             server.unit = unit;

@@ -445,6 +445,10 @@ impl PgsqlSession {
             return;
         };
         server.is_doubtful |= server.unit.effects.intersects(ENDS);
+        // PostgreSQL 18 leaves the pipeline's transaction open here. Behind a Sync that runs
+        // nothing it then reports no transaction, still has one, and fails the next statement.
+        server.conn.tainted |=
+            server.unit.ends_pipeline && server.conn.status == TransactionStatus::InTransaction;
         server.end_write(false);
         server.note_commits_of_unread();
         (server.exchange, server.cancellation) = (Exchange::Plain, None);
