@@ -181,7 +181,10 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
                 }
                 ClientStep::Wait => {}
                 // Its sequence id depends on the plugin.
-                ClientStep::Done => return Ok(json!({ "ok": self.ok(&packet)?.0[1] })),
+                ClientStep::Done => {
+                    let packet = self.without_signature(packet)?;
+                    return Ok(json!({ "ok": self.ok(&packet)?.0[1] }));
+                }
             }
         }
     }
@@ -268,6 +271,20 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         let changed = eof.status.contains(Status::SESSION_STATE_CHANGED);
         results.push(json!({ "end": [packet.sequence, hex(&rest), { "session_state": changed }] }));
         Ok(eof.status)
+    }
+
+    /// MariaDB 11.4 and later vouch for their certificate in the text of a login's OK packet, by a
+    /// hash that is another at each login. A node has no such text.
+    fn without_signature(&self, mut packet: Packet) -> anyhow::Result<Packet> {
+        let ok = OkPacket::decode(&packet.payload, self.capabilities)?;
+        if let [1, hash @ ..] = ok.info
+            && hash.len() == 64
+        {
+            let mut payload = Vec::new();
+            OkPacket { info: &[], ..ok }.encode(packet.payload[0], &mut payload);
+            packet.payload = payload;
+        }
+        Ok(packet)
     }
 
     /// An OK packet: as it came, but for the session state at its end, which is shown beside it.
