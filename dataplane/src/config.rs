@@ -13,6 +13,7 @@ use quorumsql_wire::proxy_protocol::Networks;
 use quorumsql_wire::sql::ScanOptions;
 
 pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
+pub use crate::cache::CacheSettings;
 pub use crate::consistency::ReadConsistency;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 use crate::probe::ProbeAccount;
@@ -315,6 +316,8 @@ pub struct Variables {
     pub routing_guard: GuardMode,
     /// `read_consistency`.
     pub read_consistency: ReadConsistency,
+    /// `query_cache_*`.
+    pub cache: CacheSettings,
     /// `query_processor_first_comment_parsing`.
     pub hint_order: HintOrder,
     /// `long_query_time`: a statement that takes longer counts as slow.
@@ -394,6 +397,7 @@ impl Default for Variables {
             default_collation_connection: String::new(),
             routing_guard: GuardMode::Redirect,
             read_consistency: ReadConsistency::Eventual,
+            cache: CacheSettings::default(),
             hint_order: HintOrder::AfterRules,
             long_query_micros: 1_000_000,
             query_digests: true,

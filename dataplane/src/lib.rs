@@ -22,6 +22,7 @@
 
 pub(crate) mod attributes;
 mod backend;
+pub mod cache;
 pub mod client_limits;
 pub mod config;
 mod consistency;

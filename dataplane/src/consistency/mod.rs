@@ -82,10 +82,15 @@ pub(crate) struct Progress {
 impl Progress {
     const WRITER: u64 = u64::MAX;
 
+    /// The time up to which it has all that the writer had committed.
+    pub(crate) fn applied(&self) -> u64 {
+        self.applied.load(Ordering::Acquire)
+    }
+
     /// Whether it has all that the writer had committed at the time `since`.
     #[inline]
     pub(crate) fn has(&self, since: u64) -> bool {
-        self.applied.load(Ordering::Acquire) >= since
+        self.applied() >= since
     }
 }
 
@@ -110,6 +115,10 @@ impl LastWrite {
         own: Option<ReadConsistency>,
     ) {
         if !side.is_writer(hostgroup) {
+            // A server without readers has no positions, but the query cache needs the time.
+            if !side.is_in_domain(hostgroup) {
+                self.0.set(micros());
+            }
             return;
         }
         self.0.set(micros());

@@ -287,10 +287,16 @@ impl DataPlane {
             sum.add_worker(&seat.cells);
             sum.workers.push(seat.sessions());
         }
+        sum.caches = shared.caches.each_ref().map(|cache| cache.stats());
         [sum.pool, sum.former_pool] = shared.rows.all_stats();
         sum.rules =
             [Protocol::Mysql, Protocol::Pgsql].map(|protocol| config.side(protocol).rules.hits());
         sum
+    }
+
+    /// Empties the query cache of a protocol. Blocks while its memory is freed.
+    pub fn flush_query_cache(&self, protocol: Protocol) {
+        self.plane.shared.caches[protocol.index()].flush();
     }
 
     /// What would become of a statement now.

@@ -17,6 +17,7 @@ use crate::config::{
 };
 use crate::consistency::{ReaderChoice, Refusals};
 use crate::origin::Origin;
+use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::hints::HintResult;
 use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Route, RouteInput};
@@ -48,7 +49,7 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `consistency`, `pin`, `server`.
+    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `consistency`, `cache`, `pin`, `server`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -260,6 +261,10 @@ impl Context for Recorder<'_> {
     ) -> ReaderChoice {
         self.consistency.set(Some(consistency(level, pair)));
         ReaderChoice::Ready(0)
+    }
+
+    fn on_cache(&self, decision: &CacheDecision) {
+        self.steps.borrow_mut().push(steps::cache(decision));
     }
 
     fn on_route(

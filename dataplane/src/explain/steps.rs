@@ -9,6 +9,7 @@ use crate::config::{
     GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
     ServerStatus, User,
 };
+use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
 use crate::rules::Tried;
 use crate::stats::PoolRow;
@@ -226,5 +227,18 @@ fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, 
         ServerStatus::OfflineSoft | ServerStatus::OfflineHard => {
             ("not eligible", "taken out of service")
         }
+    }
+}
+
+/// What came of a `cache_ttl`.
+pub(super) fn cache(decision: &CacheDecision) -> ExplainStep {
+    match decision {
+        Ok(policy) => ExplainStep::new(
+            "cache",
+            "applied",
+            "unless the session is in a transaction or pinned, or the statement calls a function that may write",
+            format!("cached for {} ms", policy.ttl.as_millis()),
+        ),
+        Err(reason) => ExplainStep::new("cache", "skipped", *reason, "not cached"),
     }
 }

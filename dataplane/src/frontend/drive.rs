@@ -66,6 +66,8 @@ pub(crate) struct Needs<'a, D: Dialect> {
     pub(crate) input: Input<'a>,
     /// The server that it listens to, and where its bytes are put, behind those that are kept there.
     pub(crate) server: Option<(&'a mut PooledConnection<D>, &'a mut Option<Chunk>)>,
+    /// The server is read though the client is slow: the query cache bounds what piles up.
+    pub(crate) reads_ahead: bool,
     /// Nothing runs: a drain may end it.
     pub(crate) may_drain: bool,
 }
@@ -147,6 +149,7 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
         client,
         input,
         server,
+        reads_ahead,
         may_drain,
     } = needs;
     let mut has_sent = flush(client, cx);
@@ -155,7 +158,7 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
         has_sent |= flush(server.link(), cx);
         is_server_slow = server.link().unsent() > 0;
         // A client that does not read stops its server.
-        if client.unsent() == 0
+        if (client.unsent() == 0 || reads_ahead)
             && let Poll::Ready(received) = server.link().poll_recv_more(cx, kept)
         {
             return Poll::Ready(match received {

@@ -2,12 +2,13 @@
 //! and EXPLAIN RULES.
 //!
 //! ```text
-//! plan(configuration, session, text):  scan ─► rules ─► hints ─► route ─► reader ─► Plan
+//! plan(configuration, session, text):  scan ─► rules ─► hints ─► route ─► reader ─► cache ─► Plan
 //! ```
 //! Each step is a file here, and [`plan`] alone knows their order. It is synchronous, reads one
 //! configuration and changes nothing in the session, which carries the plan out afterwards. A step
 //! that is not configured costs a branch and no allocation.
 
+pub(crate) mod cache;
 pub(crate) mod hints;
 pub(crate) mod reader;
 pub(crate) mod route;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
+use crate::cache::CachePolicy;
 use crate::config::{Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig};
 use crate::consistency::{ReaderChoice, Refusals};
 use crate::origin::Origin;
@@ -63,6 +65,8 @@ pub(crate) struct Run {
     pub(crate) multiplex: Option<Multiplex>,
     /// `timeout` of the rules, in milliseconds.
     pub(crate) timeout: Option<u32>,
+    /// How it uses the query cache, if it does.
+    pub(crate) cache: Option<Box<CachePolicy>>,
     /// The other columns of the rules.
     pub(crate) actions: Option<Box<RuleActions>>,
 }
@@ -142,6 +146,9 @@ pub(crate) trait Context {
         wrote: u64,
     ) -> ReaderChoice;
 
+    /// Observes what came of a `cache_ttl`.
+    fn on_cache(&self, _decision: &cache::CacheDecision) {}
+
     /// Observes the route of a statement.
     fn on_route(
         &self,
@@ -193,6 +200,11 @@ pub(crate) fn plan<S: SessionFacts>(
         Route::Server(destination) => Action::Run(Run {
             destination,
             read,
+            cache: rules.actions.as_deref().and_then(|actions| {
+                let decision = cache::apply(side, session, &input, &facts, (actions, read))?;
+                context.on_cache(&decision);
+                decision.ok().map(Box::new)
+            }),
             multiplex: rules.multiplex,
             timeout: rules.timeout,
             actions: rules.actions,

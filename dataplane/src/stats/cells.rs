@@ -95,6 +95,22 @@ session_counters! {
     strong_reads_on_writer,
     /// Reads that a reader refused and that ran again on the writer.
     refused_reads,
+    /// Statements that have looked into the query cache.
+    cache_gets,
+    /// Those that were answered from it.
+    cache_hits,
+    /// Those that were answered by waiting for an equal statement.
+    cache_shared,
+    /// Those that went to a server.
+    cache_misses,
+    /// Results that were stored.
+    cache_sets,
+    /// Results that were too large for that.
+    cache_too_large,
+    /// Bytes of the results that were stored.
+    cache_bytes_in,
+    /// Bytes of the results that the cache has answered with.
+    cache_bytes_out,
     /// Bytes from clients.
     bytes_recv,
     /// Bytes to clients.

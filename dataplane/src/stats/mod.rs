@@ -68,6 +68,8 @@ pub struct Stats {
     pub former_pool: Vec<PoolRow>,
     /// MySQL's and PostgreSQL's sessions.
     pub sessions: [SessionStats; 2],
+    /// MySQL's and PostgreSQL's query cache.
+    pub caches: [crate::cache::CacheStats; 2],
     /// Sessions that each worker has.
     pub workers: Vec<usize>,
     /// Session tasks that ended by a panic.

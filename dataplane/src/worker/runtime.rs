@@ -19,6 +19,7 @@ use super::session::{SessionGuard, Signal};
 use super::sessions::SessionIds;
 use super::vacate::OtherPools;
 use super::{WorkerContext, random_u64};
+use crate::cache::QueryCache;
 use crate::client_limits::ClientLimits;
 use crate::config::{Protocol, RuntimeState};
 use crate::consistency::{Domains, Refusals};
@@ -58,6 +59,8 @@ pub(crate) struct SharedState {
     pub(crate) domains: Domains,
     /// MySQL's and PostgreSQL's.
     pub(crate) refusals: [Refusals; 2],
+    /// MySQL's and PostgreSQL's. Only statements with a `cache_ttl` touch them.
+    pub(crate) caches: [Arc<QueryCache>; 2],
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
     pub(crate) other_nodes: OtherNodes,
@@ -158,6 +161,7 @@ impl SharedState {
             rows,
             domains,
             refusals: Default::default(),
+            caches: Default::default(),
             limits: ClientLimits::default(),
             logins: Arc::default(),
             other_nodes: OtherNodes::default(),
@@ -300,8 +304,18 @@ impl WorkerContext {
         if swept != generation || tick >= at + SWEEP_TICKS {
             self.swept.set((generation, tick));
             self.sweep_pools();
+            self.sweep_caches();
         } else {
             self.serve_waiters();
+        }
+    }
+
+    /// Frees the memory of cached results that have expired.
+    fn sweep_caches(&self) {
+        let config = self.config();
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let size = config.variables(protocol).cache.size;
+            self.shared.caches[protocol.index()].sweep(size, quorumsql_io::ticker::micros());
         }
     }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::select_all;
 use tokio::time::timeout;
 
+use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_harness::random::SeededRandom;
 
 use crate::checks::{self, CLIENTS, Found, Stored};
@@ -279,4 +280,9 @@ impl<'d, D: Database> Run<'d, D> {
         }
         Ok(())
     }
+}
+
+/// Runs with two connections have the query cache on. So a script's header tells that, too.
+pub(crate) fn cache_rule(connections: u32) -> Option<RuleRow> {
+    (connections == 2).then(crate::twins::cache::rule)
 }

@@ -6,12 +6,7 @@ use quorumsql_raft::tables::{Schema, VariableDescription, VariableKind};
 use crate::{Document, spelling};
 
 /// ProxySQL's defaults turn these features on. A node behaves as if they had the value given here.
-const TURNED_OFF: [(&str, &str); 4] = [
-    ("mysql-have_compress", "false"),
-    ("mysql-query_cache_size_MB", "0"),
-    ("pgsql-query_cache_size_MB", "0"),
-    ("admin-stats_mysql_query_cache", "0"),
-];
+const TURNED_OFF: [(&str, &str); 1] = [("mysql-have_compress", "false")];
 
 /// Whether `value` asks for something that a node does not do.
 pub fn is_unmet(variable: &VariableDescription, value: &str) -> bool {

@@ -552,18 +552,6 @@ pub(super) mod tests {
                 expected
             );
         }
-        let (_, warnings) = rules(
-            &table(
-                "mysql_query_rules",
-                &[&RULE.replace("cache_ttl=NULL", "cache_ttl=5")],
-            ),
-            Protocol::Mysql,
-        )
-        .unwrap();
-        assert_eq!(
-            warnings,
-            ["mysql_query_rules (7): cache_ttl is stored and has no effect in this version"]
-        );
     }
 
     #[test]

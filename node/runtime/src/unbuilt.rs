@@ -40,11 +40,8 @@ const COLUMNS: [(&str, &str); 4] = [
 const ISOLATION: &str = "default-transaction_isolation";
 
 /// Columns of `*_query_rules` that are kept but do nothing yet.
-pub(crate) const RULE_COLUMNS: [&str; 13] = [
+pub(crate) const RULE_COLUMNS: [&str; 10] = [
     "replace_pattern",
-    "cache_ttl",
-    "cache_empty_result",
-    "cache_timeout",
     "reconnect",
     "sticky_conn",
     "retries",
@@ -58,8 +55,7 @@ pub(crate) const RULE_COLUMNS: [&str; 13] = [
 
 /// Whether `value` in one of [`RULE_COLUMNS`] asks for something, rather than turning it off.
 pub(crate) fn asks_for_action(column: &str, value: &str) -> bool {
-    let zero_is_off =
-        column.starts_with("cache_") || ["sticky_conn", "delay", "log"].contains(&column);
+    let zero_is_off = ["sticky_conn", "delay", "log"].contains(&column);
     !(value.is_empty() || (zero_is_off && value == "0"))
 }
 

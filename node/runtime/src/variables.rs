@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{GuardMode, HintOrder, Protocol, TlsMode, Variables};
+use quorumsql_dataplane::config::{
+    CacheSettings, GuardMode, HintOrder, Protocol, TlsMode, Variables,
+};
 use quorumsql_raft::tables::Schema;
 use quorumsql_topology::{FailoverVariables, Policy};
 use quorumsql_wire::sql::ScanOptions;
@@ -217,6 +219,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             d.query_digests_track_hostname,
         ),
         digest_options: digest_options(from, protocol),
+        cache: cache_settings(from),
         regex_backtracking: from.text("query_processor_regex") != Some("2"),
         auto_increment_delay_multiplex: from.number(
             "auto_increment_delay_multiplex",
@@ -226,6 +229,22 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             "auto_increment_delay_multiplex_timeout_ms",
             d.auto_increment_delay_multiplex_timeout,
         ),
+    }
+}
+
+fn cache_settings(from: &Prefixed<'_>) -> CacheSettings {
+    let default = CacheSettings::default();
+    CacheSettings {
+        size: from
+            .number("query_cache_size_MB", default.size >> 20)
+            .saturating_mul(1 << 20),
+        max_result: from.number("threshold_resultset_size", default.max_result),
+        soft_ttl_pct: from.number("query_cache_soft_ttl_pct", default.soft_ttl_pct),
+        stores_empty_result: from.flag(
+            "query_cache_stores_empty_result",
+            default.stores_empty_result,
+        ),
+        handle_warnings: from.flag("query_cache_handle_warnings", default.handle_warnings),
     }
 }
 

@@ -49,6 +49,9 @@ pub(super) enum StatsRequest {
     /// Answered by `()` when the idle connections are closed.
     FlushMysqlPool,
     FlushPgsqlPool,
+    /// Answered by `()` when the query cache is empty.
+    FlushMysqlQueryCache,
+    FlushPgsqlQueryCache,
 }
 
 /// The first rows of a list.
@@ -143,6 +146,8 @@ impl Statistics {
                 }
                 StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
+                StatsRequest::FlushMysqlQueryCache => self.flush_own_cache(Protocol::Mysql).await,
+                StatsRequest::FlushPgsqlQueryCache => self.flush_own_cache(Protocol::Pgsql).await,
                 StatsRequest::FlushMysqlPool => {
                     serde_json::to_string(&self.dataplane.retire_connections(Protocol::Mysql).await)
                 }
@@ -163,6 +168,12 @@ impl Statistics {
             .await
             .map_err(|_| Status::deadline_exceeded("one of its workers is stuck"))?;
         answer.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn flush_own_cache(&self, protocol: Protocol) -> serde_json::Result<String> {
+        let dataplane = self.dataplane.clone();
+        let flushed = tokio::task::spawn_blocking(move || dataplane.flush_query_cache(protocol));
+        serde_json::to_string(&flushed.await.map_err(serde_json::Error::custom)?)
     }
 
     pub(super) fn totals(&self) -> NodeTotals {
@@ -262,6 +273,19 @@ impl Statistics {
             Protocol::Mysql => StatsRequest::FlushMysqlPool,
             Protocol::Pgsql => StatsRequest::FlushPgsqlPool,
         };
+        self.tell_all(request).await
+    }
+
+    /// The same for its query cache.
+    pub async fn flush_query_cache(&self, protocol: Protocol) -> Vec<SilentMember> {
+        let request = match protocol {
+            Protocol::Mysql => StatsRequest::FlushMysqlQueryCache,
+            Protocol::Pgsql => StatsRequest::FlushPgsqlQueryCache,
+        };
+        self.tell_all(request).await
+    }
+
+    async fn tell_all(&self, request: StatsRequest) -> Vec<SilentMember> {
         let members = self.consensus.status().members.into_iter();
         let answers = join_all(members.map(|member| self.ask::<()>(member, request))).await;
         answers.into_iter().filter_map(Result::err).collect()

@@ -20,7 +20,7 @@ const MAX_DIGESTS: u32 = 50_000;
 type Sampling = fn(&Statistics) -> rusqlite::Result<()>;
 
 /// By the variable that has its interval in seconds; 0 = never.
-const SAMPLINGS: [(&str, Sampling); 5] = [
+const SAMPLINGS: [(&str, Sampling); 6] = [
     ("admin-stats_mysql_connections", |of| {
         of.history.write(now(), |batch| connections(of, batch))
     }),
@@ -28,6 +28,7 @@ const SAMPLINGS: [(&str, Sampling); 5] = [
     ("admin-stats_mysql_query_digest_to_disk", |of| {
         save_digests(of, Protocol::Mysql).map(drop)
     }),
+    ("admin-stats_mysql_query_cache", query_cache),
     ("admin-stats_system_cpu", cpu),
     ("admin-stats_system_memory", memory),
 ];
@@ -100,6 +101,21 @@ fn connections(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()
         }
     }
     Ok(())
+}
+
+fn query_cache(of: &Statistics) -> rusqlite::Result<()> {
+    let figures = of.control.block_on(of.global(Protocol::Mysql));
+    let value = |column: &str| {
+        let name = match column {
+            "Entries_Purged" => "Purged",
+            "Entries_In_Cache" => "Entries",
+            "Memory_Bytes" => "Memory_bytes",
+            same => same,
+        };
+        find(&figures, &format!("Query_Cache_{name}"))
+    };
+    of.history
+        .write(now(), |batch| batch.graph("mysql_query_cache", value))
 }
 
 fn pools(of: &Statistics) -> rusqlite::Result<()> {

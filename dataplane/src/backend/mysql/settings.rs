@@ -54,7 +54,7 @@ thread_local! {
 }
 
 /// What a session has set, and what a server connection has.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Settings {
     /// Current schema, empty if there is none.
     pub(crate) schema: String,

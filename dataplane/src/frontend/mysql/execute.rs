@@ -275,7 +275,7 @@ fn check_execute(
 }
 
 /// The payload of an execution with the server's id and with types. `payload` has been checked.
-fn put_execute(
+pub(super) fn put_execute(
     payload: &[u8],
     server_id: u32,
     statement: &ClientStatement,

@@ -9,6 +9,7 @@
 //! One command at a time: what a client sends behind it stays unread. [`Phase`] owns what belongs to each step; what takes several waits in a
 //! row is a [`Task`].
 
+mod cache;
 mod commands;
 mod connection;
 mod execute;
@@ -127,6 +128,8 @@ enum Task {
     RunUnlessKilled(PendingCommand, Server),
     /// Waits for the catalog by which a command is judged.
     AwaitCatalog(PendingCommand, Rc<View>),
+    /// Waits for the result of another session's equal statement.
+    AwaitResult(PendingCommand),
     /// Asks a server what its answer could not tell.
     Ask(Box<RunningCommand>, SessionChanges),
     /// Asks a server whether the session still has a lock.
@@ -163,6 +166,8 @@ impl Session for MysqlSession {
 
     fn needs(&mut self) -> Needs<'_, Mysql> {
         let may_drain = !self.state.affinity.transaction;
+        let reads_ahead =
+            matches!(&self.phase, Phase::Running(running) if running.unit.is_recorded());
         let (input, server) = match &mut self.phase {
             Phase::Running(running) => (
                 Input::Closing,
@@ -178,6 +183,7 @@ impl Session for MysqlSession {
             client: &mut self.link,
             input,
             server,
+            reads_ahead,
             may_drain,
         }
     }
@@ -210,6 +216,7 @@ impl Session for MysqlSession {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
             Task::RunUnlessKilled(unit, server) => self.run_unless_killed(unit, &server).await,
             Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
+            Task::AwaitResult(unit) => self.await_result(unit).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
             Task::AskForLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,

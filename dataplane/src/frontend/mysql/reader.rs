@@ -19,7 +19,7 @@ impl PendingCommand {
 
     /// A reader has refused it, so it may write whatever its text says.
     pub(super) fn assume_write(&mut self) {
-        self.traits.class = StatementClass::Other;
+        (self.traits.class, self.cache) = (StatementClass::Other, None);
     }
 }
 

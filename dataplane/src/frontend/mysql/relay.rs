@@ -62,6 +62,9 @@ impl MysqlSession {
                 .copy_of(&chunk[scanned.forward..scanned.end])
         });
         chunk.truncate(scanned.forward);
+        if let Some(read) = &mut running.unit.cache {
+            read.record(&self.ctx, &chunk);
+        }
         let is_done = running.scanner.is_done();
         let spare = if is_done {
             running.spare_statements()

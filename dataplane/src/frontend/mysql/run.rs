@@ -19,6 +19,7 @@ use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::prepared::{BoundStatement, StatementText};
 use crate::backend::mysql::{Backend, Mysql, Traces};
+use crate::cache::CachedRead;
 use crate::config::{HostgroupId, Protocol};
 use crate::consistency;
 use crate::frontend::drive::Next;
@@ -60,9 +61,16 @@ pub(super) struct PendingCommand {
     /// The server that has failed it.
     pub(super) avoid: Option<pool::Avoid>,
     pub(super) read: ReadRoute,
+    /// Its way through the query cache.
+    pub(super) cache: Option<Box<CachedRead>>,
 }
 
 impl PendingCommand {
+    /// Its answer is collected for the query cache.
+    pub(super) fn is_recorded(&self) -> bool {
+        self.cache.as_deref().is_some_and(CachedRead::is_recording)
+    }
+
     /// How long it may run on its server.
     fn time_limit(&self) -> Duration {
         self.config
@@ -441,6 +449,9 @@ impl MysqlSession {
             return self.fail_on(server, unit, |client, sequence| {
                 client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST)
             });
+        }
+        if let Some(read) = &mut unit.cache {
+            read.on_sent(&unit.config.mysql, server.hostgroup(), server.row());
         }
         let sequence = unit.request.sequence;
         let mut answer_sequence = unit.request.server_sequence;

@@ -168,6 +168,9 @@ impl MysqlSession {
         }
         self.note_prepared(server, unit, answer);
         self.note_stored_code(server, unit, answer);
+        if let Some(read) = &mut unit.cache {
+            self.store_result(read, answer);
+        }
         let rows = RowCounts {
             affected: answer.rows_affected,
             sent: answer.rows,

@@ -121,6 +121,9 @@ impl MysqlSession {
                 .as_ref()
                 .is_some_and(|held| held.hostgroup() == unit.hostgroup && held.is_current());
         }
+        if unit.cache.is_some() {
+            return self.run_cached(unit);
+        }
         self.dispatch(unit)
     }
 

@@ -114,7 +114,11 @@ impl MysqlSession {
             is_repeated: false,
             avoid: None,
             read: run.read,
+            cache: None,
         };
+        if let Some(policy) = run.cache {
+            unit.cache = self.cached_read(&unit, *policy);
+        }
         if run.read.may_write {
             unit.assume_write();
         }
@@ -267,6 +271,7 @@ impl MysqlSession {
             is_repeated: false,
             avoid: None,
             read: ReadRoute::default(),
+            cache: None,
         })
     }
 

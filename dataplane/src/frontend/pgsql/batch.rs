@@ -125,6 +125,9 @@ impl PgsqlSession {
         if others.is_empty() {
             unit.only_sets = unit.class == first.scanned.class && only_sets(&first.scanned);
             self.place_set(&mut unit, &first.scanned);
+            if let Some(policy) = &run.cache {
+                unit.cache = self.cached_batch(**policy, &first, input);
+            }
         } else {
             self.route_by_all(config, &mut unit, &others);
         }

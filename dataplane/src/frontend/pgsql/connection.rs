@@ -105,6 +105,13 @@ impl PgsqlSession {
             if let Some(view) = unit.catalog.clone() {
                 return self.await_catalog(&view).await;
             }
+            if unit
+                .cache
+                .as_ref()
+                .is_some_and(|cached| cached.read.is_waiting())
+            {
+                return self.await_result().await;
+            }
         }
         if let Some(server) = &mut self.server {
             if let Some(request) = server.conn.cancel.take() {

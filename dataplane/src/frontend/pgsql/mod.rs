@@ -9,6 +9,7 @@
 //! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
 
 mod batch;
+mod cache;
 mod connection;
 mod deadline;
 mod execute;
@@ -313,6 +314,10 @@ impl Session for PgsqlSession {
 
     fn needs(&mut self) -> Needs<'_, Pgsql> {
         let may_drain = self.is_idle();
+        let reads_ahead = self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.unit.is_recorded());
         let held = self.input.bytes.as_ref().map_or(0, |input| input.len());
         let input = if self.input.has_closed {
             Input::Nothing
@@ -331,6 +336,7 @@ impl Session for PgsqlSession {
             client: &mut self.link,
             input,
             server,
+            reads_ahead,
             may_drain,
         }
     }

@@ -109,6 +109,9 @@ impl PgsqlSession {
         unit.follow(&run, &facts);
         self.place_set(&mut unit, &facts);
         unit.note_text(&facts);
+        if let Some(policy) = &run.cache {
+            unit.cache = self.cached_query(**policy, (sql, &facts), header);
+        }
         self.name_connections(&facts);
         unit.text = Some(facts);
         Continue(unit)

@@ -79,7 +79,7 @@ impl Unit {
     }
 
     fn assume_write(&mut self) {
-        (self.class, self.repeat_on) = (StatementClass::Other, None);
+        (self.class, self.repeat_on, self.cache) = (StatementClass::Other, None, None);
     }
 }
 

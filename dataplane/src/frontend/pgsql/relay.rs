@@ -96,6 +96,13 @@ impl PgsqlSession {
             rest.extend_from_slice(&chunk[at..]);
             server.rest = Some(rest);
         }
+        if self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.unit.cache.is_some())
+        {
+            self.record_result([&edited, &chunk[done..at]]);
+        }
         if done == 0 && self.output.is_none() {
             chunk.truncate(at);
             self.output = (!chunk.is_empty()).then_some(chunk);

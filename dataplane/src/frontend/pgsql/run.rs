@@ -9,6 +9,7 @@ use quorumsql_wire::pgsql::frame::Header;
 
 use quorumsql_wire::sql::{Effects, StatementClass};
 
+use super::cache::CachedUnit;
 use super::deadline::Deadline;
 use super::messages::MessageStep;
 use super::repeat::RepeatOn;
@@ -26,10 +27,12 @@ use crate::session::pgsql::settings::{encode, means_literals};
 use crate::sharing::View;
 
 /// What is known of a unit before it is sent.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Unit {
     pub(super) hostgroup: HostgroupId,
     pub(super) read: ReadRoute,
+    /// Its way through the query cache.
+    pub(super) cache: Option<Box<CachedUnit>>,
     /// The digest of its first statement.
     pub(super) digest: u64,
     /// It calls `set_config` and writes nothing.
@@ -80,6 +83,13 @@ pub(super) struct Unit {
 }
 
 impl Unit {
+    /// Its answer is collected for the query cache.
+    pub(super) fn is_recorded(&self) -> bool {
+        self.cache
+            .as_ref()
+            .is_some_and(|cached| cached.read.is_recording())
+    }
+
     /// One of its statements has this text.
     #[inline]
     pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
@@ -107,7 +117,7 @@ impl PgsqlSession {
         if let Some(server) = &mut self.server
             && server.conn.due.is_empty()
         {
-            server.unit.config = None;
+            (server.unit.config, server.unit.cache) = (None, None);
         }
     }
 
@@ -143,6 +153,9 @@ impl PgsqlSession {
         if unit.terminated.is_some() || !unit.is_judged && !self.judge(config, &mut unit) {
             self.phase = Phase::Waiting(Box::new(unit));
             return Break(MessageStep::Dialogue);
+        }
+        if unit.cache.is_some() {
+            unit = self.run_cached(config, unit)?;
         }
         self.pass_fence(&mut unit, header)?;
         if let Some(server) = self
@@ -227,7 +240,7 @@ impl PgsqlSession {
     }
 
     /// Hands the unit to its server: its messages are forwarded from now on.
-    fn send_to_server(&mut self, config: &Snapshot, unit: Unit) {
+    fn send_to_server(&mut self, config: &Snapshot, mut unit: Unit) {
         self.begin_stored_code(&unit);
         self.close_old_statements();
         self.begin_sequences(config, &unit);
@@ -237,6 +250,11 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
+        if let Some(cached) = &mut unit.cache {
+            cached
+                .read
+                .on_sent(&config.pgsql, server.conn.hostgroup(), server.conn.row());
+        }
         server.conn.cells().queries.add(1);
         server.pins.follow_rule(unit.multiplex);
         server.awaits_write = unit.writes;

@@ -12,7 +12,7 @@ pub(crate) const UNKNOWN_NAMES: &str = "";
 const LIMIT: usize = 256;
 
 /// Sorted.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
 pub(crate) struct SettingNames(Vec<Box<str>>);
 
 impl SettingNames {

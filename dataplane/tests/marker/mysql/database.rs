@@ -11,7 +11,7 @@ use crate::author::Author;
 use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::{UNKNOWN, Written};
 use crate::mysql_support::{Proxy, Setup};
-use crate::run::Database;
+use crate::run::{Database, cache_rule};
 use crate::script::Step;
 
 /// Types of the column `notes.value`, by client.
@@ -141,6 +141,7 @@ impl<K: Kind> Database for MysqlFamily<K> {
         setup.variables.free_connections_pct = 100;
         setup.variables.auto_increment_delay_multiplex = 5;
         setup.variables.connect_timeout_server_max = std::time::Duration::from_secs(15);
+        setup.rules.extend(cache_rule(connections));
         let proxy = setup.start();
         let port = proxy.port;
         (proxy, port)

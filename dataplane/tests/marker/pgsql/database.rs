@@ -10,7 +10,7 @@ use crate::author::Author;
 use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::Written;
 use crate::pgsql_support::{Plane, Setup, config_at, connect, quick};
-use crate::run::Database;
+use crate::run::{Database, cache_rule};
 use crate::script::Step;
 
 /// Types of the column `notes.value`, by client.
@@ -90,6 +90,7 @@ impl Database for InPostgres {
         };
         let plane = Setup {
             variables: Some(variables),
+            rules: cache_rule(connections).into_iter().collect(),
             ..Setup::writer(&self.server, connections)
         }
         .start();

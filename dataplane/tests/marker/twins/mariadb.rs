@@ -2,8 +2,8 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-use quorumsql_dataplane::PositionWatcher;
-use quorumsql_dataplane::config::ReadConsistency;
+use quorumsql_dataplane::config::{Protocol, ReadConsistency};
+use quorumsql_dataplane::{DataPlane, PositionWatcher};
 use quorumsql_harness::servers::MariaDb;
 
 use super::Twins;
@@ -18,7 +18,8 @@ impl Mariadb {
         let _made = servers[0].root(
             "SET GLOBAL log_bin_trust_function_creators = 1, GLOBAL binlog_format = ROW; \
              CREATE USER app@'%' IDENTIFIED BY 'app' WITH MAX_STATEMENT_TIME 50; \
-             GRANT ALL ON demo.* TO app@'%'; GRANT ALL ON twin.* TO app@'%'",
+             CREATE USER guest@'%' IDENTIFIED BY 'guest'; \
+             GRANT ALL ON demo.* TO app@'%', guest@'%'; GRANT ALL ON twin.* TO app@'%', guest@'%'",
         );
         let _set = servers[1].root("SET GLOBAL log_bin_trust_function_creators = 1");
         Self(servers)
@@ -29,6 +30,7 @@ impl Twins for Mariadb {
     type Client = Conn;
     type Plane = (Proxy, PositionWatcher);
 
+    const PROTOCOL: Protocol = Protocol::Mysql;
     const ROUTINES: &[&str] = &[
         "CREATE OR REPLACE PROCEDURE called() BEGIN DECLARE v TEXT; BODY; SELECT v; END",
         "CREATE OR REPLACE FUNCTION in_view() RETURNS TEXT BEGIN DECLARE v TEXT; BODY; RETURN v; END",
@@ -60,19 +62,37 @@ impl Twins for Mariadb {
         &["SELECT @n", "SET @t = 'ME'"],
     ];
 
-    fn begin(&self) -> Self::Plane {
+    const COUNTER: &[&str] = &["CREATE TABLE counter AS SELECT 0 AS n"];
+    const READS: [&str; 2] = [
+        "SELECT CONCAT('#', n, '#', FROM_UNIXTIME(1), CURRENT_USER(), 1 / 3) FROM counter",
+        "SELECT CONCAT('#', n, '#', FROM_UNIXTIME(1), CURRENT_USER(), 1 / 3, ?) FROM counter",
+    ];
+    const CHANGES: &[&str] = &[
+        "SET time_zone = '+09:00'",
+        "SET time_zone = '+01:00'",
+        "SET div_precision_increment = 2",
+    ];
+
+    fn data_plane(plane: &Self::Plane) -> &DataPlane {
+        &plane.0.plane
+    }
+
+    fn begin(&self, caches: bool) -> Self::Plane {
         let _made =
             self.0[0].root("CREATE OR REPLACE DATABASE demo; CREATE OR REPLACE DATABASE twin");
         let mut setup = Setup::sharing(self.0[0].port);
         (setup.reader, setup.connections) = (Some(self.0[1].port), 16);
-        setup.users.push(("app".into(), "app".into()));
+        setup
+            .users
+            .extend(["app", "guest"].map(|name| (name.into(), name.into())));
+        setup.rules.extend(caches.then(super::cache::rule));
         setup.variables.read_consistency = ReadConsistency::Session;
         let proxy = setup.start();
         let watcher = proxy.plane.watch_positions().unwrap();
         (proxy, watcher)
     }
 
-    async fn connect(&self, plane: Option<&Self::Plane>) -> Conn {
+    async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Conn {
         let (port, schema) =
             plane.map_or((self.0[0].port, "twin"), |(proxy, _)| (proxy.port, "demo"));
         let login = OptsBuilder::default()
@@ -81,8 +101,8 @@ impl Twins for Mariadb {
             .prefer_socket(false);
         Conn::new(
             login
-                .user(Some("app"))
-                .pass(Some("app"))
+                .user(Some(user))
+                .pass(Some(user))
                 .db_name(Some(schema)),
         )
         .await
@@ -101,6 +121,10 @@ impl Twins for Mariadb {
             Err(mysql_async::Error::Server(error)) => error.code.to_string(),
             Err(error) => panic!("{sql}: {error}"),
         }
+    }
+
+    async fn execute(client: &mut Conn, sql: &str, value: &str) -> String {
+        client.exec_first(sql, (value,)).await.unwrap().unwrap()
     }
 
     async fn leave(client: Conn) {

@@ -1,11 +1,15 @@
 //! Random stored code, changed while clients run, in two equal databases: one is used directly, the
-//! other through a read/write split whose replica lags. Every answer is the same.
+//! other through a read/write split whose replica lags. Every answer is the same, also with
+//! the query cache.
 
+pub(crate) mod cache;
 mod mariadb;
 mod postgres;
 
 use std::time::{Duration, Instant};
 
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::config::Protocol;
 use quorumsql_harness::depth;
 use quorumsql_harness::random::SeededRandom;
 
@@ -19,6 +23,7 @@ const TURNS: usize = 120;
 trait Twins {
     type Client;
     type Plane;
+    const PROTOCOL: Protocol;
     /// Makes tables and the objects that call the routines, which exist by then.
     const SCHEMA: &[&str];
     /// For each routine its definition, with `BODY` in it.
@@ -29,16 +34,30 @@ trait Twins {
     /// A client says each of these behind its login, or never.
     const SETTINGS: &[&str];
     const STATEMENTS: &[&[&str]];
+    /// Makes the table `counter`, which both users may change.
+    const COUNTER: &[&str];
+    /// A text and a statement with a parameter. They give `#`, the counter, `#`, and what depends on
+    /// the session.
+    const READS: [&str; 2];
+    /// Changes of the session that these tell.
+    const CHANGES: &[&str];
 
     /// Empties both databases, and starts a data plane.
-    fn begin(&self) -> Self::Plane;
+    fn begin(&self, caches: bool) -> Self::Plane;
+    fn data_plane(plane: &Self::Plane) -> &DataPlane;
     /// Through the plane, or directly to the other database.
-    async fn connect(&self, plane: Option<&Self::Plane>) -> Self::Client;
+    async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Self::Client;
     /// The rows or the error.
     async fn ask(client: &mut Self::Client, sql: &str) -> String;
+    /// The one value of a prepared statement.
+    async fn execute(client: &mut Self::Client, sql: &str, value: &str) -> String;
     async fn leave(client: Self::Client);
     /// The replica applies everything, and stops again.
     fn catch_up(&self);
+
+    fn flush(&self, plane: &Self::Plane) {
+        Self::data_plane(plane).flush_query_cache(Self::PROTOCOL);
+    }
 }
 
 /// One client of each database.
@@ -58,8 +77,8 @@ struct Run<'t, T: Twins> {
 impl<T: Twins> Run<'_, T> {
     async fn log_in(&mut self, settings: &[&str]) -> Pair<T> {
         let both = [
-            self.twins.connect(None).await,
-            self.twins.connect(Some(&self.plane)).await,
+            self.twins.connect(None, "app").await,
+            self.twins.connect(Some(&self.plane), "app").await,
         ];
         let mut pair = Pair {
             both,
@@ -118,6 +137,7 @@ impl<T: Twins> Run<'_, T> {
         Self::leave(owner).await;
         // Other sessions may read what a lagging replica has, the old code too.
         self.twins.catch_up();
+        self.twins.flush(&self.plane);
     }
 
     async fn leave(pair: Pair<T>) {
@@ -161,7 +181,10 @@ async fn hunt<T: Twins>(twins: T) {
     );
     // So many seeds meet every kind of code, however slow the machine is.
     for seed in (first..).take_while(|seed| *seed < first + 6 || Instant::now() < end) {
-        let (plane, dice) = (twins.begin(), dice(seed));
+        if seed == first || seed >= first + 6 {
+            cache::play(&twins, seed).await;
+        }
+        let (plane, dice) = (twins.begin(seed.is_multiple_of(2)), dice(seed));
         Run {
             twins: &twins,
             plane,

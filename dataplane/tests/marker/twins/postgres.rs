@@ -1,8 +1,8 @@
 //! The twins on PostgreSQL.
 
-use quorumsql_dataplane::PositionWatcher;
-use quorumsql_dataplane::config::{ReadConsistency, Variables};
+use quorumsql_dataplane::config::{Protocol, ReadConsistency, Variables};
 use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::{DataPlane, PositionWatcher};
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -19,6 +19,7 @@ impl Postgresql {
         let primary = Postgres::start(&["wal_level=replica"]);
         for sql in [
             "CREATE ROLE app LOGIN PASSWORD 'app'",
+            "CREATE ROLE guest LOGIN PASSWORD 'guest' IN ROLE app",
             "CREATE DATABASE twin",
         ] {
             let _made = primary.root("demo", sql);
@@ -34,6 +35,7 @@ impl Twins for Postgresql {
     type Client = Client;
     type Plane = (Plane, PositionWatcher);
 
+    const PROTOCOL: Protocol = Protocol::Pgsql;
     const ROUTINES: &[&str] = &[
         "CREATE OR REPLACE FUNCTION tenant() RETURNS text VOLATILITY LANGUAGE sql AS $$ SELECT current_setting('app.t', true) $$",
         "CREATE OR REPLACE FUNCTION called() RETURNS text LANGUAGE plpgsql AS $$ BEGIN BODY; END $$",
@@ -78,7 +80,26 @@ impl Twins for Postgresql {
         &["SELECT count(*) FROM scratch"],
     ];
 
-    fn begin(&self) -> Self::Plane {
+    const COUNTER: &[&str] =
+        &["CREATE TABLE counter AS SELECT 0 AS n, timestamptz '2024-01-01 12:00+00' AS at"];
+    const READS: [&str; 2] = [
+        "SELECT concat('#', n, '#', at, current_user, current_setting('app.t', true)) FROM counter",
+        "SELECT concat('#', n, '#', at, current_user, current_setting('app.t', true), $1::text) FROM counter",
+    ];
+    const CHANGES: &[&str] = &[
+        "SET timezone = 'Asia/Tokyo'",
+        "SET app.t = 'one'",
+        "SET app.t = 'two'",
+        "SET ROLE app",
+        "RESET ROLE",
+        "RESET ALL",
+    ];
+
+    fn data_plane(plane: &Self::Plane) -> &DataPlane {
+        &plane.0.plane
+    }
+
+    fn begin(&self, caches: bool) -> Self::Plane {
         for database in ["demo", "twin"] {
             let _made = self.primary.root(
                 database,
@@ -95,7 +116,9 @@ impl Twins for Postgresql {
         let mut setup = Setup::writer(&self.primary, 16)
             .reader(&self.standby, 16)
             .rule(selects)
-            .user("app", "app");
+            .user("app", "app")
+            .user("guest", "guest");
+        setup.rules.extend(caches.then(super::cache::rule));
         setup.variables = Some(Variables {
             read_consistency: ReadConsistency::Session,
             ..quick()
@@ -105,11 +128,11 @@ impl Twins for Postgresql {
         (plane, watcher)
     }
 
-    async fn connect(&self, plane: Option<&Self::Plane>) -> Client {
+    async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Client {
         let (port, database) = plane.map_or((self.primary.port, "twin"), |(plane, _)| {
             (plane.port, "demo")
         });
-        connect(config_at(port).user("app").password("app").dbname(database))
+        connect(config_at(port).user(user).password(user).dbname(database))
             .await
             .unwrap()
     }
@@ -130,6 +153,10 @@ impl Twins for Postgresql {
             ),
             Err(error) => format!("{:?}", told(&error)),
         }
+    }
+
+    async fn execute(client: &mut Client, sql: &str, value: &str) -> String {
+        client.query_one(sql, &[&value]).await.unwrap().get(0)
     }
 
     async fn leave(_client: Client) {}

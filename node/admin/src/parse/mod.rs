@@ -227,6 +227,7 @@ fn write_target(found: &[Token<'_>]) -> Option<(Option<String>, String)> {
 fn proxysql(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     let rest = cursor.words();
+    let forget = |protocols| Command::Stats(StatsCommand::FlushQueryCaches(protocols));
     let flush = |protocols| Command::Stats(StatsCommand::FlushPools(protocols));
     match rest
         .iter()
@@ -237,6 +238,9 @@ fn proxysql(cursor: &mut Cursor<'_>) -> Command {
         ["SHUTDOWN"] | ["SHUTDOWN", "SLOW"] | ["KILL"] => Command::Shutdown,
         ["RELOAD", "TLS"] => Command::ReloadTls,
         ["FLUSH", "LOGS"] => Command::FlushLogs,
+        ["FLUSH", "QUERY", "CACHE"] => forget(&[Protocol::Mysql, Protocol::Pgsql]),
+        ["FLUSH", "MYSQL", "QUERY", "CACHE"] => forget(&[Protocol::Mysql]),
+        ["FLUSH", "PGSQL", "QUERY", "CACHE"] => forget(&[Protocol::Pgsql]),
         ["FLUSH", "POOL"] => flush(&[Protocol::Mysql, Protocol::Pgsql]),
         ["FLUSH", "MYSQL", "POOL"] => flush(&[Protocol::Mysql]),
         ["FLUSH", "PGSQL", "POOL"] => flush(&[Protocol::Pgsql]),

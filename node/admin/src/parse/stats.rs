@@ -19,6 +19,8 @@ pub(crate) enum StatsCommand {
     SaveDigests(Protocol),
     /// `PROXYSQL FLUSH [MYSQL | PGSQL] POOL`.
     FlushPools(&'static [Protocol]),
+    /// `PROXYSQL FLUSH [MYSQL | PGSQL] QUERY CACHE`.
+    FlushQueryCaches(&'static [Protocol]),
 }
 
 /// `verb` is the first word in upper case; `None` = it is none of these commands.

@@ -99,9 +99,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
         ["SIGNAL", "MYSQL", "THREADS"] => {
             ToolCommand::Needless("workers notice changes by themselves")
         }
-        ["PROXYSQL", "FLUSH", "QUERY", "CACHE"] => {
-            ToolCommand::Needless("this version has no query cache")
-        }
+
         ["PROXYSQL", "FLUSH", "MYSQL" | "PGSQL", "CLIENT", "HOSTS"] => {
             ToolCommand::Needless("this version blocks no hosts for failed logins")
         }

@@ -19,6 +19,10 @@ impl AdminSession {
                 self.flush_pools(protocols).await;
                 ("FLUSH", 0)
             }
+            StatsCommand::FlushQueryCaches(protocols) => {
+                self.flush_query_caches(protocols).await;
+                ("FLUSH", 0)
+            }
             StatsCommand::ClearDigests(protocol) => {
                 self.context.dataplane.digests(protocol, true).await;
                 ("TRUNCATE", 0)
@@ -63,6 +67,17 @@ impl AdminSession {
             let silent = self.context.facts.statistics().flush_pools(*protocol).await;
             for member in silent {
                 self.warn(format!("{member}: it may keep its server connections"));
+            }
+        }
+    }
+
+    async fn flush_query_caches(&mut self, protocols: &[Protocol]) {
+        for protocol in protocols {
+            let statistics = self.context.facts.statistics();
+            for member in statistics.flush_query_cache(*protocol).await {
+                self.warn(format!(
+                    "{member}: it may keep its cached results until they expire"
+                ));
             }
         }
     }

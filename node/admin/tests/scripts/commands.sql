@@ -168,7 +168,6 @@ warning: nothing to do: workers notice changes by themselves
 proxysql  flush query cache
 ----
 ok 0
-warning: nothing to do: this version has no query cache
 
 PROXYSQL FLUSH CONFIGDB
 ----

@@ -1,5 +1,6 @@
 //! The rows of `stats_*_global`.
 
+use quorumsql_dataplane::cache::CacheStats;
 use quorumsql_dataplane::stats::inventory::WorkerGauges;
 use quorumsql_dataplane::stats::{CommandRow, PoolRow, SessionStats};
 
@@ -286,6 +287,53 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
     ("Reads_on_writer_refused", "", |of| {
         Some(of.sessions.refused_reads)
     }),
+    (
+        "Query_Cache_Memory_bytes",
+        "query_cache_memory_bytes",
+        |of| Some(of.cache.bytes),
+    ),
+    ("Query_Cache_Entries", "query_cache_entries_total", |of| {
+        Some(of.cache.entries)
+    }),
+    ("Query_Cache_count_GET", "", |of| {
+        Some(of.sessions.cache_gets)
+    }),
+    (
+        "Query_Cache_count_GET_OK",
+        "query_cache_count_get_total status=ok",
+        |of| Some(of.sessions.cache_hits),
+    ),
+    (
+        "Query_Cache_count_GET_missed",
+        "query_cache_count_get_total status=err",
+        |of| Some(of.sessions.cache_misses),
+    ),
+    (
+        "Query_Cache_count_SET",
+        "query_cache_count_set_total",
+        |of| Some(of.sessions.cache_sets),
+    ),
+    (
+        "Query_Cache_bytes_IN",
+        "query_cache_bytes_total op=written",
+        |of| Some(of.sessions.cache_bytes_in),
+    ),
+    (
+        "Query_Cache_bytes_OUT",
+        "query_cache_bytes_total op=read",
+        |of| Some(of.sessions.cache_bytes_out),
+    ),
+    ("Query_Cache_Purged", "query_cache_purged_total", |of| {
+        Some(of.cache.purged)
+    }),
+    ("Query_Cache_Shared", "query_cache_shared_total", |of| {
+        Some(of.sessions.cache_shared)
+    }),
+    (
+        "Query_Cache_Too_large",
+        "query_cache_too_large_total",
+        |of| Some(of.sessions.cache_too_large),
+    ),
     ("Sessions_pinned", "sessions_pinned_total", |of| {
         Some(of.sessions.pins)
     }),
@@ -294,6 +342,7 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
 /// The counters of one protocol at one moment.
 pub(super) struct ProtocolCounters {
     pub(super) sessions: SessionStats,
+    pub(super) cache: CacheStats,
     pub(super) pools: Vec<PoolRow>,
     pub(super) commands: Vec<CommandRow>,
     pub(super) gauges: Option<Vec<WorkerGauges>>,

@@ -102,6 +102,7 @@ impl Statistics {
         let stats = self.dataplane.stats();
         let sample = ProtocolCounters {
             sessions: *stats.sessions(protocol),
+            cache: stats.caches[protocol.index()],
             pools: stats
                 .pool
                 .into_iter()

@@ -62,7 +62,7 @@ pub(super) fn warnings_name_what_will_not_happen(cluster: &Cluster) {
         ("mysql_variables: {have_compress: false}", None),
         (
             "mysql_query_rules: [{rule_id: 1, active: 1, cache_ttl: 5}]",
-            Some("cache_ttl"),
+            None,
         ),
         (
             "mysql_query_rules: [{rule_id: 1, active: 1, delay: 0, log: 0}]",

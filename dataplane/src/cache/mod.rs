@@ -1,0 +1,67 @@
+//! The query cache: results as their first client received them, shared by all workers.
+//!
+//! ```text
+//! pipeline::cache ─► CachePolicy ─┐                ┌─► Hit: the session sends the bytes
+//! frontend/*/cache ─► CacheKey ───┴─► CachedRead ──┼─► Wait: an equal statement is on a server
+//!                                                  └─► Run: the answer is recorded, and stored
+//! ```
+//! The bytes mean nothing here. The key has all that decides them, the protocol's form included.
+
+mod key;
+mod read;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub(crate) use key::CacheKey;
+pub(crate) use read::{CacheStep, CachedRead};
+pub use store::CacheStats;
+pub(crate) use store::{CachedResult, QueryCache};
+
+use crate::config::HostgroupId;
+
+/// The variables of the cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CacheSettings {
+    /// `query_cache_size_MB`, in bytes; 0 = off.
+    pub size: usize,
+    /// `threshold_resultset_size`: bytes of the largest result that is stored.
+    pub max_result: usize,
+    /// `query_cache_soft_ttl_pct`; 0 = off.
+    pub soft_ttl_pct: u8,
+    /// `query_cache_stores_empty_result`.
+    pub stores_empty_result: bool,
+    /// `query_cache_handle_warnings`: results with warnings are stored, without them.
+    pub handle_warnings: bool,
+}
+
+impl Default for CacheSettings {
+    fn default() -> Self {
+        Self {
+            size: 256 << 20,
+            max_result: 4 << 20,
+            soft_ttl_pct: 0,
+            stores_empty_result: true,
+            handle_warnings: false,
+        }
+    }
+}
+
+/// How one statement of one session may use the cache. Times are of
+/// [`micros`](quorumsql_io::ticker::micros).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct CachePolicy {
+    /// The hostgroup that the rules chose, wherever the statement runs.
+    pub(crate) hostgroup: HostgroupId,
+    pub(crate) ttl: Duration,
+    /// The longest wait for an equal statement.
+    pub(crate) patience: Duration,
+    /// When the session wrote last: a result must have been asked for after that.
+    pub(crate) wrote: u64,
+    /// A result must have all that the writer had committed at this time.
+    pub(crate) since: u64,
+    /// The variables, with what the rules overrule.
+    pub(crate) settings: CacheSettings,
+}

@@ -1,0 +1,326 @@
+//! The query cache in a PostgreSQL session: the key of a unit, and which answers may be shared.
+//!
+//! A unit is cached if it is a Query, or a batch that executes one statement once and has arrived
+//! whole. The session has no connection then, so it is neither pinned nor in a transaction.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
+use std::rc::Rc;
+
+use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::frame::Header;
+use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
+use quorumsql_wire::sql::Effects;
+
+use super::messages::{LONGEST, MessageStep, Passing, decode};
+use super::reply::timer;
+use super::run::Unit;
+use super::{End, PgsqlSession, Phase};
+use crate::cache::{CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult};
+use crate::config::Protocol;
+use crate::frontend::drive::BACKLOG;
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::snapshot::Snapshot;
+use crate::session::pgsql::prepared::StatementText;
+use crate::worker::session::Interruption;
+
+/// A unit that may be answered from the cache.
+#[derive(Debug)]
+pub(super) struct CachedUnit {
+    pub(super) read: CachedRead,
+    facts: Rc<KnownStatement>,
+    /// Bytes of its messages.
+    length: usize,
+    unnamed: Unnamed,
+}
+
+/// What a unit does to the client's unnamed statement.
+#[derive(Debug)]
+enum Unnamed {
+    Keeps,
+    Drops,
+    Defines(Rc<StatementText>),
+}
+
+/// A batch of the form `[Parse] Bind [Describe] Execute Sync`.
+#[derive(PartialEq, Eq, Debug)]
+struct Execution<'a> {
+    /// It parses the unnamed statement.
+    parses: bool,
+    statement: &'a [u8],
+    /// Formats, values and result formats.
+    arguments: &'a [u8],
+    describes: bool,
+    /// The Execute message, which has the limit on rows, without the portal's name.
+    limit: &'a [u8],
+    length: usize,
+}
+
+impl<'a> Execution<'a> {
+    /// `None` = the batch at the start of `input` has another form, or has not arrived whole.
+    fn read(input: &'a [u8]) -> Option<Self> {
+        let mut length = 0;
+        let mut next = || {
+            let header = Header::decode(&input[length..], LONGEST).ok()??;
+            let raw = input.get(length..length + header.size())?;
+            length += raw.len();
+            Some((decode(header, raw).continue_value()?, raw))
+        };
+        let mut message = next()?;
+        let parses = matches!(message.0, FrontendMessage::Parse(parse) if parse.name.is_empty());
+        if parses {
+            message = next()?;
+        }
+        let FrontendMessage::Bind(bind) = message.0 else {
+            return None;
+        };
+        message = next()?;
+        let describes = matches!(message.0, FrontendMessage::Describe(Target::Portal, name) if name == bind.portal);
+        if describes {
+            message = next()?;
+        }
+        let (FrontendMessage::Execute { portal, .. }, execute) = message else {
+            return None;
+        };
+        let is_whole = matches!(next()?.0, FrontendMessage::Sync);
+        let is_one = portal == bind.portal && (!parses || bind.statement.is_empty());
+        (is_whole && is_one).then_some(Self {
+            parses,
+            statement: bind.statement,
+            arguments: bind.rest,
+            describes,
+            limit: execute.last_chunk::<4>()?,
+            length,
+        })
+    }
+}
+
+impl PgsqlSession {
+    /// The way of a Query through the cache; `None` = it has none.
+    #[inline(never)]
+    pub(super) fn cached_query(
+        &self,
+        policy: CachePolicy,
+        (sql, facts): (&[u8], &Rc<KnownStatement>),
+        header: Header,
+    ) -> Option<Box<CachedUnit>> {
+        (sql.len() <= CacheKey::MAX_STATEMENT).then_some(())?;
+        Some(Box::new(CachedUnit {
+            read: self.cached_read(policy, (b'Q', sql))?,
+            facts: Rc::clone(facts),
+            length: header.size(),
+            unnamed: Unnamed::Drops,
+        }))
+    }
+
+    /// The same of the batch at the start of `input`, whose only statement is `text`.
+    #[inline(never)]
+    pub(super) fn cached_batch(
+        &self,
+        policy: CachePolicy,
+        text: &Rc<StatementText>,
+        input: &[u8],
+    ) -> Option<Box<CachedUnit>> {
+        let batch = Execution::read(input)?;
+        (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
+        // A statement that was parsed earlier keeps the meaning that it had then.
+        let (meaning, unnamed) = if batch.parses {
+            (None, Unnamed::Defines(Rc::clone(text)))
+        } else {
+            let parsed = self.prepared_statement(batch.statement)?.parsed.as_ref();
+            let parsed = parsed.filter(|parsed| !parsed.is_private)?;
+            let meaning = (&parsed.settings, &parsed.types, parsed.rows, &text.encoding);
+            (Some(meaning), Unnamed::Keeps)
+        };
+        let form = (batch.arguments, batch.describes, batch.limit);
+        Some(Box::new(CachedUnit {
+            read: self.cached_read(policy, (b'B', &text.sql, &text.types, meaning, form))?,
+            facts: Rc::clone(&text.scanned),
+            length: batch.length,
+            unnamed,
+        }))
+    }
+
+    fn cached_read(&self, policy: CachePolicy, unit: impl std::hash::Hash) -> Option<CachedRead> {
+        // Hits must not pile up for a client that sends and does not read.
+        let unread = self.link.unsent() + self.output.as_ref().map_or(0, |output| output.len());
+        (self.server.is_none() && self.parked.is_empty() && unread <= BACKLOG).then(|| {
+            let (origin, state) = (&self.identity.origin, &self.state);
+            let session = (
+                &origin.user,
+                &origin.schema,
+                &state.settings,
+                &state.made_names,
+            );
+            let key = CacheKey::of((policy.hostgroup, session, unit));
+            CachedRead::new(Protocol::Pgsql, key, policy)
+        })
+    }
+
+    /// Answers a judged unit from the cache, or lets it wait for an equal one. `Continue` = a server
+    /// runs it.
+    #[inline(never)]
+    pub(super) fn run_cached(
+        &mut self,
+        config: &Snapshot,
+        mut unit: Unit,
+    ) -> ControlFlow<MessageStep, Unit> {
+        // The catalog has taken the effect from calls of functions that cannot write.
+        let may_write = unit.effects.contains(Effects::CALLS_UNKNOWN);
+        let has_state = unit.pin.is_some() || unit.may_read_numbers;
+        unit.cache.take_if(|_| may_write || has_state);
+        let Some(cached) = &mut unit.cache else {
+            return Continue(unit);
+        };
+        match cached.read.step(&self.ctx) {
+            CacheStep::Hit(result) => Break(self.send_cached(config, cached, &result)),
+            CacheStep::Wait => {
+                self.phase = Phase::Waiting(Box::new(unit));
+                Break(MessageStep::Dialogue)
+            }
+            CacheStep::Run => Continue(unit),
+        }
+    }
+
+    /// The unit at the front waits for an equal one of another session.
+    pub(super) async fn await_result(&mut self) -> Result<(), End> {
+        let has_said_goodbye = self.has_said_goodbye();
+        let Phase::Waiting(unit) = &mut self.phase else {
+            return Ok(());
+        };
+        let Some(cached) = &mut unit.cache else {
+            return Ok(());
+        };
+        if has_said_goodbye {
+            cached.read.wait(&self.ctx).await;
+            return Ok(());
+        }
+        let waited = self
+            .guard
+            .watch(&mut self.link, pin!(cached.read.wait(&self.ctx)))
+            .await;
+        match waited {
+            Ok(()) => Ok(()),
+            Err(Interruption::ClientGone) => Err(End::Quiet),
+            Err(Interruption::Signal(signal)) => self.on_signal(signal),
+        }
+    }
+
+    fn send_cached(
+        &mut self,
+        config: &Snapshot,
+        cached: &CachedUnit,
+        result: &CachedResult,
+    ) -> MessageStep {
+        match &cached.unnamed {
+            Unnamed::Keeps => {}
+            Unnamed::Drops => drop(self.state.statements.remove(&b""[..])),
+            Unnamed::Defines(text) => {
+                let statement = self.new_statement(Rc::clone(text));
+                self.state.statements.insert(Box::default(), statement);
+            }
+        }
+        self.write_to_client(&result.bytes);
+        if let Some(mut timer) = timer(config, &cached.facts) {
+            timer.rows.sent = result.rows;
+            self.count(config, &timer);
+        }
+        MessageStep::Pass(Passing {
+            dropped: cached.length,
+            forwarded: 0,
+        })
+    }
+
+    /// The client is sent these parts of the answer, which may be its last.
+    #[inline(never)]
+    pub(super) fn record_result(&mut self, parts: [&[u8]; 2]) {
+        let Some(server) = self.server.as_deref_mut() else {
+            return;
+        };
+        let Some(cached) = &mut server.unit.cache else {
+            return;
+        };
+        for part in parts {
+            cached.read.record(&self.ctx, part);
+        }
+        if server.conn.due.is_idle() {
+            let has_state = !server.pins.is_empty();
+            let check = |bytes: &mut [u8], _: &CachePolicy| rows_of(bytes).filter(|_| !has_state);
+            cached.read.finish(&self.ctx, check);
+            server.unit.cache = None;
+        }
+    }
+}
+
+/// The rows of an answer that has nothing but one result, and ends outside a transaction.
+fn rows_of(mut answer: &[u8]) -> Option<u64> {
+    let (mut rows, mut has_ended) = (0, false);
+    loop {
+        let header = Header::decode(answer, LONGEST).ok()??;
+        match header.tag {
+            tag::PARSE_COMPLETE | tag::BIND_COMPLETE | tag::ROW_DESCRIPTION | tag::NO_DATA => {}
+            tag::DATA_ROW => rows += 1,
+            tag::COMMAND_COMPLETE | tag::PORTAL_SUSPENDED => has_ended = true,
+            _ => return (has_ended && answer == b"Z\0\0\0\x05I").then_some(rows),
+        }
+        answer = answer.get(header.size()..)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::pgsql::frontend;
+
+    use super::*;
+
+    /// A batch of these messages: capitals name the unnamed statement and portal, others `x`.
+    fn batch(messages: &str) -> Vec<u8> {
+        let mut out = Vec::new();
+        for letter in messages.chars() {
+            let name: &[u8] = if letter.is_uppercase() { b"" } else { b"x" };
+            match letter.to_ascii_uppercase() {
+                'P' => frontend::parse(&mut out, name, b"SELECT 1", b""),
+                'B' => frontend::bind(&mut out, b"", name, &[0; 6]),
+                'D' => frontend::describe(&mut out, Target::Portal, name),
+                'E' => frontend::execute(&mut out, name, 0),
+                'H' => frontend::flush(&mut out),
+                _ => frontend::sync(&mut out),
+            }
+        }
+        out
+    }
+
+    #[test]
+    fn only_one_whole_execution_is_cached() {
+        for messages in ["PBDES", "PBES", "bES", "bDES", "BES"] {
+            let (own, more) = (batch(messages), batch(&format!("{messages}PB")));
+            let length = Execution::read(&more).map(|batch| batch.length);
+            assert_eq!(length, Some(own.len()), "{messages}");
+            assert_eq!(Execution::read(&own[..own.len() - 1]), None, "{messages}");
+        }
+        for messages in [
+            "pbES", "PbES", "PS", "BS", "BEES", "BEBES", "BEHS", "BeS", "BdES",
+        ] {
+            assert_eq!(Execution::read(&batch(messages)), None, "{messages}");
+        }
+    }
+
+    #[test]
+    fn only_plain_results_are_shared() {
+        let answer = |tags: &str, status: &str| {
+            let messages: String = tags.chars().map(|tag| format!("{tag}\0\0\0\x04")).collect();
+            rows_of(format!("{messages}Z\0\0\0\x05{status}").as_bytes())
+        };
+        assert_eq!(answer("TDDC", "I"), Some(2));
+        assert_eq!(answer("12Ds", "I"), Some(1));
+        for (tags, status) in [
+            ("TDC", "T"),
+            ("TDE", "I"),
+            ("TNDC", "I"),
+            ("TDCS", "I"),
+            ("", "I"),
+        ] {
+            assert_eq!(answer(tags, status), None, "{tags} {status}");
+        }
+    }
+}
