@@ -2,6 +2,8 @@
 //!
 //! - [`worker`]: the process, and its link to the node.
 //! - [`mcp`]: the server, the way of a call, and the tools on the proxy itself.
+//! - [`sql`]: connections to targets, the read-only check, and the tools on schemas and rows.
 
 pub mod mcp;
+pub mod sql;
 pub mod worker;

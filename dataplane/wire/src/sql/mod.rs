@@ -18,6 +18,7 @@ mod encoding;
 mod fold;
 mod hints;
 mod keyword;
+mod lexeme;
 mod mysql;
 mod output;
 mod pgsql;
@@ -36,6 +37,7 @@ pub use effects::Effects;
 pub use encoding::Encoding;
 pub use fold::{Folded, fold};
 pub use hints::Hints;
+pub use lexeme::{Lexeme, LexemeKind, lexemes};
 pub use mysql::{
     ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue,
     SettingChanges, TableName, TemporaryTables, TlsVariable, is_mysql_builtin, lock_names,

@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 use super::parameter::input_schema;
 use super::{Kind, Parameter, Prompt, Resource, TargetUse, Tool};
 
-const TOOLS: &[&[Tool]] = &[];
-const RESOURCES: &[&[Resource]] = &[];
+const TOOLS: &[&[Tool]] = &[crate::sql::TOOLS];
+const RESOURCES: &[&[Resource]] = &[crate::sql::RESOURCES];
 const PROMPTS: &[&[Prompt]] = &[];
 
 /// The parameter that every tool with a target has.

@@ -12,6 +12,7 @@ mod set;
 
 pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
+pub(super) use lexer::Lexer;
 pub use named::{TableName, TemporaryTables, lock_names, temporary_tables};
 pub use set::{
     ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting,

@@ -16,6 +16,7 @@ mod set_config;
 pub use classify::RESERVED_PREFIX;
 pub use code::{is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 pub use database::exclusive_database;
+pub(super) use lexer::Lexer;
 pub use session::{SessionChange, SettingValue};
 pub use set_config::ConfigCall;
 

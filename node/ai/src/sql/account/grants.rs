@@ -1,0 +1,107 @@
+//! What a target's account may do besides reading.
+
+use quorumsql_wire::sql::Dialect;
+
+use crate::mcp::ToolError;
+use crate::sql::connection::{Connection, Family};
+use crate::sql::read_only::Tokens;
+
+/// MySQL's and MariaDB's privileges that change nothing.
+#[rustfmt::skip]
+const READING_PRIVILEGES: [&str; 13] = [
+    "USAGE", "SELECT", "SHOW VIEW", "REFERENCES", "SHOW DATABASES", "SHOW_ROUTINE",
+    "SHOW CREATE ROUTINE", "REPLICATION SLAVE", "REPLICATION REPLICA", "REPLICATION CLIENT",
+    "BINLOG MONITOR", "SLAVE MONITOR", "REPLICA MONITOR",
+];
+
+/// The first attribute, role or privilege by which the session's user can write or signal.
+const PGSQL: &str = "
+SELECT 1, CASE WHEN rolsuper THEN 'SUPERUSER' WHEN rolcreatedb THEN 'CREATEDB' ELSE 'CREATEROLE' END
+FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolcreatedb OR rolcreaterole)
+UNION ALL
+SELECT 2, 'membership in ' || rolname FROM pg_roles
+WHERE pg_has_role(oid, 'MEMBER') AND (rolsuper OR rolname IN ('pg_write_all_data',
+  'pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files', 'pg_signal_backend'))
+UNION ALL
+(SELECT 3, p || ' on ' || c.oid::regclass::text
+ FROM pg_class c, unnest(ARRAY['INSERT', 'UPDATE', 'DELETE', 'TRUNCATE']) p
+ WHERE c.relkind IN ('r', 'p', 'v', 'f') AND c.relpersistence <> 't'
+   AND c.relnamespace <> 'pg_catalog'::regnamespace
+   AND CASE WHEN p IN ('INSERT', 'UPDATE') THEN has_any_column_privilege(c.oid, p)
+       ELSE has_table_privilege(c.oid, p) END
+ LIMIT 1)
+ORDER BY 1 LIMIT 1";
+
+const SQLITE: &str = "SELECT 1, 'ALL PRIVILEGES' FROM pragma_query_only WHERE query_only = 0";
+
+/// One privilege by which the account of `connection` can write, if it has any.
+pub(super) async fn writing_privilege(
+    connection: &mut Connection,
+) -> Result<Option<String>, ToolError> {
+    let sql = match connection.family() {
+        Family::Pgsql => PGSQL,
+        Family::Sqlite => SQLITE,
+        Family::Mysql | Family::Mariadb => {
+            // It includes the privileges of the roles that are active at login.
+            let grants = connection.texts("SHOW GRANTS", &[]).await?;
+            return Ok(grants.iter().find_map(|row| beyond_reading(&row.text(0))));
+        }
+    };
+    let rows = connection.texts(sql, &[]).await?;
+    Ok(rows.first().map(|row| row.text(1)))
+}
+
+/// The first privilege of a line of SHOW GRANTS that is not for reading, with its object. Nothing
+/// behind TO is repeated: MariaDB shows the password's hash there.
+fn beyond_reading(line: &str) -> Option<String> {
+    let tokens = Tokens::new(Dialect::Mysql, line);
+    let find = |from: usize, word| (from..tokens.len()).find(|at| tokens.is(*at, word));
+    // A line without ON grants a role, or sets the default one.
+    let on = find(0, "ON").filter(|_| tokens.is(0, "GRANT"))?;
+    let to = find(on, "TO")?;
+    let object = line[tokens.offset(on + 1)..tokens.offset(to)].trim_end();
+    // A new MariaDB gives every account its scratch databases.
+    if tokens.is(to + 1, "PUBLIC") && ["`test`.*", "`test\\_%`.*"].contains(&object) {
+        return None;
+    }
+    let mut privileges = vec![Vec::new()];
+    let mut in_columns = false;
+    for at in 1..on {
+        match tokens.text(at) {
+            "(" | ")" => in_columns = !in_columns,
+            _ if in_columns => {}
+            "," => privileges.push(Vec::new()),
+            word => privileges.last_mut()?.push(word),
+        }
+    }
+    if (to..tokens.len()).any(|at| tokens.is_phrase(at, &["GRANT", "OPTION"])) {
+        privileges.push(vec!["GRANT OPTION"]);
+    }
+    let mut names = privileges.iter().map(|words| words.join(" "));
+    let name = names.find(|name| !READING_PRIVILEGES.contains(&name.as_str()))?;
+    Some(format!("{name} on {object}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[rustfmt::skip]
+    fn only_privileges_for_reading_pass() {
+        for (line, found) in [
+            ("GRANT USAGE ON *.* TO `a`@`%` IDENTIFIED BY PASSWORD '*AB'", None),
+            ("GRANT SELECT (`a`, `insert`), SHOW VIEW ON `on`.`to` TO `a`@`%`", None),
+            ("GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO `a`@`%`", None),
+            ("GRANT `readers` TO `a`@`%`", None),
+            ("REVOKE INSERT ON `hr`.* FROM `a`@`%`", None),
+            ("GRANT SELECT, INSERT ON `test\\_%`.* TO PUBLIC", None),
+            ("GRANT SELECT, INSERT ON `shop`.* TO PUBLIC", Some("INSERT on `shop`.*")),
+            ("GRANT SELECT, UPDATE (`a`) ON `s`.`t` TO `a`@`%`", Some("UPDATE on `s`.`t`")),
+            ("GRANT FILE ON *.* TO `a`@`%` IDENTIFIED BY PASSWORD '*AB'", Some("FILE on *.*")),
+            ("GRANT SELECT ON *.* TO `a`@`%` WITH GRANT OPTION", Some("GRANT OPTION on *.*")),
+        ] {
+            assert_eq!(beyond_reading(line).as_deref(), found, "{line}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! The check of each target's account. No call reaches a target before its account has passed.
+
+mod grants;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorumsql_proto::ai::{Target, TargetCheck};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+
+use super::Connection;
+use crate::mcp::{ErrorCode, ToolError};
+
+/// Longest time of one check.
+const CHECK_TIME: Duration = Duration::from_secs(30);
+
+/// Time until an account that has passed is checked again.
+const AFTER_PASS: Duration = Duration::from_secs(3600);
+
+/// First and longest pause after a check that did not pass.
+const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
+
+/// What a check has found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Verdict {
+    /// With the server's version.
+    Usable(String),
+    /// With one of the privileges.
+    CanWrite(String),
+    /// With the error.
+    CannotConnect(String),
+}
+
+/// The latest verdict on one target; `None` before the first.
+type Verdicts = watch::Receiver<Option<Verdict>>;
+
+/// The verdicts on all targets, each kept current by a task.
+#[derive(Default)]
+pub struct Accounts {
+    entries: Mutex<BTreeMap<String, Entry>>,
+    changed: Arc<Notify>,
+}
+
+struct Entry {
+    version: u64,
+    verdict: Verdicts,
+    check_now: Arc<Notify>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Accounts {
+    /// Checks the targets that are new or have changed, and forgets those that are gone.
+    pub fn update(&self, targets: &[Arc<Target>]) {
+        let mut entries = self.entries.lock();
+        let mut old = std::mem::take(&mut *entries);
+        for target in targets.iter().filter(|t| t.skip_reason.is_empty()) {
+            let kept = old.remove(&target.id);
+            let kept = kept.filter(|entry| entry.version == target.version);
+            let entry = kept.unwrap_or_else(|| self.start(target.clone()));
+            entries.insert(target.id.clone(), entry);
+        }
+    }
+
+    /// Waits for the verdict on `target`. One that could not be reached is tried again at once.
+    ///
+    /// # Errors
+    /// Why the target cannot be used.
+    pub async fn admit(&self, target: &Target) -> Result<(), ToolError> {
+        loop {
+            let (mut verdicts, check_now) = self.subscribe(target)?;
+            let known = verdicts.borrow_and_update().clone();
+            match known {
+                Some(Verdict::CannotConnect(_)) => check_now.notify_one(),
+                Some(verdict) => return verdict.admit(target),
+                None => {}
+            }
+            // Without a sender, the target has changed meanwhile and has a new entry.
+            if verdicts.changed().await.is_ok()
+                && let Some(verdict) = &*verdicts.borrow()
+            {
+                return verdict.admit(target);
+            }
+        }
+    }
+
+    /// The verdicts so far, for the node's `runtime_mcp_target_profiles`.
+    #[must_use]
+    pub fn checks(&self) -> Vec<TargetCheck> {
+        let check = |(id, entry): (&String, &Entry)| {
+            let (skip_reason, detail) = match entry.verdict.borrow().clone()? {
+                Verdict::Usable(_) => ("", String::new()),
+                Verdict::CanWrite(privilege) => ("account can write", privilege),
+                Verdict::CannotConnect(error) => ("cannot connect", error),
+            };
+            Some(TargetCheck {
+                target_id: id.clone(),
+                version: entry.version,
+                skip_reason: skip_reason.into(),
+                detail,
+            })
+        };
+        self.entries.lock().iter().filter_map(check).collect()
+    }
+
+    /// The version of the server on which the target's account has passed.
+    #[must_use]
+    pub fn server_version(&self, target_id: &str) -> Option<String> {
+        match self.entries.lock().get(target_id)?.verdict.borrow().clone() {
+            Some(Verdict::Usable(version)) => Some(version),
+            _ => None,
+        }
+    }
+
+    /// Returns when a verdict has changed since it last returned. It serves one waiter.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    fn subscribe(&self, target: &Target) -> Result<(Verdicts, Arc<Notify>), ToolError> {
+        let entries = self.entries.lock();
+        let entry = entries.get(&target.id);
+        let entry = entry.filter(|entry| entry.verdict.has_changed().is_ok());
+        let ends = entry.map(|entry| (entry.verdict.clone(), entry.check_now.clone()));
+        ends.ok_or_else(|| {
+            let message = format!("target {} is not in use", target.id);
+            ToolError::new(ErrorCode::BackendUnavailable, message)
+        })
+    }
+
+    fn start(&self, target: Arc<Target>) -> Entry {
+        let (sender, verdict) = watch::channel(None);
+        let check_now = Arc::new(Notify::new());
+        Entry {
+            version: target.version,
+            verdict,
+            check_now: check_now.clone(),
+            task: tokio::spawn(watch_account(
+                target,
+                sender,
+                check_now,
+                self.changed.clone(),
+            )),
+        }
+    }
+}
+
+impl Verdict {
+    fn admit(&self, target: &Target) -> Result<(), ToolError> {
+        match self {
+            Self::Usable(_) => Ok(()),
+            Self::CanWrite(privilege) => {
+                let id = &target.id;
+                let message = format!("target {id} is not served: account can write ({privilege})");
+                Err(ToolError::new(ErrorCode::Forbidden, message)
+                    .hint("an admin must give the target an account that only reads"))
+            }
+            Self::CannotConnect(error) => Err(ToolError::new(
+                ErrorCode::BackendUnavailable,
+                format!("target {}: cannot connect: {error}", target.id),
+            )),
+        }
+    }
+}
+
+async fn watch_account(
+    target: Arc<Target>,
+    verdicts: watch::Sender<Option<Verdict>>,
+    check_now: Arc<Notify>,
+    changed: Arc<Notify>,
+) {
+    let [mut retry, longest] = RETRY;
+    loop {
+        let found = check(&target).await;
+        let pause = if matches!(found, Verdict::Usable(_)) {
+            AFTER_PASS
+        } else {
+            retry
+        };
+        retry = (retry * 2).min(longest);
+        // An outage does not change what is known of the account.
+        let known = verdicts.borrow().clone();
+        let verdict = match (known, found) {
+            (
+                Some(known @ (Verdict::Usable(_) | Verdict::CanWrite(_))),
+                Verdict::CannotConnect(_),
+            ) => known,
+            (_, found) => found,
+        };
+        if verdicts.send_replace(Some(verdict.clone())).as_ref() != Some(&verdict) {
+            if let Err(error) = verdict.admit(&target) {
+                tracing::warn!("MCP {}", error.message);
+            }
+            changed.notify_one();
+        }
+        let _ = tokio::time::timeout(pause, check_now.notified()).await;
+    }
+}
+
+async fn check(target: &Target) -> Verdict {
+    let verdict = async {
+        let mut connection = Connection::open(target, None, CHECK_TIME).await?;
+        if !target.accept_writable_account
+            && let Some(privilege) = grants::writing_privilege(&mut connection).await?
+        {
+            return Ok(Verdict::CanWrite(privilege));
+        }
+        Ok::<_, ToolError>(Verdict::Usable(connection.server_version().into()))
+    };
+    let verdict = verdict.await;
+    verdict.unwrap_or_else(|error| Verdict::CannotConnect(error.message))
+}

@@ -1,0 +1,103 @@
+//! Why an exchange with the data plane has failed, and what the caller of a tool is told.
+
+use std::io;
+use std::time::Duration;
+
+use crate::mcp::{ErrorCode, ToolError};
+
+/// Most characters of a server's message. It may quote a whole value.
+const MAX_MESSAGE_CHARS: usize = 400;
+
+/// An error that the server, or the data plane in its place, has answered with.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct ServerError {
+    /// MySQL's error number.
+    pub(super) errno: Option<u16>,
+    pub(super) sqlstate: String,
+    pub(super) message: String,
+}
+
+/// A failed exchange.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{}", .0.message)]
+    Server(ServerError),
+    #[error("the connection was lost: {0}")]
+    Io(#[from] io::Error),
+    #[error("the server's answer was not understood: {0}")]
+    Protocol(String),
+    /// The session is not as a read leaves it, so the result is withheld.
+    #[error("the statement {0}")]
+    Escaped(&'static str),
+    #[error(transparent)]
+    Tool(#[from] ToolError),
+}
+
+impl Failure {
+    pub(super) fn protocol(cause: impl ToString) -> Self {
+        Self::Protocol(cause.to_string())
+    }
+
+    /// The error of a statement that had `limit` to run.
+    pub(super) fn into_error(self, limit: Duration) -> ToolError {
+        match self {
+            Self::Server(error) => error.into_error(limit),
+            Self::Tool(error) => error,
+            Self::Escaped(what) => {
+                tracing::warn!("a statement of an MCP call {what}");
+                ToolError::new(ErrorCode::NotReadOnly, self.to_string()).detail("security", what)
+            }
+            Self::Io(_) | Self::Protocol(_) => {
+                ToolError::new(ErrorCode::BackendUnavailable, self.to_string())
+            }
+        }
+    }
+}
+
+impl From<quorumsql_wire::mysql::WireError> for Failure {
+    fn from(error: quorumsql_wire::mysql::WireError) -> Self {
+        Self::protocol(error)
+    }
+}
+
+impl From<quorumsql_wire::pgsql::WireError> for Failure {
+    fn from(error: quorumsql_wire::pgsql::WireError) -> Self {
+        Self::protocol(error)
+    }
+}
+
+impl ServerError {
+    fn code(&self) -> ErrorCode {
+        match (self.errno, self.sqlstate.as_str()) {
+            (Some(1907 | 1969 | 3024), _) => ErrorCode::Timeout,
+            (Some(1317), _) | (None, "57014") => ErrorCode::Cancelled,
+            (Some(1792), _) | (None, "25006") => ErrorCode::NotReadOnly,
+            (Some(1040 | 1045 | 1053 | 1226 | 2013 | 9001 | 9002), _)
+            | (None, "08001" | "08006" | "08007" | "28000" | "28P01" | "53300")
+            | (None, "57P01" | "57P02" | "57P03") => ErrorCode::BackendUnavailable,
+            _ => ErrorCode::BackendError,
+        }
+    }
+
+    fn into_error(self, limit: Duration) -> ToolError {
+        let code = self.code();
+        if code == ErrorCode::Timeout {
+            return ToolError::timeout(limit);
+        }
+        let mut error = ToolError::new(code, shortened(&self.message));
+        // A deadlock, a conflict with recovery, or a transaction that a failover has ended.
+        error.retryable |= self.sqlstate.starts_with("40");
+        if let Some(errno) = self.errno {
+            error = error.detail("errno", errno);
+        }
+        error.detail("sqlstate", self.sqlstate)
+    }
+}
+
+/// The beginning of a server's message.
+pub(super) fn shortened(message: &str) -> String {
+    match message.char_indices().nth(MAX_MESSAGE_CHARS) {
+        Some((end, _)) => format!("{}…", &message[..end]),
+        None => message.to_owned(),
+    }
+}

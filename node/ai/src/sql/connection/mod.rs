@@ -1,0 +1,373 @@
+//! One call's connection to a target: a client of this node's data plane, in one read-only
+//! transaction. The data plane has the password, picks the server and keeps the pool.
+
+mod failure;
+mod mysql;
+mod mysql_types;
+mod pgsql;
+mod socket;
+
+use std::time::Duration;
+
+use quorumsql_proto::ai::Target;
+use quorumsql_wire::sql::Dialect;
+use serde_json::Value;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use self::failure::{Failure, shortened};
+use super::dialect::{dialect, is_schema_allowed, quote};
+use super::read_only::{schema_forbidden, too_much};
+use super::rows::{Collector, MAX_WARNINGS, Reading, RowSet};
+use crate::mcp::{ErrorCode, ToolError};
+
+/// Longest wait for a server. The data plane would wait longer than most calls may take.
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+
+/// Longest time for rolling back, or for ending a statement.
+const CLOSE_TIME: Duration = Duration::from_secs(2);
+
+/// How much later than ours the server's own timer fires. It matters if this process dies.
+const SERVER_TIMER_DELAY: Duration = Duration::from_millis(200);
+
+/// The limits of our own statements, which read descriptions.
+const DESCRIPTION: Reading = Reading {
+    max_rows: usize::MAX,
+    max_bytes: 32 << 20,
+    max_cell_bytes: 64 << 10,
+    all_text: true,
+    base64: false,
+    full_vectors: false,
+    parse_json: false,
+};
+
+/// The kind of server behind a target.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Family {
+    Mysql,
+    Mariadb,
+    Pgsql,
+    /// The demo's embedded database, behind either protocol.
+    Sqlite,
+}
+
+impl Family {
+    fn of(dialect: Dialect, version: &str) -> Self {
+        if version.contains("quorumsql-demo") || version.contains("quorumsql demo") {
+            Self::Sqlite
+        } else if dialect == Dialect::Pgsql {
+            Self::Pgsql
+        } else if version.contains("MariaDB") {
+            Self::Mariadb
+        } else {
+            Self::Mysql
+        }
+    }
+}
+
+enum Client {
+    Mysql(mysql::Client),
+    Pgsql(pgsql::Client),
+}
+
+/// An open read-only transaction. Dropping it rolls back, or ends the statement that still runs.
+pub struct Connection {
+    /// `None` only before the login and while it is dropped.
+    client: Option<Client>,
+    target: Target,
+    family: Family,
+    version: String,
+    schema: Option<String>,
+    limit: Duration,
+    deadline: Instant,
+    /// The `sql_select_limit` of a MySQL session, once its settings are made.
+    select_limit: Option<usize>,
+}
+
+impl Connection {
+    /// Connects to `target`, with `schema` for unqualified names. All statements together have
+    /// the time `limit`.
+    ///
+    /// # Errors
+    /// `FORBIDDEN` for the schema, `BACKEND_UNAVAILABLE`, or the server's error.
+    pub async fn open(
+        target: &Target,
+        schema: Option<&str>,
+        limit: Duration,
+    ) -> Result<Self, ToolError> {
+        if schema.is_some_and(|name| name.contains('\0')) {
+            return Err(ToolError::argument("schema", "a name without NUL"));
+        }
+        if let Some(name) = schema.filter(|name| !is_schema_allowed(target, name)) {
+            return Err(schema_forbidden(name));
+        }
+        let mut connection = Self {
+            client: None,
+            target: target.clone(),
+            family: Family::of(dialect(target), ""),
+            version: String::new(),
+            schema: None,
+            limit,
+            deadline: Instant::now() + limit,
+            select_limit: None,
+        };
+        match timeout(limit.min(CONNECT_TIME), connection.begin(schema)).await {
+            Ok(begun) => begun.map_err(|failure| failure.into_error(limit))?,
+            Err(_) if limit < CONNECT_TIME => return Err(ToolError::timeout(limit)),
+            Err(_) => {
+                let message = format!(
+                    "no server of hostgroup {} has answered within {} s",
+                    target.hostgroup,
+                    CONNECT_TIME.as_secs()
+                );
+                return Err(ToolError::new(ErrorCode::BackendUnavailable, message));
+            }
+        }
+        Ok(connection)
+    }
+
+    /// What the server's `version()` says.
+    #[must_use]
+    pub fn server_version(&self) -> &str {
+        &self.version
+    }
+
+    /// The schema of unqualified names.
+    pub(super) fn current_schema(&self) -> Option<&str> {
+        self.schema.as_deref()
+    }
+
+    pub(super) fn target(&self) -> &Target {
+        &self.target
+    }
+
+    pub(super) fn family(&self) -> Family {
+        self.family
+    }
+
+    pub(super) fn dialect(&self) -> Dialect {
+        dialect(&self.target)
+    }
+
+    /// Runs one statement, which is not checked here. If a limit leaves a part of its result
+    /// unread, it was the connection's last.
+    pub(super) async fn query(
+        &mut self,
+        sql: &str,
+        parameters: &[Value],
+        reading: Reading,
+    ) -> Result<RowSet, ToolError> {
+        let deadline = self.deadline;
+        let run = async {
+            let (mut result, has_warnings) = self.exchange(sql, parameters, reading).await?;
+            if !reading.all_text && !self.is_busy() {
+                self.name_types(&mut result).await?;
+                if has_warnings {
+                    result.warnings = self.mysql_warnings().await?;
+                }
+            }
+            Ok::<_, Failure>(result)
+        };
+        match timeout_at(deadline, run).await {
+            Ok(result) => result.map_err(|failure| failure.into_error(self.limit)),
+            Err(_) => Err(ToolError::timeout(self.limit)),
+        }
+    }
+
+    /// Runs a statement of ours whose whole result is needed. Values are strings or null.
+    pub(super) async fn texts(
+        &mut self,
+        sql: &str,
+        parameters: &[Value],
+    ) -> Result<Vec<Texts>, ToolError> {
+        let result = self.query(sql, parameters, DESCRIPTION).await?;
+        if result.truncation.is_some() {
+            let error = too_much("bytes of description", DESCRIPTION.max_bytes);
+            return Err(error.hint("ask for fewer schemas, or for one table"));
+        }
+        Ok(result.rows.into_iter().map(Texts).collect())
+    }
+
+    async fn begin(&mut self, schema: Option<&str>) -> Result<(), Failure> {
+        let mut collector = Collector::new(DESCRIPTION);
+        let client = match self.dialect() {
+            Dialect::Mysql => {
+                let Target { socket, id, .. } = &self.target;
+                Client::Mysql(mysql::Client::connect(socket, id, schema).await?)
+            }
+            Dialect::Pgsql => Client::Pgsql(self.connect_pgsql(schema).await?),
+        };
+        match self.client.insert(client) {
+            Client::Mysql(client) => {
+                // DDL commits first and then runs under the session's mode, so both are needed.
+                client.execute("SET SESSION TRANSACTION READ ONLY").await?;
+                client.execute("START TRANSACTION READ ONLY").await?;
+                let sql = "SELECT VERSION(), DATABASE()";
+                client.query(sql, &[], &mut collector).await?;
+            }
+            Client::Pgsql(client) => {
+                let sql = "SELECT pg_catalog.version(), pg_catalog.current_schema()";
+                client.begin(sql, &mut collector).await?;
+            }
+        }
+        let row = Texts(collector.result.rows.pop().unwrap_or_default());
+        (self.version, self.schema) = (row.text(0), row.optional(1));
+        self.family = Family::of(self.dialect(), &self.version);
+        Ok(())
+    }
+
+    async fn connect_pgsql(&self, schema: Option<&str>) -> Result<pgsql::Client, Failure> {
+        let time = (self.limit + SERVER_TIMER_DELAY).as_millis().to_string();
+        // Extensions usually have their operators in `public`.
+        let has_public = is_schema_allowed(&self.target, "public");
+        let path = [schema, has_public.then_some("public")];
+        let path = path
+            .iter()
+            .flatten()
+            .map(|name| quote(Dialect::Pgsql, name));
+        let path = path.collect::<Vec<_>>().join(", ");
+        let mut parameters = vec![
+            ("user", self.target.id.as_str()),
+            ("application_name", "quorumsql-mcp"),
+            // The read-only check reads texts in this mode.
+            ("client_encoding", "UTF8"),
+            ("standard_conforming_strings", "on"),
+            ("default_transaction_read_only", "on"),
+            ("statement_timeout", &time),
+            ("DateStyle", "ISO"),
+            ("TimeZone", "UTC"),
+            ("bytea_output", "hex"),
+            ("extra_float_digits", "3"),
+        ];
+        if !self.target.default_schema.is_empty() {
+            parameters.push(("database", &self.target.default_schema));
+        }
+        if schema.is_some() || !has_public {
+            parameters.push(("search_path", &path));
+        }
+        pgsql::Client::connect(&self.target.socket, &parameters).await
+    }
+
+    /// The settings of a MySQL session. Its `sql_mode` is the one that the read-only check assumes.
+    fn mysql_settings(&self, select_limit: usize) -> String {
+        let time = self.limit + SERVER_TIMER_DELAY;
+        let own = match self.family {
+            Family::Mariadb => format!("'', max_statement_time = {:.3}", time.as_secs_f64()),
+            _ => format!(
+                "'ONLY_FULL_GROUP_BY', max_execution_time = {}",
+                time.as_millis()
+            ),
+        };
+        format!("SET sql_mode = {own}, time_zone = '+00:00', sql_select_limit = {select_limit}")
+    }
+
+    /// Returns the result, and whether MySQL has warnings about it.
+    async fn exchange(
+        &mut self,
+        sql: &str,
+        parameters: &[Value],
+        reading: Reading,
+    ) -> Result<(RowSet, bool), Failure> {
+        // One row more than is wanted tells whether there were more.
+        let rows = reading.max_rows.saturating_add(1);
+        let needs_settings = self.dialect() == Dialect::Mysql && self.select_limit != Some(rows);
+        let settings = needs_settings.then(|| self.mysql_settings(rows));
+        let mut collector = Collector::new(reading);
+        let mut has_warnings = false;
+        match &mut self.client {
+            Some(Client::Mysql(client)) if !client.is_busy => {
+                if let Some(settings) = settings {
+                    client.execute(&settings).await?;
+                    self.select_limit = Some(rows);
+                }
+                has_warnings = client.query(sql, parameters, &mut collector).await? > 0;
+            }
+            Some(Client::Pgsql(client)) if !client.is_busy => {
+                client.query(sql, parameters, rows, &mut collector).await?;
+            }
+            _ => return Err(ToolError::internal("an earlier result is unread").into()),
+        }
+        Ok((collector.result, has_warnings))
+    }
+
+    fn is_busy(&self) -> bool {
+        match &self.client {
+            Some(Client::Mysql(client)) => client.is_busy,
+            Some(Client::Pgsql(client)) => client.is_busy,
+            None => true,
+        }
+    }
+
+    /// Replaces the numbers of PostgreSQL's rarer types with their names.
+    async fn name_types(&mut self, result: &mut RowSet) -> Result<(), Failure> {
+        let names = result.fields.iter().map(|field| field.type_name.as_str());
+        let oids: Vec<_> = names.filter(|name| name.parse::<u32>().is_ok()).collect();
+        if oids.is_empty() || self.family != Family::Pgsql {
+            return Ok(());
+        }
+        let sql = "SELECT t, pg_catalog.format_type(t, NULL) FROM pg_catalog.unnest($1::oid[]) t";
+        let oids = [format!("{{{}}}", oids.join(",")).into()];
+        let (types, _) = self.exchange(sql, &oids, DESCRIPTION).await?;
+        for row in types.rows.into_iter().map(Texts) {
+            let oid = row.text(0);
+            for field in result.fields.iter_mut().filter(|f| f.type_name == oid) {
+                field.type_name = row.text(1);
+            }
+        }
+        Ok(())
+    }
+
+    /// MySQL only warns where it cuts a `GROUP_CONCAT` or divides by zero.
+    async fn mysql_warnings(&mut self) -> Result<Vec<String>, Failure> {
+        let mut collector = Collector::new(DESCRIPTION);
+        if let Some(Client::Mysql(client)) = &mut self.client {
+            let sql = format!("SHOW WARNINGS LIMIT {MAX_WARNINGS}");
+            client.query(&sql, &[], &mut collector).await?;
+        }
+        let rows = collector.result.rows.into_iter();
+        Ok(rows.map(|row| shortened(&Texts(row).text(2))).collect())
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let (Some(client), Ok(runtime)) =
+            (self.client.take(), tokio::runtime::Handle::try_current())
+        else {
+            return;
+        };
+        // The caller has its answer or is gone, so a failure here concerns nobody.
+        runtime.spawn(timeout(CLOSE_TIME, async {
+            match client {
+                Client::Mysql(client) => client.close().await,
+                Client::Pgsql(client) => client.close().await,
+            }
+        }));
+    }
+}
+
+/// A row of strings and nulls.
+pub(super) struct Texts(Vec<Value>);
+
+impl Texts {
+    /// The value; empty for NULL.
+    pub(super) fn text(&self, at: usize) -> String {
+        self.nullable(at).unwrap_or_default()
+    }
+
+    pub(super) fn nullable(&self, at: usize) -> Option<String> {
+        self.0.get(at)?.as_str().map(str::to_owned)
+    }
+
+    /// The value, unless it is NULL or empty.
+    pub(super) fn optional(&self, at: usize) -> Option<String> {
+        self.nullable(at).filter(|text| !text.is_empty())
+    }
+
+    pub(super) fn number<T: std::str::FromStr>(&self, at: usize) -> Option<T> {
+        self.0.get(at)?.as_str()?.parse().ok()
+    }
+
+    pub(super) fn flag(&self, at: usize) -> bool {
+        matches!(self.0.get(at).and_then(Value::as_str), Some("1" | "t"))
+    }
+}

@@ -1,0 +1,101 @@
+//! A text's tokens, and the questions that the checks ask about them.
+
+use std::borrow::Cow;
+
+use quorumsql_wire::sql::{Dialect, Lexeme, LexemeKind, lexemes};
+
+/// The tokens of a text. Every question about a place beyond the ends is answered with no.
+pub(in crate::sql) struct Tokens<'a> {
+    pub(in crate::sql) dialect: Dialect,
+    pub(in crate::sql) sql: &'a str,
+    pub(in crate::sql) list: Vec<Lexeme>,
+}
+
+impl<'a> Tokens<'a> {
+    pub(in crate::sql) fn new(dialect: Dialect, sql: &'a str) -> Self {
+        Self {
+            dialect,
+            sql,
+            list: lexemes(dialect, sql).collect(),
+        }
+    }
+
+    pub(in crate::sql) fn len(&self) -> usize {
+        self.list.len()
+    }
+
+    pub(in crate::sql) fn kind(&self, at: usize) -> Option<LexemeKind> {
+        self.list.get(at).map(|lexeme| lexeme.kind)
+    }
+
+    pub(in crate::sql) fn text(&self, at: usize) -> &'a str {
+        let span = self.list.get(at).map(|lexeme| lexeme.span.clone());
+        span.and_then(|span| self.sql.get(span)).unwrap_or_default()
+    }
+
+    /// The byte at which the token begins.
+    pub(in crate::sql) fn offset(&self, at: usize) -> usize {
+        self.list
+            .get(at)
+            .map_or(self.sql.len(), |lexeme| lexeme.span.start)
+    }
+
+    pub(in crate::sql) fn is_symbol(&self, at: usize, symbol: u8) -> bool {
+        self.kind(at) == Some(LexemeKind::Symbol(symbol))
+    }
+
+    /// Whether the token before `at` is `symbol`.
+    pub(in crate::sql) fn follows_symbol(&self, at: usize, symbol: u8) -> bool {
+        self.is_symbol(at.wrapping_sub(1), symbol)
+    }
+
+    /// Whether the token is one of the keywords `words`. The second part of `t.into` is a name.
+    pub(in crate::sql) fn is_any(&self, at: usize, words: &[&str]) -> bool {
+        let text = self.text(at);
+        self.kind(at) == Some(LexemeKind::Word)
+            && words.iter().any(|word| word.eq_ignore_ascii_case(text))
+            && !self.is_qualified(at)
+    }
+
+    pub(in crate::sql) fn is(&self, at: usize, word: &str) -> bool {
+        self.is_any(at, &[word])
+    }
+
+    /// Whether `words` follow one another from `at` on.
+    pub(in crate::sql) fn is_phrase(&self, at: usize, words: &[&str]) -> bool {
+        (at..).zip(words).all(|(at, word)| self.is(at, word))
+    }
+
+    /// Whether a name and a dot stand before the token. In `1.INTO` the dot ends a number.
+    fn is_qualified(&self, at: usize) -> bool {
+        self.follows_symbol(at, b'.') && self.is_name(at.wrapping_sub(2))
+    }
+
+    pub(in crate::sql) fn is_name(&self, at: usize) -> bool {
+        matches!(self.kind(at), Some(LexemeKind::Word | LexemeKind::Quoted))
+    }
+
+    /// The name that the token spells, without quotes.
+    pub(in crate::sql) fn name(&self, at: usize) -> Option<Cow<'a, str>> {
+        let text = self.text(at);
+        match self.kind(at)? {
+            LexemeKind::Word => Some(text.into()),
+            LexemeKind::Quoted => {
+                let quote = text.get(..1)?;
+                let inner = text[1..].strip_suffix(quote).unwrap_or(&text[1..]);
+                Some(inner.replace(&quote.repeat(2), quote).into())
+            }
+            _ => None,
+        }
+    }
+
+    /// The blanks and comments between the tokens and around them, each with its offset.
+    pub(in crate::sql) fn gaps(&self) -> impl Iterator<Item = (usize, &'a str)> {
+        let ends = std::iter::once(0).chain(self.list.iter().map(|lexeme| lexeme.span.end));
+        let gap = |(at, start): (usize, usize)| {
+            let gap = self.sql.get(start..self.offset(at));
+            (start, gap.unwrap_or_default())
+        };
+        ends.enumerate().map(gap)
+    }
+}

@@ -1,0 +1,371 @@
+//! A result as JSON values, collected within limits on rows, bytes and the size of a value.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use serde_json::{Value, json};
+
+use super::read_only::too_much;
+use crate::mcp::ToolError;
+
+/// Most columns of a result.
+const MAX_COLUMNS: usize = 512;
+
+/// Most values of a result. Each takes 32 bytes of memory, however short its JSON is.
+const MAX_VALUES: usize = 1_000_000;
+
+/// Largest integer that every reader of JSON keeps exactly.
+const MAX_EXACT_INTEGER: i64 = (1 << 53) - 1;
+
+/// How much of a binary value its summary shows.
+const SUMMARY_BYTES: usize = 64;
+
+/// How many numbers of a vector its summary shows.
+const SUMMARY_NUMBERS: usize = 4;
+
+/// Most warnings that a result repeats.
+pub(super) const MAX_WARNINGS: usize = 5;
+
+/// How much of a result is wanted, and in which form.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Reading {
+    pub(super) max_rows: usize,
+    /// Bytes of the rows' JSON.
+    pub(super) max_bytes: usize,
+    pub(super) max_cell_bytes: usize,
+    /// Every value is a string, whatever its type.
+    pub(super) all_text: bool,
+    /// Binary values come whole, not as a summary.
+    pub(super) base64: bool,
+    /// Vectors come whole, not as a summary.
+    pub(super) full_vectors: bool,
+    /// Values of JSON columns come as values, not as strings.
+    pub(super) parse_json: bool,
+}
+
+/// How the bytes of a column's values become JSON.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Encoding {
+    Text,
+    Integer,
+    Float,
+    /// PostgreSQL's `t` and `f`.
+    Boolean,
+    Json,
+    Binary,
+    /// PostgreSQL's `bytea`: `\x` and hexadecimal digits.
+    Hex,
+    /// MySQL's `BIT`: a big-endian number.
+    Bits,
+    /// MySQL's `VECTOR`: little-endian floats.
+    Vector,
+}
+
+/// A column of a result.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Field {
+    pub(super) name: String,
+    pub(super) type_name: String,
+    pub(super) encoding: Encoding,
+}
+
+/// The limit that has cut a result.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Truncation {
+    Rows,
+    Bytes,
+}
+
+/// The result of a statement.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct RowSet {
+    pub(super) fields: Vec<Field>,
+    pub(super) rows: Vec<Vec<Value>>,
+    pub(super) truncation: Option<Truncation>,
+    /// The columns in which a value was cut.
+    pub(super) cut_columns: BTreeSet<usize>,
+    /// The columns in which bytes that are no UTF-8 were replaced.
+    pub(super) lossy_columns: BTreeSet<usize>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Builds a [`RowSet`] value by value. It tells the reader how much of each value to keep, so that
+/// neither a huge value nor a huge row is ever in memory.
+pub(super) struct Collector {
+    reading: Reading,
+    pub(super) result: RowSet,
+    row: Vec<Value>,
+    bytes: usize,
+    values: usize,
+}
+
+impl Collector {
+    pub(super) fn new(reading: Reading) -> Self {
+        Self {
+            reading,
+            result: RowSet::default(),
+            row: Vec::new(),
+            bytes: 0,
+            values: 0,
+        }
+    }
+
+    /// Adds a column, before the first row.
+    pub(super) fn add_field(&mut self, mut field: Field) -> Result<(), ToolError> {
+        if self.result.fields.len() == MAX_COLUMNS {
+            return Err(too_much("columns", MAX_COLUMNS));
+        }
+        if self.reading.all_text {
+            field.encoding = Encoding::Text;
+        }
+        self.result.fields.push(field);
+        Ok(())
+    }
+
+    /// Notes that a row comes, and says whether it is wanted.
+    pub(super) fn begin_row(&mut self) -> bool {
+        if self.result.rows.len() >= self.reading.max_rows {
+            self.result.truncation.get_or_insert(Truncation::Rows);
+        }
+        self.result.truncation.is_none()
+    }
+
+    /// Whether the limit on bytes has been reached.
+    pub(super) fn is_full(&self) -> bool {
+        self.result.truncation == Some(Truncation::Bytes)
+    }
+
+    /// How many bytes of the next value [`Self::push`] needs.
+    pub(super) fn wanted_bytes(&self) -> usize {
+        let cell = self.reading.max_cell_bytes.min(self.reading.max_bytes);
+        let binary = if self.reading.base64 {
+            cell
+        } else {
+            SUMMARY_BYTES
+        };
+        match self.encoding() {
+            Encoding::Text | Encoding::Json => cell,
+            Encoding::Binary => binary,
+            Encoding::Hex => 2 + 2 * binary,
+            Encoding::Vector if self.reading.full_vectors => cell,
+            // A number is never cut. The longest has 255 digits, with ZEROFILL.
+            _ => 512,
+        }
+    }
+
+    /// Adds a NULL.
+    pub(super) fn push_null(&mut self) {
+        self.add(Value::Null);
+    }
+
+    /// Adds a value of `length` bytes that begins with `head`.
+    pub(super) fn push(&mut self, head: &[u8], length: usize) {
+        let is_cut = head.len() < length;
+        let value = match self.encoding() {
+            Encoding::Text => self.text(head, is_cut).into(),
+            Encoding::Integer => integer(&String::from_utf8_lossy(head)),
+            Encoding::Float => float(&String::from_utf8_lossy(head)),
+            Encoding::Boolean => (head == b"t").into(),
+            Encoding::Json => self.json(head, is_cut),
+            Encoding::Binary => self.binary(head, length),
+            Encoding::Hex => self.binary(&from_hex(head), length.saturating_sub(2) / 2),
+            Encoding::Bits => {
+                let bits = head.iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
+                integer(&bits.to_string())
+            }
+            Encoding::Vector => self.vector(head, length),
+        };
+        self.add(value);
+    }
+
+    fn encoding(&self) -> Encoding {
+        let field = self.result.fields.get(self.row.len());
+        field.map_or(Encoding::Text, |field| field.encoding)
+    }
+
+    fn add(&mut self, value: Value) {
+        // A comma or a bracket follows each value, and each row has two more.
+        self.bytes += json_bytes(&value) + if self.row.is_empty() { 3 } else { 1 };
+        self.values += 1;
+        if self.bytes > self.reading.max_bytes || self.values > MAX_VALUES {
+            self.result.truncation = Some(Truncation::Bytes);
+            return;
+        }
+        self.row.push(value);
+        let width = self.result.fields.len();
+        if self.row.len() == width {
+            let row = std::mem::replace(&mut self.row, Vec::with_capacity(width));
+            self.result.rows.push(row);
+        }
+    }
+
+    fn text(&mut self, mut head: &[u8], is_cut: bool) -> String {
+        if is_cut {
+            self.result.cut_columns.insert(self.row.len());
+            let rest = head
+                .utf8_chunks()
+                .last()
+                .map_or(0, |last| last.invalid().len());
+            head = &head[..head.len() - rest];
+        }
+        if std::str::from_utf8(head).is_err() {
+            self.result.lossy_columns.insert(self.row.len());
+        }
+        String::from_utf8_lossy(head).into_owned()
+    }
+
+    fn json(&mut self, head: &[u8], is_cut: bool) -> Value {
+        if self.reading.parse_json && !is_cut {
+            // An object of one short member takes some 600 bytes of memory.
+            self.values += 2 * head.len();
+            if self.values <= MAX_VALUES
+                && let Ok(value) = serde_json::from_slice(head)
+            {
+                return value;
+            }
+        }
+        self.text(head, is_cut).into()
+    }
+
+    fn binary(&mut self, head: &[u8], length: usize) -> Value {
+        self.values += OBJECT_VALUES;
+        if !self.reading.base64 {
+            let hex: String = head.iter().map(|byte| format!("{byte:02x}")).collect();
+            return json!({"$bytes": length, "hex": hex});
+        }
+        if head.len() < length {
+            self.result.cut_columns.insert(self.row.len());
+        }
+        let base64 = base64::engine::general_purpose::STANDARD.encode(head);
+        json!({"$bytes": length, "base64": base64})
+    }
+
+    fn vector(&mut self, head: &[u8], length: usize) -> Value {
+        let numbers = head.as_chunks::<4>().0.iter();
+        let numbers = numbers.map(|bytes| float(&f32::from_le_bytes(*bytes).to_string()));
+        if !self.reading.full_vectors {
+            self.values += OBJECT_VALUES;
+            let head: Value = numbers.take(SUMMARY_NUMBERS).collect();
+            return json!({"dim": length / 4, "head": head});
+        }
+        if head.len() < length {
+            self.result.cut_columns.insert(self.row.len());
+        }
+        self.values += numbers.len();
+        numbers.collect()
+    }
+}
+
+/// The memory of a small object, counted in values.
+const OBJECT_VALUES: usize = 20;
+
+/// A number, or its digits if a reader that has only doubles would change it.
+pub(super) fn integer(text: &str) -> Value {
+    let exact = -MAX_EXACT_INTEGER..=MAX_EXACT_INTEGER;
+    match text.parse::<i64>() {
+        Ok(number) if exact.contains(&number) => number.into(),
+        _ => text.into(),
+    }
+}
+
+/// A number, or the server's word for NaN and the infinities.
+fn float(text: &str) -> Value {
+    let number = text.parse().ok().and_then(serde_json::Number::from_f64);
+    number.map_or_else(|| text.into(), Value::Number)
+}
+
+fn from_hex(text: &[u8]) -> Vec<u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
+    let pairs = text.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();
+    pairs
+        .map(|[high, low]| digit(*high) << 4 | digit(*low))
+        .collect()
+}
+
+/// The length of `value` as JSON.
+pub(super) fn json_bytes(value: &Value) -> usize {
+    struct Counter(usize);
+    impl std::io::Write for Counter {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            self.0 += bytes.len();
+            Ok(bytes.len())
+        }
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+    let mut counter = Counter(0);
+    // Neither the counter nor a `Value` can fail.
+    let _ = serde_json::to_writer(&mut counter, value);
+    counter.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn collect(encoding: Encoding, reading: Reading, values: &[&[u8]]) -> RowSet {
+        let mut collector = Collector::new(reading);
+        let field = Field {
+            name: "a".into(),
+            type_name: String::new(),
+            encoding,
+        };
+        collector.add_field(field).unwrap();
+        for value in values {
+            if collector.begin_row() {
+                let kept = collector.wanted_bytes().min(value.len());
+                collector.push(&value[..kept], value.len());
+            }
+        }
+        collector.result
+    }
+
+    fn reading() -> Reading {
+        Reading {
+            max_rows: 10,
+            max_bytes: 1000,
+            max_cell_bytes: 5,
+            ..Reading::default()
+        }
+    }
+
+    #[test]
+    fn text_is_cut_between_characters_and_only_bad_bytes_are_lossy() {
+        let cut = collect(Encoding::Text, reading(), &["ééé".as_bytes()]);
+        assert_eq!(json!(cut.rows), json!([["éé"]]));
+        assert_eq!((cut.cut_columns.len(), cut.lossy_columns.len()), (1, 0));
+        let bad = collect(Encoding::Text, reading(), &[b"a\xff"]);
+        assert_eq!(json!(bad.rows), json!([["a\u{fffd}"]]));
+        assert_eq!((bad.cut_columns.len(), bad.lossy_columns.len()), (0, 1));
+    }
+
+    #[test]
+    fn integers_beyond_a_double_are_strings() {
+        let values: [&[u8]; 3] = [
+            b"9007199254740991",
+            b"9007199254740992",
+            b"-9007199254740992",
+        ];
+        assert_eq!(
+            json!(collect(Encoding::Integer, reading(), &values).rows),
+            json!([
+                [9_007_199_254_740_991_i64],
+                ["9007199254740992"],
+                ["-9007199254740992"]
+            ])
+        );
+    }
+
+    #[test]
+    fn the_limit_on_bytes_counts_escapes() {
+        let reading = Reading {
+            max_bytes: 80,
+            ..reading()
+        };
+        let result = collect(Encoding::Text, reading, &[&b"\x01\x01\x01\x01\x01"[..]; 9]);
+        assert_eq!(result.truncation, Some(Truncation::Bytes));
+        assert_eq!(result.rows.len(), 2);
+        assert!(json_bytes(&json!(result.rows)) <= 80);
+    }
+}

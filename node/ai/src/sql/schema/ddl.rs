@@ -1,0 +1,173 @@
+//! A table as one line of compact DDL: what a model needs to write a query, in few tokens.
+
+use quorumsql_wire::sql::Dialect;
+
+use super::{Column, ForeignKey, Index, Table, TableKind};
+use crate::sql::dialect::quote;
+
+/// Most characters of a comment.
+const MAX_COMMENT_CHARS: usize = 200;
+
+/// PostgreSQL's long names of types, and the short ones that it takes too.
+const SHORT_TYPES: [(&str, &str); 3] = [
+    ("character varying", "varchar"),
+    ("double precision", "float8"),
+    (" without time zone", ""),
+];
+
+/// Reserved words that are common as names. A model copies the quotes that it sees.
+#[rustfmt::skip]
+const RESERVED: [&str; 22] = [
+    "all", "case", "check", "column", "condition", "default", "desc", "end", "from", "group",
+    "groups", "index", "key", "limit", "order", "range", "rank", "references", "select", "table",
+    "to", "user",
+];
+
+/// The line of `table`, which is in `schema`. No name or comment can end the line.
+pub(in crate::sql) fn table_ddl(dialect: Dialect, schema: &str, table: &Table) -> String {
+    let writer = Writer {
+        dialect,
+        schema,
+        table,
+    };
+    let mut parts: Vec<_> = table.columns.iter().map(|one| writer.column(one)).collect();
+    parts.extend(table.indexes.iter().filter_map(|index| writer.index(index)));
+    for key in table
+        .foreign_keys
+        .iter()
+        .filter(|key| key.columns.len() > 1)
+    {
+        let columns = writer.names(&key.columns);
+        parts.push(format!("FOREIGN KEY({columns}) {}", writer.reference(key)));
+    }
+    let kind = match table.kind {
+        TableKind::View | TableKind::MaterializedView => "VIEW ",
+        _ => "",
+    };
+    let mut line = format!("{kind}{}({})", writer.name(&table.name), parts.join(", "));
+    line += &comment(table.comment.as_deref());
+    if let Some(rows) = table.rows_est {
+        line += &format!(" -- {rows} rows");
+    }
+    let ends_line = |c: char| c.is_control() || matches!(c, '\u{2028}' | '\u{2029}');
+    line.replace(ends_line, " ")
+}
+
+struct Writer<'a> {
+    dialect: Dialect,
+    schema: &'a str,
+    table: &'a Table,
+}
+
+impl Writer<'_> {
+    fn column(&self, column: &Column) -> String {
+        let mut text = format!("{} {}", self.name(&column.name), self.short_type(column));
+        if self.table.primary_key() == [&column.name] {
+            text += " PRIMARY KEY";
+        } else {
+            if !column.nullable {
+                text += " NOT NULL";
+            }
+            if self.table.is_unique(&column.name) {
+                text += " UNIQUE";
+            }
+        }
+        for key in &self.table.foreign_keys {
+            if key.columns == [column.name.as_str()] {
+                text += &format!(" {}", self.reference(key));
+            }
+        }
+        text + &comment(column.comment.as_deref())
+    }
+
+    fn short_type(&self, column: &Column) -> String {
+        let long = column.column_type.clone();
+        match self.dialect {
+            Dialect::Mysql => long,
+            Dialect::Pgsql if long == "integer" => "int".into(),
+            Dialect::Pgsql => SHORT_TYPES
+                .iter()
+                .fold(long, |text, (long, short)| text.replace(long, short)),
+        }
+    }
+
+    /// An index that no column's own words tell of.
+    fn index(&self, index: &Index) -> Option<String> {
+        let is_unique = index.unique && index.predicate.is_none();
+        let word = match index.columns.len() {
+            1 if is_unique => return None,
+            _ if index.primary => "PRIMARY KEY",
+            _ if is_unique => "UNIQUE",
+            _ if index.method == "fulltext" => "FULLTEXT",
+            _ => "INDEX",
+        };
+        let is_column = |name: &str| self.table.columns.iter().any(|one| one.name == name);
+        let names = index.column_names().into_iter();
+        let parts: Vec<_> = names
+            .map(|name| match is_column(name) {
+                true => self.name(name),
+                false => name.to_owned(),
+            })
+            .collect();
+        Some(format!("{word}({})", parts.join(", ")))
+    }
+
+    fn reference(&self, key: &ForeignKey) -> String {
+        let mut parent = self.name(&key.parent_table);
+        if key.parent_schema != self.schema {
+            parent = format!("{}.{parent}", self.name(&key.parent_schema));
+        }
+        format!("REFERENCES {parent}({})", self.names(&key.parent_columns))
+    }
+
+    fn names(&self, names: &[String]) -> String {
+        let names: Vec<_> = names.iter().map(|name| self.name(name)).collect();
+        names.join(", ")
+    }
+
+    /// The name as a statement must write it.
+    fn name(&self, name: &str) -> String {
+        let keeps_case = self.dialect == Dialect::Mysql;
+        let is_letter =
+            |c: char| c == '_' || c.is_ascii_lowercase() || keeps_case && c.is_ascii_uppercase();
+        let is_plain = name.starts_with(is_letter)
+            && name.chars().all(|c| is_letter(c) || c.is_ascii_digit())
+            && !RESERVED.iter().any(|word| word.eq_ignore_ascii_case(name));
+        if is_plain {
+            name.to_owned()
+        } else {
+            quote(self.dialect, name)
+        }
+    }
+}
+
+/// A comment as a JSON string, so that its end is certain.
+fn comment(text: Option<&str>) -> String {
+    text.map_or_else(String::new, |text| {
+        let head: String = text.chars().take(MAX_COMMENT_CHARS).collect();
+        format!(" COMMENT {}", serde_json::Value::from(head))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_and_comments_cannot_forge_a_line() {
+        let table = Table {
+            name: "Order\n\"s".into(),
+            comment: Some("\"\nusers(id int)".into()),
+            columns: vec![Column {
+                name: "user".into(),
+                column_type: "character varying(8)".into(),
+                ..Column::default()
+            }],
+            ..Table::default()
+        };
+        assert_eq!(
+            table_ddl(Dialect::Pgsql, "public", &table),
+            r#""Order ""s"("user" varchar(8) NOT NULL) COMMENT "\"\nusers(id int)""#
+        );
+    }
+}

@@ -1,0 +1,229 @@
+//! The tools that describe schemas. They read no rows.
+
+use serde_json::{Value, json};
+
+use super::connect;
+use super::result::{compact, count_within, list, page};
+use super::subject::{Subject, find, open_schema};
+use crate::mcp::{Call, Output, ToolError};
+use crate::sql::dialect::any_glob;
+use crate::sql::read_only::too_much;
+use crate::sql::rows::json_bytes;
+use crate::sql::schema::{
+    self, Index, Part, Relationship, TABLE_PARTS, Table, declared_relationships,
+    infer_relationships, read_referrers, table_ddl,
+};
+
+/// What DDL and relationships are made of.
+const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::ForeignKeys];
+
+pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
+    let mut connection = connect(call).await?;
+    let schemas = schema::list_schemas(&mut connection).await?;
+    let items = schemas.iter().map(|schema| {
+        compact(json!({
+            "name": schema.name,
+            "default": (connection.current_schema() == Some(&schema.name)).then_some(true),
+            "charset": schema.charset,
+            "collation": schema.collation,
+            "comment": schema.comment,
+        }))
+    });
+    Ok(page(call, "schemas", items.collect()))
+}
+
+pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
+    let (_, schema) = open_schema(call, &[]).await?;
+    let filter = call.arguments.text("name_filter").filter(|f| !f.is_empty());
+    let pattern = [filter.unwrap_or("*").replace('%', "*")];
+    let types = call.arguments.texts("types");
+    let tables = schema.tables.iter().filter(|table| {
+        any_glob(&pattern, &table.name) && (types.is_empty() || types.contains(&table.kind.name()))
+    });
+    let items = tables.map(|table| {
+        compact(json!({
+            "name": table.name,
+            "type": table.kind.name(),
+            "engine": table.engine,
+            "rows_est": table.rows_est,
+            "data_bytes": table.data_bytes,
+            "index_bytes": table.index_bytes,
+            "comment": table.comment,
+            "created": table.created,
+            "updated": table.updated,
+        }))
+    });
+    Ok(page(call, "tables", items.collect()))
+}
+
+pub(super) async fn list_columns(call: &Call) -> Result<Output, ToolError> {
+    let subject = Subject::open(call, &[Part::Columns, Part::Indexes]).await?;
+    Ok(list(call, "columns", columns(&subject.table)))
+}
+
+pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
+    if call.arguments.text("table").is_none_or(str::is_empty) {
+        return describe_schema(call).await;
+    }
+    let Subject {
+        mut connection,
+        schema,
+        table,
+    } = Subject::open(call, TABLE_PARTS).await?;
+    let referrers = read_referrers(&mut connection, &schema, &table.name).await?;
+    let related = |all: &[Relationship]| all.iter().map(Relationship::to_json).collect::<Value>();
+    let checks = table.checks.iter().map(|check| &*check.condition);
+    let mut value = compact(json!({
+        "schema": schema,
+        "table": table.name,
+        "type": table.kind.name(),
+        "comment": table.comment,
+        "rows_est": table.rows_est,
+        "definition": table.definition,
+        "checks": checks.collect::<Value>(),
+    }));
+    value["columns"] = columns(&table).into();
+    value["primary_key"] = table.primary_key().into();
+    value["indexes"] = table.indexes.iter().map(index).collect();
+    value["foreign_keys"] = related(&declared_relationships(&schema, &table));
+    value["referenced_by"] = related(&referrers);
+    if json_bytes(&value) > call.limits.bytes {
+        let error = too_much("bytes of description", call.limits.bytes);
+        return Err(error.hint("list_columns and get_constraints give its parts"));
+    }
+    Ok(Output::data(value))
+}
+
+/// The schema as DDL, in pages that end between tables.
+async fn describe_schema(call: &Call) -> Result<Output, ToolError> {
+    let (connection, mut schema) = open_schema(call, KEY_PARTS).await?;
+    let after = call.arguments.text("page_token");
+    schema.tables.retain(|table| Some(&*table.name) > after);
+    let line = |table| table_ddl(connection.dialect(), &schema.name, table);
+    let mut lines: Vec<_> = schema.tables.iter().map(line).collect();
+    let count = count_within(lines.iter().map(|line| line.len() + 2), call.limits.bytes).max(1);
+    let mut value = json!({"schema": schema.name});
+    let is_cut = count < lines.len();
+    if is_cut {
+        let (token, more) = (json!(schema.tables[count - 1].name), lines.len() - count);
+        lines.truncate(count);
+        lines.push(format!(
+            "-- {more} more tables: describe_table with page_token {token}"
+        ));
+        value["next_page_token"] = token;
+    }
+    let ddl = lines.join("\n");
+    value["ddl"] = ddl.as_str().into();
+    let tables = count.min(schema.tables.len());
+    Ok(Output::data(value).text(ddl).rows(tables, is_cut))
+}
+
+pub(super) async fn get_constraints(call: &Call) -> Result<Output, ToolError> {
+    let parts = [Part::Indexes, Part::ForeignKeys, Part::Checks];
+    let tables = match call.arguments.text("table") {
+        None | Some("") => open_schema(call, &parts).await?.1.tables,
+        Some(_) => vec![Subject::open(call, &parts).await?.table],
+    };
+    let all = tables.iter().flat_map(constraints).collect();
+    Ok(list(call, "constraints", all))
+}
+
+/// `suggest_joins` and `find_reference_candidates`: the relationships of some tables, or of a
+/// column.
+pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
+    let (_, schema) = open_schema(call, KEY_PARTS).await?;
+    let named = call.arguments.texts("tables").into_iter();
+    let tables = named
+        .chain(call.arguments.text("table"))
+        .map(|name| find("table", name, &schema.tables, |table| &table.name))
+        .collect::<Result<Vec<_>, _>>()?;
+    let is_named = |name: &str| tables.is_empty() || tables.iter().any(|table| table.name == name);
+    let is_wanted = |one: &Relationship| match call.arguments.text("column") {
+        Some(column) => {
+            let mut columns = one.child_columns.iter();
+            is_named(&one.child_table) && columns.any(|name| name.eq_ignore_ascii_case(column))
+        }
+        None => is_named(&one.child_table) || is_named(&one.parent_table),
+    };
+    let declared = schema.tables.iter();
+    let found = declared
+        .flat_map(|table| declared_relationships(&schema.name, table))
+        .chain(infer_relationships(std::slice::from_ref(&schema)))
+        .filter(is_wanted)
+        .map(|one| one.to_json());
+    Ok(list(call, "relationships", found.collect()))
+}
+
+/// The columns of `table`. A flag that begins with `is_` is left out where it is false.
+fn columns(table: &Table) -> Vec<Value> {
+    let key = table.primary_key();
+    let flag = |is_set: bool| is_set.then_some(true);
+    let columns = (1..).zip(&table.columns).map(|(ordinal, column)| {
+        compact(json!({
+            "name": column.name,
+            "ordinal": ordinal,
+            "type": column.column_type,
+            "base_type": column.base_type,
+            "nullable": column.nullable,
+            "default": column.default,
+            "extra": column.extra,
+            "comment": column.comment,
+            "charset": column.charset,
+            "collation": column.collation,
+            "is_pk": flag(key.contains(&column.name.as_str())),
+            "is_unique": flag(table.is_unique(&column.name)),
+            "is_indexed": flag(table.is_indexed(&column.name)),
+            "is_time": flag(column.is_time()),
+            "is_id_like": flag(column.is_id_like()),
+        }))
+    });
+    columns.collect()
+}
+
+fn index(index: &Index) -> Value {
+    let columns = index.columns.iter().map(|column| {
+        let order = column.descending.then_some("desc");
+        compact(json!({"name": column.name, "prefix": column.prefix, "order": order}))
+    });
+    compact(json!({
+        "name": index.name,
+        "unique": index.unique,
+        "type": index.method,
+        "columns": columns.collect::<Value>(),
+        "partial": index.predicate,
+    }))
+}
+
+fn constraints(table: &Table) -> Vec<Value> {
+    let entry = |name: &str, kind: &str, columns: Value, definition: Option<String>| {
+        compact(json!({
+            "table": table.name,
+            "name": name,
+            "type": kind,
+            "columns": columns,
+            "definition": definition,
+        }))
+    };
+    let unique = table.indexes.iter().filter(|one| one.unique).map(|one| {
+        let kind = if one.primary { "PRIMARY KEY" } else { "UNIQUE" };
+        let predicate = one.predicate.as_ref().map(|text| format!("WHERE {text}"));
+        entry(&one.name, kind, one.column_names().into(), predicate)
+    });
+    let foreign = table.foreign_keys.iter().map(|key| {
+        let (schema, parent) = (&key.parent_schema, &key.parent_table);
+        let mut text = format!(
+            "REFERENCES {schema}.{parent}({})",
+            key.parent_columns.join(", ")
+        );
+        for (event, action) in [("UPDATE", &key.on_update), ("DELETE", &key.on_delete)] {
+            if let Some(action) = action.as_ref().filter(|action| *action != "NO ACTION") {
+                text += &format!(" ON {event} {action}");
+            }
+        }
+        entry(&key.name, "FOREIGN KEY", json!(key.columns), Some(text))
+    });
+    let checks = table.checks.iter();
+    let checks =
+        checks.map(|one| entry(&one.name, "CHECK", Value::Null, Some(one.condition.clone())));
+    unique.chain(foreign).chain(checks).collect()
+}

@@ -1,0 +1,230 @@
+//! The tools of the query group. Their descriptions are short, since a model pays for them in
+//! every conversation.
+
+mod describe;
+mod profile;
+mod result;
+mod run;
+mod sample;
+mod subject;
+
+use super::Connection;
+use super::read_only::MAX_STATEMENT_BYTES;
+use crate::mcp::{
+    Call, Effect, Handler, Kind, Parameter, Resource, Scope, TargetUse, Tool, ToolError,
+};
+
+const SCHEMA: Parameter = Parameter::optional("schema", Kind::NAME);
+const TABLE: Parameter = Parameter::required("table", Kind::NAME);
+const ANY_TABLE: Parameter = Parameter::optional("table", Kind::NAME);
+const COLUMN: Parameter = Parameter::required("column", Kind::NAME);
+const NAMES: Kind = Kind::List(&Kind::NAME, 512);
+const PAGE_SIZE: Parameter = Parameter::optional("page_size", Kind::Integer(1, 500));
+const PAGE_TOKEN: Parameter = Parameter::optional("page_token", Kind::NAME);
+const SQL: Parameter = Parameter::required("sql", Kind::Text(MAX_STATEMENT_BYTES));
+const PARAMS: Parameter = Parameter::optional("params", Kind::List(&Kind::Scalar, 256));
+const WHERE: Parameter = Parameter::optional("where", Kind::Text(8192));
+
+#[rustfmt::skip]
+const TABLE_TYPES: Kind =
+    Kind::Choice(&["table", "view", "materialized_view", "foreign", "partitioned"]);
+
+const fn tool(
+    name: &'static str,
+    scope: Scope,
+    description: &'static str,
+    parameters: &'static [Parameter],
+    run: Handler,
+) -> Tool {
+    Tool {
+        name,
+        description,
+        scope,
+        target: TargetUse::Connection,
+        effect: Effect::Reads,
+        parameters,
+        run,
+    }
+}
+
+/// The tools that read a target's schemas and rows.
+pub const TOOLS: &[Tool] = &[
+    tool(
+        "list_schemas",
+        Scope::QueryMeta,
+        "Schemas of a target, and the default one that other tools use without `schema`.",
+        &[PAGE_SIZE, PAGE_TOKEN],
+        |call| Box::pin(describe::list_schemas(call)),
+    ),
+    tool(
+        "list_tables",
+        Scope::QueryMeta,
+        "Tables and views, with estimated rows and sizes.",
+        &[
+            SCHEMA,
+            Parameter::optional("name_filter", Kind::NAME).about("like order*"),
+            Parameter::optional("types", Kind::List(&TABLE_TYPES, 5)),
+            PAGE_SIZE,
+            PAGE_TOKEN,
+        ],
+        |call| Box::pin(describe::list_tables(call)),
+    ),
+    tool(
+        "list_columns",
+        Scope::QueryMeta,
+        "Columns of a table.",
+        &[SCHEMA, TABLE],
+        |call| Box::pin(describe::list_columns(call)),
+    ),
+    tool(
+        "describe_table",
+        Scope::QueryMeta,
+        "Without `table`: the whole schema as compact DDL; start here. With it: columns, \
+         indexes, and foreign keys in both directions.",
+        &[SCHEMA, ANY_TABLE, PAGE_TOKEN],
+        |call| Box::pin(describe::describe_table(call)),
+    ),
+    tool(
+        "get_constraints",
+        Scope::QueryMeta,
+        "Keys and checks of a table or schema.",
+        &[SCHEMA, ANY_TABLE],
+        |call| Box::pin(describe::get_constraints(call)),
+    ),
+    tool(
+        "suggest_joins",
+        Scope::QueryMeta,
+        "Join columns of tables, from foreign keys and names.",
+        &[SCHEMA, Parameter::optional("tables", NAMES)],
+        |call| Box::pin(describe::relationships(call)),
+    ),
+    tool(
+        "find_reference_candidates",
+        Scope::QueryMeta,
+        "Tables that a column may refer to.",
+        &[SCHEMA, ANY_TABLE, COLUMN],
+        |call| Box::pin(describe::relationships(call)),
+    ),
+    tool(
+        "run_sql_readonly",
+        Scope::QuerySql,
+        "Runs one SELECT or SHOW in the target's dialect. `params` fill ? (MySQL) or $1 \
+         (PostgreSQL). Decimals and huge integers come as strings. If `truncated`, filter or \
+         aggregate.",
+        &[
+            SQL,
+            SCHEMA,
+            PARAMS,
+            Parameter::optional("max_rows", Kind::Integer(1, 100_000)),
+            Parameter::optional("timeout_sec", Kind::Number(0.01, 300.0)),
+            Parameter::optional("format", Kind::Choice(&["rows", "objects", "csv"])),
+            Parameter::optional("binary", Kind::Choice(&["summary", "base64"])),
+            Parameter::optional("vectors", Kind::Choice(&["summary", "full"])),
+            Parameter::optional("json", Kind::Choice(&["string", "parsed"])),
+            Parameter::optional("intent", Kind::Text(500)).about("for the audit"),
+        ],
+        |call| Box::pin(run::run_sql_readonly(call)),
+    ),
+    tool(
+        "explain_sql",
+        Scope::QuerySql,
+        "Plan and estimated cost of a SELECT, without running it.",
+        &[
+            SQL,
+            SCHEMA,
+            PARAMS,
+            Parameter::optional("format", Kind::Choice(&["json", "text"])),
+            Parameter::optional("analyze", Kind::Flag).about("run it, if allowed"),
+        ],
+        |call| Box::pin(run::explain_sql(call)),
+    ),
+    tool(
+        "sample_rows",
+        Scope::QuerySql,
+        "A few rows of a table (20).",
+        &[
+            SCHEMA,
+            TABLE,
+            Parameter::optional("columns", NAMES),
+            WHERE,
+            Parameter::optional("order_by", Kind::Text(1024)),
+            Parameter::optional("limit", Kind::Integer(1, 100)),
+            Parameter::optional("method", Kind::Choice(&["first", "random"])),
+        ],
+        |call| Box::pin(sample::sample_rows(call)),
+    ),
+    tool(
+        "sample_distinct",
+        Scope::QuerySql,
+        "A column's most frequent values, counted in up to 100,000 rows.",
+        &[
+            SCHEMA,
+            TABLE,
+            COLUMN,
+            WHERE,
+            Parameter::optional("limit", Kind::Integer(1, 500)),
+        ],
+        |call| Box::pin(sample::sample_distinct(call)),
+    ),
+    tool(
+        "table_profile",
+        Scope::QuerySql,
+        "Nulls, distinct values and ranges by column. quick reads statistics; full scans the table.",
+        &[
+            SCHEMA,
+            TABLE,
+            Parameter::optional("mode", Kind::Choice(&["quick", "full"])),
+        ],
+        |call| Box::pin(profile::table_profile(call)),
+    ),
+    tool(
+        "column_profile",
+        Scope::QuerySql,
+        "Nulls, range and top values of a column, from up to 100,000 rows.",
+        &[
+            SCHEMA,
+            TABLE,
+            COLUMN,
+            Parameter::optional("max_top_values", Kind::Integer(1, 100)),
+        ],
+        |call| Box::pin(profile::column_profile(call)),
+    ),
+];
+
+/// The resources that are read from a target.
+pub const RESOURCES: &[Resource] = &[Resource {
+    uri: "quorumsql://target/{target_id}/schema/{schema}",
+    mime_type: "text/plain",
+    tool: tool(
+        "schema",
+        Scope::QueryMeta,
+        "A schema's tables and views as compact DDL.",
+        &[SCHEMA],
+        |call| Box::pin(describe::describe_table(call)),
+    ),
+}];
+
+/// Opens the call's connection, in the schema that it names.
+async fn connect(call: &Call) -> Result<Connection, ToolError> {
+    let schema = call
+        .arguments
+        .text("schema")
+        .filter(|name| !name.is_empty());
+    Connection::open(call.target()?, schema, call.limits.time).await
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_list_costs_half_of_what_a_default_user_may_be_sent() {
+        let entry = |tool: &Tool| json!([tool.name, tool.description, tool.input_schema()]);
+        let bytes = json!(TOOLS.iter().map(entry).collect::<Vec<_>>())
+            .to_string()
+            .len();
+        assert!(bytes <= 6000, "{bytes}");
+    }
+}

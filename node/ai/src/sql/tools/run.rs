@@ -1,0 +1,122 @@
+//! The tools that take a caller's SQL.
+
+use serde_json::{Value, json};
+
+use super::connect;
+use super::result::{compact, row_set};
+use crate::mcp::{Call, ErrorCode, Output, ToolError};
+use crate::sql::connection::{Connection, Family};
+use crate::sql::plan::{self, PlanOptions};
+use crate::sql::read_only::{
+    Statement, StatementKind, check_read_only, explain_forbidden, too_much,
+};
+use crate::sql::rows::{Reading, RowSet, json_bytes};
+
+/// Rows of a result, unless the caller asks for more or fewer.
+const DEFAULT_ROWS: usize = 200;
+
+pub(super) async fn run_sql_readonly(call: &Call) -> Result<Output, ToolError> {
+    let arguments = &call.arguments;
+    let statement = check_read_only(call.target()?, arguments.required_text("sql")?)?;
+    let reading = Reading {
+        base64: arguments.text("binary") == Some("base64"),
+        full_vectors: arguments.text("vectors") == Some("full"),
+        parse_json: arguments.text("json") == Some("parsed"),
+        ..reading(call, arguments.count("max_rows").unwrap_or(DEFAULT_ROWS))
+    };
+    let mut connection = connect(call).await?;
+    let parameters = arguments.list("params");
+    let result = execute(call, &mut connection, statement, parameters, reading).await?;
+    let mut output = row_set(call, result, arguments.text("format").unwrap_or("rows"))?;
+    if call.rewritten {
+        output.value["executed_sql"] = statement.text.into();
+    }
+    Ok(output)
+}
+
+pub(super) async fn explain_sql(call: &Call) -> Result<Output, ToolError> {
+    let (arguments, target) = (&call.arguments, call.target()?);
+    if !target.allow_explain {
+        return Err(explain_forbidden());
+    }
+    let statement = check_read_only(target, arguments.required_text("sql")?)?;
+    if statement.kind != StatementKind::Query {
+        return Err(ToolError::argument("sql", "a query, without EXPLAIN"));
+    }
+    let options = PlanOptions {
+        json: arguments.text("format") != Some("text"),
+        analyze: arguments.flag("analyze") == Some(true),
+    };
+    let mut connection = connect(call).await?;
+    let parameters = arguments.list("params");
+    if options.analyze {
+        if !target.allow_analyze || connection.family() != Family::Pgsql {
+            let message = "analyze needs a PostgreSQL target with the attribute allow_analyze";
+            return Err(ToolError::new(ErrorCode::Forbidden, message));
+        }
+        check_cost(call, &mut connection, statement, parameters).await?;
+    }
+    let plan = plan::explain(&mut connection, statement.text, parameters, options).await?;
+    if json_bytes(&plan.plan) > call.limits.bytes {
+        return Err(too_much("bytes of plan", call.limits.bytes).hint("format text is shorter"));
+    }
+    Ok(Output::data(json!({
+        "plan": plan.plan,
+        "estimate": compact(json!({"cost": plan.cost, "rows": plan.rows})),
+        "warnings": plan.warnings,
+    })))
+}
+
+/// The call's limits, for at most `rows`.
+pub(super) fn reading(call: &Call, rows: usize) -> Reading {
+    Reading {
+        max_rows: rows.min(call.limits.rows),
+        max_bytes: call.limits.bytes,
+        max_cell_bytes: call.limits.cell_bytes,
+        ..Reading::default()
+    }
+}
+
+/// Runs a statement that a tool has put together, with the checks that a caller's own gets.
+pub(super) async fn select(
+    call: &Call,
+    connection: &mut Connection,
+    sql: &str,
+    rows: usize,
+) -> Result<RowSet, ToolError> {
+    let statement = check_read_only(call.target()?, sql)?;
+    execute(call, connection, statement, &[], reading(call, rows)).await
+}
+
+async fn execute(
+    call: &Call,
+    connection: &mut Connection,
+    statement: Statement<'_>,
+    parameters: &[Value],
+    reading: Reading,
+) -> Result<RowSet, ToolError> {
+    check_cost(call, connection, statement, parameters).await?;
+    // The id leads a DBA from the server's process list to the audit.
+    let sql = format!("{} /* quorumsql:mcp:{} */", statement.text, call.id);
+    let result = connection.query(&sql, parameters, reading).await;
+    if let Err(error) = &result
+        && error.details.contains_key("security")
+    {
+        call.report_violation(&error.message);
+    }
+    result
+}
+
+async fn check_cost(
+    call: &Call,
+    connection: &mut Connection,
+    statement: Statement<'_>,
+    parameters: &[Value],
+) -> Result<(), ToolError> {
+    match call.limits.cost {
+        Some(allowed) if statement.kind == StatementKind::Query => {
+            plan::check_cost(connection, statement.text, parameters, allowed).await
+        }
+        _ => Ok(()),
+    }
+}

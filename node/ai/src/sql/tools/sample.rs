@@ -1,0 +1,185 @@
+//! The tools that show some of a table's rows or values.
+
+use std::hash::{BuildHasher, RandomState};
+
+use serde_json::{Value, json};
+
+use super::result::row_set;
+use super::run::select;
+use super::subject::Subject;
+use crate::mcp::{Call, Output, ToolError};
+use crate::sql::connection::Family;
+use crate::sql::read_only::{Tokens, check_condition};
+use crate::sql::rows::integer;
+use crate::sql::schema::{Part, TableKind};
+
+/// Most rows that are counted or shuffled.
+pub(super) const MAX_SCANNED_ROWS: u64 = 100_000;
+
+/// The rows from which a larger table's random sample is drawn.
+const LARGE_TABLE_DRAW: u64 = 10_000;
+
+const DEFAULT_ROWS: usize = 20;
+const DEFAULT_VALUES: usize = 50;
+
+/// A column's most frequent values.
+pub(super) struct Frequent {
+    /// Objects of `value` and `count`.
+    pub(super) values: Vec<Value>,
+    pub(super) truncated: bool,
+    pub(super) scanned_rows: Value,
+}
+
+pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
+    let arguments = &call.arguments;
+    let mut subject = Subject::open(call, &[Part::Columns, Part::Indexes]).await?;
+    let named = arguments.texts("columns").into_iter();
+    let mut columns = named
+        .map(|name| subject.column(name))
+        .collect::<Result<Vec<_>, _>>()?;
+    // `*` would fail for an account that may read only some columns.
+    if columns.is_empty() {
+        columns.extend(&subject.table.columns);
+    }
+    let columns: Vec<_> = columns.iter().map(|one| subject.quoted(one)).collect();
+    let (columns, condition) = (columns.join(", "), condition(call, &subject)?);
+    let order = arguments.text("order_by").filter(|text| !text.is_empty());
+    let query = match (arguments.text("method"), order) {
+        (Some("random"), Some(_)) => {
+            return Err(ToolError::argument(
+                "order_by",
+                "left out of a random sample",
+            ));
+        }
+        (Some("random"), None) => random(&subject, &columns, &condition),
+        (_, order) => {
+            let order = order.map(|text| order_by(&subject, text)).transpose()?;
+            let (table, order) = (subject.quoted_table(), order.unwrap_or_default());
+            format!("SELECT {columns} FROM {table} WHERE {condition}{order}")
+        }
+    };
+    let limit = arguments.count("limit").unwrap_or(DEFAULT_ROWS);
+    let sql = format!("{query} LIMIT {limit}");
+    let result = select(call, &mut subject.connection, &sql, limit).await?;
+    row_set(call, result, "rows")
+}
+
+pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {
+    let mut subject = Subject::open(call, &[Part::Columns]).await?;
+    let limit = call.arguments.count("limit").unwrap_or(DEFAULT_VALUES);
+    let frequent = frequent_values(call, &mut subject, limit).await?;
+    let count = frequent.values.len();
+    let value = json!({
+        "values": frequent.values,
+        "truncated": frequent.truncated,
+        "scanned_rows": frequent.scanned_rows,
+    });
+    Ok(Output::data(value).rows(count, frequent.truncated))
+}
+
+/// The `limit` most frequent values of the call's column.
+pub(super) async fn frequent_values(
+    call: &Call,
+    subject: &mut Subject,
+    limit: usize,
+) -> Result<Frequent, ToolError> {
+    let column = subject.column(call.arguments.required_text("column")?)?;
+    // PostgreSQL cannot compare these.
+    let is_opaque = subject.connection.family() == Family::Pgsql
+        && ["json", "xml", "point", "polygon"].contains(&column.base_type.as_str());
+    let cast = if is_opaque { "::text" } else { "" };
+    let sql = format!(
+        "SELECT v, count(*), sum(count(*)) OVER () \
+         FROM (SELECT {}{cast} AS v FROM {} WHERE {} LIMIT {MAX_SCANNED_ROWS}) s \
+         GROUP BY v ORDER BY 2 DESC, 1",
+        subject.quoted(column),
+        subject.quoted_table(),
+        condition(call, subject)?,
+    );
+    let result = select(call, &mut subject.connection, &sql, limit).await?;
+    // A sum is a decimal.
+    let scanned_rows = match result.rows.first().and_then(|row| row.last()) {
+        Some(Value::String(digits)) => integer(digits),
+        Some(number) => number.clone(),
+        None => 0.into(),
+    };
+    let entry = |row: &Vec<Value>| json!({"value": row.first(), "count": row.get(1)});
+    Ok(Frequent {
+        values: result.rows.iter().map(entry).collect(),
+        truncated: result.truncation.is_some(),
+        scanned_rows,
+    })
+}
+
+/// The call's `where`, in parentheses.
+fn condition(call: &Call, subject: &Subject) -> Result<String, ToolError> {
+    let text = call.arguments.text("where").unwrap_or_default();
+    if text.trim().is_empty() {
+        return Ok("1 = 1".into());
+    }
+    check_condition(subject.connection.dialect(), text)?;
+    // The line break ends a comment.
+    Ok(format!("({text}\n)"))
+}
+
+/// The ORDER BY clause for a list such as `a DESC, b`.
+fn order_by(subject: &Subject, text: &str) -> Result<String, ToolError> {
+    let wrong = || ToolError::argument("order_by", "a list of columns, such as `a DESC, b`");
+    let tokens = Tokens::new(subject.connection.dialect(), text);
+    let (mut keys, mut at) = (Vec::new(), 0);
+    loop {
+        let column = subject.column(&tokens.name(at).ok_or_else(wrong)?)?;
+        let direction = if tokens.is(at + 1, "DESC") {
+            " DESC"
+        } else {
+            ""
+        };
+        keys.push(subject.quoted(column) + direction);
+        at += 1 + usize::from(tokens.is_any(at + 1, &["ASC", "DESC"]));
+        if at == tokens.len() {
+            return Ok(format!(" ORDER BY {}", keys.join(", ")));
+        }
+        if !tokens.is_symbol(at, b',') {
+            return Err(wrong());
+        }
+        at += 1;
+    }
+}
+
+/// A query for rows in random order, which never sorts a large table.
+fn random(subject: &Subject, columns: &str, condition: &str) -> String {
+    let (table, family) = (subject.quoted_table(), subject.connection.family());
+    let rows = subject.table.rows_est.unwrap_or(0);
+    let share = LARGE_TABLE_DRAW as f64 / rows as f64;
+    // With a condition, a part of the table might have no row that meets it.
+    let is_large = rows > MAX_SCANNED_ROWS && condition == "1 = 1";
+    let source = match (family, integer_key(subject)) {
+        (Family::Pgsql, _) if is_large && subject.table.kind != TableKind::Foreign => {
+            let percent = 100.0 * share;
+            format!("{table} TABLESAMPLE SYSTEM ({percent:.9}) LIMIT {MAX_SCANNED_ROWS}")
+        }
+        (Family::Mysql | Family::Mariadb, Some(key)) if is_large => {
+            let chance = RandomState::new().hash_one(()) as f64 / u64::MAX as f64;
+            let place = chance * (1.0 - share);
+            format!(
+                "{table} WHERE {key} >= \
+                 (SELECT floor(min({key}) * (1 - {place:.9}) + max({key}) * {place:.9}) FROM {table}) \
+                 ORDER BY {key} LIMIT {LARGE_TABLE_DRAW}"
+            )
+        }
+        _ => format!("{table} WHERE {condition} LIMIT {MAX_SCANNED_ROWS}"),
+    };
+    let function = match family {
+        Family::Mysql | Family::Mariadb => "rand",
+        Family::Pgsql | Family::Sqlite => "random",
+    };
+    format!("SELECT * FROM (SELECT {columns} FROM {source}) s ORDER BY {function}()")
+}
+
+/// The first column of the primary key, if it is an integer.
+fn integer_key(subject: &Subject) -> Option<String> {
+    let column = subject.column(subject.table.primary_key().first()?).ok()?;
+    let types = ["smallint", "mediumint", "int", "bigint"];
+    let is_integer = types.contains(&column.base_type.as_str());
+    is_integer.then(|| subject.quoted(column))
+}
