@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorumsql_proto::ai::{self, node_client::NodeClient};
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::mcp::Config;
+use crate::mcp::{Admission, Audit, Config, listener};
+use crate::sql::Accounts;
 
 /// The largest message from the node. A configuration has all users, tokens and rules.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -19,6 +21,10 @@ pub struct Worker {
     pub channel: Channel,
     /// The configuration in force.
     pub config: watch::Receiver<Arc<Config>>,
+    /// Which targets have an account that only reads.
+    pub accounts: Arc<Accounts>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) audit: Audit,
 }
 
 impl Worker {
@@ -41,19 +47,41 @@ pub async fn run(
         .connect()
         .await
         .with_context(|| format!("cannot reach the node at {}", node_socket.display()))?;
-    let mut updates = node_client(&channel)
-        .watch(ai::WatchRequest {})
-        .await?
-        .into_inner();
+    let mut node = node_client(&channel);
+    let mut updates = node.watch(ai::WatchRequest {}).await?.into_inner();
     let first = updates
         .message()
         .await?
         .context("the node sent no configuration")?;
     let (configs, config) = watch::channel(Arc::new(Config::new(first)));
-    let _worker = Arc::new(Worker { channel, config });
-    let _listeners = listeners;
-    while let Ok(Some(update)) = updates.message().await {
-        configs.send_replace(Arc::new(Config::new(update)));
+    let (audit, records) = Audit::new();
+    let accounts = Arc::new(Accounts::default());
+    let worker = Arc::new(Worker {
+        channel,
+        config,
+        accounts,
+        admission: Arc::default(),
+        audit,
+    });
+    worker.accounts.update(&configs.borrow().targets);
+    tokio::spawn(Audit::report(worker.clone(), records));
+    for socket in listeners {
+        tokio::spawn(listener::accept(
+            worker.clone(),
+            TcpListener::from_std(socket)?,
+        ));
     }
-    Ok(())
+    loop {
+        let serial = configs.borrow().node.serial;
+        if node.confirm(ai::ConfirmRequest { serial }).await.is_err() {
+            return Ok(());
+        }
+        let Ok(Some(update)) = updates.message().await else {
+            return Ok(());
+        };
+        let config = Arc::new(Config::new(update));
+        worker.accounts.update(&config.targets);
+        worker.admission.forget_others(&config);
+        configs.send_replace(config);
+    }
 }

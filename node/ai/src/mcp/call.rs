@@ -48,7 +48,15 @@ pub struct Call {
     /// When `limits.time` has passed.
     pub deadline: Instant,
     pub(super) target: Option<Arc<ai::Target>>,
-    pub(super) violation: Mutex<Option<String>>,
+    pub(super) remarks: Mutex<Remarks>,
+}
+
+/// What a tool adds to the audit of its call.
+#[derive(Default)]
+pub(super) struct Remarks {
+    pub(super) violation: Option<String>,
+    pub(super) note: Option<String>,
+    pub(super) run_id: Option<u64>,
 }
 
 impl Call {
@@ -61,6 +69,16 @@ impl Call {
 
     /// Audits that a server's session was not in the state that a read leaves.
     pub fn report_violation(&self, what: impl Into<String>) {
-        *self.violation.lock() = Some(what.into());
+        self.remarks.lock().violation = Some(what.into());
+    }
+
+    /// Audits `json` as the call's arguments, unless arguments are not audited at all.
+    pub fn note(&self, json: impl Into<String>) {
+        self.remarks.lock().note = Some(json.into());
+    }
+
+    /// Says which harvest the call was about.
+    pub fn set_run_id(&self, run_id: u64) {
+        self.remarks.lock().run_id = Some(run_id);
     }
 }

@@ -1,17 +1,28 @@
 //! The MCP server.
+//!
+//! A request passes `http` (TLS, token, caps), then `rmcp` (the protocol of either era), which asks
+//! `handler`. A tool's call goes on through `pipeline`: arguments, target, rules, admission, audit.
 
+mod admission;
 mod arguments;
+mod audit;
 mod call;
 mod config;
 mod error;
 mod glob;
+mod handler;
+mod http;
 mod output;
 mod parameter;
+mod pipeline;
 pub mod registry;
 pub mod rules;
+mod token;
 mod tool;
+mod tools;
 mod user;
 
+pub(crate) use self::{admission::Admission, audit::Audit, http::listener};
 pub use arguments::Arguments;
 pub use call::{Call, Limits};
 pub use config::Config;

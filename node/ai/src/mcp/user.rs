@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use quorumsql_proto::ai;
 use quorumsql_wire::proxy_protocol::Networks;
 
-use super::registry::plain_name;
+use super::registry::{plain_name, tools};
 use super::{Scope, Tool, glob};
 
 /// A row of `mcp_users`.
@@ -20,6 +20,24 @@ impl User {
     pub(super) fn new(row: ai::User) -> Self {
         let networks = Addresses::new(&row.client_cidrs);
         Self { row, networks }
+    }
+
+    /// Whoever knows `mcp-GROUP_endpoint_auth`: the tools of that path, on all targets, with the
+    /// default limits of `mcp_users`.
+    pub(super) fn of_endpoint(group: &str) -> Self {
+        let of_group = tools()
+            .map(|tool| tool.scope)
+            .filter(|scope| scope.group() == group);
+        let mut scopes: Vec<String> = of_group.map(|scope| scope.name().into()).collect();
+        scopes.dedup();
+        Self::new(ai::User {
+            name: format!("endpoint:{group}"),
+            scopes,
+            targets: vec!["*".into()],
+            max_concurrency: 4,
+            max_rps: 20,
+            ..ai::User::default()
+        })
     }
 
     /// The name.

@@ -1,0 +1,236 @@
+//! What may run at once, and how often: connections, requests, calls and their memory.
+//!
+//! Every cap is given by the caller at each use, so a LOAD changes it at once.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, broadcast};
+use tokio::time::Instant;
+
+use super::{Config, User};
+
+/// Cancellations that a running call may be behind.
+const CANCELLATIONS: usize = 256;
+
+/// Something of which there is only so much.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) enum Capacity {
+    Connections,
+    Requests,
+    RequestsOf(String),
+    CallsOf(String),
+    CallsOn(String),
+    ResultBytes,
+}
+
+/// A wish for `amount` of a capacity, of which there is `cap`.
+#[derive(Clone, Debug)]
+pub(super) struct Demand {
+    capacity: Capacity,
+    amount: u64,
+    cap: u64,
+}
+
+impl Demand {
+    /// One of `cap`.
+    pub(super) fn one(capacity: Capacity, cap: u32) -> Self {
+        Self {
+            capacity,
+            amount: 1,
+            cap: cap.into(),
+        }
+    }
+
+    /// Memory for a result. One that is larger than the budget takes all of it, and so runs alone.
+    pub(super) fn memory(bytes: u64, budget: u64) -> Self {
+        Self {
+            capacity: Capacity::ResultBytes,
+            amount: bytes.min(budget),
+            cap: budget,
+        }
+    }
+}
+
+/// The counts of this worker.
+pub(crate) struct Admission {
+    used: Mutex<HashMap<Capacity, u64>>,
+    released: Notify,
+    rates: Mutex<HashMap<String, Bucket>>,
+    /// The requests that `notifications/cancelled` has named.
+    pub(super) cancellations: broadcast::Sender<String>,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        Self {
+            used: Mutex::default(),
+            released: Notify::new(),
+            rates: Mutex::default(),
+            cancellations: broadcast::Sender::new(CANCELLATIONS),
+        }
+    }
+}
+
+impl Admission {
+    /// Meets all demands or none; the error is the first that cannot be met.
+    pub(super) fn take(self: &Arc<Self>, demands: &[Demand]) -> Result<Permit, Capacity> {
+        let mut used = self.used.lock();
+        for Demand {
+            capacity,
+            amount,
+            cap,
+        } in demands
+        {
+            if used.get(capacity).unwrap_or(&0) + amount > *cap {
+                return Err(capacity.clone());
+            }
+        }
+        for demand in demands {
+            *used.entry(demand.capacity.clone()).or_default() += demand.amount;
+        }
+        Ok(Permit {
+            admission: self.clone(),
+            demands: demands.to_vec(),
+        })
+    }
+
+    /// As [`Self::take`], but waits for room until `deadline`.
+    pub(super) async fn wait(
+        self: &Arc<Self>,
+        demands: &[Demand],
+        deadline: Instant,
+    ) -> Result<Permit, Capacity> {
+        loop {
+            let released = self.released.notified();
+            let full = match self.take(demands) {
+                Ok(permit) => return Ok(permit),
+                Err(full) => full,
+            };
+            if Instant::now() >= deadline
+                || tokio::time::timeout_at(deadline, released).await.is_err()
+            {
+                return Err(full);
+            }
+        }
+    }
+
+    /// How much of `capacity` is in use.
+    pub(super) fn used(&self, capacity: &Capacity) -> u64 {
+        self.used.lock().get(capacity).copied().unwrap_or(0)
+    }
+
+    /// Counts a request of `user`, unless it is beyond `max_rps`.
+    pub(super) fn within_rate(&self, user: &User) -> bool {
+        let now = Instant::now();
+        let mut rates = self.rates.lock();
+        let bucket = rates.entry(user.name().into()).or_insert(Bucket::full(now));
+        bucket.take(user.row.max_rps, now)
+    }
+
+    /// Drops the rates of users that `config` does not have.
+    pub(crate) fn forget_others(&self, config: &Config) {
+        self.rates
+            .lock()
+            .retain(|name, _| config.users.contains_key(name));
+    }
+}
+
+/// Demands that were met; dropping it gives them back.
+pub(super) struct Permit {
+    admission: Arc<Admission>,
+    demands: Vec<Demand>,
+}
+
+impl Permit {
+    /// Moves the share of `capacity` to a permit of its own.
+    pub(super) fn split_off(&mut self, capacity: &Capacity) -> Self {
+        Self {
+            admission: self.admission.clone(),
+            demands: self
+                .demands
+                .extract_if(.., |demand| demand.capacity == *capacity)
+                .collect(),
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut used = self.admission.used.lock();
+        for demand in &self.demands {
+            match used.get_mut(&demand.capacity) {
+                Some(count) if *count > demand.amount => *count -= demand.amount,
+                _ => drop(used.remove(&demand.capacity)),
+            }
+        }
+        drop(used);
+        self.admission.released.notify_waiters();
+    }
+}
+
+/// A token bucket that holds what two seconds allow.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bucket {
+    tokens: f64,
+    filled: Instant,
+}
+
+impl Bucket {
+    pub(super) fn full(now: Instant) -> Self {
+        Self {
+            tokens: f64::INFINITY,
+            filled: now,
+        }
+    }
+
+    pub(super) fn take(&mut self, per_second: u32, now: Instant) -> bool {
+        let rate = f64::from(per_second);
+        let earned = now.saturating_duration_since(self.filled).as_secs_f64() * rate;
+        self.tokens = (self.tokens + earned).min(2.0 * rate);
+        self.filled = self.filled.max(now);
+        let has_one = self.tokens >= 1.0;
+        self.tokens -= f64::from(has_one);
+        has_one
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn demands_are_met_together_or_not_at_all() {
+        let admission = Arc::<Admission>::default();
+        let call = |bytes| {
+            [
+                Demand::one(Capacity::Requests, 2),
+                Demand::memory(bytes, 100),
+            ]
+        };
+        let mut first = admission.take(&call(60)).unwrap();
+        assert_eq!(admission.take(&call(60)).err(), Some(Capacity::ResultBytes));
+        assert_eq!(admission.used(&Capacity::Requests), 1);
+        let memory = first.split_off(&Capacity::ResultBytes);
+        drop(first);
+        assert_eq!(admission.used(&Capacity::Requests), 0);
+        assert_eq!(admission.used(&Capacity::ResultBytes), 60);
+        drop(memory);
+        assert!(admission.take(&call(1_000)).is_ok());
+        assert!(admission.used.lock().is_empty());
+    }
+
+    #[test]
+    fn a_bucket_allows_a_burst_of_two_seconds_and_then_the_rate() {
+        let start = Instant::now();
+        let mut bucket = Bucket::full(start);
+        let mut taken = |ms| {
+            let now = start + Duration::from_millis(ms);
+            (0..100).filter(|_| bucket.take(10, now)).count()
+        };
+        assert_eq!([taken(0), taken(500), taken(60_000)], [20, 5, 20]);
+    }
+}

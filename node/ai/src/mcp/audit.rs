@@ -1,0 +1,306 @@
+//! What the worker reports to its node, which writes the audit and keeps the statistics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use quorumsql_proto::ai;
+use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_mysql, scan_pgsql, spooky_hash64};
+use serde_json::{Map, Value};
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::admission::{Bucket, Capacity};
+use super::{Scope, Tool};
+use crate::worker::Worker;
+
+/// Records that wait for the node. When there is no room, no call runs.
+const QUEUE: usize = 1_024;
+/// Records in one report; with the two caps below, it stays under the node's 4 MiB.
+const BATCH: usize = 128;
+pub(super) const MAX_ARGUMENTS_BYTES: usize = 20 << 10;
+const MAX_DIGEST_BYTES: usize = 4 << 10;
+/// Requests that are refused before any call get so many records a second. The rest are only
+/// counted, so that a flood cannot push the calls out of the audit.
+const REFUSALS_PER_SECOND: u32 = 20;
+/// Between two reports that are not full, so that the node wakes seldom under load.
+const PAUSE: Duration = Duration::from_millis(10);
+/// How long a call waits for room in the queue, and the worker before it repeats a report.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Arguments that name objects; the audit shows them also where it hides values.
+const NAMES: [&str; 7] = [
+    "schema",
+    "table",
+    "column",
+    "columns",
+    "tables",
+    "object_key",
+    "name",
+];
+
+/// Microseconds since 1970.
+pub(super) fn now_us() -> u64 {
+    let since = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// The start of `text`, of at most `max` bytes.
+pub(super) fn cut(text: &str, max: usize) -> &str {
+    let end = (0..=max.min(text.len())).rfind(|&at| text.is_char_boundary(at));
+    &text[..end.unwrap_or(0)]
+}
+
+/// The queue to the node.
+pub(crate) struct Audit {
+    records: mpsc::Sender<ai::Record>,
+    counts: Mutex<Counts>,
+    refusals: Mutex<Bucket>,
+    counted: Notify,
+}
+
+#[derive(Default)]
+struct Counts {
+    /// By era, method and HTTP status.
+    requests: HashMap<(&'static str, &'static str, u16), u64>,
+    dropped: u64,
+}
+
+/// Room for the records of one call: its begin, a violation, and its end.
+pub(super) struct Reservation<'a>(mpsc::PermitIterator<'a, ai::Record>);
+
+impl Reservation<'_> {
+    pub(super) fn write(&mut self, phase: ai::Phase, record: &ai::Record) {
+        if let Some(permit) = self.0.next() {
+            permit.send(ai::Record {
+                time_us: now_us(),
+                phase: phase.into(),
+                ..record.clone()
+            });
+        }
+    }
+}
+
+impl Audit {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<ai::Record>) {
+        let (records, receiver) = mpsc::channel(QUEUE);
+        let audit = Self {
+            records,
+            counts: Mutex::default(),
+            refusals: Mutex::new(Bucket::full(Instant::now())),
+            counted: Notify::new(),
+        };
+        (audit, receiver)
+    }
+
+    /// `None` if the node does not keep up; the call must then not run.
+    pub(super) async fn reserve(&self) -> Option<Reservation<'_>> {
+        let permits = timeout(PATIENCE, self.records.reserve_many(3)).await;
+        let reservation = permits.ok().and_then(Result::ok).map(Reservation);
+        self.counts.lock().dropped += u64::from(reservation.is_none());
+        reservation
+    }
+
+    /// Records a request that was refused before any call.
+    pub(super) fn refusal(&self, phase: ai::Phase, mut record: ai::Record) {
+        (record.time_us, record.phase) = (now_us(), phase.into());
+        let is_wanted = self
+            .refusals
+            .lock()
+            .take(REFUSALS_PER_SECOND, Instant::now());
+        if !is_wanted || self.records.try_send(record).is_err() {
+            self.counts.lock().dropped += 1;
+        }
+    }
+
+    /// Counts an HTTP request.
+    pub(super) fn count(&self, era: &'static str, method: &'static str, status: u16) {
+        *self
+            .counts
+            .lock()
+            .requests
+            .entry((era, method, status))
+            .or_default() += 1;
+        self.wake();
+    }
+
+    /// Has the counts reported soon.
+    pub(super) fn wake(&self) {
+        self.counted.notify_one();
+    }
+
+    /// Sends reports, one at a time, for as long as the worker runs.
+    pub(crate) async fn report(worker: Arc<Worker>, mut queue: mpsc::Receiver<ai::Record>) {
+        let (mut node, mut reported, mut first) = (worker.node(), Vec::new(), None);
+        loop {
+            let mut records = Vec::from_iter(first.take());
+            while records.len() < BATCH
+                && let Ok(record) = queue.try_recv()
+            {
+                records.push(record);
+            }
+            let checks = worker.accounts.checks();
+            let targets = checks
+                .iter()
+                .filter(|check| !reported.contains(*check))
+                .cloned()
+                .collect();
+            reported = checks;
+            let report = Self::assemble(&worker, records, targets);
+            while let Err(error) = node.report(report.clone()).await {
+                tracing::warn!("the node takes no report of MCP calls: {}", error.message());
+                sleep(PATIENCE).await;
+            }
+            if report.records.len() < BATCH {
+                sleep(PAUSE).await;
+                first = Self::idle(&worker, &mut queue, &reported).await;
+            }
+        }
+    }
+
+    /// Waits until there is something to report, which may be a record.
+    async fn idle(
+        worker: &Worker,
+        queue: &mut mpsc::Receiver<ai::Record>,
+        reported: &[ai::TargetCheck],
+    ) -> Option<ai::Record> {
+        if worker.accounts.checks() != reported {
+            return None;
+        }
+        tokio::select! {
+            record = queue.recv() => record,
+            () = worker.audit.counted.notified() => None,
+            () = worker.accounts.changed() => None,
+        }
+    }
+
+    fn assemble(
+        worker: &Worker,
+        records: Vec<ai::Record>,
+        targets: Vec<ai::TargetCheck>,
+    ) -> ai::ReportRequest {
+        let counts = std::mem::take(&mut *worker.audit.counts.lock());
+        let count = |((era, method, status), count): ((&str, &str, u16), u64)| ai::RequestCount {
+            era: era.into(),
+            method: method.into(),
+            http_status: status.into(),
+            count,
+        };
+        ai::ReportRequest {
+            records,
+            requests: counts.requests.into_iter().map(count).collect(),
+            targets,
+            connections: worker.admission.used(&Capacity::Connections) as u32,
+            dropped_records: counts.dropped,
+        }
+    }
+}
+
+/// Writes into `record` as much of a call's arguments as `detail` allows.
+pub(super) fn describe_arguments(
+    record: &mut ai::Record,
+    tool: &Tool,
+    protocol: ai::Protocol,
+    arguments: &Map<String, Value>,
+    detail: ai::AuditArguments,
+) {
+    let (digest, text) = match arguments.get("sql").and_then(Value::as_str) {
+        Some(sql) => sql_digest(sql, protocol),
+        None => {
+            let text = without_values(arguments);
+            (spooky_hash64(text.as_bytes()), text)
+        }
+    };
+    record.digest = digest;
+    if detail == ai::AuditArguments::None {
+        return;
+    }
+    record.digest_text = cut(&text, MAX_DIGEST_BYTES).into();
+    // A proposal may hold a new password.
+    let is_full = detail == ai::AuditArguments::Full && tool.scope != Scope::ConfigPropose;
+    let mut shown = arguments.clone();
+    shown.retain(|name, _| name == "intent" || is_full);
+    if !shown.is_empty() {
+        record.arguments = cut(&Value::Object(shown).to_string(), MAX_ARGUMENTS_BYTES).into();
+    }
+}
+
+/// The digest of `sql`, and its text without literals and comments.
+pub(super) fn sql_digest(sql: &str, protocol: ai::Protocol) -> (u64, String) {
+    let mut facts = StatementFacts::new();
+    match protocol {
+        ai::Protocol::Mysql => scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts),
+        ai::Protocol::Pgsql => scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts),
+    }
+    (
+        facts.digest,
+        String::from_utf8_lossy(&facts.digest_text).into_owned(),
+    )
+}
+
+fn without_values(arguments: &Map<String, Value>) -> String {
+    let shown = arguments
+        .iter()
+        .filter(|(name, _)| *name != "target_id")
+        .map(|(name, value)| {
+            let value = if NAMES.contains(&name.as_str()) {
+                value.clone()
+            } else {
+                "?".into()
+            };
+            (name.clone(), value)
+        });
+    Value::Object(shown.collect()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::mcp::registry::tools;
+
+    #[test]
+    fn values_are_audited_only_in_full_and_those_of_a_proposal_never() {
+        use ai::AuditArguments::{Digest, Full, None};
+        let sql = json!({"sql": "SELECT 'hush' /* hush */", "params": ["hush"], "intent": "why"});
+        let sample = json!({"table": "t", "where": "a = 'hush'"});
+        let change = json!({"name": "mysql-monitor_password", "value": "hush"});
+        for (tool, arguments, detail, digest_text, shown) in [
+            ("run_sql_readonly", &sql, None, "", String::new()),
+            (
+                "run_sql_readonly",
+                &sql,
+                Digest,
+                "SELECT ?",
+                r#"{"intent":"why"}"#.into(),
+            ),
+            ("run_sql_readonly", &sql, Full, "SELECT ?", sql.to_string()),
+            (
+                "sample_rows",
+                &sample,
+                Digest,
+                r#"{"table":"t","where":"?"}"#,
+                String::new(),
+            ),
+            (
+                "set_config",
+                &change,
+                Full,
+                r#"{"name":"mysql-monitor_password","value":"?"}"#,
+                String::new(),
+            ),
+        ] {
+            let mut record = ai::Record::default();
+            let tool = tools().find(|known| known.name == tool).unwrap();
+            let arguments = arguments.as_object().unwrap();
+            describe_arguments(&mut record, tool, ai::Protocol::Mysql, arguments, detail);
+            assert_eq!(
+                (record.digest_text.as_str(), record.arguments),
+                (digest_text, shown)
+            );
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Connections: their number, TLS, and how long they live.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use parking_lot::Mutex;
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_rustls::TlsAcceptor;
+
+use crate::mcp::admission::{Capacity, Demand};
+use crate::worker::Worker;
+
+/// How long a connection lives unless a request with a valid token comes.
+const ANONYMOUS_TIME: Duration = Duration::from_secs(10);
+/// The largest head of a request.
+const MAX_HEAD_BYTES: u32 = 16 << 10;
+/// Requests at once on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 32;
+/// What an HTTP/2 client may send before it is read.
+const WINDOW_BYTES: u32 = 128 << 10;
+/// After `accept` has failed, as it does while no descriptor is free.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The first byte of TLS's first record.
+const TLS_HANDSHAKE: u8 = 0x16;
+const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 23\r\n\r\nThis port speaks HTTPS\n";
+
+/// The other end of a connection.
+pub(super) struct Client {
+    pub(super) address: SocketAddr,
+    deadline: Mutex<Instant>,
+}
+
+impl Client {
+    /// Keeps the connection for `time` at least.
+    pub(super) fn keep_for(&self, time: Duration) {
+        let mut deadline = self.deadline.lock();
+        *deadline = (*deadline).max(Instant::now() + time);
+    }
+
+    async fn expired(&self) {
+        loop {
+            let deadline = *self.deadline.lock();
+            if deadline <= Instant::now() {
+                return;
+            }
+            sleep_until(deadline).await;
+        }
+    }
+}
+
+/// TLS with the node's certificate.
+pub(in crate::mcp) fn server_tls(
+    chain: Vec<Vec<u8>>,
+    key: Vec<u8>,
+) -> Result<Arc<ServerConfig>, String> {
+    let (chain, key) = (
+        chain.into_iter().map(Into::into).collect(),
+        PrivateKeyDer::try_from(key)?,
+    );
+    let mut tls =
+        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+            .map_err(|error| error.to_string())?;
+    tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(tls))
+}
+
+/// Serves the clients of `listener`. Beyond `mcp-max_connections`, a connection is closed at once.
+pub(crate) async fn accept(worker: Arc<Worker>, listener: TcpListener) {
+    loop {
+        let Ok((socket, address)) = listener.accept().await else {
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        let cap = worker.config.borrow().settings.max_connections;
+        let Ok(permit) = worker
+            .admission
+            .take(&[Demand::one(Capacity::Connections, cap)])
+        else {
+            worker.audit.count("", "connect", 503);
+            continue;
+        };
+        let deadline = Mutex::new(Instant::now() + ANONYMOUS_TIME);
+        let (worker, client) = (worker.clone(), Arc::new(Client { address, deadline }));
+        tokio::spawn(async move {
+            worker.audit.wake();
+            tokio::select! {
+                served = connection(&worker, &client, socket) => if let Err(error) = served {
+                    tracing::debug!(client = %address, "an MCP connection has failed: {error}");
+                },
+                () = client.expired() => {}
+            }
+            drop(permit);
+            worker.audit.wake();
+        });
+    }
+}
+
+type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+async fn connection(worker: &Arc<Worker>, client: &Arc<Client>, mut socket: TcpStream) -> Served {
+    socket.set_nodelay(true)?;
+    let config = worker.config.borrow().clone();
+    let tls = config
+        .settings
+        .use_ssl
+        .then(|| config.tls.clone())
+        .transpose()?;
+    drop(config);
+    let Some(tls) = tls else {
+        return requests(worker, client, socket).await;
+    };
+    let mut first = [TLS_HANDSHAKE];
+    socket.peek(&mut first).await?;
+    if first != [TLS_HANDSHAKE] {
+        socket.write_all(USE_HTTPS).await?;
+        socket.shutdown().await?;
+        tokio::io::copy(
+            &mut socket.take(MAX_HEAD_BYTES.into()),
+            &mut tokio::io::sink(),
+        )
+        .await?;
+        return Ok(());
+    }
+    requests(worker, client, TlsAcceptor::from(tls).accept(socket).await?).await
+}
+
+async fn requests(
+    worker: &Arc<Worker>,
+    client: &Arc<Client>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Served {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http1().max_buf_size(MAX_HEAD_BYTES as usize);
+    builder
+        .http2()
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_HEAD_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .initial_stream_window_size(WINDOW_BYTES);
+    let (worker, client) = (worker.clone(), client.clone());
+    let service = service_fn(move |request| {
+        let answer = super::answer(worker.clone(), client.clone(), request);
+        async { Ok::<_, Infallible>(answer.await) }
+    });
+    builder
+        .serve_connection(TokioIo::new(stream), service)
+        .await
+}

@@ -1,0 +1,148 @@
+//! A first look at a request's body: its bounds, and what statistics and the audit need of it.
+
+use hyper::HeaderMap;
+use rmcp::model::ProtocolVersion;
+use serde_json::Value;
+
+use super::Refusal;
+use crate::mcp::audit::cut;
+
+/// The revisions that begin with `initialize`.
+pub(super) const LEGACY: &str = "legacy";
+const MODERN: &str = "modern";
+
+/// How deep arrays and objects may nest.
+const MAX_DEPTH: usize = 64;
+/// How many values a message may have. Parsed, a small one takes a hundred times its text.
+const MAX_VALUES: usize = 10_000;
+/// The longest id of a request.
+const MAX_ID_BYTES: usize = 256;
+/// How much of a client's name and version is kept.
+const MAX_NAME_BYTES: usize = 64;
+
+/// The methods that are counted by name.
+const METHODS: [&str; 12] = [
+    "initialize",
+    "notifications/cancelled",
+    "notifications/initialized",
+    "ping",
+    "prompts/get",
+    "prompts/list",
+    "resources/list",
+    "resources/read",
+    "resources/templates/list",
+    "server/discover",
+    "tools/call",
+    "tools/list",
+];
+
+/// One JSON-RPC request or notification.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Message {
+    /// Null for a notification.
+    pub(super) id: Value,
+    /// One of [`METHODS`], or `other`.
+    pub(super) method: &'static str,
+    pub(super) era: &'static str,
+    /// The revision that it asks for.
+    pub(super) version: String,
+    /// What the client calls itself.
+    pub(super) client_name: String,
+    /// The request that it cancels.
+    pub(super) cancels: Option<Value>,
+}
+
+impl Message {
+    pub(super) fn read(headers: &HeaderMap, body: &[u8]) -> Result<Self, Refusal> {
+        check_bounds(body)?;
+        let message: Value =
+            serde_json::from_slice(body).map_err(|e| Refusal::NotJson(e.to_string()))?;
+        if message.is_array() {
+            return Err(Refusal::NotRequest("batches are not supported"));
+        }
+        let (Some("2.0"), Some(method)) = (message["jsonrpc"].as_str(), message["method"].as_str())
+        else {
+            return Err(Refusal::NotRequest(
+                "expected an object with jsonrpc 2.0 and a method",
+            ));
+        };
+        if message.get("id").is_some_and(|id| !is_id(id)) {
+            return Err(Refusal::NotRequest(
+                "the id must be an integer or a short string",
+            ));
+        }
+        let (params, header) = (&message["params"], |name| headers.get(name)?.to_str().ok());
+        let meta = &params["_meta"];
+        let version = match method {
+            "initialize" => params["protocolVersion"].as_str(),
+            _ => meta["io.modelcontextprotocol/protocolVersion"].as_str(),
+        };
+        let version = version
+            .or_else(|| header("mcp-protocol-version"))
+            .unwrap_or("2025-03-26");
+        let is_modern = method != "initialize" && version >= ProtocolVersion::V_2026_07_28.as_str();
+        let client_name = meta["io.modelcontextprotocol/clientInfo"]["name"].as_str();
+        let client_name = client_name
+            .or_else(|| header("user-agent"))
+            .unwrap_or_default();
+        let cancelled = &params["requestId"];
+        Ok(Self {
+            id: message["id"].clone(),
+            method: METHODS
+                .into_iter()
+                .find(|known| *known == method)
+                .unwrap_or("other"),
+            era: if is_modern { MODERN } else { LEGACY },
+            version: cut(version, MAX_NAME_BYTES).into(),
+            client_name: cut(client_name, MAX_NAME_BYTES).into(),
+            cancels: (method == "notifications/cancelled" && is_id(cancelled))
+                .then(|| cancelled.clone()),
+        })
+    }
+}
+
+fn is_id(id: &Value) -> bool {
+    id.is_i64() || id.as_str().is_some_and(|id| id.len() <= MAX_ID_BYTES)
+}
+
+/// Measures nesting and values without building anything.
+fn check_bounds(body: &[u8]) -> Result<(), Refusal> {
+    let (mut depth, mut values, mut in_string) = (0_usize, 0, false);
+    let mut bytes = body.iter();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' if in_string => drop(bytes.next()),
+            _ if in_string => {}
+            b'[' | b'{' => (depth, values) = (depth + 1, values + 1),
+            b']' | b'}' => depth = depth.saturating_sub(1),
+            b',' => values += 1,
+            _ => {}
+        }
+        if depth > MAX_DEPTH {
+            return Err(Refusal::NotRequest(
+                "the message nests deeper than 64 levels",
+            ));
+        }
+        if values > MAX_VALUES {
+            return Err(Refusal::NotRequest(
+                "the message has more than 10000 values",
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_structure_counts_against_the_bounds() {
+        let fits = |text: String| check_bounds(text.as_bytes()).is_ok();
+        assert!(fits("[".repeat(64)) && !fits("[".repeat(65)));
+        assert!(fits("[]".repeat(10_000)) && !fits("[]".repeat(10_001)));
+        assert!(fits(format!(r#"["\"{}"]"#, "[,".repeat(20_000))));
+        assert!(!fits(format!(r#"["\\",{}"#, "[".repeat(64))));
+    }
+}

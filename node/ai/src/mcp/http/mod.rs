@@ -1,0 +1,268 @@
+//! The way of an HTTP request up to `rmcp`. Nothing here keeps state between requests, so any node
+//! answers any of them.
+
+mod head;
+pub(crate) mod listener;
+mod message;
+mod refusal;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode, Version};
+use parking_lot::Mutex;
+use quorumsql_proto::ai;
+use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
+use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
+use tokio::time::timeout;
+
+use self::listener::Client;
+use self::message::Message;
+use self::refusal::Refusal;
+use super::admission::{Capacity, Demand, Permit};
+use super::audit::now_us;
+use super::handler::Handler;
+use super::token::{self, AuthError, Caller};
+use super::{Config, ErrorCode};
+use crate::worker::Worker;
+
+/// How long a client may take to send a body.
+const BODY_TIME: Duration = Duration::from_secs(10);
+/// How long a connection may be idle after a request with a valid token.
+const IDLE_TIME: Duration = Duration::from_secs(75);
+/// How long, and how much of, the body of a refused request is read and thrown away.
+const DISCARD_TIME: Duration = Duration::from_secs(2);
+const DISCARD_BYTES: usize = 32 << 20;
+
+type Response = hyper::Response<Full<Bytes>>;
+
+/// A request that has passed the checks.
+pub(super) struct Request {
+    pub(super) worker: Arc<Worker>,
+    pub(super) config: Arc<Config>,
+    pub(super) caller: Caller,
+    /// The group of a compatible path.
+    pub(super) group: Option<&'static str>,
+    /// What each of its audit records says.
+    pub(super) record: ai::Record,
+    /// What `notifications/cancelled` names it by.
+    pub(super) cancellation_key: String,
+    /// Held until the answer has been written, so that a client that does not read costs a bounded
+    /// amount.
+    pub(super) permits: Mutex<Vec<Permit>>,
+}
+
+/// Answers one request, and counts it.
+async fn answer(
+    worker: Arc<Worker>,
+    client: Arc<Client>,
+    request: hyper::Request<Incoming>,
+) -> Response {
+    let config = worker.config.borrow().clone();
+    let (head, mut body) = request.into_parts();
+    let (version, origin) = (head.version, head::allowed_origin(&config, &head).cloned());
+    let expects_continue = head.headers.contains_key(header::EXPECT);
+    let mut message = Message::default();
+    let mut response = match serve(&worker, config, &client, head, &mut body, &mut message).await {
+        Ok(response) => response,
+        Err(refusal) => {
+            // Closing with unread data resets the connection, and the client would lose the reason.
+            if !expects_continue {
+                discard(body).await;
+            }
+            let mut response = refusal.response(&message.id);
+            if version < Version::HTTP_2 && refusal.ends_connection() {
+                response
+                    .headers_mut()
+                    .insert(header::CONNECTION, HeaderValue::from_static("close"));
+            }
+            response
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if let Some(origin) = origin {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    }
+    worker
+        .audit
+        .count(message.era, message.method, response.status().as_u16());
+    response
+}
+
+/// The checks in their order. None allocates by the body's size before the token has been checked.
+async fn serve(
+    worker: &Arc<Worker>,
+    config: Arc<Config>,
+    client: &Client,
+    mut head: Parts,
+    body: &mut Incoming,
+    message: &mut Message,
+) -> Result<Response, Refusal> {
+    let group = head::check_route(&config, &head, client.address.ip())?;
+    if head.method == Method::OPTIONS {
+        return Ok(head::preflight(&head));
+    }
+    let mut record = ai::Record {
+        address: client.address.ip().to_canonical().to_string(),
+        endpoint: group.map_or_else(|| "/mcp".into(), |group| format!("/mcp/{group}")),
+        ..ai::Record::default()
+    };
+    let caller = identify(&config, &head, group, client.address, &mut record).map_err(|error| {
+        record.error_code = error.word().into();
+        worker.audit.refusal(ai::Phase::AuthFailed, record.clone());
+        Refusal::Unauthorized(error)
+    })?;
+    let call_time = Duration::from_millis(config.settings.timeout_ms.into());
+    client.keep_for(BODY_TIME + call_time + IDLE_TIME);
+    head::check_content(&config, &mut head)?;
+    let permit = admit(worker, &config, &caller).inspect_err(|_| {
+        record.error_code = ErrorCode::Busy.name().into();
+        worker.audit.refusal(ai::Phase::Denied, record.clone());
+    })?;
+    let body = read(body, config.settings.max_request_bytes as usize).await?;
+    *message = Message::read(&head.headers, &body)?;
+    if message.era == message::LEGACY && !config.settings.legacy_enabled {
+        return Err(Refusal::Legacy(message.version.clone()));
+    }
+    let key = |id| {
+        format!(
+            "{} {} {} {id}",
+            record.user, record.token_id, record.address
+        )
+    };
+    if let Some(id) = &message.cancels {
+        let _ = worker.admission.cancellations.send(key(id));
+    }
+    let request = Arc::new(Request {
+        cancellation_key: key(&message.id),
+        record: ai::Record {
+            era: message.era.into(),
+            client_name: message.client_name.clone(),
+            ..record
+        },
+        worker: worker.clone(),
+        config,
+        caller,
+        group,
+        permits: Mutex::new(vec![permit]),
+    });
+    Ok(dispatch(request, head, body).await)
+}
+
+/// Finds the caller, and notes in `record` what is known of them.
+fn identify(
+    config: &Config,
+    head: &Parts,
+    group: Option<&str>,
+    address: SocketAddr,
+    record: &mut ai::Record,
+) -> Result<Caller, AuthError> {
+    let token = head::bearer(head).ok_or(AuthError::Missing)?;
+    record.token_id = token::row_of(config, token)
+        .map(|row| row.id.clone())
+        .unwrap_or_default();
+    let caller = token::authenticate(config, token, group, now_us() / 1_000_000)?;
+    record.user = caller.user.name().into();
+    match caller.user.may_call_from(address.ip()) {
+        true => Ok(caller),
+        false => Err(AuthError::Address),
+    }
+}
+
+/// Applies the user's rate, and the caps on requests at once. This comes before the body is read,
+/// so that a flood is refused cheaply.
+fn admit(worker: &Worker, config: &Config, caller: &Caller) -> Result<Permit, Refusal> {
+    let user = &caller.user;
+    if !worker.admission.within_rate(user) {
+        return Err(Refusal::Rate(user.row.max_rps));
+    }
+    // Models send calls in bursts; those beyond `max_concurrency` wait a moment for their turn.
+    let of_user = user
+        .row
+        .max_concurrency
+        .saturating_mul(2)
+        .saturating_add(16);
+    let demands = [
+        Demand::one(Capacity::RequestsOf(user.name().into()), of_user),
+        Demand::one(Capacity::Requests, config.settings.max_inflight),
+    ];
+    worker.admission.take(&demands).map_err(|full| match full {
+        Capacity::Requests => {
+            Refusal::Unavailable("the node has mcp-max_inflight requests in work".into())
+        }
+        _ => Refusal::Concurrency,
+    })
+}
+
+async fn read(body: &mut Incoming, max_bytes: usize) -> Result<Bytes, Refusal> {
+    // Frames are copied as they come: each holds on to a buffer that may be far larger than itself.
+    let (mut body, mut bytes) = (Limited::new(body, max_bytes), Vec::new());
+    let all = async {
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|error| match error.is::<LengthLimitError>() {
+                true => Refusal::TooLarge(max_bytes),
+                false => Refusal::BrokenBody,
+            })?;
+            bytes.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        }
+        Ok(bytes.into())
+    };
+    timeout(BODY_TIME, all)
+        .await
+        .unwrap_or(Err(Refusal::BrokenBody))
+}
+
+async fn discard(body: Incoming) {
+    let mut body = Limited::new(body, DISCARD_BYTES);
+    let all = async { while let Some(Ok(_)) = body.frame().await {} };
+    let _ = timeout(DISCARD_TIME, all).await;
+}
+
+/// Hands the request to `rmcp`. When the client leaves, this future is dropped, and `rmcp` cancels
+/// the call.
+async fn dispatch(request: Arc<Request>, head: Parts, body: Bytes) -> Response {
+    // Host and Origin have been checked, against the configuration of the moment.
+    let options = StreamableHttpServerConfig::default()
+        .with_legacy_session_mode(false)
+        .with_json_response(true)
+        .disable_allowed_hosts()
+        .with_max_request_body_bytes(body.len());
+    let handler = Handler(request.clone());
+    let sessions = Arc::new(NeverSessionManager::default());
+    let service = StreamableHttpService::new(move || Ok(handler.clone()), sessions, options);
+    let response = service
+        .handle(hyper::Request::from_parts(head, Full::new(body)))
+        .await;
+    let (head, body) = response.into_parts();
+    let Ok(body) = body.collect().await;
+    let answer = Answer {
+        bytes: body.to_bytes(),
+        _permits: std::mem::take(&mut *request.permits.lock()),
+    };
+    Response::from_parts(head, Full::new(Bytes::from_owner(answer)))
+}
+
+/// An answer's bytes, which give back their permits when they have been written.
+struct Answer {
+    bytes: Bytes,
+    _permits: Vec<Permit>,
+}
+
+impl AsRef<[u8]> for Answer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn empty(status: StatusCode) -> Response {
+    let mut response = Response::default();
+    *response.status_mut() = status;
+    response
+}

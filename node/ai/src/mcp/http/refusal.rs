@@ -1,0 +1,143 @@
+//! Why a request does not reach the protocol, and what the client is told.
+
+use hyper::StatusCode;
+use hyper::header::{self, HeaderName, HeaderValue};
+use rmcp::model::ProtocolVersion;
+use serde_json::{Value, json};
+
+use super::{Response, empty};
+use crate::mcp::token::AuthError;
+
+const PARSE_ERROR: i32 = -32700;
+const INVALID_REQUEST: i32 = -32600;
+const INTERNAL_ERROR: i32 = -32603;
+const UNSUPPORTED_VERSION: i32 = -32022;
+/// Clients of ProxySQL's MCP server look for this code.
+const UNAUTHORIZED: i32 = -32001;
+
+/// The refusals, in the order of their checks.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the MCP server is at /mcp")]
+    Path,
+    #[error("only POST is served")]
+    Method,
+    #[error("{0}")]
+    Forbidden(&'static str),
+    #[error("token in query string is not accepted")]
+    TokenInUrl,
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("Unauthorized")]
+    Unauthorized(AuthError),
+    #[error("the request is larger than mcp-max_request_bytes ({0})")]
+    TooLarge(usize),
+    #[error("the Content-Type must be application/json")]
+    ContentType,
+    #[error("the Accept header must admit application/json")]
+    Accept,
+    #[error("this user may send {0} requests a second (max_rps)")]
+    Rate(u32),
+    #[error("this user has too many requests in work (max_concurrency)")]
+    Concurrency,
+    #[error("the body did not arrive whole and in time")]
+    BrokenBody,
+    #[error("Parse error: {0}")]
+    NotJson(String),
+    #[error("Invalid request: {0}")]
+    NotRequest(&'static str),
+    #[error("Unsupported protocol version: mcp-legacy_enabled is false")]
+    Legacy(String),
+}
+
+impl Refusal {
+    fn codes(&self) -> (StatusCode, i32) {
+        match self {
+            Self::Path => (StatusCode::NOT_FOUND, INVALID_REQUEST),
+            Self::Method => (StatusCode::METHOD_NOT_ALLOWED, INVALID_REQUEST),
+            Self::Forbidden(_) | Self::Unauthorized(AuthError::Address) => {
+                (StatusCode::FORBIDDEN, INVALID_REQUEST)
+            }
+            Self::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, INTERNAL_ERROR),
+            Self::Unauthorized(_) => (StatusCode::UNAUTHORIZED, UNAUTHORIZED),
+            Self::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, INVALID_REQUEST),
+            Self::ContentType => (StatusCode::UNSUPPORTED_MEDIA_TYPE, INVALID_REQUEST),
+            Self::Accept => (StatusCode::NOT_ACCEPTABLE, INVALID_REQUEST),
+            Self::Rate(_) | Self::Concurrency => (StatusCode::TOO_MANY_REQUESTS, INTERNAL_ERROR),
+            Self::NotJson(_) => (StatusCode::BAD_REQUEST, PARSE_ERROR),
+            Self::TokenInUrl | Self::BrokenBody | Self::NotRequest(_) => {
+                (StatusCode::BAD_REQUEST, INVALID_REQUEST)
+            }
+            Self::Legacy(_) => (StatusCode::BAD_REQUEST, UNSUPPORTED_VERSION),
+        }
+    }
+
+    /// Whether no valid token has been seen. Such a client does not get to keep a connection.
+    pub(super) fn ends_connection(&self) -> bool {
+        matches!(
+            self,
+            Self::Path
+                | Self::Method
+                | Self::Forbidden(_)
+                | Self::TokenInUrl
+                | Self::Unavailable(_)
+                | Self::Unauthorized(_)
+        )
+    }
+
+    fn header(&self) -> Option<(HeaderName, &'static str)> {
+        Some(match self {
+            Self::Method => (header::ALLOW, "POST"),
+            Self::Unauthorized(AuthError::Missing) => {
+                (header::WWW_AUTHENTICATE, r#"Bearer realm="quorumsql""#)
+            }
+            Self::Unauthorized(AuthError::Invalid | AuthError::Expired) => (
+                header::WWW_AUTHENTICATE,
+                r#"Bearer realm="quorumsql", error="invalid_token""#,
+            ),
+            Self::Unavailable(_) | Self::Rate(_) | Self::Concurrency => (header::RETRY_AFTER, "1"),
+            _ => return None,
+        })
+    }
+
+    fn data(&self) -> Option<Value> {
+        let hint = |text: &str| json!({ "hint": text });
+        Some(match self {
+            Self::Legacy(requested) => {
+                json!({"supported": [ProtocolVersion::V_2026_07_28], "requested": requested})
+            }
+            Self::Unauthorized(AuthError::Missing) => {
+                hint("send the header Authorization: Bearer TOKEN")
+            }
+            Self::Unauthorized(AuthError::Invalid) => {
+                hint("the token is unknown or revoked, or its user is not active")
+            }
+            Self::Unauthorized(AuthError::Expired) => hint("the token has expired"),
+            Self::Unauthorized(AuthError::Address) => {
+                hint("the address is not in the user's client_cidrs")
+            }
+            _ => return None,
+        })
+    }
+
+    /// The answer: an HTTP status, and a JSON-RPC error for the request `id`.
+    pub(super) fn response(&self, id: &Value) -> Response {
+        let (status, code) = self.codes();
+        let mut body = json!({"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": self.to_string()}});
+        if let Some(data) = self.data() {
+            body["error"]["data"] = data;
+        }
+        let mut response = empty(status);
+        *response.body_mut() = body.to_string().into();
+        for (name, value) in self
+            .header()
+            .into_iter()
+            .chain([(header::CONTENT_TYPE, "application/json")])
+        {
+            response
+                .headers_mut()
+                .insert(name, HeaderValue::from_static(value));
+        }
+        response
+    }
+}

@@ -1,0 +1,434 @@
+//! One call of a tool: arguments, target, rules, limits, admission, the tool, and the audit.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use quorumsql_proto::ai;
+use serde_json::{Map, Value, json};
+use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::admission::{Capacity, Demand, Permit};
+use super::audit::{MAX_ARGUMENTS_BYTES, Reservation, cut, describe_arguments, now_us};
+use super::call::Remarks;
+use super::http::Request;
+use super::registry::TARGET_ID;
+use super::rules::{Action, Question, Subject, Verdict};
+use super::{Arguments, Call, Config, ErrorCode, Limits, Output, TargetUse, Tool, ToolError};
+
+/// The limits of a call without a target.
+const DEFAULT_ROWS: u64 = 1_000;
+const DEFAULT_BYTES: u64 = 100_000;
+const DEFAULT_CELL_BYTES: u64 = 8_192;
+/// A result is in memory as values, as text, and twice in the answer.
+const COPIES_OF_RESULT: u64 = 4;
+/// How long a call waits for its turn.
+const ADMISSION_TIME: Duration = Duration::from_secs(2);
+/// How long after the deadline a tool may take to report the timeout itself.
+const GRACE: Duration = Duration::from_millis(100);
+
+/// What the caller gets.
+pub(super) struct Reply {
+    pub(super) call_id: String,
+    /// The result, or the error as JSON.
+    pub(super) value: Value,
+    pub(super) text: String,
+    /// Others have written some of it.
+    pub(super) untrusted: bool,
+    pub(super) error: Option<ToolError>,
+}
+
+/// Runs `tool`, which the caller may use, unless `left` says that the client has gone.
+pub(super) async fn run(
+    request: &Request,
+    tool: &'static Tool,
+    given: Map<String, Value>,
+    left: &CancellationToken,
+) -> Reply {
+    let (started, id) = (Instant::now(), call_id());
+    let cancellations = request.worker.admission.cancellations.subscribe();
+    let Some(reservation) = request.worker.audit.reserve().await else {
+        return reply(
+            id,
+            Err(ToolError::new(
+                ErrorCode::Busy,
+                "the audit does not keep up",
+            )),
+        );
+    };
+    let mut trail = Trail {
+        reservation,
+        record: ai::Record {
+            call_id: id.clone(),
+            tool: tool.name.into(),
+            ..request.record.clone()
+        },
+        has_begun: false,
+    };
+    let steps = AssertUnwindSafe(steps(request, tool, given, &mut trail)).catch_unwind();
+    let outcome = tokio::select! {
+        biased;
+        outcome = steps => outcome.unwrap_or_else(|_| Err(ToolError::internal("the tool has panicked"))),
+        why = cancelled(request, &id, left, cancellations) => Err(ToolError::new(ErrorCode::Cancelled, why)),
+    };
+    let record = &mut trail.record;
+    (record.rows, record.truncated) = outcome
+        .as_ref()
+        .map_or((0, false), |output| (output.rows, output.truncated));
+    let reply = reply(id, outcome);
+    let code = reply.error.as_ref().map(|error| error.code);
+    record.error_code = code.map_or("", ErrorCode::name).into();
+    record.bytes = reply.text.len() as u64;
+    record.duration_us = started.elapsed().as_micros() as u64;
+    let is_denied = !trail.has_begun && code.is_some();
+    trail.write(if is_denied {
+        ai::Phase::Denied
+    } else {
+        ai::Phase::End
+    });
+    reply
+}
+
+/// The audit of one call.
+struct Trail<'a> {
+    reservation: Reservation<'a>,
+    record: ai::Record,
+    has_begun: bool,
+}
+
+impl Trail<'_> {
+    fn write(&mut self, phase: ai::Phase) {
+        self.has_begun |= phase == ai::Phase::Begin;
+        self.reservation.write(phase, &self.record);
+    }
+
+    fn add(
+        &mut self,
+        Remarks {
+            violation,
+            note,
+            run_id,
+        }: Remarks,
+    ) {
+        self.record.run_id = run_id.unwrap_or(0);
+        // Without a digest's text, the audit is to have nothing of the arguments.
+        if let Some(note) = note.filter(|_| !self.record.digest_text.is_empty()) {
+            self.record.arguments = cut(&note, MAX_ARGUMENTS_BYTES).into();
+        }
+        if let Some(violation) = violation {
+            tracing::warn!(
+                call = self.record.call_id,
+                "an MCP call has changed its session: {violation}"
+            );
+            self.record.error_code = violation;
+            self.write(ai::Phase::Security);
+        }
+    }
+}
+
+async fn steps(
+    request: &Request,
+    tool: &'static Tool,
+    given: Map<String, Value>,
+    trail: &mut Trail<'_>,
+) -> Result<Output, ToolError> {
+    let arguments = Arguments::check(&tool.all_parameters(), given)?;
+    let target = match tool.target {
+        TargetUse::None => None,
+        _ => Some(find_target(request, arguments.text(TARGET_ID.name))?),
+    };
+    let verdict = apply_rules(
+        request,
+        tool,
+        target.as_deref(),
+        &arguments,
+        &mut trail.record,
+    )?;
+    match &verdict.action {
+        Action::Run => {}
+        Action::Answer(text) => {
+            return Ok(Output::own(json!({ "message": text })).text(text.clone()));
+        }
+        Action::Block(rule_id, text) => {
+            return Err(ToolError::new(ErrorCode::BlockedByRule, text).detail("rule_id", *rule_id));
+        }
+    }
+    let arguments = match &verdict.rewritten {
+        Some((rule_id, subject)) => rewritten(tool, &arguments, *rule_id, subject)?,
+        None => arguments,
+    };
+    let limits = limits(request, tool, target.as_deref(), &verdict, &arguments);
+    let mut permit = admit(request, tool, target.as_deref(), &limits).await?;
+    request
+        .permits
+        .lock()
+        .push(permit.split_off(&Capacity::ResultBytes));
+    let call = Call {
+        id: trail.record.call_id.clone(),
+        worker: request.worker.clone(),
+        config: request.config.clone(),
+        user: request.caller.user.clone(),
+        arguments,
+        rewritten: verdict.rewritten.is_some(),
+        limits,
+        deadline: Instant::now() + limits.time,
+        target,
+        remarks: Mutex::default(),
+    };
+    trail.write(ai::Phase::Begin);
+    let outcome = timeout_at(call.deadline + GRACE, (tool.run)(&call)).await;
+    trail.add(call.remarks.into_inner());
+    outcome.unwrap_or_else(|_| Err(ToolError::timeout(limits.time)))
+}
+
+/// The target of this name, or the caller's only one. One that the caller may not use is unknown.
+fn find_target(request: &Request, id: Option<&str>) -> Result<Arc<ai::Target>, ToolError> {
+    let own: Vec<_> = request.config.targets_of(&request.caller.user).collect();
+    let known: Vec<_> = own.iter().map(|target| target.id.as_str()).collect();
+    let found = match (id, &own[..]) {
+        (None, [only]) => only,
+        (None, _) => {
+            return Err(ToolError::argument(
+                TARGET_ID.name,
+                format!("one of {}", known.join(", ")),
+            ));
+        }
+        (Some(id), _) => own.iter().find(|target| target.id == id).ok_or_else(|| {
+            ToolError::new(ErrorCode::UnknownTarget, format!("there is no target {id}"))
+                .detail("known", known)
+        })?,
+    };
+    Ok(Arc::clone(found))
+}
+
+/// Asks the rules, and notes the call and their verdict in `record`.
+fn apply_rules(
+    request: &Request,
+    tool: &Tool,
+    target: Option<&ai::Target>,
+    arguments: &Arguments,
+    record: &mut ai::Record,
+) -> Result<Verdict, ToolError> {
+    let json;
+    let question = Question {
+        user: request.caller.user.name(),
+        tool: tool.name,
+        target,
+        schema: arguments.text("schema"),
+        subject: match arguments.text("sql") {
+            Some(sql) => Subject::Sql(sql),
+            None => {
+                json = json!(arguments.all()).to_string();
+                Subject::Arguments(&json)
+            }
+        },
+    };
+    let Config {
+        rules, settings, ..
+    } = &*request.config;
+    let verdict = rules
+        .as_ref()
+        .map_err(ToolError::internal)?
+        .evaluate(&question, settings.block_by_default);
+    record.target_id = target.map(|target| target.id.clone()).unwrap_or_default();
+    record.schema = question.effective_schema().into();
+    record.rules.clone_from(&verdict.matched);
+    record.verdict = verdict.word().into();
+    let detail = match verdict.log {
+        Some(true) => ai::AuditArguments::Full,
+        Some(false) => ai::AuditArguments::None,
+        None => settings.audit_arguments(),
+    };
+    let protocol = target.map(ai::Target::protocol).unwrap_or_default();
+    describe_arguments(record, tool, protocol, arguments.all(), detail);
+    Ok(verdict)
+}
+
+/// The arguments that a rule has made. They are checked like a caller's, and so is their SQL.
+fn rewritten(
+    tool: &Tool,
+    old: &Arguments,
+    rule_id: i64,
+    subject: &str,
+) -> Result<Arguments, ToolError> {
+    let broken = |why: String| {
+        ToolError::internal(format!(
+            "rule {rule_id} has made arguments that do not fit: {why}"
+        ))
+        .detail("rule_id", rule_id)
+    };
+    let mut given = old.all().clone();
+    match given.get_mut("sql") {
+        Some(sql) => *sql = subject.into(),
+        None => given = serde_json::from_str(subject).map_err(|error| broken(error.to_string()))?,
+    }
+    let new =
+        Arguments::check(&tool.all_parameters(), given).map_err(|error| broken(error.message))?;
+    match new.value(TARGET_ID.name) == old.value(TARGET_ID.name) {
+        true => Ok(new),
+        false => Err(broken("a rule cannot change the target".into())),
+    }
+}
+
+fn limits(
+    request: &Request,
+    tool: &Tool,
+    target: Option<&ai::Target>,
+    verdict: &Verdict,
+    arguments: &Arguments,
+) -> Limits {
+    let user = &request.caller.user.row;
+    let least =
+        |first: u64, others: &[Option<u64>]| others.iter().flatten().copied().fold(first, u64::min);
+    let connected = target.filter(|_| tool.target == TargetUse::Connection);
+    let asked_ms = arguments
+        .number("timeout_sec")
+        .map(|seconds| (seconds * 1e3).ceil() as u64);
+    let times = [
+        connected.map(|target| target.timeout_ms),
+        user.timeout_ms,
+        verdict.timeout_ms,
+        asked_ms,
+    ];
+    let costs = target
+        .map(|target| target.max_cost)
+        .into_iter()
+        .chain(verdict.max_cost);
+    Limits {
+        rows: least(
+            target.map_or(DEFAULT_ROWS, |t| t.max_rows),
+            &[user.max_rows, verdict.max_rows],
+        ) as usize,
+        bytes: least(
+            target.map_or(DEFAULT_BYTES, |t| t.max_bytes),
+            &[user.max_bytes, verdict.max_bytes],
+        ) as usize,
+        cell_bytes: target.map_or(DEFAULT_CELL_BYTES, |t| t.max_cell_bytes) as usize,
+        cost: costs.filter(|&cost| cost > 0).min(),
+        time: Duration::from_millis(least(request.config.settings.timeout_ms.into(), &times)),
+    }
+}
+
+/// Waits until the target can be used and the call has room.
+async fn admit(
+    request: &Request,
+    tool: &Tool,
+    target: Option<&ai::Target>,
+    limits: &Limits,
+) -> Result<Permit, ToolError> {
+    let Request {
+        worker,
+        config,
+        caller,
+        ..
+    } = request;
+    let budget = u64::from(config.settings.memory_mb) << 20;
+    let mut demands = vec![
+        Demand::one(
+            Capacity::CallsOf(caller.user.name().into()),
+            caller.user.row.max_concurrency,
+        ),
+        Demand::memory(limits.bytes as u64 * COPIES_OF_RESULT, budget),
+    ];
+    if let Some(target) = target {
+        let connects = tool.target == TargetUse::Connection;
+        // The catalogue outlasts a target's servers, but not the admin's `active = 0`.
+        if target.skip_reason == "inactive" || (connects && !target.skip_reason.is_empty()) {
+            let message = format!(
+                "target {} cannot be used: {}",
+                target.id, target.skip_reason
+            );
+            return Err(ToolError::new(ErrorCode::BackendUnavailable, message));
+        }
+        if connects {
+            let checked = timeout_at(Instant::now() + limits.time, worker.accounts.admit(target));
+            checked
+                .await
+                .map_err(|_| ToolError::timeout(limits.time))??;
+            let cap = target
+                .max_concurrency
+                .min(config.settings.max_backend_connections);
+            demands.push(Demand::one(Capacity::CallsOn(target.id.clone()), cap));
+        }
+    }
+    let deadline = Instant::now() + ADMISSION_TIME.min(limits.time);
+    worker
+        .admission
+        .wait(&demands, deadline)
+        .await
+        .map_err(|full| {
+            let (which, message) = match full {
+                Capacity::CallsOf(_) => ("user", "this user has max_concurrency calls running"),
+                Capacity::CallsOn(_) => ("target", "the target has max_concurrency calls running"),
+                _ => ("memory", "the running calls take all of mcp-memory_mb"),
+            };
+            ToolError::new(ErrorCode::Busy, message).detail("admission", which)
+        })
+}
+
+/// Ends when the call is to end early, and says why.
+async fn cancelled(
+    request: &Request,
+    call_id: &str,
+    left: &CancellationToken,
+    mut cancellations: broadcast::Receiver<String>,
+) -> &'static str {
+    let named = async {
+        loop {
+            match cancellations.recv().await {
+                Ok(key) if key != request.cancellation_key => {}
+                Err(RecvError::Lagged(_)) => {}
+                Ok(_) | Err(RecvError::Closed) => return,
+            }
+        }
+    };
+    let (mut configs, token_id) = (request.worker.config.clone(), &request.caller.token_id);
+    let is_ended = |config: &Arc<Config>| {
+        config.node.killed_calls.iter().any(|id| id == call_id)
+            || !(token_id.is_empty() || config.tokens.contains_key(token_id))
+    };
+    tokio::select! {
+        () = left.cancelled() => "the client has left",
+        () = named => "the client has cancelled the call",
+        () = configs.wait_for(is_ended).map(drop) => "an admin has killed the call or revoked its token",
+    }
+}
+
+fn reply(call_id: String, outcome: Result<Output, ToolError>) -> Reply {
+    let (output, error) = match outcome {
+        Ok(output) => (output, None),
+        Err(mut error) => {
+            if error.code == ErrorCode::Internal {
+                tracing::warn!(call = call_id, "an MCP call has failed: {}", error.message);
+                error.message = format!("the node's log has the reason, under call {call_id}");
+            }
+            let mut output = Output::own(error.to_json());
+            output.untrusted = matches!(error.code, ErrorCode::BackendError | ErrorCode::NotFound);
+            (output, Some(error))
+        }
+    };
+    Reply {
+        call_id,
+        text: output.text.unwrap_or_else(|| output.value.to_string()),
+        value: output.value,
+        untrusted: output.untrusted,
+        error,
+    }
+}
+
+/// A UUID of version 7, so ids sort by time.
+fn call_id() -> String {
+    let random = || getrandom::u64().unwrap_or_else(|_| now_us());
+    let (ms, high, low) = (now_us() / 1_000, random(), random());
+    let (variant, node) = (0x8000 | (high >> 50), low >> 16);
+    format!(
+        "{:08x}-{:04x}-7{:03x}-{variant:04x}-{node:012x}",
+        ms >> 16,
+        ms & 0xffff,
+        high & 0xfff
+    )
+}

@@ -1,0 +1,127 @@
+//! Bearer tokens. The worker knows only their hashes.
+
+use std::sync::Arc;
+
+use quorumsql_proto::ai;
+use sha2::{Digest as _, Sha256};
+use subtle::ConstantTimeEq as _;
+
+use super::{Config, User};
+
+/// Why a request has no user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum AuthError {
+    Missing,
+    Invalid,
+    Expired,
+    /// The token is right, but its user may not call from this address.
+    Address,
+}
+
+impl AuthError {
+    /// The word in the audit.
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Missing => "missing",
+            Self::Invalid => "invalid",
+            Self::Expired => "expired",
+            Self::Address => "address",
+        }
+    }
+}
+
+/// Who has sent a request.
+#[derive(Clone, Debug)]
+pub(super) struct Caller {
+    pub(super) user: Arc<User>,
+    /// Empty for the token of a compatible path.
+    pub(super) token_id: String,
+}
+
+/// The row of `token`, whether or not its secret is right.
+pub(super) fn row_of<'a>(config: &'a Config, token: &str) -> Option<&'a ai::Token> {
+    config.tokens.get(parts(token)?.0)
+}
+
+fn parts(token: &str) -> Option<(&str, &str)> {
+    token.strip_prefix("qsql_")?.split_once('_')
+}
+
+/// Finds the owner of `token`, which came to the path of `group`; `now` is in seconds since 1970.
+pub(super) fn authenticate(
+    config: &Config,
+    token: &str,
+    group: Option<&str>,
+    now: u64,
+) -> Result<Caller, AuthError> {
+    let is_hash_of = |hash: &[u8], text: &str| bool::from(Sha256::digest(text)[..].ct_eq(hash));
+    if let Some(group) = group
+        && let Some(hash) = config.settings.endpoint_tokens.get(group)
+        && is_hash_of(hash, token)
+    {
+        return Ok(Caller {
+            user: Arc::new(User::of_endpoint(group)),
+            token_id: String::new(),
+        });
+    }
+    // An unknown id costs the same time as a wrong secret.
+    let row = row_of(config, token);
+    let hash = row.map_or(&[0; 32][..], |row| &row.sha256);
+    let is_right = is_hash_of(hash, parts(token).unwrap_or_default().1);
+    let row = row.filter(|_| is_right).ok_or(AuthError::Invalid)?;
+    if row.expires_at != 0 && row.expires_at <= now {
+        return Err(AuthError::Expired);
+    }
+    Ok(Caller {
+        user: config
+            .users
+            .get(&row.user)
+            .ok_or(AuthError::Invalid)?
+            .clone(),
+        token_id: row.id.clone(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_needs_its_secret_its_time_and_its_path() {
+        let hash = |text: &str| Sha256::digest(text).to_vec();
+        let token = |id: &str, user: &str| ai::Token {
+            id: id.into(),
+            user: user.into(),
+            sha256: hash("se_cret"),
+            expires_at: 100,
+        };
+        let config = Config::new(ai::Config {
+            users: vec![ai::User {
+                name: "ann".into(),
+                ..ai::User::default()
+            }],
+            tokens: vec![token("a", "ann"), token("b", "gone")],
+            settings: Some(ai::Settings {
+                endpoint_tokens: [("stats".into(), hash("old"))].into(),
+                ..ai::Settings::default()
+            }),
+            ..ai::Config::default()
+        });
+        for (token, group, now, expected) in [
+            ("qsql_a_se_cret", None, 99, Ok("ann")),
+            ("qsql_a_se_cret", Some("stats"), 99, Ok("ann")),
+            ("qsql_a_se_cret", None, 100, Err(AuthError::Expired)),
+            ("qsql_a_secret", None, 100, Err(AuthError::Invalid)),
+            ("qsql_b_se_cret", None, 0, Err(AuthError::Invalid)),
+            ("qsql_c_se_cret", None, 0, Err(AuthError::Invalid)),
+            ("old", Some("stats"), 0, Ok("endpoint:stats")),
+            ("old", Some("query"), 0, Err(AuthError::Invalid)),
+            ("old", None, 0, Err(AuthError::Invalid)),
+            ("", Some("query"), 0, Err(AuthError::Invalid)),
+        ] {
+            let found = authenticate(&config, token, group, now);
+            let name = found.as_ref().map(|caller| caller.user.name());
+            assert_eq!(name.map_err(|error| *error), expected, "{token} {group:?}");
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The databases that a caller may read.
+
+use quorumsql_proto::ai;
+use serde_json::{Value, json};
+
+use super::reader;
+use crate::mcp::{Call, Output, Scope, Tool, ToolError};
+
+pub(super) const LIST_TARGETS: Tool = reader(
+    Scope::QueryMeta,
+    "list_targets",
+    "The databases that you may read, with their SQL dialect and limits. Start here.",
+    &[],
+    |call| Box::pin(list_targets(call)),
+);
+
+pub(in crate::mcp) const TOOLS: &[Tool] = &[LIST_TARGETS];
+
+async fn list_targets(call: &Call) -> Result<Output, ToolError> {
+    let checks = call.worker.accounts.checks();
+    let targets = call.config.targets_of(&call.user);
+    let targets: Vec<_> = targets
+        .map(|target| describe(call, target, &checks))
+        .collect();
+    let count = targets.len();
+    Ok(Output::data(json!({ "targets": targets })).rows(count, false))
+}
+
+fn describe(call: &Call, target: &ai::Target, checks: &[ai::TargetCheck]) -> Value {
+    let check = checks.iter().find(|check| check.target_id == target.id);
+    let reasons = [
+        Some(&target.skip_reason),
+        check.map(|check| &check.skip_reason),
+    ];
+    let reason = reasons
+        .into_iter()
+        .flatten()
+        .find(|reason| !reason.is_empty());
+    let user = &call.user.row;
+    let mut described = json!({
+        "target_id": target.id,
+        "protocol": match target.protocol() {
+            ai::Protocol::Mysql => "mysql",
+            ai::Protocol::Pgsql => "pgsql",
+        },
+        "server_version": call.worker.accounts.server_version(&target.id),
+        "description": target.description,
+        "database": target.default_schema,
+        "max_rows": target.max_rows.min(user.max_rows.unwrap_or(u64::MAX)),
+        "timeout_ms": target.timeout_ms.min(user.timeout_ms.unwrap_or(u64::MAX)),
+        "allow_explain": target.allow_explain,
+        "allow_discovery": target.allow_discovery,
+        "healthy": reason.is_none(),
+    });
+    if let Some(reason) = reason {
+        described["reason"] = reason.as_str().into();
+    }
+    described
+}
