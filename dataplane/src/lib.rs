@@ -37,6 +37,7 @@ mod notifiers;
 pub mod origin;
 pub(crate) mod pipeline;
 pub mod pool;
+pub mod private;
 pub mod probe;
 pub mod rules;
 pub(crate) mod session;

@@ -49,6 +49,9 @@ pub(crate) enum CliCommand {
     /// Started by a node: runs one statement of a stats account.
     #[command(hide = true)]
     StatsQuery,
+    /// Started by a node: serves MCP.
+    #[command(hide = true)]
+    AiWorker(crate::ai::child::WorkerArgs),
     /// Started by a node: kills a program of the scheduler when the node is gone.
     #[command(hide = true)]
     GuardProgram,
@@ -138,7 +141,7 @@ pub(crate) struct RunArgs {
     /// File that holds the process id while the node runs.
     #[arg(long, value_name = "FILE")]
     pub(crate) pid_file: Option<PathBuf>,
-    /// Takes the client listeners from `[listen]`, whatever `mysql-interfaces` and `pgsql-interfaces` say.
+    /// Takes the client listeners from `[listen]`, whatever the variables `*-interfaces` say.
     #[arg(long)]
     pub(crate) reset_interfaces: bool,
     /// Stops when the process that started it ends.

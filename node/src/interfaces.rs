@@ -20,12 +20,11 @@ use crate::handover::Sockets;
 /// Between two attempts to write the seed rows.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The client listeners of both protocols.
-pub(crate) struct Interfaces([Interface; 2]);
+/// The client listeners of MySQL, PostgreSQL and MCP.
+pub(crate) struct Interfaces([Interface; 3]);
 
 /// The client listeners of one protocol.
 struct Interface {
-    protocol: Protocol,
     /// The key in `[listen]`, which is also the prefix of the variable.
     key: &'static str,
     /// The value in `[listen]`; several addresses are separated by `;`.
@@ -39,18 +38,18 @@ struct Interface {
 impl Interfaces {
     /// With `reset`, `[listen]` counts as edited.
     pub(crate) fn new(config: &NodeConfig, reset: bool) -> Self {
-        let both = [
-            (Protocol::Mysql, "mysql", &config.listen.mysql),
-            (Protocol::Pgsql, "pgsql", &config.listen.pgsql),
+        let all = [
+            ("mysql", &config.listen.mysql),
+            ("pgsql", &config.listen.pgsql),
+            ("mcp", &config.listen.mcp),
         ];
-        Self(both.map(|(protocol, key, configured)| {
+        Self(all.map(|(key, configured)| {
             let record = config.node.data_dir.join(format!("listen-{key}"));
             let is_edited = fs::read_to_string(&record).is_ok_and(|last| {
                 last.strip_suffix('\n')
                     .is_some_and(|last| last != configured)
             });
             Interface {
-                protocol,
                 key,
                 configured: configured.clone(),
                 record,
@@ -73,8 +72,20 @@ impl Interfaces {
             drop(changes.wait_for(|_| node.runtime.unready().is_none()).await);
             self.announce(&node, &life);
         }
-        let [mysql, pgsql] = &self.0;
-        tokio::join!(mysql.reconcile(&node), pgsql.reconcile(&node));
+        let [mysql, pgsql, mcp] = &self.0;
+        // MCP gets no row before somebody sets one: the cluster may not know the variable yet.
+        let has_mcp_row = row(&node.runtime, &mcp.variable()).is_some();
+        tokio::join!(
+            mysql.reconcile(&node, true),
+            pgsql.reconcile(&node, true),
+            mcp.reconcile(&node, has_mcp_row)
+        );
+    }
+
+    /// The addresses of the MCP server, separated by `;`.
+    pub(crate) fn of_mcp(&self, runtime: &Runtime) -> String {
+        let [.., mcp] = &self.0;
+        mcp.addresses(runtime)
     }
 
     /// Opens the listeners of a node that is ready: after a pause, or in place of an old process.
@@ -91,14 +102,15 @@ impl Interfaces {
 
     fn announce(&self, node: &Operator, life: &Lifecycle) {
         life.enter(Stage::Serving);
-        let [mysql, pgsql] = self.0.each_ref().map(|one| one.addresses(&node.runtime));
+        let [mysql, pgsql, _] = self.0.each_ref().map(|one| one.addresses(&node.runtime));
         tracing::info!(mysql, pgsql, "in service");
     }
 
     fn listen(&self, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
         self.0
             .iter()
-            .try_for_each(|one| one.listen(node, sockets))
+            .zip([Protocol::Mysql, Protocol::Pgsql])
+            .try_for_each(|(one, protocol)| one.listen(protocol, node, sockets))
             .inspect_err(|_| node.dataplane.stop_listening())
     }
 }
@@ -118,7 +130,12 @@ impl Interface {
             .unwrap_or_else(|| self.configured.clone())
     }
 
-    fn listen(&self, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
+    fn listen(
+        &self,
+        protocol: Protocol,
+        node: &Operator,
+        sockets: &mut Sockets,
+    ) -> Result<(), String> {
         let list = self.addresses(&node.runtime);
         let conflict = self.conflict(&list);
         if let Some(conflict) = &conflict {
@@ -126,7 +143,7 @@ impl Interface {
         }
         for address in list.split(';').map(str::trim).filter(|one| !one.is_empty()) {
             node.dataplane
-                .listen_with(self.protocol, address, sockets.take(address))
+                .listen_with(protocol, address, sockets.take(address))
                 .map_err(|error| {
                     let origin = conflict.clone();
                     let origin = origin.unwrap_or_else(|| format!("see [listen] {}", self.key));
@@ -149,12 +166,12 @@ impl Interface {
     }
 
     /// Writes the row if `[listen]` is new or edited, and remembers `[listen]`.
-    async fn reconcile(&self, node: &Operator) {
-        if self.ruling_row(&node.runtime).is_none() {
+    async fn reconcile(&self, node: &Operator, wants_row: bool) {
+        if wants_row && self.ruling_row(&node.runtime).is_none() {
             seed(&node.consensus, &self.variable(), &self.configured).await;
             node.runtime.current().await;
-            self.is_edited.store(false, Ordering::Relaxed);
         }
+        self.is_edited.store(false, Ordering::Relaxed);
         // The line end tells a whole record from one that a crash has cut.
         if let Err(error) = fs::write(&self.record, format!("{}\n", self.configured)) {
             let path = self.record.display();

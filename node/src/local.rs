@@ -8,13 +8,14 @@ use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_host::programs::Programs;
 use quorumsql_host::telemetry::Telemetry;
+use quorumsql_proto::ai::{RuleQuestion, RuleStep};
 use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_runtime::LocalOverride;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
 use rusqlite::types::Value as SqlValue;
 
-use crate::scheduler;
+use crate::{ai, scheduler};
 
 /// Facts of this node for SQL.
 pub(crate) struct NodeFacts {
@@ -51,7 +52,18 @@ impl LocalTables for NodeFacts {
                 &self.programs,
             ));
         }
+        let mcp = &self.health.statistics.mcp;
+        warnings.extend(ai::load_warnings(
+            modules,
+            &self.health.runtime.effective().committed.mcp,
+            &self.operator.dataplane,
+            mcp,
+        ));
         warnings
+    }
+
+    fn explain_mcp_rules(&self, question: &RuleQuestion) -> Result<Vec<RuleStep>, String> {
+        ai::explain_rules(&self.health.runtime.effective().committed.mcp, question)
     }
 
     fn variables(&self) -> Vec<(String, String)> {

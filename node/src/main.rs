@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod admin_port;
+mod ai;
 mod cli;
 mod control_ports;
 mod handover;
@@ -78,6 +79,7 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         }
         CliCommand::CheckConfig(args) => process::control_runtime()?.block_on(check_config(&args)),
         CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),
+        CliCommand::AiWorker(args) => ai::child::run(&args),
         CliCommand::GuardProgram => programs::guard(),
         CliCommand::Version => {
             println!("quorumsql {BUILD}");

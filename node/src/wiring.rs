@@ -17,7 +17,7 @@ use quorumsql_host::telemetry::Telemetry;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::tls::Certificates;
-use quorumsql_runtime::{LocalOverrides, RowValidator, Runtime};
+use quorumsql_runtime::{LocalOverrides, Runtime};
 use quorumsql_stats::Statistics;
 use quorumsql_topology::Observations;
 use tokio::sync::watch;
@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 
 use crate::BUILD;
 use crate::admin_port;
+use crate::ai;
 use crate::cli::RunArgs;
 use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
 use crate::handover::{Predecessor, Sockets};
@@ -101,7 +102,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &life,
         &operator,
         &monitor,
-        statistics,
+        statistics.clone(),
         &mut sockets,
         &mut tasks,
     )?;
@@ -139,6 +140,16 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &mut sockets,
         &mut tasks,
     )?;
+    let parts = ai::Parts {
+        node: operator.clone(),
+        admin: admin.clone(),
+        statistics,
+        certificates: certificates.clone(),
+        interfaces: interfaces.clone(),
+        data_dir: std::path::absolute(&config.node.data_dir)?,
+        log_level: config.log.level.clone(),
+    };
+    tasks.spawn(ai::Supervisor::new(parts, &mut sockets).run());
     tasks.spawn(interfaces.clone().open(operator.clone(), life.clone()));
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
 
@@ -169,7 +180,7 @@ async fn start_consensus(
     config: &NodeConfig,
     telemetry: &Arc<Telemetry>,
 ) -> anyhow::Result<Consensus> {
-    let consensus = Consensus::start(raft_options(config), Arc::new(RowValidator)).await?;
+    let consensus = Consensus::start(raft_options(config), Arc::new(ai::NodeValidator)).await?;
     {
         let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
         tokio::spawn(async move { leave(&consensus, &telemetry).await });
@@ -288,6 +299,7 @@ fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
         ("pgsql-threads", &threads),
         ("mysql-interfaces", &config.listen.mysql),
         ("pgsql-interfaces", &config.listen.pgsql),
+        ("mcp-interfaces", &config.listen.mcp),
         ("admin-mysql_ifaces", &config.listen.admin_mysql),
         ("admin-pgsql_ifaces", &config.listen.admin_pgsql),
     ];

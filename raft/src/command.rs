@@ -176,6 +176,8 @@ pub enum Op {
         /// Wall clock of expiry, milliseconds since 1970.
         expires_ms: u64,
     },
+    /// Stores the hash of an MCP token, or revokes one.
+    McpToken(quorumsql_proto::log::McpToken),
     /// Brings what the members' build knows and the cluster does not have yet.
     FinalizeUpgrade {
         /// The feature level that the asked node's build knows; refused unless all members do.

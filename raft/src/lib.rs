@@ -36,6 +36,7 @@ pub mod handle;
 mod identity;
 mod log_store;
 mod machine;
+pub mod mcp_tokens;
 pub mod membership;
 mod network;
 mod proposer;

@@ -22,6 +22,7 @@ use crate::explain::{self, ExplainQuery, ExplainStep};
 use crate::fence::Fence;
 use crate::logins::ServerVersions;
 use crate::pool::WriteStall;
+use crate::private::{PrivateListener, Target};
 use crate::probe::Prober;
 use crate::stats::Stats;
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
@@ -122,6 +123,27 @@ impl DataPlane {
         let bound = acceptor.bound()?;
         self.plane.acceptors.lock().push(acceptor);
         Ok(bound)
+    }
+
+    /// Opens a [private listener](crate::private) on the Unix socket `path`. Its clients need no
+    /// password, so the socket must be in a directory that only this node's user can enter.
+    pub fn listen_privately(&self, protocol: Protocol, path: &str) -> io::Result<PrivateListener> {
+        if !path.starts_with('/') {
+            return Err(io::Error::other("a private listener is a Unix socket"));
+        }
+        let shared = Arc::clone(&self.plane.shared);
+        let _acceptor = Acceptor::start(path, None, move |accepted| {
+            // The other listeners report that there are no descriptors left.
+            if let Ok(socket) = accepted {
+                shared.hand_out_private(protocol, socket);
+            }
+        })?;
+        Ok(PrivateListener { _acceptor })
+    }
+
+    /// Replaces the targets of the private listeners. Sessions keep the one that they have.
+    pub fn set_targets(&self, targets: Vec<Target>) {
+        self.plane.shared.targets.set(targets);
     }
 
     /// The listening sockets with their addresses, for another process.

@@ -10,6 +10,7 @@
 
 pub(crate) mod cache;
 pub(crate) mod hints;
+mod private;
 pub(crate) mod reader;
 pub(crate) mod route;
 pub(crate) mod rules;
@@ -83,6 +84,11 @@ pub(crate) trait SessionFacts {
 
     /// The user, schema and addresses that rules match.
     fn origin(&self) -> &Arc<Origin>;
+
+    /// Whether it has come through a private listener.
+    fn is_private(&self) -> bool {
+        false
+    }
 
     /// The origin that the session will have, if the statement changes its schema.
     fn next_origin(&self, _facts: &KnownStatement) -> Option<Arc<Origin>> {
@@ -177,6 +183,10 @@ pub(crate) fn plan<S: SessionFacts>(
     });
     if let Some(local) = session.answer_before_rules(&facts) {
         let action = Action::Local(local);
+        return Plan { facts, action };
+    }
+    if session.is_private() {
+        let action = private::plan(context, config, session, sql, &facts);
         return Plan { facts, action };
     }
     let mut rules = rules::apply(context, side, session, sql, &facts);

@@ -20,6 +20,8 @@ pub struct KeyParts {
     pub capabilities: u64,
     /// Collation id of the handshake (MySQL). Only the server knows what a login with it gets.
     pub collation: u8,
+    /// The target of a private session; empty for others.
+    pub target: String,
 }
 
 /// Shared [`KeyParts`] with their hash. Take one per session from its pool, clone it freely. Two that share are equal at a glance.
@@ -64,6 +66,12 @@ impl PoolKey {
     /// User and database, by which a server knows who logs in.
     pub(super) fn account(&self) -> (String, String) {
         (self.parts().user.clone(), self.parts().database.clone())
+    }
+
+    /// Those whom a server's refusal concerns. A target has a password of its own, so its wrong one
+    /// says nothing about the user of the same name.
+    pub(super) fn credentials(&self) -> (String, (String, String)) {
+        (self.parts().target.clone(), self.account())
     }
 
     pub(crate) fn hash(&self) -> u64 {

@@ -39,7 +39,7 @@ pub struct ServerRow {
     present: AtomicBool,
     latency_us: AtomicU64,
     /// Users, with their databases, whom the server has refused: none of their connections from before is used until a login succeeds again.
-    refused: Mutex<HashSet<(String, String)>>,
+    refused: Mutex<HashSet<(String, (String, String))>>,
     has_refused: AtomicBool,
     handover: Mutex<Handover>,
     /// The handover is `Drained` or `Deposed`; read for each statement.
@@ -164,7 +164,7 @@ impl ServerRow {
 
     #[cold]
     fn has_refused_account(&self, key: &PoolKey) -> bool {
-        self.refused.lock().contains(&key.account())
+        self.refused.lock().contains(&key.credentials())
     }
 
     /// Notes how a login ended.
@@ -175,9 +175,9 @@ impl ServerRow {
                 refused.clear();
             }
             if is_refused {
-                refused.insert(key.account())
+                refused.insert(key.credentials())
             } else {
-                refused.remove(&key.account())
+                refused.remove(&key.credentials())
             };
             self.has_refused
                 .store(!refused.is_empty(), Ordering::Relaxed);

@@ -12,6 +12,8 @@ pub(crate) struct DefaultHostgroup {
     read_consistency: Cell<Option<ReadConsistency>>,
     /// Log index of the configuration in which it was looked up.
     index: Cell<u64>,
+    /// That of a private session: no user's row changes it, and no statement leaves it.
+    is_fixed: bool,
 }
 
 impl DefaultHostgroup {
@@ -21,7 +23,18 @@ impl DefaultHostgroup {
             hostgroup: Cell::new(user.default_hostgroup),
             read_consistency: Cell::new(user.read_consistency),
             index: Cell::new(0),
+            is_fixed: false,
         }
+    }
+
+    /// The same, fixed if the session is private.
+    pub(crate) fn fixed_if(self, is_fixed: bool) -> Self {
+        Self { is_fixed, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn is_fixed(&self) -> bool {
+        self.is_fixed
     }
 
     /// As `config` has it for the user called `name`.
@@ -33,6 +46,7 @@ impl DefaultHostgroup {
         name: &str,
     ) -> HostgroupId {
         if self.index.replace(config.index) != config.index
+            && !self.is_fixed
             && let Some(user) = config.side(protocol).users.get(name)
         {
             self.hostgroup.set(user.default_hostgroup);

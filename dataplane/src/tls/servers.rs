@@ -54,6 +54,14 @@ impl ServerTls {
         self.0.as_ref()
     }
 
+    /// How connections are protected.
+    #[must_use]
+    pub fn mode(&self) -> TlsMode {
+        self.0
+            .as_ref()
+            .map_or(TlsMode::Disable, |connector| connector.mode)
+    }
+
     /// Whether an authority vouches for the server at the other end of its TLS.
     pub(crate) fn verifies(&self) -> bool {
         self.0.as_ref().is_some_and(|connector| {

@@ -27,6 +27,7 @@ use crate::logins::{Hashing, Logins};
 use crate::notifiers::Notifiers;
 use crate::pipeline::hints::IgnoredKeys;
 use crate::pool::ServerRows;
+use crate::private::Targets;
 use crate::sharing::Databases;
 use crate::sharing::pins::PinCauses;
 use crate::stats::WorkerCells;
@@ -63,6 +64,7 @@ pub(crate) struct SharedState {
     pub(crate) caches: [Arc<QueryCache>; 2],
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
+    pub(crate) targets: Targets,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
     pub(crate) notifiers: Arc<Notifiers>,
@@ -164,6 +166,7 @@ impl SharedState {
             caches: Default::default(),
             limits: ClientLimits::default(),
             logins: Arc::default(),
+            targets: Targets::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
             notifiers: Arc::default(),
@@ -184,6 +187,15 @@ impl SharedState {
             let _ = seat
                 .inbox
                 .blocking_send(Message::Accept(protocol, socket, seat.take_place()));
+        }
+    }
+
+    /// As [`Self::hand_out`], for a client of a private listener.
+    pub(crate) fn hand_out_private(&self, protocol: Protocol, socket: OwnedFd) {
+        if let Some(seat) = self.seats.iter().min_by_key(|seat| seat.sessions()) {
+            let place = seat.take_place();
+            let work: Work = Box::new(move |ctx| accept(ctx, protocol, socket, place, true));
+            let _ended = seat.inbox.blocking_send(Message::Run(work));
         }
     }
 
@@ -246,7 +258,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
     loop {
         tokio::select! {
             message = messages.recv() => match message {
-                Some(Message::Accept(protocol, socket, place)) => accept(&ctx, protocol, socket, place),
+                Some(Message::Accept(protocol, socket, place)) => accept(&ctx, protocol, socket, place, false),
                 Some(Message::Run(work)) => {
                     let ctx = Rc::clone(&ctx);
                     // In a task, so that a panic ends the work and not the worker.
@@ -262,10 +274,17 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
 }
 
 /// Starts the session of a client.
-fn accept(ctx: &Rc<WorkerContext>, protocol: Protocol, socket: OwnedFd, place: SessionPlace) {
+fn accept(
+    ctx: &Rc<WorkerContext>,
+    protocol: Protocol,
+    socket: OwnedFd,
+    place: SessionPlace,
+    is_private: bool,
+) {
     match Link::new(socket, ctx.chunks().clone()) {
         Ok(link) => {
             let session = ctx.sessions().open(protocol, place);
+            session.is_private.set(is_private);
             if ctx.shared.drain().is_some() {
                 session.signal(Signal::Drain);
             }

@@ -92,6 +92,8 @@ pub struct SessionEntry {
     pub(crate) view: SessionView,
     /// Ends its statement for whoever has it (PostgreSQL).
     pub(crate) cancel_key: Cell<Option<[u8; 4]>>,
+    /// It has come through a private listener.
+    pub(crate) is_private: Cell<bool>,
 }
 
 impl SessionEntry {
@@ -107,6 +109,7 @@ impl SessionEntry {
             activity: RefCell::new((ticker.now(), None)),
             view: SessionView::default(),
             cancel_key: Cell::new(None),
+            is_private: Cell::new(false),
         }
     }
 

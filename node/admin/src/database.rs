@@ -49,6 +49,12 @@ impl AdminDatabase {
         )
         .through_grpc())
     }
+
+    /// A session for a tool of the MCP server. Its worker calls by gRPC, so secrets are masked.
+    pub(super) fn open_for_agent(&self, user: &str) -> Result<AdminSession, SqlError> {
+        let peer = std::net::Ipv4Addr::LOCALHOST.into();
+        self.open_grpc(format!("mcp:{user}"), Audience::Admin, peer)
+    }
 }
 
 impl Database for AdminDatabase {

@@ -7,6 +7,7 @@
 //! Reading order: `parse`, `session`, `read`, `tables`, `show`.
 #![forbid(unsafe_code)]
 
+mod agents;
 mod audit;
 mod catalog;
 mod complexity;
@@ -48,6 +49,7 @@ use quorumsql_sql::{Face, ServeOptions, SqlError, serve};
 use quorumsql_stats::audit::Audit;
 use tokio::net::TcpListener;
 
+pub use agents::Proposal;
 use context::Context;
 use database::AdminDatabase;
 pub use local::LocalTables;

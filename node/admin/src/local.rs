@@ -2,6 +2,7 @@
 
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_proto::ai::{RuleQuestion, RuleStep};
 use quorumsql_sql::Value;
 use quorumsql_stats::Statistics;
 
@@ -39,6 +40,15 @@ pub trait LocalTables: Send + Sync + 'static {
     /// What answers `FAILOVER …` and `SHOW FAILOVER …`.
     fn operator(&self) -> Option<&Operator> {
         None
+    }
+
+    /// What the MCP rules in force say of a call.
+    ///
+    /// # Errors
+    /// The question names something that does not exist.
+    fn explain_mcp_rules(&self, question: &RuleQuestion) -> Result<Vec<RuleStep>, String> {
+        let _ = question;
+        Err("this is no running node".into())
     }
 
     /// What takes `PROXYSQL PAUSE` and its relatives.

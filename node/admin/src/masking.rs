@@ -7,9 +7,10 @@ use quorumsql_sql::lexer::{Kind, tokens};
 use crate::error::{sql_error, sqlite_message};
 
 /// Names that say that a literal beside them may be a secret; so do the names of tables with secret columns.
-const SUSPECT: [&str; 5] = [
+const SUSPECT: [&str; 6] = [
     "password",
     "credentials",
+    "_endpoint_auth",
     "_users",
     "secret",
     "global_variables",

@@ -126,6 +126,7 @@ impl Layout {
                 grpc: at(GRPC),
                 peer: at(PEER),
                 http: at(HTTP),
+                mcp: at(6071),
                 allow_insecure: false,
             },
             cluster: ClusterSection {

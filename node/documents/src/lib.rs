@@ -178,7 +178,7 @@ pub(crate) fn is_loadable_variable(name: &str) -> bool {
 /// Whether each node has its own value of a variable, from its bootstrap file or its build.
 pub(crate) fn is_node_variable(name: &str) -> bool {
     name == "admin-version"
-        || ["-interfaces", "_ifaces", "-threads"]
+        || ["-interfaces", "_ifaces", "sql-threads"]
             .iter()
             .any(|end| name.ends_with(end))
 }

@@ -15,6 +15,7 @@ mod attributes;
 mod build;
 mod domains;
 mod jobs;
+pub mod mcp;
 mod narrowing;
 mod overrides;
 mod placement;
@@ -106,6 +107,8 @@ pub struct Runtime {
     pub overrides: LocalOverrides,
     /// While the old process of a restart drains: index of the failover state that it obeys.
     predecessor: Mutex<Option<u64>>,
+    /// The index of the configuration that the MCP server has; `None` = nobody waits for it.
+    mcp_live: Mutex<Option<u64>>,
 }
 
 impl Runtime {
@@ -127,6 +130,7 @@ impl Runtime {
             trouble: Mutex::default(),
             overrides,
             predecessor: Mutex::default(),
+            mcp_live: Mutex::default(),
         });
         let mut effective = Effective::default();
         let config = runtime.configure(&mut effective).unwrap_or_else(|error| {
@@ -245,8 +249,22 @@ impl Runtime {
         }
         // Only now: this is how the node acknowledges that a writer is closed, and how LOAD gets its answer.
         self.publish(effective);
-        self.consensus.runtime_live(config.index);
+        self.declare_live();
         Ok(())
+    }
+
+    /// Says which configuration the MCP server has. From the first call on, a change that concerns
+    /// MCP is not live before the server has it. Other changes never wait for it.
+    pub fn set_mcp_live(&self, index: u64) {
+        *self.mcp_live.lock() = Some(index);
+        self.declare_live();
+    }
+
+    fn declare_live(&self) {
+        let (mcp_live, effective) = (self.mcp_live.lock(), self.effective.load());
+        if mcp_live.is_none_or(|index| index >= effective.committed.mcp_index) {
+            self.consensus.runtime_live(effective.committed.index);
+        }
     }
 
     fn read<T>(

@@ -13,6 +13,7 @@ use rusqlite::types::ValueRef;
 use super::attributes::{self, AttributeRows};
 use super::domains::{self, Policies};
 use super::jobs::{self, Job};
+use super::mcp::Mcp;
 use super::rows::{self, ServerRow};
 use super::variables::{VariableMap, prefix};
 
@@ -60,6 +61,9 @@ pub struct Committed {
     pub domains: Arc<Vec<Domain>>,
     pub(super) policies: Policies,
     pub jobs: Vec<Job>,
+    pub mcp: Arc<Mcp>,
+    /// The value of `index` at which `mcp` was last found changed.
+    pub mcp_index: u64,
     /// This node's rows of `node_overrides`, also in `variables`.
     pub overrides: Vec<(String, String)>,
     /// By module: the log index that changed it last.
@@ -108,6 +112,12 @@ impl Committed {
         );
         let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?)
             .map_err(SourceError::Row)?;
+        let mcp = Mcp::read(&transaction, &variables)?;
+        let (mcp, mcp_index) = if mcp == *self.mcp {
+            (Arc::clone(&self.mcp), self.mcp_index)
+        } else {
+            (Arc::new(mcp), index)
+        };
         let committed = Self {
             index,
             revision,
@@ -117,6 +127,8 @@ impl Committed {
             domains,
             policies,
             jobs,
+            mcp,
+            mcp_index,
             overrides,
             indexes,
         };
@@ -236,7 +248,7 @@ fn node_overrides(
 }
 
 /// Those of the tables `names` that the cluster has: one that has not finalized an upgrade lacks the newest.
-fn existing_tables(
+pub(crate) fn existing_tables(
     connection: &Connection,
     names: &[&str],
 ) -> Result<Vec<TableRows>, rusqlite::Error> {

@@ -16,7 +16,7 @@ pub struct RowValidator;
 
 impl Validator for RowValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
-        let mut warnings = Vec::new();
+        let mut warnings = super::mcp::validate(tables)?;
         for table in tables {
             warnings.extend(super::unbuilt::check(table)?);
             warnings.extend(super::unbuilt::ignored_values(table));

@@ -49,6 +49,7 @@ pub fn global_variables(table: &TableRows) -> Result<(), String> {
             r#"must be JSON such as {"0.0.0.0:6033": "8.4.0"}"#,
         ));
     }
+    crate::mcp::check_variables(value).map_err(|(name, why)| refusal(name, &why))?;
     let admin = value("admin-admin_credentials");
     for (name, list) in [
         ("admin-admin_credentials", admin),

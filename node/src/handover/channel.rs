@@ -1,4 +1,5 @@
-//! Messages and descriptors between the old and the new process, over a socket pair that is the new one's standard input.
+//! Messages and descriptors between a process and its child, over a socket pair that is the child's
+//! standard input. The child is the node's successor, or its AI worker.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -20,11 +21,11 @@ const MAX_MESSAGE: usize = 128 * 1024;
 const DESCRIPTOR_SPACE: usize = rustix::cmsg_space!(ScmRights(253));
 
 /// One end. The socket keeps messages apart; `UnixStream` only tells when one has arrived.
-pub(super) struct Channel(UnixStream);
+pub(crate) struct Channel(UnixStream);
 
 impl Channel {
-    /// The old process's end, and the new one's standard input.
-    pub(super) fn pair() -> io::Result<(Self, OwnedFd)> {
+    /// The parent's end, and the child's standard input.
+    pub(crate) fn pair() -> io::Result<(Self, OwnedFd)> {
         let (ours, theirs) = socketpair(
             AddressFamily::UNIX,
             SocketType::SEQPACKET,
@@ -34,15 +35,15 @@ impl Channel {
         Ok((Self(UnixStream::from_std(ours.into())?), theirs))
     }
 
-    /// The new process's end.
-    pub(super) fn from_stdin() -> io::Result<Self> {
+    /// The child's end.
+    pub(crate) fn from_stdin() -> io::Result<Self> {
         Ok(Self(UnixStream::from_std(
             io::stdin().as_fd().try_clone_to_owned()?.into(),
         )?))
     }
 
     /// Never has to wait, because the two take turns.
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         message: &impl Serialize,
         descriptors: &[BorrowedFd<'_>],
@@ -62,7 +63,7 @@ impl Channel {
         sent.map(drop).context("it has ended")
     }
 
-    pub(super) async fn receive<T: DeserializeOwned>(
+    pub(crate) async fn receive<T: DeserializeOwned>(
         &self,
         limit: Duration,
     ) -> anyhow::Result<(T, Vec<OwnedFd>)> {

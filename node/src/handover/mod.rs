@@ -9,7 +9,7 @@
 //! ```
 //! To the cluster the two are one member. The messages pass between different builds: fields may be added, with defaults.
 
-mod channel;
+pub(crate) mod channel;
 mod predecessor;
 mod sockets;
 mod successor;
@@ -18,7 +18,11 @@ use quorumsql_failover::Renewal;
 use quorumsql_runtime::LocalOverride;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{predecessor::Predecessor, sockets::Sockets, successor::Successor};
+pub(crate) use self::{
+    predecessor::Predecessor,
+    sockets::{LentSockets, Sockets},
+    successor::Successor,
+};
 
 #[derive(Serialize, Deserialize)]
 struct Hello {

@@ -4,6 +4,12 @@ use std::collections::HashMap;
 use std::io;
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// The MCP listeners, which are opened and closed while the node runs.
+pub(crate) type LentSockets = Arc<Mutex<Vec<(String, OwnedFd)>>>;
 
 /// Those of this process. The data plane keeps the traffic ports' own.
 #[derive(Debug, Default)]
@@ -12,12 +18,22 @@ pub(crate) struct Sockets {
     pub(super) inherited: HashMap<String, OwnedFd>,
     /// Second descriptors of the admin and HTTP ports: they stay open while nobody accepts, and clients wait in the kernel.
     pub(super) kept: Vec<(String, OwnedFd)>,
+    pub(super) lent: LentSockets,
 }
 
 impl Sockets {
     /// The old process's socket for `address`.
     pub(crate) fn take(&mut self, address: &str) -> Option<OwnedFd> {
         self.inherited.remove(address)
+    }
+
+    /// The list of the MCP listeners, with the old process's sockets for `addresses` in it.
+    pub(crate) fn lend(&mut self, addresses: &[String]) -> LentSockets {
+        let inherited = addresses
+            .iter()
+            .filter_map(|one| self.inherited.remove_entry(one));
+        self.lent.lock().extend(inherited);
+        Arc::clone(&self.lent)
     }
 
     /// A listener that does not block: the old process's, or a new one.

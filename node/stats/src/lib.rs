@@ -13,6 +13,7 @@ pub mod checksums;
 pub mod figures;
 pub mod history;
 mod masking;
+pub mod mcp;
 pub mod members;
 mod processes;
 pub mod sampler;
@@ -56,6 +57,8 @@ pub struct Statistics {
     pub dumps: Dumps,
     /// Logins and commands on this node. Other members ask for them; stats accounts do not see them.
     pub audit: Audit,
+    /// Calls of the MCP server.
+    pub mcp: mcp::McpStats,
 }
 
 impl Statistics {
@@ -81,6 +84,7 @@ impl Statistics {
             history,
             dumps: Dumps::new(data_dir),
             audit: Audit::default(),
+            mcp: mcp::McpStats::default(),
         });
         statistics.answer_members();
         statistics

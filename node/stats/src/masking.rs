@@ -12,6 +12,14 @@ const MAYBE_CUT: usize = 500;
 impl StatsTable {
     /// Masks what a stats account must not read in `rows` of this table.
     pub fn mask(&self, rows: &mut [Vec<Value>]) {
+        if self.name == "stats_mcp_audit" {
+            let at = self
+                .columns
+                .split(" , ")
+                .position(|one| one.starts_with("args "));
+            let arguments = rows.iter_mut().filter_map(|row| row.get_mut(at?));
+            arguments.for_each(|value| *value = Value::Text(String::new()));
+        }
         if !self.name.trim_end_matches("_reset").ends_with("sql_errors") {
             return;
         }

@@ -105,6 +105,7 @@ fn op_to(op: &Op) -> PbOp {
             voter: *voter,
             expires_ms: *expires_ms,
         }),
+        Op::McpToken(token) => PbOp::McpToken(prost::Message::encode_to_vec(token).into()),
         Op::FinalizeUpgrade { level } => PbOp::FinalizeUpgrade(*level),
         Op::ChangeNode { node_id, change } => PbOp::ChangeNode(pb::ChangeNode {
             node_id: *node_id,
@@ -150,6 +151,9 @@ fn op_from(op: PbOp) -> Result<Op, Malformed> {
             voter: token.voter,
             expires_ms: token.expires_ms,
         },
+        PbOp::McpToken(token) => {
+            Op::McpToken(prost::Message::decode(token).map_err(|_| Malformed("MCP token"))?)
+        }
         PbOp::FinalizeUpgrade(level) => Op::FinalizeUpgrade { level },
         PbOp::ChangeNode(pb::ChangeNode { node_id, change }) => Op::ChangeNode {
             node_id,

@@ -71,6 +71,7 @@ impl What {
                     expires_ms,
                 })))
             }
+            Op::McpToken(token) => Self::Op(Box::new(pb::log_entry::Op::McpToken(token))),
             Op::FinalizeUpgrade { level } => {
                 let added = Schema::at(level)
                     .variables

@@ -13,8 +13,8 @@ use super::hash::{self, HashKey, TableHash};
 use super::result::ApplyResult;
 use super::schema::Meta;
 use super::{
-    ApplyOutcome, StorageError, audit, change, failover, feeds, layer_copy, nodes, parts, requests,
-    row_versions, transaction, upgrade,
+    ApplyOutcome, StorageError, audit, change, failover, feeds, layer_copy, mcp_tokens, nodes,
+    parts, requests, row_versions, transaction, upgrade,
 };
 use crate::tables::{Schema, newest_level};
 
@@ -96,6 +96,7 @@ pub(crate) fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,
         Op::LockAcquire(_) | Op::Decision(_) => crate::failover::LEVEL,
         Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_) => crate::feeds::LEVEL,
+        Op::McpToken(_) => crate::mcp_tokens::LEVEL,
     }
 }
 
@@ -154,6 +155,7 @@ pub(crate) fn apply_entry(
         }
         if context.meta.runtime_index == index {
             failover::follow_configuration(&mut context)?;
+            mcp_tokens::follow_users(&context)?;
         }
         if context.meta.failover_index != before.failover_index {
             context
@@ -216,6 +218,7 @@ fn operate(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
         Some(Op::NodeRemove(op)) => nodes::remove(context, op),
         Some(Op::NodeOverride(op)) => nodes::set_override(context, op),
         Some(Op::JoinToken(op)) => nodes::add_token(context, op),
+        Some(Op::McpToken(op)) => mcp_tokens::apply(context, op),
         Some(Op::FeatureLevel(op)) => Ok(upgrade::raise_level(context, op)),
         Some(Op::Migrate(op)) => upgrade::migrate(context, op),
         Some(Op::LockAcquire(op)) => failover::acquire_locks(context, op),

@@ -79,6 +79,10 @@ fn statement(entry: &pb::LogEntry, op: &Op) -> String {
             "create a join token for a {}",
             if token.voter { "voter" } else { "learner" }
         ),
+        Op::McpToken(pb::McpToken { id, grant }) => match grant {
+            Some(grant) => format!("create MCP token {id} for {}", grant.user),
+            None => format!("revoke MCP token {id}"),
+        },
         Op::NodeAlloc(node) => format!("add member {}", node.name),
         Op::NodeUpsert(pb::NodeUpsert {
             node_id,

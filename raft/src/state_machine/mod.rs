@@ -16,6 +16,7 @@ mod feeds;
 mod hash;
 mod history;
 mod layer_copy;
+mod mcp_tokens;
 mod member_rows;
 mod nodes;
 mod omission;

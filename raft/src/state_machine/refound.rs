@@ -22,7 +22,7 @@ pub(crate) struct ClusterSeed {
     pub(crate) entry: pb::LogEntry,
 }
 
-/// Rewrites a file that nobody has open. Configuration, history and failover's roles stay; members and join tokens go.
+/// Rewrites a file that nobody has open. Configuration, history and failover's roles stay; members and tokens go.
 pub(crate) fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
     let ClusterSeed {
         cluster_id,
@@ -56,6 +56,10 @@ pub(crate) fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError
             [],
         )?;
         hash::renew_failover(&transaction)?;
+    }
+    if meta.schema_version >= crate::mcp_tokens::LEVEL {
+        // This state may lack revocations that the former cluster has made.
+        transaction.execute("UPDATE mcp_tokens SET active = 0", [])?;
     }
     let term = meta.last_term;
     let mut context = Context {

@@ -8,7 +8,7 @@ use crate::failover;
 use crate::tables::{Schema, TableDescription, newest_level};
 
 /// Tables besides the admin tables, by the schema version that brought them or changed them. What has landed never changes.
-static INTERNAL: [(u32, &str); 4] = [
+static INTERNAL: [(u32, &str); 5] = [
     (
         2,
         r#"
@@ -91,6 +91,14 @@ CREATE INDEX config_audit_by_index ON config_audit (log_index);
 "#,
     ),
     (crate::feeds::LEVEL, crate::feeds::TABLES),
+    (
+        crate::mcp_tokens::LEVEL,
+        r#"
+CREATE TABLE mcp_tokens (
+    token_id TEXT PRIMARY KEY, user_name TEXT NOT NULL, sha256 BLOB NOT NULL, created_at INTEGER NOT NULL, expires_at INTEGER NOT NULL,
+    active INTEGER NOT NULL, comment TEXT NOT NULL, author TEXT NOT NULL) WITHOUT ROWID;
+"#,
+    ),
 ];
 
 pub(crate) const LAYERS: [Layer; 3] = [Layer::Memory, Layer::Runtime, Layer::Disk];

@@ -13,6 +13,7 @@ mod failover;
 mod firewall;
 mod global_variables;
 mod hostgroup_attributes;
+mod mcp;
 #[cfg(debug_assertions)]
 mod next_level;
 mod query_rules;
@@ -69,7 +70,7 @@ const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDes
 }
 
 /// All modules, in the order in which `LOAD ALL` takes them; a cluster has those of which it has tables and variables.
-static MODULES: [ModuleDescription; 17] = [
+static MODULES: [ModuleDescription; 22] = [
     module(
         "MYSQL SERVERS",
         &[
@@ -126,14 +127,26 @@ static MODULES: [ModuleDescription; 17] = [
     module("SCHEDULER", &["scheduler"]),
     module("RESTAPI", &["restapi_routes"]),
     module("COREDUMP", &["coredump_filters"]),
+    module(
+        "MCP PROFILES",
+        &["mcp_auth_profiles", "mcp_target_profiles"],
+    ),
+    module("MCP USERS", &["mcp_users"]),
+    module("MCP QUERY RULES", &["mcp_query_rules"]),
+    variables_module("MCP VARIABLES", "mcp-"),
+    variables_module("GENAI VARIABLES", "genai-"),
 ];
 
 /// All tables.
-static TABLES: [&TableDescription; 32] = [
+static TABLES: [&TableDescription; 36] = [
     &common::COREDUMP_FILTERS,
     &failover::FAILOVER_DOMAINS,
     &failover::FAILOVER_SERVERS,
     &global_variables::GLOBAL_VARIABLES,
+    &mcp::MCP_AUTH_PROFILES,
+    &mcp::MCP_QUERY_RULES,
+    &mcp::MCP_TARGET_PROFILES,
+    &mcp::MCP_USERS,
     &cluster_hostgroups::MYSQL_AWS_AURORA_HOSTGROUPS,
     &firewall::MYSQL_FIREWALL_WHITELIST_RULES,
     &firewall::MYSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS,

@@ -118,7 +118,9 @@ pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
 /// Whether history, logs and errors must not show the value.
 #[must_use]
 pub fn is_secret_variable(name: &str) -> bool {
-    name.ends_with("_credentials") || name.ends_with("_password")
+    ["_credentials", "_password", "_endpoint_auth"]
+        .iter()
+        .any(|end| name.ends_with(end))
 }
 
 /// One place to listen at; an empty one between two signs is passed over.

@@ -120,6 +120,9 @@ impl MysqlSession {
                 let name = String::from_utf8_lossy(name).into_owned();
                 self.init_db(request, name)
             }
+            Command::SetOption(_) | Command::ChangeUser(_) if self.default_hostgroup.is_fixed() => {
+                self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command")
+            }
             Command::SetOption(option) if option <= 1 => {
                 self.state.settings.multi_statements = option == 0;
                 self.send_eof(sequence)

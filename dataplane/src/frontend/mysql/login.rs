@@ -53,7 +53,8 @@ struct ClientLogin {
 impl ClientLogin {
     async fn run(mut self) -> Option<Box<MysqlSession>> {
         let variables = Arc::clone(&self.config.side(Protocol::Mysql).variables);
-        let offered = if variables.default_authentication_plugin == CACHING_SHA2 {
+        let is_private = self.session.is_private.get();
+        let offered = if variables.default_authentication_plugin == CACHING_SHA2 && !is_private {
             CACHING_SHA2
         } else {
             NATIVE
@@ -84,6 +85,10 @@ impl ClientLogin {
         response.capabilities = response.capabilities & profile.capabilities;
         if response.charset == 0 {
             response.charset = profile.collation;
+        }
+        if is_private {
+            let sequence = wire.sequence;
+            return self.admit_private(response, sequence, profile.status);
         }
         let account = self.config.account(
             Protocol::Mysql,
@@ -123,6 +128,66 @@ impl ClientLogin {
             },
         );
         let mut client = self.into_client(&response, identity, proof, profile.status);
+        send_packets(&mut client.link, sequence, |packets| {
+            packets.packet(|out| ok.encode(0, out))
+        });
+        Some(client)
+    }
+
+    /// Lets a client of the private listener in as the target that it names.
+    #[cold]
+    fn admit_private(
+        mut self,
+        mut response: HandshakeResponse<'_>,
+        sequence: u8,
+        status: Status,
+    ) -> Option<Box<MysqlSession>> {
+        let mut wire = LoginWire {
+            link: &mut self.link,
+            sequence,
+            ctx: &self.ctx,
+        };
+        let shared = self.ctx.shared();
+        let id = String::from_utf8_lossy(response.user);
+        let target = match shared.targets.get(Protocol::Mysql, &id) {
+            Ok(target) => target,
+            Err(text) => return wire.refuse(error_code::ACCESS_DENIED, &text),
+        };
+        let max = self.config.variables(Protocol::Mysql).max_connections;
+        let places = shared
+            .limits
+            .client(Protocol::Mysql, max)
+            .zip(
+                shared
+                    .limits
+                    .user(Protocol::Mysql, &target.limit_name(), u32::MAX),
+            );
+        let Some((_place, user_place)) = places else {
+            return wire.refuse(error_code::CON_COUNT, "Too many connections");
+        };
+        let identity = MysqlIdentity {
+            _place,
+            user_place,
+            user: target.user(),
+        };
+        let proof = match target.password.as_bytes() {
+            [] => Proof::Empty,
+            clear => Proof::Clear(clear.to_vec().into()),
+        };
+        response.capabilities = response
+            .capabilities
+            .without(Capabilities::MULTI_STATEMENTS);
+        response.schema = response.schema.filter(|schema| !schema.is_empty());
+        let mut client = self.into_client(&response, identity, proof, status);
+        client.default_hostgroup = DefaultHostgroup::new(&client.identity.user).fixed_if(true);
+        client.key = client.pool.key(KeyParts {
+            target: target.id.clone(),
+            ..client.key.parts().clone()
+        });
+        let ok = OkPacket {
+            status,
+            ..OkPacket::default()
+        };
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });

@@ -113,6 +113,7 @@ impl MysqlSession {
         if unit.pin.is_some()
             && !self.state.affinity.hard()
             && side.variables.routing_guard != GuardMode::Off
+            && !self.default_hostgroup.is_fixed()
         {
             let writer = side.writer_of(unit.hostgroup);
             unit.move_to_writer(writer);
@@ -202,7 +203,8 @@ impl MysqlSession {
         }
         let side = &unit.config.mysql;
         let is_on_reader = side.writer_of(server.hostgroup()) != server.hostgroup()
-            && side.variables.routing_guard != GuardMode::Off;
+            && side.variables.routing_guard != GuardMode::Off
+            && !self.default_hostgroup.is_fixed();
         if !is_on_reader || unit.traits.class != StatementClass::Read || unit.traits.tells_all() {
             return true;
         }

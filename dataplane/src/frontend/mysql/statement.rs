@@ -248,7 +248,8 @@ impl MysqlSession {
         let held = self.held.as_ref().map(|held| held.hostgroup());
         let hostgroup = match facts.command.as_deref() {
             Some(MysqlCommand::Use(schema))
-                if !self.state.affinity.hard() || self.state.affinity.is_only_hidden() =>
+                if (!self.state.affinity.hard() || self.state.affinity.is_only_hidden())
+                    && !self.default_hostgroup.is_fixed() =>
             {
                 let origin = self.ctx.origin_in(&self.state.origin, schema);
                 destination_for(&config.mysql, &origin, b"", &facts)
@@ -307,6 +308,11 @@ impl SessionFacts for Sender<'_> {
 
     fn origin(&self) -> &Arc<Origin> {
         self.origin
+    }
+
+    #[inline]
+    fn is_private(&self) -> bool {
+        self.session.default_hostgroup.is_fixed()
     }
 
     #[inline]

@@ -24,6 +24,7 @@ use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::KeyParts;
+use crate::private::Target;
 use crate::session::DefaultHostgroup;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 use crate::sharing::Lookup;
@@ -122,7 +123,7 @@ async fn dialogue(
     let Some((packet, tls)) = first_packets(link, ctx).await? else {
         return Ok(None);
     };
-    let parameters = packet.parameters().map_err(|error| error.error_fields())?;
+    let mut parameters = packet.parameters().map_err(|error| error.error_fields())?;
     let mut out = Vec::with_capacity(1024);
     let (minor, tell) = packet.negotiate(&parameters);
     if tell {
@@ -138,7 +139,11 @@ async fn dialogue(
         return Err(shutdown().into());
     }
     let worker = ctx.extension(|_| Rc::<PgWorker>::default());
-    let user = authenticate(link, ctx, &worker, &parameters, tls.as_deref(), &mut out).await?;
+    let target = private_target(session, ctx, &mut parameters)?;
+    let user = match &target {
+        Some(target) => target.user(),
+        None => authenticate(link, ctx, &worker, &parameters, tls.as_deref(), &mut out).await?,
+    };
     if user.require_tls && tls.is_none() {
         let text = format!(
             "ProxySQL Error: Access denied for user '{}' (using password: YES). SSL is required",
@@ -147,7 +152,8 @@ async fn dialogue(
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     // Not before the password is right: strangers would keep users out.
-    let places = take_places(ctx, &user)?;
+    let limit_name = target.as_ref().map(|target| target.limit_name());
+    let places = take_places(ctx, &user, limit_name.as_ref().unwrap_or(&user.name))?;
 
     let StartupParameters {
         user: name,
@@ -166,6 +172,9 @@ async fn dialogue(
             user: name,
             database,
             startup: start.opening(),
+            target: target
+                .as_ref()
+                .map_or_else(String::new, |target| target.id.clone()),
             ..KeyParts::default()
         }),
         pool,
@@ -175,7 +184,7 @@ async fn dialogue(
             ..Login::default()
         },
         origin,
-        default_hostgroup: DefaultHostgroup::new(&user),
+        default_hostgroup: DefaultHostgroup::new(&user).fixed_if(target.is_some()),
         start,
         has_legacy_strings: false,
         sharing: Lookup::new(user.sharing),
@@ -208,8 +217,34 @@ async fn dialogue(
     Ok(Some(identity))
 }
 
-/// Counts the client against the limits of the node and of its user.
-fn take_places(ctx: &WorkerContext, user: &User) -> Result<(Permit, Permit), ErrorFields> {
+/// The target that a client of the private listener names. Its account replaces the client's words.
+fn private_target(
+    session: &SessionGuard,
+    ctx: &WorkerContext,
+    parameters: &mut StartupParameters,
+) -> Result<Option<Arc<Target>>, ErrorFields> {
+    if !session.is_private.get() {
+        return Ok(None);
+    }
+    let target = ctx.shared().targets.get(Protocol::Pgsql, &parameters.user);
+    let target = target
+        .map_err(|text| ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text))?;
+    // A client that names no database has asked for that of its own name.
+    if parameters.database == parameters.user {
+        let default = [&target.default_schema, &target.username];
+        let database = default.into_iter().find(|name| !name.is_empty());
+        parameters.database = database.cloned().unwrap_or_default();
+    }
+    parameters.user.clone_from(&target.username);
+    Ok(Some(target))
+}
+
+/// Counts the client against the limits of the node and, under `name`, of its user.
+fn take_places(
+    ctx: &WorkerContext,
+    user: &User,
+    name: &str,
+) -> Result<(Permit, Permit), ErrorFields> {
     let (max, stats) = (variables(ctx).max_connections, ctx.stats(Protocol::Pgsql));
     let place = ctx
         .shared()
@@ -224,7 +259,7 @@ fn take_places(ctx: &WorkerContext, user: &User) -> Result<(Permit, Permit), Err
     let user_place = ctx
         .shared()
         .limits
-        .user(Protocol::Pgsql, &user.name, user.max_connections);
+        .user(Protocol::Pgsql, name, user.max_connections);
     let user_place = user_place.ok_or_else(|| {
         too_many(
             &stats.denied_user_limit,

@@ -136,6 +136,7 @@ impl PgsqlSession {
         if unit.pin.is_some()
             && self.server.is_none()
             && config.pgsql.variables.routing_guard != GuardMode::Off
+            && !self.identity.default_hostgroup.is_fixed()
         {
             unit.move_to_writer(config.pgsql.writer_of(unit.hostgroup));
         }

@@ -135,6 +135,11 @@ impl SessionFacts for Sender<'_> {
     }
 
     #[inline]
+    fn is_private(&self) -> bool {
+        self.session.identity.default_hostgroup.is_fixed()
+    }
+
+    #[inline]
     fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
         match self.sent_as {
             // Its messages are judged one by one as they are sent.

@@ -27,6 +27,9 @@ const SYNTAX: &str = "EXPLAIN [MYSQL | PGSQL] RULES '<statement>' [USER 'u'] [SC
 /// `cursor` stands on EXPLAIN. `None` = it is SQLite's.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     cursor.next();
+    if cursor.accept_all(&["MCP", "RULES"]) {
+        return Some(super::mcp::explain(cursor));
+    }
     let mut command = ExplainCommand::default();
     if cursor.accept_all(&["MYSQL", "RULES"]) {
         command.protocol = Some(Protocol::Mysql);
@@ -58,7 +61,7 @@ fn options(cursor: &mut Cursor<'_>, mut command: ExplainCommand) -> Option<Expla
 }
 
 /// A text in quotes, or a plain name.
-fn text(cursor: &mut Cursor<'_>) -> Option<String> {
+pub(super) fn text(cursor: &mut Cursor<'_>) -> Option<String> {
     let token = cursor.next()?;
     matches!(
         token.kind,

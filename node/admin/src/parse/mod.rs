@@ -7,6 +7,7 @@ mod explain;
 mod failover;
 mod files;
 mod layers;
+mod mcp;
 mod node;
 mod set;
 mod show;
@@ -22,6 +23,7 @@ pub(crate) use explain::ExplainCommand;
 pub(crate) use failover::{FailoverCommand, Subject};
 pub(crate) use files::{FileCommand, ImportCommand};
 pub(crate) use layers::CopyCommand;
+pub(crate) use mcp::McpCommand;
 pub(crate) use node::NodeCommand;
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
@@ -61,6 +63,8 @@ pub(crate) enum Command {
     ExplainRules(Box<ExplainCommand>),
     /// FAILOVER and SHOW FAILOVER.
     Failover(FailoverCommand),
+    /// `MCP …` and EXPLAIN MCP RULES.
+    Mcp(McpCommand),
     /// CHECKSUM, LOGENTRY and their like.
     Tool(ToolCommand),
     /// What acts on this node alone.
@@ -131,6 +135,7 @@ pub(crate) fn parse(sql: &str) -> Command {
         "LOAD" | "SAVE" => layers::parse(&mut cursor),
         "SET" => set::parse(&mut cursor),
         "RESET" | "DISCARD" | "DEALLOCATE" | "LOCK" | "UNLOCK" => Command::Ignored,
+        "MCP" => mcp::parse(&mut cursor),
         "FAILOVER" => failover::parse(&mut cursor),
         "SHOW" | "DESCRIBE" | "DESC" => show::parse(&mut cursor),
         "ROLLBACK" if found.get(1).is_some_and(|token| token.is("CONFIG")) => {

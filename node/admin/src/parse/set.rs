@@ -210,6 +210,8 @@ fn is_ours(name: &str) -> bool {
         "pgsql-",
         "admin-",
         "failover-",
+        "mcp-",
+        "genai-",
         "ldap-",
         "sqliteserver-",
         "clickhouse-",

@@ -8,12 +8,12 @@ const INTRODUCTION: &str = "\
 # Variables
 
 Variables are the rows of `global_variables`, under ProxySQL's names. Set one with `SET name = value`, \
-then run `LOAD MYSQL VARIABLES TO RUNTIME` (or `PGSQL`, `ADMIN`, `FAILOVER`). \
+then run `LOAD MYSQL VARIABLES TO RUNTIME` (or `PGSQL`, `ADMIN`, `FAILOVER`, `MCP`, `GENAI`). \
 The value applies to the whole cluster; limits count per node. See [admin.md](admin.md).
 
 | Status | Meaning |
 |---|---|
-| In force: [admin](#admin-variables), [MySQL](#mysql-variables), [PostgreSQL](#postgresql-variables), [failover](#failover-variables) | The variable works as described. |
+| In force: [admin](#admin-variables), [MySQL](#mysql-variables), [PostgreSQL](#postgresql-variables), [failover](#failover-variables), [MCP](#mcp-variables), [GenAI](#genai-variables) | The variable works as described. |
 | [Not built](#not-built) | quorumsql lacks the feature, or the setting for it. |
 | [No meaning here](#no-meaning-here) | The variable tunes ProxySQL's internals, is obsolete, or does not apply to its protocol. |
 
@@ -31,11 +31,13 @@ The [bootstrap file](bootstrap.md#listen) replaces `admin-*_ifaces` and `admin-r
 
 ";
 
-const IN_FORCE: [(&str, &str); 4] = [
+const IN_FORCE: [(&str, &str); 6] = [
     ("Admin", "admin-"),
     ("MySQL", "mysql-"),
     ("PostgreSQL", "pgsql-"),
     ("Failover", "failover-"),
+    ("MCP", "mcp-"),
+    ("GenAI", "genai-"),
 ];
 
 pub(super) fn page() -> String {

@@ -9,7 +9,7 @@ use rusqlite::types::Value;
 
 use super::AdminSession;
 use crate::masking;
-use crate::parse::{Command, FailoverCommand};
+use crate::parse::{Command, FailoverCommand, McpCommand};
 use crate::progress::RunningChange;
 
 /// What a statement can change.
@@ -28,6 +28,7 @@ fn scope(command: &Command) -> StatementScope {
         | Command::Show(_)
         | Command::ShowConfig(_)
         | Command::ExplainRules(_)
+        | Command::Mcp(McpCommand::Explain(_))
         | Command::DollarProbe => StatementScope::Nothing,
         Command::Empty
         | Command::Ignored
@@ -41,10 +42,16 @@ fn scope(command: &Command) -> StatementScope {
         Command::Write { .. }
         | Command::Set(_)
         | Command::Copy(_)
+        | Command::Mcp(McpCommand::CreateToken { .. } | McpCommand::RevokeToken(_))
         | Command::Transaction(_)
         | Command::RollbackConfig(..) => StatementScope::Tables,
         _ => StatementScope::Node,
     }
+}
+
+/// Whether a command changes nothing.
+pub(crate) fn only_reads(command: &Command) -> bool {
+    scope(command) == StatementScope::Nothing
 }
 
 impl AdminSession {

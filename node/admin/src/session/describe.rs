@@ -45,6 +45,9 @@ impl AdminSession {
             Command::Tool(command) if !command.columns().is_empty() => {
                 Ok(text_columns(command.columns()))
             }
+            Command::Mcp(command) if !command.columns().is_empty() => {
+                Ok(text_columns(command.columns()))
+            }
             Command::ShowConfig(command) => Ok(text_columns(show_config::columns(&command))),
             Command::Copy(CopyCommand { dry_run: true, .. })
             | Command::RollbackConfig(_, CopyCommand { dry_run: true, .. }) => {

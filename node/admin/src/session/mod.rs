@@ -5,6 +5,7 @@ mod change_set;
 mod describe;
 mod documents;
 mod files;
+mod mcp;
 mod node;
 mod partial;
 mod reads;
@@ -36,6 +37,7 @@ use super::read::Audience;
 use super::secrets::Secrets;
 use super::variables::value_or_default;
 use super::{complexity, failover, mistakes, rewrite};
+pub(crate) use audit::only_reads;
 pub use change_set::ChangeSet;
 pub use documents::{CommitReport, ConfigError, StagedEdits};
 use transaction::Transaction;
@@ -155,6 +157,7 @@ impl AdminSession {
                 .map_err(handler_error)
             }
             Command::Failover(command) => self.failover(command).await.map(StatementResult::Rows),
+            Command::Mcp(command) => self.mcp(command).await,
             Command::Stats(command) => self.stats_command(command).await.map(done),
             Command::Shutdown => {
                 tracing::warn!(user = %self.login.user, client = %self.login.peer, "shutdown asked for on the admin port");

@@ -44,7 +44,10 @@ impl AdminSession {
                 ));
             }
             SetCommand::Variable { name, value }
-                if matches!(name.as_str(), "mysql-interfaces" | "pgsql-interfaces") =>
+                if matches!(
+                    name.as_str(),
+                    "mysql-interfaces" | "pgsql-interfaces" | "mcp-interfaces"
+                ) =>
             {
                 let node_id = self.context.consensus.identity().node_id;
                 return self.set_override(node_id, name, Some(value)).await;

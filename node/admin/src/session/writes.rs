@@ -32,6 +32,11 @@ impl AdminSession {
                 "node_overrides is written by SET NODE n name=value and SET NODE n name=DEFAULT",
             ));
         }
+        if target.is_some_and(|(_, name)| name == "mcp_user_tokens") {
+            return Err(handler_error(
+                "mcp_user_tokens is written by MCP TOKEN CREATE FOR 'user' and MCP TOKEN REVOKE 'token_id'",
+            ));
+        }
         let client = self.query("", &[]).client;
         let evaluated =
             rewrite::evaluate_functions(sql, &client).map_err(|error| engine_error(&error))?;

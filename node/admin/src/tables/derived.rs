@@ -26,8 +26,9 @@ const COLLATIONS: DerivedTable = DerivedTable {
     rows: |_, _| Ok(collations()),
 };
 
-pub(super) static TABLES: [DerivedTable; 6] = [
+pub(super) static TABLES: [DerivedTable; 7] = [
     COLLATIONS,
+    super::mcp::TOKENS,
     DerivedTable {
         place: TableSchema::Disk,
         ..COLLATIONS

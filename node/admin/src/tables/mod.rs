@@ -4,6 +4,7 @@
 //! in-memory schema of the reading connection, filled only if the statement names them.
 
 mod derived;
+mod mcp;
 mod runtime;
 
 use quorumsql_raft::tables::{Schema, TableDescription};
@@ -139,6 +140,11 @@ impl VirtualTable {
                 .columns
                 .iter()
                 .map(|column| format!("{} {}", column.name, column.kind))
+                .chain(
+                    self.state_columns()
+                        .iter()
+                        .map(|column| (*column).to_owned()),
+                )
                 .collect::<Vec<_>>()
                 .join(", "),
             Source::Stats(table) => table.columns.to_owned(),
@@ -154,6 +160,14 @@ impl VirtualTable {
         Ok(())
     }
 
+    /// The columns that it has behind those of its stored table.
+    fn state_columns(&self) -> &'static [&'static str] {
+        match self.source {
+            Source::Runtime(table) => mcp::state_columns(table),
+            _ => &[],
+        }
+    }
+
     /// Fills it.
     ///
     /// # Errors
@@ -167,7 +181,9 @@ impl VirtualTable {
         let target = format!("{}.{}", self.place.schema(), self.name);
         match self.source {
             Source::Runtime(table) => {
-                self.insert(connection, runtime::rows(context, connection, table)?)
+                let mut rows = runtime::rows(context, connection, table)?;
+                mcp::add_states(context, table, &mut rows);
+                self.insert(connection, rows)
             }
             Source::Disk(table) => Ok(connection.execute_batch(&format!(
                 "INSERT INTO {target} SELECT {} FROM main.disk_{}",
@@ -237,7 +253,13 @@ impl VirtualTable {
             )
         };
         match self.source {
-            Source::Runtime(table) | Source::Disk(table) => table.show_create(&self.name),
+            Source::Runtime(table) | Source::Disk(table) => {
+                let mut text = table.show_create(&self.name);
+                for column in self.state_columns() {
+                    text.insert_str(text.len() - 1, &format!(",\n    {column}"));
+                }
+                text
+            }
             Source::Stats(table) => lines(&table.columns),
             Source::History(table) => lines(&table.columns),
             Source::Derived(table) => lines(table.columns),

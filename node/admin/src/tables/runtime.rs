@@ -49,7 +49,7 @@ pub(super) fn rows(
     }
     match table.name {
         "mysql_users" | "pgsql_users" => users(connection, table),
-        "mysql_query_rules" | "pgsql_query_rules" => select(
+        "mysql_query_rules" | "pgsql_query_rules" | "mcp_query_rules" => select(
             connection,
             &format!(
                 "SELECT {} FROM main.base_runtime_{} WHERE active = 1 ORDER BY rule_id",

@@ -6,6 +6,15 @@ SHOW TABLES FROM stats
 global_variables
 stats_cluster_config
 stats_cluster_nodes
+stats_mcp_audit
+stats_mcp_calls
+stats_mcp_global
+stats_mcp_query_digest
+stats_mcp_query_digest_reset
+stats_mcp_query_rules
+stats_mcp_query_tools_counters
+stats_mcp_query_tools_counters_reset
+stats_mcp_users
 stats_memory_metrics
 stats_mysql_client_host_cache
 stats_mysql_client_host_cache_reset

@@ -9,6 +9,12 @@ use super::{ConfigError, ListenSection};
 impl ListenSection {
     /// Refuses an address that no machine could listen on, and one that is given twice.
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        // It is opened only while MCP is enabled, so another listener may have its port.
+        let mut of_mcp = self.mcp.split(';').map(str::trim);
+        if !of_mcp.all(|address| address.is_empty() || is_host_and_port(address)) {
+            let form = "must be HOST:PORT, several separated by `;`";
+            return Err(ConfigError::value("listen.mcp", form));
+        }
         let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
         for (key, address) in self.addresses() {
             let Ok(parsed) = address.parse::<SocketAddr>() else {

@@ -42,6 +42,8 @@ pub struct ListenSection {
     pub peer: String,
     /// Health and metrics.
     pub http: String,
+    /// MCP clients, while `mcp-enabled` is set; this node's `mcp-interfaces`.
+    pub mcp: String,
     /// Allows the admin listeners off loopback without TLS.
     pub allow_insecure: bool,
 }
@@ -192,6 +194,7 @@ impl Default for ListenSection {
             grpc: "127.0.0.1:6034".into(),
             peer: "127.0.0.1:6035".into(),
             http: "127.0.0.1:6070".into(),
+            mcp: "127.0.0.1:6071".into(),
             allow_insecure: false,
         }
     }

@@ -35,6 +35,8 @@ pub struct Shown {
     pub pgsql: Arc<ClientTls>,
     /// For clients of the gRPC port.
     pub grpc: Arc<ServerConfig>,
+    /// For the MCP server, which ends TLS in a process of its own.
+    pub identity: Arc<TlsIdentity>,
     /// Where secrets of sessions go, those with servers too.
     pub key_log: Arc<KeyLogFile>,
     /// Counts reloads.
@@ -170,6 +172,7 @@ fn read(
         mysql,
         pgsql,
         grpc: Arc::new(grpc),
+        identity: Arc::new(identity),
         key_log: key_log.clone(),
         generation,
     })

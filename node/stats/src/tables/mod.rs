@@ -7,6 +7,7 @@ macro_rules! row {
 
 mod cluster;
 mod counters;
+mod mcp;
 mod monitor;
 mod servers;
 mod sessions;
@@ -95,6 +96,7 @@ pub static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
     let all = [
         counters::TABLES,
         cluster::TABLES,
+        mcp::TABLES,
         servers::TABLES,
         sessions::TABLES,
         sharing::TABLES,

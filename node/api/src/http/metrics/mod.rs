@@ -1,6 +1,7 @@
 //! What `/metrics` shows: this node only.
 
 mod consensus;
+mod mcp;
 mod traffic;
 
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
@@ -47,6 +48,7 @@ pub async fn render(facts: &HealthFacts) -> String {
     );
     rules(&mut out, &stats);
     super::failover::render(&mut out, facts);
+    mcp::render(&mut out, &facts.statistics.mcp.state());
     out.finish() + &super::proxysql::render(facts, &stats.pool).await
 }
 

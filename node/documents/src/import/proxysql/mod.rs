@@ -108,6 +108,10 @@ fn adapt_columns(import: &mut Import, table: &TableDescription, rows: &mut [Row]
         if table.name == "restapi_routes" {
             rename(row, "interval_ms", "timeout_ms");
         }
+        // What the source has found out about a target, not what was configured.
+        if table.name == "mcp_target_profiles" {
+            row.retain(|name, _| name != "effective" && name != "skip_reason");
+        }
         row.retain(|name, cell| match table.column(name) {
             Some(column) => cell.is_some() || !column.clause.contains("NOT NULL"),
             None => {
@@ -184,6 +188,15 @@ pub fn migrate(import: Import) -> Import {
                     "imported with active=0, because its rows start programs",
                 );
             }
+            "mcp_query_rules" if rows.iter().any(|row| !text(row, "username").is_empty()) => {
+                rows.iter_mut()
+                    .for_each(|row| rename(row, "username", "db_username"));
+                import.report(
+                    Changed,
+                    name,
+                    "username is imported as db_username: there it names the database account, here the MCP user",
+                );
+            }
             "mysql_users" | "pgsql_users" => *rows = join_users(mem::take(rows)),
             "mysql_servers" | "pgsql_servers" => migrate_servers(&mut import, name, rows),
             _ => {}
@@ -224,6 +237,9 @@ pub fn migrate_file(import: Import) -> Import {
 fn caution(name: &str, value: &str) -> Option<&'static str> {
     Some(match name {
         "admin-admin_credentials" => "replaces the cluster's admin accounts, yours included",
+        "mcp-enabled" if value == "true" => {
+            "MCP listens on each node's `[listen] mcp`, which is a loopback address by default"
+        }
         "mysql-server_version" if !value.is_empty() => {
             "clients are told this version instead of that of the servers"
         }

@@ -1,0 +1,52 @@
+//! The plan for a session of a private listener. Rules can refuse its statements, but nothing can
+//! move, change, copy or cache them: they run as the AI worker has checked them.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::reader::ReadRoute;
+use super::route::{self, Route, RouteError, RouteInput};
+use super::scan::KnownStatement;
+use super::{Action, Context, Run, SessionFacts, rules};
+use crate::config::{GuardMode, Protocol, RuntimeConfig};
+use crate::rules::RuleOutcome;
+
+#[cold]
+pub(super) fn plan<S: SessionFacts>(
+    context: &impl Context,
+    config: &RuntimeConfig,
+    session: &S,
+    sql: &[u8],
+    facts: &Rc<KnownStatement>,
+) -> Action<S::Local> {
+    let protocol = session.protocol();
+    // MySQL's servers refuse them, because the session lacks the capability.
+    if protocol == Protocol::Pgsql && facts.statements > 1 {
+        let text = "an MCP target takes one statement at a time";
+        return Action::Refuse(RouteError::Rule(Arc::from(text)));
+    }
+    let of_rules = rules::apply(context, config.side(protocol), session, sql, facts);
+    if let Some(text) = of_rules.error_msg {
+        return Action::Refuse(RouteError::Rule(text));
+    }
+    let no_rules = RuleOutcome::default();
+    if let Some(local) = session.answer_after_rules(sql, facts, &no_rules) {
+        return Action::Local(local);
+    }
+    let input = RouteInput {
+        guard: GuardMode::Off,
+        ..session.route_input(config, facts, &no_rules)
+    };
+    match route::route(&input) {
+        Route::Answer(text) => Action::Answer(text),
+        Route::Refuse(refusal) => Action::Refuse(refusal),
+        Route::Server(destination) => Action::Run(Run {
+            destination,
+            read: ReadRoute::default(),
+            multiplex: None,
+            timeout: of_rules.timeout,
+            actions: None,
+            cache: None,
+        }),
+    }
+}

@@ -1,0 +1,85 @@
+//! Private listeners: how the node's own AI worker reaches databases without knowing a password.
+//!
+//! Their clients name a target where others name a user. Only the listener makes a session private,
+//! so no client of another listener can log in as a target. A private session
+//! - runs in its target's hostgroup, whatever rules, hints or the routing guard say
+//!   (`pipeline/private.rs`);
+//! - shares no server connection with other clients, also not with those of the same account;
+//! - keeps its server connection, which is reset when the session ends;
+//! - can send one statement at a time, and cannot change its user.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use quorumsql_io::Acceptor;
+
+use crate::config::{HostgroupId, Protocol, User, UserSharing};
+
+/// A database account and the hostgroup in which it is used.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Target {
+    /// The user name on the private listener.
+    pub id: String,
+    /// The listener that knows it.
+    pub protocol: Protocol,
+    /// Where its statements run.
+    pub hostgroup: HostgroupId,
+    /// The account on the servers.
+    pub username: String,
+    /// Its password, in clear.
+    pub password: String,
+    /// The schema, for PostgreSQL the database, of a client that names none.
+    pub default_schema: String,
+}
+
+impl Target {
+    /// The user as whom its sessions run.
+    pub(crate) fn user(&self) -> Arc<User> {
+        Arc::new(User {
+            name: self.username.clone(),
+            password: self.password.clone(),
+            additional_password: None,
+            sharing: UserSharing::Never,
+            require_tls: false,
+            default_hostgroup: self.hostgroup,
+            default_schema: Some(self.default_schema.clone()),
+            transaction_persistent: true,
+            hints: false,
+            read_consistency: None,
+            max_connections: u32::MAX,
+        })
+    }
+
+    /// The name under which its sessions are counted, so that they take no place of a user with the
+    /// same account. No user's name has a NUL.
+    pub(crate) fn limit_name(&self) -> String {
+        format!("\0{}", self.id)
+    }
+}
+
+/// The targets in force, by id.
+#[derive(Default)]
+pub(crate) struct Targets(ArcSwap<HashMap<String, Arc<Target>>>);
+
+impl Targets {
+    pub(crate) fn set(&self, targets: Vec<Target>) {
+        let by_id = |target: Target| (target.id.clone(), Arc::new(target));
+        self.0
+            .store(Arc::new(targets.into_iter().map(by_id).collect()));
+    }
+
+    /// The target, or the text of the refusal.
+    pub(crate) fn get(&self, protocol: Protocol, id: &str) -> Result<Arc<Target>, String> {
+        let found = self.0.load().get(id).cloned();
+        found
+            .filter(|target| target.protocol == protocol)
+            .ok_or_else(|| format!("no usable MCP target '{id}'"))
+    }
+}
+
+/// A private listener. Dropping it closes the socket; its sessions go on.
+#[derive(Debug)]
+pub struct PrivateListener {
+    pub(crate) _acceptor: Acceptor,
+}

@@ -1,0 +1,61 @@
+//! The tables of the MCP server that show more, or less, than is stored.
+
+use quorumsql_raft::mcp_tokens::LEVEL;
+use quorumsql_raft::tables::{Schema, TableDescription};
+use rusqlite::types::Value;
+
+use super::derived::DerivedTable;
+use super::{TableSchema, select, text};
+use crate::context::Context;
+
+const TARGETS: &str = "mcp_target_profiles";
+
+/// The stored tokens without their hashes.
+pub(super) const TOKENS: DerivedTable = DerivedTable {
+    place: TableSchema::Temp,
+    name: "mcp_user_tokens",
+    columns: "token_id VARCHAR NOT NULL PRIMARY KEY , user_name VARCHAR NOT NULL , created_at INT NOT NULL , \
+              expires_at INT NOT NULL , active INT NOT NULL , comment VARCHAR NOT NULL , created_by VARCHAR NOT NULL",
+    rows: |_, connection| {
+        if Schema::of(connection)?.version < LEVEL {
+            return Ok(Vec::new());
+        }
+        let sql = "SELECT token_id, user_name, created_at, expires_at, active, comment, author \
+                   FROM main.mcp_tokens ORDER BY created_at, token_id";
+        select(connection, sql)
+    },
+};
+
+/// The columns that the runtime mirror of `table` has behind the stored ones.
+pub(super) fn state_columns(table: &TableDescription) -> &'static [&'static str] {
+    match table.name {
+        TARGETS => &[
+            "effective INT",
+            "skip_reason VARCHAR",
+            "skip_detail VARCHAR",
+        ],
+        _ => &[],
+    }
+}
+
+/// Adds their values: whether each target can be used on this node.
+pub(super) fn add_states(context: &Context, table: &TableDescription, rows: &mut [Vec<Value>]) {
+    if table.name != TARGETS {
+        return;
+    }
+    let targets = context.facts.statistics().mcp.state().targets.clone();
+    for row in rows {
+        let state = match &row[0] {
+            Value::Text(id) => targets.get(id),
+            _ => None,
+        };
+        let (reason, detail) = state.map_or(("not in force yet", ""), |one| {
+            (&one.skip_reason, &one.detail)
+        });
+        row.extend([
+            Value::Integer(reason.is_empty().into()),
+            text(reason),
+            text(detail),
+        ]);
+    }
+}

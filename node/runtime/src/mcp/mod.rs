@@ -1,0 +1,137 @@
+//! The committed configuration of the MCP server, in the form in which its worker gets it.
+
+mod attributes;
+mod rows;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use quorumsql_dataplane::config::TlsMode;
+use quorumsql_proto::ai;
+use quorumsql_raft::command::TableRows;
+use rusqlite::Connection;
+
+pub use self::rows::rules;
+pub use self::settings::McpSettings;
+pub(crate) use self::settings::check as check_variables;
+use crate::source::{SourceError, existing_tables};
+use crate::variables::VariableMap;
+
+const TABLES: [&str; 4] = [
+    "mcp_auth_profiles",
+    "mcp_target_profiles",
+    "mcp_users",
+    "mcp_query_rules",
+];
+
+/// All that is committed about MCP. A cluster before feature level 5 has the default.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Mcp {
+    /// The variables.
+    pub settings: McpSettings,
+    /// The active users.
+    pub users: Vec<ai::User>,
+    /// Their tokens that are not revoked.
+    pub tokens: Vec<ai::Token>,
+    /// All targets.
+    pub targets: Vec<McpTarget>,
+    /// The active rules.
+    pub rules: Vec<ai::Rule>,
+}
+
+/// A row of `mcp_target_profiles` with its account.
+#[derive(Clone, PartialEq)]
+pub struct McpTarget {
+    /// What the worker is told, but for the socket and the version.
+    pub public: ai::Target,
+    /// `db_password`: the password, `env:NAME` or `file:/path`.
+    pub password: String,
+    /// The least protection that connections to its servers must have.
+    pub tls: TlsMode,
+    /// The attribute `require_read_only_server`.
+    pub avoids_writers: bool,
+}
+
+impl std::fmt::Debug for McpTarget {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.public.fmt(f)
+    }
+}
+
+impl Mcp {
+    pub(crate) fn read(
+        connection: &Connection,
+        variables: &VariableMap,
+    ) -> Result<Self, SourceError> {
+        let tables = existing_tables(connection, &TABLES)?;
+        if tables.is_empty() {
+            return Ok(Self::default());
+        }
+        Ok(Self {
+            settings: McpSettings::of(variables),
+            users: rows::users(&tables).map_err(SourceError::Row)?,
+            tokens: tokens(connection)?,
+            targets: rows::targets(&tables).map_err(SourceError::Row)?,
+            rules: rules(&tables).map_err(SourceError::Row)?,
+        })
+    }
+}
+
+fn tokens(connection: &Connection) -> rusqlite::Result<Vec<ai::Token>> {
+    let sql = "SELECT token_id, user_name, sha256, expires_at FROM mcp_tokens AS token \
+               JOIN base_runtime_mcp_users AS user ON user.name = token.user_name \
+               WHERE token.active AND user.active ORDER BY token_id";
+    let mut statement = connection.prepare(sql)?;
+    let tokens = statement.query_map([], |row| {
+        Ok(ai::Token {
+            id: row.get(0)?,
+            user: row.get(1)?,
+            sha256: row.get(2)?,
+            expires_at: row.get::<_, i64>(3)?.cast_unsigned(),
+        })
+    })?;
+    tokens.collect()
+}
+
+/// Checks the rows of a LOAD, but for the patterns of rules: only the worker's code knows those.
+/// Returns the warnings.
+pub(crate) fn validate(tables: &[TableRows]) -> Result<Vec<String>, String> {
+    rules(tables)?;
+    let idle = rows::users(tables)?.into_iter().filter(|user| {
+        user.targets.is_empty() && user.scopes.iter().any(|scope| scope.starts_with("query:"))
+    });
+    let idle = idle.map(|user| {
+        format!(
+            "mcp_users ({}): targets is empty, so the user can query nothing; '*' allows all",
+            user.name
+        )
+    });
+    rows::targets(tables)?;
+    Ok(idle.collect())
+}
+
+/// The items of a list that commas or blanks separate.
+fn list(text: &str) -> Vec<String> {
+    let items = text.split(|sign: char| sign == ',' || sign.is_whitespace());
+    items
+        .filter(|item| !item.is_empty())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// A list of networks, or why it is none.
+fn networks(text: &str) -> Result<Vec<String>, String> {
+    let networks = list(text);
+    let is_network = |one: &&String| {
+        *one != "*"
+            && one
+                .parse::<quorumsql_wire::proxy_protocol::Networks>()
+                .is_ok()
+    };
+    match networks.iter().find(|one| !is_network(one)) {
+        Some(other) => Err(format!(
+            "has `{other}`, which is no network such as 10.0.0.0/8"
+        )),
+        None => Ok(networks),
+    }
+}

@@ -1,0 +1,129 @@
+//! The variables `mcp-*` and `genai-*`.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use quorumsql_proto::ai;
+use quorumsql_raft::mcp_tokens;
+use quorumsql_raft::tables::Schema;
+
+use super::{list, networks};
+use crate::variables::VariableMap;
+
+const DEFAULT_PORT: u16 = 6071;
+const ENDPOINTS: [&str; 7] = ["query", "stats", "config", "admin", "cache", "ai", "rag"];
+
+/// The variables as they are in force on this node.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct McpSettings {
+    /// `mcp-enabled`.
+    pub is_enabled: bool,
+    /// `mcp-interfaces`. The bootstrap file may overrule it.
+    pub interfaces: String,
+    /// `mcp-port`, unless it has its default.
+    pub port: Option<u16>,
+    /// `mcp-allow_insecure`.
+    pub allow_insecure: bool,
+    /// `mcp-quorum_grace_ms`; zero = no limit.
+    pub quorum_grace: Duration,
+    /// `mcp-threads`.
+    pub threads: u32,
+    /// `genai-memory_mb`.
+    pub memory_mb: u64,
+    /// `mcp-audit_filename`.
+    pub audit_filename: String,
+    /// `mcp-audit_filesize`.
+    pub audit_filesize: u64,
+    /// Those that the worker reads.
+    pub of_worker: ai::Settings,
+}
+
+/// Values by their full names, with the defaults of `variables.tsv`.
+struct Values<'a>(&'a VariableMap);
+
+impl Values<'_> {
+    fn text(&self, name: &str) -> &str {
+        let default = || Schema::newest().variable(name).map(|known| known.default);
+        self.0.get(name).or_else(default).unwrap_or_default()
+    }
+
+    fn flag(&self, name: &str) -> bool {
+        self.text(name) == "true"
+    }
+
+    /// LOAD has checked that it is one.
+    fn number<N: FromStr + Default>(&self, name: &str) -> N {
+        self.text(name).parse().unwrap_or_default()
+    }
+}
+
+impl McpSettings {
+    pub(super) fn of(variables: &VariableMap) -> Self {
+        let values = Values(variables);
+        Self {
+            is_enabled: values.flag("mcp-enabled"),
+            interfaces: values.text("mcp-interfaces").into(),
+            port: Some(values.number("mcp-port")).filter(|port| *port != DEFAULT_PORT),
+            allow_insecure: values.flag("mcp-allow_insecure"),
+            quorum_grace: Duration::from_millis(values.number("mcp-quorum_grace_ms")),
+            threads: values.number("mcp-threads"),
+            memory_mb: values.number("genai-memory_mb"),
+            audit_filename: values.text("mcp-audit_filename").into(),
+            audit_filesize: values.number("mcp-audit_filesize"),
+            of_worker: of_worker(&values),
+        }
+    }
+}
+
+fn of_worker(values: &Values<'_>) -> ai::Settings {
+    let endpoint_token = |name: &str| {
+        let token = values.text(&format!("mcp-{name}_endpoint_auth"));
+        (!token.is_empty()).then(|| (name.to_owned(), mcp_tokens::hash(token)))
+    };
+    let audit_arguments = match values.text("mcp-audit_arguments") {
+        "none" => ai::AuditArguments::None,
+        "full" => ai::AuditArguments::Full,
+        _ => ai::AuditArguments::Digest,
+    };
+    ai::Settings {
+        use_ssl: values.flag("mcp-use_ssl"),
+        timeout_ms: values.number("mcp-timeout_ms"),
+        legacy_enabled: values.flag("mcp-legacy_enabled"),
+        block_by_default: values.text("mcp-default_policy") == "block",
+        allowed_hosts: list(values.text("mcp-allowed_hosts")),
+        allowed_origins: list(values.text("mcp-allowed_origins")),
+        client_cidrs: list(values.text("mcp-client_cidrs")),
+        max_request_bytes: values.number("mcp-max_request_bytes"),
+        max_connections: values.number("mcp-max_connections"),
+        max_inflight: values.number("mcp-max_inflight"),
+        memory_mb: values.number("mcp-memory_mb"),
+        max_backend_connections: values.number("mcp-max_backend_connections"),
+        audit_arguments: audit_arguments.into(),
+        stats_show_queries_max_rows: values.number("mcp-stats_show_queries_max_rows"),
+        stats_show_processlist_max_rows: values.number("mcp-stats_show_processlist_max_rows"),
+        stats_enable_debug_tools: values.flag("mcp-stats_enable_debug_tools"),
+        endpoint_tokens: ENDPOINTS.into_iter().filter_map(endpoint_token).collect(),
+        catalog_keep_runs: values.number("genai-catalog_keep_runs"),
+        discovery_max_qps: values.number("genai-discovery_max_qps"),
+    }
+}
+
+/// Checks the values that have a form. The error is the variable and what is wrong with it.
+pub(crate) fn check<'a>(
+    value: impl Fn(&str) -> Option<&'a str>,
+) -> Result<(), (&'static str, String)> {
+    networks(value("mcp-client_cidrs").unwrap_or_default())
+        .map_err(|why| ("mcp-client_cidrs", why))?;
+    let is_address = |one: &str| {
+        let parts = one.trim().rsplit_once(':');
+        parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+    };
+    let mut addresses = value("mcp-interfaces").unwrap_or_default().split(';');
+    if addresses.all(|one| one.trim().is_empty() || is_address(one)) {
+        return Ok(());
+    }
+    Err((
+        "mcp-interfaces",
+        "must be HOST:PORT, several separated by `;`".into(),
+    ))
+}

@@ -1,0 +1,76 @@
+//! `quorumsql ai-worker`: limits its own process, takes the node's sockets and runs the worker.
+
+use std::io::Read as _;
+use std::net::TcpListener;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use quorumsql_host::config::{LogFormat, LogSection, OtelSection};
+use quorumsql_host::process;
+use quorumsql_host::telemetry::Telemetry;
+
+use super::service::NODE_SOCKET;
+use crate::handover::channel::Channel;
+
+/// How much less of the processors it gets than its node.
+const NICENESS: i32 = 10;
+
+/// What a node tells its worker on the command line.
+#[derive(clap::Args, Debug)]
+pub(crate) struct WorkerArgs {
+    /// `mcp-threads`.
+    #[arg(long)]
+    threads: usize,
+    /// `genai-memory_mb`.
+    #[arg(long)]
+    memory_mb: u64,
+    /// `[log] level`.
+    #[arg(long)]
+    log_level: String,
+}
+
+/// The path by which the worker reaches a socket in its working directory. The path of the data
+/// directory may be too long for a socket's address.
+pub(super) fn socket_path(name: &str) -> String {
+    format!("/proc/self/cwd/{name}")
+}
+
+/// Serves until the node ends.
+pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
+    // Before there are threads: each has a priority of its own, and inherits it.
+    rustix::process::nice(NICENESS).context("cannot lower the priority")?;
+    process::limit_memory(args.memory_mb << 20)?;
+    // The node reads these lines, and writes them into its own log.
+    let log = LogSection {
+        level: args.log_level.clone(),
+        format: LogFormat::Json,
+        file: "".into(),
+    };
+    let _telemetry = Telemetry::start(&log, &OtelSection::default())?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(args.threads.max(1))
+        .thread_name("ai")
+        .enable_all()
+        .build()?;
+    let served = runtime.block_on(async {
+        let ((), sockets) = Channel::from_stdin()?.receive(Duration::MAX).await?;
+        end_with_node()?;
+        let listeners = sockets.into_iter().map(TcpListener::from).collect();
+        quorumsql_ai::worker::run(socket_path(NODE_SOCKET).into(), listeners).await
+    });
+    runtime.shutdown_background();
+    served
+}
+
+/// Ends the process when the node's end of the standard input is closed, whatever the other threads
+/// do. A parent-death signal would also come when only the thread that started this process ends.
+fn end_with_node() -> anyhow::Result<()> {
+    rustix::io::ioctl_fionbio(std::io::stdin(), false)?;
+    std::thread::Builder::new()
+        .name("follow-node".into())
+        .spawn(|| {
+            let _closed = std::io::stdin().read_to_end(&mut Vec::new());
+            std::process::exit(0)
+        })?;
+    Ok(())
+}

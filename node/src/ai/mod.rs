@@ -1,0 +1,81 @@
+//! The node's side of the MCP server, which runs in the child process `quorumsql ai-worker`.
+//!
+//! ```text
+//! runtime ─► supervisor ─┬─► port (6071, lent) ─► process ─► child ─► quorumsql_ai::worker
+//!                        ├─► targets ─► private listeners of the data plane ◄── SQL ──┤
+//!                        └─► service: configuration, admin reads, reports ◄── gRPC ───┘
+//! ```
+//! While `mcp-enabled` is off there is no process, no socket and no timer.
+
+pub(crate) mod child;
+mod port;
+mod process;
+mod service;
+mod supervisor;
+mod targets;
+
+use quorumsql_ai::mcp::rules;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_proto::ai;
+use quorumsql_raft::command::{TableRows, Validator};
+use quorumsql_runtime::RowValidator;
+use quorumsql_runtime::mcp::{self, Mcp};
+use quorumsql_stats::mcp::McpStats;
+
+pub(crate) use self::supervisor::{Parts, Supervisor};
+
+/// The checks of a LOAD, with those of MCP rules by the worker's own code.
+pub(crate) struct NodeValidator;
+
+impl Validator for NodeValidator {
+    fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
+        let warnings = RowValidator.validate(module, tables)?;
+        rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))?;
+        Ok(warnings)
+    }
+
+    fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
+        RowValidator.stored_secret(table, column, clear)
+    }
+}
+
+/// What the worker is told of the committed rows.
+fn config_of(mcp: &Mcp) -> ai::Config {
+    ai::Config {
+        settings: Some(mcp.settings.of_worker.clone()),
+        users: mcp.users.clone(),
+        tokens: mcp.tokens.clone(),
+        targets: mcp.targets.iter().map(|one| one.public.clone()).collect(),
+        rules: mcp.rules.clone(),
+        ..ai::Config::default()
+    }
+}
+
+/// EXPLAIN MCP RULES. It needs no worker.
+pub(crate) fn explain_rules(
+    mcp: &Mcp,
+    question: &ai::RuleQuestion,
+) -> Result<Vec<ai::RuleStep>, String> {
+    rules::explain(&config_of(mcp), question)
+}
+
+/// What a LOAD of `modules` that is in force now should warn of.
+pub(crate) fn load_warnings(
+    modules: &[String],
+    mcp: &Mcp,
+    dataplane: &DataPlane,
+    stats: &McpStats,
+) -> Vec<String> {
+    let is_loaded = |name: &str| modules.iter().any(|module| module == name);
+    let (state, mut warnings) = (stats.state(), Vec::new());
+    let is_well = ["", supervisor::STARTING, supervisor::RUNNING].contains(&&*state.worker);
+    if is_loaded("MCP VARIABLES") && !is_well {
+        warnings.push(format!("this node does not serve MCP: {}", state.worker));
+    }
+    if is_loaded("MCP PROFILES") {
+        let config = dataplane.config();
+        let of_target = |one| targets::warning(one, &config, &state.targets);
+        warnings.extend(mcp.targets.iter().filter_map(of_target));
+    }
+    warnings
+}

@@ -1,0 +1,58 @@
+//! The MCP listeners. The node owns them, so clients wait in the kernel while a worker or the node
+//! restarts.
+
+use std::net::{TcpListener, ToSocketAddrs as _};
+use std::os::fd::OwnedFd;
+
+use quorumsql_runtime::mcp::McpSettings;
+
+use crate::handover::LentSockets;
+
+/// The addresses of `list`, with `mcp-port` applied.
+pub(super) fn addresses(list: &str, settings: &McpSettings) -> Vec<String> {
+    let all = list.split(';').map(str::trim).filter(|one| !one.is_empty());
+    let mut all: Vec<String> = all.map(str::to_owned).collect();
+    if let (Some(first), Some(port)) = (all.first_mut(), settings.port) {
+        first.replace_range(first.rfind(':').unwrap_or(0).., &format!(":{port}"));
+    }
+    all
+}
+
+/// Makes `sockets` listen on `addresses` and nowhere else. After an error none is left.
+pub(super) fn listen(
+    sockets: &LentSockets,
+    addresses: &[String],
+    settings: &McpSettings,
+) -> Result<(), String> {
+    let mut open = std::mem::take(&mut *sockets.lock());
+    open.retain(|(address, _)| addresses.contains(address));
+    if addresses.is_empty() {
+        return Err("mcp-interfaces is empty".into());
+    }
+    let needs_loopback = !settings.of_worker.use_ssl && !settings.allow_insecure;
+    for address in addresses {
+        let cannot = |error| format!("cannot listen on {address}: {error}; see mcp-interfaces");
+        if needs_loopback && !is_loopback(address).map_err(cannot)? {
+            return Err(format!(
+                "tokens would reach {address} in clear: set mcp-use_ssl or mcp-allow_insecure to true"
+            ));
+        }
+        if open.iter().all(|(other, _)| other != address) {
+            open.push((address.clone(), bind(address).map_err(cannot)?));
+        }
+    }
+    *sockets.lock() = open;
+    Ok(())
+}
+
+fn is_loopback(address: &str) -> std::io::Result<bool> {
+    Ok(address.to_socket_addrs()?.all(|one| one.ip().is_loopback()))
+}
+
+fn bind(address: &str) -> std::io::Result<OwnedFd> {
+    let listener = TcpListener::bind(address)?;
+    // As long a queue as the system allows.
+    rustix::net::listen(&listener, i32::MAX)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener.into())
+}

@@ -1,0 +1,399 @@
+//! Keeps the port, the worker and its configuration as the cluster wants them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumsql_admin::AdminServer;
+use quorumsql_failover::operator::Operator;
+use quorumsql_proto::ai;
+use quorumsql_raft::command::{ReadLevel, now_ms};
+use quorumsql_runtime::mcp::{Mcp, McpSettings};
+use quorumsql_runtime::tls::Certificates;
+use quorumsql_stats::Statistics;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::block_in_place;
+use tokio::time::timeout;
+
+use super::process::{Launch, Process, back_off};
+use super::service::{self, PrivateSockets, Shared};
+use super::targets::{Resolved, Versions};
+use super::{config_of, port};
+use crate::handover::{LentSockets, Sockets};
+use crate::interfaces::Interfaces;
+
+pub(super) const STARTING: &str = "starting";
+pub(super) const RUNNING: &str = "running";
+
+/// Between two questions to the leader, and between two attempts at what has failed.
+const TICK: Duration = Duration::from_secs(1);
+/// How long a LOAD or MCP TOKEN waits for the worker.
+const CONFIRM_TIME: Duration = Duration::from_secs(2);
+/// A worker that takes no configuration for so long hangs, and is replaced.
+const HANG_TIME: Duration = Duration::from_secs(30);
+
+/// What the supervisor needs of its node.
+pub(crate) struct Parts {
+    pub(crate) node: Operator,
+    pub(crate) admin: AdminServer,
+    pub(crate) statistics: Arc<Statistics>,
+    pub(crate) certificates: Arc<Certificates>,
+    pub(crate) interfaces: Arc<Interfaces>,
+    /// An absolute path.
+    pub(crate) data_dir: PathBuf,
+    pub(crate) log_level: String,
+}
+
+/// Dropping it kills the worker. The port stays open, for a successor of this process.
+pub(crate) struct Supervisor {
+    parts: Parts,
+    shared: Arc<Shared>,
+    listeners: LentSockets,
+    process: Option<Process>,
+    sockets: Option<PrivateSockets>,
+    versions: Versions,
+    /// The configuration of the last pass.
+    mcp: Arc<Mcp>,
+    /// When this node last knew that it had every revocation.
+    current_at: Option<Instant>,
+    next_tick: Instant,
+    /// Since when the worker owes a confirmation.
+    owed_since: Option<Instant>,
+    /// After a worker's end: how it has ended, the pause, and when that is over.
+    last_end: Option<(String, Duration, Instant)>,
+}
+
+impl Supervisor {
+    /// Takes over the listeners of this node's former process, if there is one.
+    pub(crate) fn new(parts: Parts, sockets: &mut Sockets) -> Self {
+        let runtime = &parts.node.runtime;
+        let mcp = Arc::clone(&runtime.effective().committed.mcp);
+        let addresses = port::addresses(&parts.interfaces.of_mcp(runtime), &mcp.settings);
+        let shared = Shared {
+            admin: parts.admin.clone(),
+            statistics: Arc::clone(&parts.statistics),
+            node_name: parts.node.consensus.identity().name,
+            config: watch::Sender::default(),
+            confirmed: watch::Sender::default(),
+            checks: Default::default(),
+            audit: Default::default(),
+            audit_error: Default::default(),
+            changed: Default::default(),
+            admin_turn: Semaphore::new(1),
+        };
+        Self {
+            listeners: sockets.lend(&addresses),
+            parts,
+            shared: Arc::new(shared),
+            process: None,
+            sockets: None,
+            versions: Versions::default(),
+            mcp: Arc::default(),
+            current_at: None,
+            next_tick: Instant::now(),
+            owed_since: None,
+            last_end: None,
+        }
+    }
+
+    /// Runs for as long as it is polled.
+    pub(crate) async fn run(mut self) {
+        let (runtime, shared) = (
+            Arc::clone(&self.parts.node.runtime),
+            Arc::clone(&self.shared),
+        );
+        let (mut changes, mut certificates) = (runtime.watch(), self.parts.certificates.watch());
+        loop {
+            let is_enabled = changes
+                .borrow_and_update()
+                .committed
+                .mcp
+                .settings
+                .is_enabled;
+            if is_enabled && Instant::now() >= self.next_tick {
+                self.tick().await;
+            }
+            // After the tick, which may have brought newer rows.
+            let committed = Arc::clone(&changes.borrow_and_update().committed);
+            self.follow(&committed.mcp).await;
+            runtime.set_mcp_live(committed.index);
+            let (wake_at, is_enabled) = (self.wake_at(), self.mcp.settings.is_enabled);
+            tokio::select! {
+                _ = changes.changed() => {}
+                _ = certificates.changed() => {}
+                () = shared.changed.notified() => {}
+                () = shared.statistics.mcp.kills.notified() => {}
+                () = tokio::time::sleep_until(wake_at.into()), if is_enabled => {}
+                Some(how) = ended(self.process.as_mut()) => self.on_end(how).await,
+            }
+        }
+    }
+
+    fn wake_at(&self) -> Instant {
+        let restart = self.last_end.as_ref().map(|(.., at)| *at);
+        let restart = restart.filter(|at| *at > Instant::now());
+        restart.map_or(self.next_tick, |at| at.min(self.next_tick))
+    }
+
+    /// Finds out whether this node has all that is committed, and tries the audit file again.
+    async fn tick(&mut self) {
+        let (node, asked) = (&self.parts.node, Instant::now());
+        if node
+            .consensus
+            .barrier(ReadLevel::Linearizable, TICK)
+            .await
+            .is_ok()
+        {
+            let applied = node.consensus.watch().borrow().runtime_index;
+            if node.runtime.current().await.committed.index >= applied {
+                self.current_at = Some(asked);
+            }
+        }
+        if self.shared.audit_error.lock().is_some() {
+            self.shared.write_audit(Vec::new()).await;
+        }
+        // A node that has just started should not refuse calls for a whole tick.
+        self.next_tick = Instant::now()
+            + if self.current_at.is_some() {
+                TICK
+            } else {
+                TICK / 5
+            };
+    }
+
+    /// One pass: brings everything in line with `mcp`.
+    async fn follow(&mut self, mcp: &Arc<Mcp>) {
+        let before = std::mem::replace(&mut self.mcp, Arc::clone(mcp));
+        let (settings, shared) = (&mcp.settings, Arc::clone(&self.shared));
+        if before.rules != mcp.rules {
+            shared.statistics.mcp.state().counts.reset_rule_hits();
+        }
+        let targets = self.resolve_targets();
+        let state = if settings.is_enabled {
+            if before.settings != *settings {
+                self.open_audit(settings).await;
+            }
+            let unavailable = self.unavailable(settings);
+            let is_new = self.publish(targets, unavailable.clone());
+            match self.keep_running(settings).await {
+                Ok(()) if self.await_worker(is_new).await => unavailable.unwrap_or(RUNNING.into()),
+                Ok(()) => unavailable.unwrap_or(STARTING.into()),
+                Err(why) => why,
+            }
+        } else {
+            self.switch_off().await;
+            String::new()
+        };
+        let before = std::mem::replace(&mut shared.statistics.mcp.state().worker, state.clone());
+        match state.as_str() {
+            same if same == before => {}
+            STARTING => {}
+            "" => tracing::info!("MCP is off"),
+            RUNNING => tracing::info!("MCP is served"),
+            why => tracing::warn!("MCP is not served: {why}"),
+        }
+    }
+
+    /// Gives the data plane its targets and the statistics their states; returns the worker's.
+    fn resolve_targets(&mut self) -> Vec<ai::Target> {
+        let (dataplane, is_enabled) = (&self.parts.node.dataplane, self.mcp.settings.is_enabled);
+        let (config, placement) = (dataplane.config(), dataplane.placement());
+        let mut resolve = || {
+            self.versions
+                .resolve(&self.mcp.targets, &config, &placement)
+        };
+        let reads_files = self
+            .mcp
+            .targets
+            .iter()
+            .any(|one| one.password.starts_with("file:"));
+        let targets = if reads_files {
+            block_in_place(resolve)
+        } else {
+            resolve()
+        };
+        let logins = targets.iter().filter_map(|one| one.login.clone().ok());
+        dataplane.set_targets(logins.filter(|_| is_enabled).collect());
+        self.show_states(&targets);
+        targets.into_iter().map(|one| one.public).collect()
+    }
+
+    fn show_states(&self, targets: &[Resolved]) {
+        let mut checks = self.shared.checks.lock();
+        checks.retain(|id, _| targets.iter().any(|one| one.public.id == *id));
+        let checks = Some(&*checks).filter(|_| self.mcp.settings.is_enabled);
+        let shown = &mut self.shared.statistics.mcp.state().targets;
+        let before = std::mem::take(shown);
+        for target in targets {
+            let (id, state) = (&target.public.id, target.state(checks));
+            let is_news = before
+                .get(id)
+                .is_none_or(|old| old.skip_reason != state.skip_reason);
+            if is_news && !state.skip_reason.is_empty() && !state.detail.is_empty() {
+                let (reason, detail) = (&state.skip_reason, &state.detail);
+                tracing::warn!(id, reason, detail, "an MCP target cannot be used");
+            }
+            shown.insert(id.clone(), state);
+        }
+    }
+
+    async fn open_audit(&self, settings: &McpSettings) {
+        let name = Some(&settings.audit_filename).filter(|name| !name.is_empty());
+        let path = name.map(|name| self.parts.data_dir.join(name));
+        block_in_place(|| {
+            self.shared
+                .audit
+                .lock()
+                .configure(path, settings.audit_filesize)
+        });
+        self.shared.write_audit(Vec::new()).await;
+    }
+
+    /// Why no call may run.
+    fn unavailable(&self, settings: &McpSettings) -> Option<String> {
+        let grace = settings.quorum_grace;
+        // Two ticks may pass between two answers of a healthy leader.
+        let is_current = self
+            .current_at
+            .is_some_and(|at| at.elapsed() < grace + 2 * TICK);
+        if !is_current && !grace.is_zero() {
+            return Some("no quorum, so this node cannot know which tokens are revoked".into());
+        }
+        self.shared.audit_error.lock().clone()
+    }
+
+    /// Sends the worker its configuration; `false` = it has not changed.
+    fn publish(&self, targets: Vec<ai::Target>, unavailable: Option<String>) -> bool {
+        let (status, shown) = (
+            self.parts.node.consensus.status(),
+            self.parts.certificates.current(),
+        );
+        let killed = self.shared.statistics.mcp.state().killed.clone();
+        let mut config = ai::Config {
+            targets,
+            certificate_chain: shown
+                .identity
+                .chain
+                .iter()
+                .map(|one| one.to_vec())
+                .collect(),
+            private_key: shown.identity.key.secret_der().to_vec(),
+            data_dir: self.parts.data_dir.to_string_lossy().into(),
+            node_id: status.node_id,
+            node_name: status.name,
+            build: crate::BUILD.into(),
+            has_quorum: status.read_only_reason.is_none(),
+            unavailable: unavailable.unwrap_or_default(),
+            killed_calls: killed.into(),
+            ..config_of(&self.mcp)
+        };
+        self.shared.config.send_if_modified(|sent| {
+            config.serial = sent.serial;
+            let is_new = config != **sent;
+            if is_new {
+                config.serial += 1;
+                *sent = Arc::new(config);
+            }
+            is_new
+        })
+    }
+
+    /// Opens the port and starts a worker, unless the right one runs.
+    async fn keep_running(&mut self, settings: &McpSettings) -> Result<(), String> {
+        let list = self.parts.interfaces.of_mcp(&self.parts.node.runtime);
+        let launch = Launch {
+            addresses: port::addresses(&list, settings),
+            threads: settings.threads,
+            memory_mb: settings.memory_mb,
+        };
+        if self
+            .process
+            .as_ref()
+            .is_some_and(|one| one.launch != launch)
+        {
+            self.stop_worker().await;
+        }
+        if self
+            .owed_since
+            .is_some_and(|since| since.elapsed() > HANG_TIME)
+        {
+            self.on_end("it did not answer, and was killed".into())
+                .await;
+        }
+        // Names are looked up.
+        if let Err(why) =
+            block_in_place(|| port::listen(&self.listeners, &launch.addresses, settings))
+        {
+            self.stop_worker().await;
+            return Err(why);
+        }
+        match &self.last_end {
+            _ if self.process.is_some() => Ok(()),
+            Some((how, _, at)) if *at > Instant::now() => {
+                Err(format!("ai-worker has ended: {how}"))
+            }
+            _ => self
+                .start_worker(launch)
+                .map_err(|error| format!("ai-worker does not start: {error:#}")),
+        }
+    }
+
+    fn start_worker(&mut self, launch: Launch) -> anyhow::Result<()> {
+        let (parts, directory) = (&self.parts, self.parts.data_dir.join("ai"));
+        if self.sockets.is_none() {
+            let routes = service::routes(&self.shared);
+            self.sockets = Some(PrivateSockets::open(
+                &directory,
+                &parts.node.dataplane,
+                routes,
+            )?);
+        }
+        self.shared.confirmed.send_replace(0);
+        let process = Process::start(launch, &directory, &parts.log_level, &self.listeners.lock())?;
+        self.process = Some(process);
+        self.shared.statistics.mcp.state().worker_starts += 1;
+        Ok(())
+    }
+
+    /// Gives the worker a moment to take a new configuration; `false` = it has none yet.
+    async fn await_worker(&mut self, is_new: bool) -> bool {
+        let serial = self.shared.config.borrow().serial;
+        let mut confirmed = self.shared.confirmed.subscribe();
+        // A worker that has not asked yet will begin with the newest.
+        if is_new && self.shared.config.receiver_count() > 0 {
+            drop(timeout(CONFIRM_TIME, confirmed.wait_for(|has| *has >= serial)).await);
+        }
+        let has = *confirmed.borrow();
+        self.owed_since = (has < serial).then(|| self.owed_since.unwrap_or_else(Instant::now));
+        has > 0
+    }
+
+    async fn on_end(&mut self, how: String) {
+        let ran_for = self.process.as_ref().map(|one| one.started.elapsed());
+        let last = self.last_end.as_ref().map(|(_, pause, _)| *pause);
+        let pause = back_off(last.unwrap_or_default(), ran_for.unwrap_or_default());
+        self.stop_worker().await;
+        self.last_end = Some((how, pause, Instant::now() + pause));
+    }
+
+    async fn stop_worker(&mut self) {
+        let Some(process) = self.process.take() else {
+            return;
+        };
+        process.stop().await;
+        self.owed_since = None;
+        self.shared.checks.lock().clear();
+        let records = self.shared.statistics.mcp.end_calls(now_ms() * 1000);
+        self.shared.write_audit(records).await;
+    }
+
+    async fn switch_off(&mut self) {
+        self.stop_worker().await;
+        self.listeners.lock().clear();
+        (self.sockets, self.last_end) = (None, None);
+    }
+}
+
+async fn ended(process: Option<&mut Process>) -> Option<String> {
+    Some(process?.ended().await)
+}

@@ -1,0 +1,211 @@
+//! Targets: their passwords, which only the data plane gets, and why one cannot be used.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::{self, File};
+use std::io::Read as _;
+
+use quorumsql_dataplane::config::{HostgroupId, Placement, Protocol, RuntimeConfig, TlsMode};
+use quorumsql_dataplane::private::Target;
+use quorumsql_proto::ai;
+use quorumsql_runtime::mcp::McpTarget;
+use quorumsql_stats::mcp::TargetState;
+
+use super::child::socket_path;
+
+const NOT_CHECKED: &str = "account not checked yet";
+/// Longest password in a file.
+const MAX_PASSWORD_BYTES: u64 = 1024;
+
+/// The file name of a private listener.
+pub(super) const fn socket_name(protocol: Protocol) -> &'static str {
+    match protocol {
+        Protocol::Mysql => "mysql.sock",
+        Protocol::Pgsql => "pgsql.sock",
+    }
+}
+
+fn protocol(target: &McpTarget) -> Protocol {
+    match target.public.protocol() {
+        ai::Protocol::Mysql => Protocol::Mysql,
+        ai::Protocol::Pgsql => Protocol::Pgsql,
+    }
+}
+
+/// A target as this node finds it now.
+pub(super) struct Resolved {
+    /// For the worker.
+    pub(super) public: ai::Target,
+    /// For the data plane, or why it cannot be used.
+    pub(super) login: Result<Target, TargetState>,
+}
+
+/// Numbers what the worker's check of an account depends on. A hash would tell of the password.
+#[derive(Default)]
+pub(super) struct Versions {
+    known: HashMap<String, (u64, ai::Target, Option<Target>)>,
+    last: u64,
+}
+
+impl Versions {
+    /// Resolves all targets. Blocks if passwords are in files.
+    pub(super) fn resolve(
+        &mut self,
+        targets: &[McpTarget],
+        config: &RuntimeConfig,
+        placement: &Placement,
+    ) -> Vec<Resolved> {
+        let mut before = std::mem::take(&mut self.known);
+        let resolve = |target: &McpTarget| {
+            let (login, mut public) = (login(target, config, placement), target.public.clone());
+            let usable = login.as_ref().ok().cloned();
+            let same = before
+                .remove(&public.id)
+                .filter(|one| one.1 == public && one.2 == usable);
+            self.last += u64::from(same.is_none());
+            let version = same.map_or(self.last, |(version, ..)| version);
+            self.known
+                .insert(public.id.clone(), (version, public.clone(), usable));
+            public.version = version;
+            public.socket = socket_path(socket_name(protocol(target)));
+            if let Err(state) = &login {
+                public.skip_reason.clone_from(&state.skip_reason);
+            }
+            Resolved { public, login }
+        };
+        targets.iter().map(resolve).collect()
+    }
+}
+
+impl Resolved {
+    /// What `runtime_mcp_target_profiles` shows. `checks` are the worker's, if MCP is on.
+    pub(super) fn state(&self, checks: Option<&HashMap<String, ai::TargetCheck>>) -> TargetState {
+        match (&self.login, checks.map(|all| all.get(&self.public.id))) {
+            (Err(state), _) => state.clone(),
+            (Ok(_), None) => TargetState::default(),
+            (Ok(_), Some(Some(check))) if check.version == self.public.version => {
+                skip(&check.skip_reason, check.detail.clone())
+            }
+            (Ok(_), Some(_)) => skip(NOT_CHECKED, String::new()),
+        }
+    }
+}
+
+fn skip(reason: &str, detail: String) -> TargetState {
+    TargetState {
+        skip_reason: reason.into(),
+        detail,
+    }
+}
+
+fn login(
+    target: &McpTarget,
+    config: &RuntimeConfig,
+    placement: &Placement,
+) -> Result<Target, TargetState> {
+    let public = &target.public;
+    if !public.skip_reason.is_empty() {
+        return Err(skip(&public.skip_reason, String::new()));
+    }
+    check_servers(target, config, placement)?;
+    Ok(Target {
+        id: public.id.clone(),
+        protocol: protocol(target),
+        hostgroup: HostgroupId(public.hostgroup),
+        username: public.db_username.clone(),
+        password: password(&target.password).map_err(|why| skip("password not readable", why))?,
+        default_schema: public.default_schema.clone(),
+    })
+}
+
+fn check_servers(
+    target: &McpTarget,
+    config: &RuntimeConfig,
+    placement: &Placement,
+) -> Result<(), TargetState> {
+    let (protocol, hostgroup) = (protocol(target), HostgroupId(target.public.hostgroup));
+    let all = placement.servers(protocol);
+    let mut own = all
+        .iter()
+        .filter(|server| server.hostgroup == hostgroup)
+        .peekable();
+    if own.peek().is_none() {
+        return Err(skip(
+            "hostgroup has no servers",
+            format!("hostgroup {}", hostgroup.0),
+        ));
+    }
+    let pairs = &config.side(protocol).pairs;
+    let writers = all
+        .iter()
+        .filter(|one| pairs.iter().any(|pair| pair.writer == one.hostgroup));
+    for server in own {
+        let address = &server.address;
+        if strength(server.tls.mode()) < strength(target.tls) {
+            let advice = format!("{address}: see its use_ssl and the variable ssl_p2s_mode");
+            return Err(skip("server has weaker TLS than the auth profile", advice));
+        }
+        if target.avoids_writers && writers.clone().any(|writer| writer.address == *address) {
+            return Err(skip("hostgroup has a writer", address.to_string()));
+        }
+    }
+    Ok(())
+}
+
+const fn strength(mode: TlsMode) -> u8 {
+    match mode {
+        TlsMode::Disable | TlsMode::Prefer => 0,
+        TlsMode::Require => 1,
+        TlsMode::VerifyCa => 2,
+        TlsMode::VerifyFull => 3,
+    }
+}
+
+/// The password that `db_password` is or refers to.
+fn password(stored: &str) -> Result<String, String> {
+    if let Some(name) = stored.strip_prefix("env:") {
+        return std::env::var(name).map_err(|_| "the node's environment lacks it".into());
+    }
+    match stored
+        .strip_prefix("file:")
+        .filter(|path| path.starts_with('/'))
+    {
+        Some(path) => first_line(path).map_err(|error| error.to_string()),
+        None => Ok(stored.to_owned()),
+    }
+}
+
+/// A file of one short line. Any other may be a key of this node, which no server must get.
+fn first_line(path: &str) -> std::io::Result<String> {
+    let mut text = String::new();
+    if fs::metadata(path)?.is_file() {
+        File::open(path)?
+            .take(MAX_PASSWORD_BYTES + 1)
+            .read_to_string(&mut text)?;
+    }
+    let line = text.trim_end_matches(['\r', '\n']);
+    if line.is_empty() || line.contains('\n') || text.len() as u64 > MAX_PASSWORD_BYTES {
+        return Err(std::io::Error::other(
+            "the file must have one line of up to 1024 bytes",
+        ));
+    }
+    Ok(line.to_owned())
+}
+
+/// What a LOAD says of a target.
+pub(super) fn warning(
+    target: &McpTarget,
+    config: &RuntimeConfig,
+    states: &BTreeMap<String, TargetState>,
+) -> Option<String> {
+    let (id, hostgroup) = (&target.public.id, target.public.hostgroup);
+    let mut pairs = config.side(protocol(target)).pairs.iter();
+    let text = match states.get(id)?.skip_reason.as_str() {
+        "inactive" => return None,
+        "" | NOT_CHECKED => {
+            let readers = pairs.find(|pair| pair.writer.0 == hostgroup)?.reader.0;
+            format!("agents would read on the writer; its readers are hostgroup {readers}")
+        }
+        reason => format!("it cannot be used: {reason}"),
+    };
+    Some(format!("mcp_target_profiles ({id}): {text}"))
+}

@@ -1,0 +1,212 @@
+//! The audit of MCP calls: what a record may hold, and the files with one JSON object a line.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use quorumsql_proto::ai::{Phase, Record};
+use quorumsql_raft::mcp_tokens;
+use serde_json::{Value, json};
+
+/// Bytes of a name or another short text.
+const MAX_NAME_BYTES: usize = 128;
+/// Bytes of a statement or of arguments.
+const MAX_TEXT_BYTES: usize = 64 << 10;
+/// Lines that wait while the file cannot be written. No call runs meanwhile.
+const MAX_PENDING_BYTES: usize = 16 << 20;
+const KEPT_FILES: u64 = 10;
+
+/// Removes tokens from a record, wherever a client has put them, and bounds its size.
+pub(super) fn clean(record: &mut Record) {
+    let Record {
+        call_id,
+        user,
+        token_id,
+        address,
+        client_name,
+        era,
+        endpoint,
+        tool,
+        target_id,
+        schema,
+        verdict,
+        error_code,
+        digest_text,
+        arguments,
+        ..
+    } = record;
+    let names = [
+        call_id,
+        user,
+        token_id,
+        address,
+        client_name,
+        era,
+        endpoint,
+        tool,
+        target_id,
+        schema,
+        verdict,
+        error_code,
+    ];
+    let names = names.into_iter().map(|name| (name, MAX_NAME_BYTES));
+    for (text, limit) in names.chain([digest_text, arguments].map(|text| (text, MAX_TEXT_BYTES))) {
+        cut(text, limit);
+        mcp_tokens::mask(text);
+    }
+}
+
+pub(super) fn cut(text: &mut String, limit: usize) {
+    if text.len() > limit {
+        let end = (0..=limit).rev().find(|end| text.is_char_boundary(*end));
+        text.truncate(end.unwrap_or(0));
+        text.push('…');
+        text.shrink_to_fit();
+    }
+}
+
+pub(crate) fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Begin => "begin",
+        Phase::End => "end",
+        Phase::Denied => "denied",
+        Phase::AuthFailed => "auth_failed",
+        Phase::Security => "security",
+    }
+}
+
+/// RFC 3339, in UTC. The date is computed as in Hinnant's `civil_from_days`.
+pub(crate) fn time(micros: u64) -> String {
+    let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
+    let days = seconds / 86_400 + 719_468;
+    let (era, of_era) = (days / 146_097, days % 146_097);
+    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
+    let of_year = of_era - (365 * year + year / 4 - year / 100);
+    let from_march = (5 * of_year + 2) / 153;
+    let (day, month) = (
+        of_year - (153 * from_march + 2) / 5 + 1,
+        (from_march + 2) % 12 + 1,
+    );
+    let year = era * 400 + year + u64::from(month <= 2);
+    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+}
+
+/// Empty texts are left out.
+fn line(record: &Record, node: &str) -> Value {
+    let mut line = json!({
+        "ts": time(record.time_us),
+        "node": node,
+        "phase": phase_name(record.phase()),
+        "call_id": record.call_id,
+        "user": record.user,
+        "token_id": record.token_id,
+        "address": record.address,
+        "client_name": record.client_name,
+        "era": record.era,
+        "endpoint": record.endpoint,
+        "tool": record.tool,
+        "target_id": record.target_id,
+        "schema": record.schema,
+        "digest": format!("0x{:016X}", record.digest),
+        "digest_text": record.digest_text,
+        "args": record.arguments,
+        "rules": record.rules,
+        "verdict": record.verdict,
+        "rows": record.rows,
+        "bytes": record.bytes,
+        "truncated": record.truncated,
+        "duration_ms": record.duration_us as f64 / 1000.0,
+        "error_code": record.error_code,
+    });
+    if let Some(keys) = line.as_object_mut() {
+        keys.retain(|_, value| value != "");
+    }
+    line
+}
+
+/// The files `NAME.00000001`, `NAME.00000002` and so on.
+#[derive(Default)]
+pub struct AuditFile {
+    /// NAME; `None` = no file is wanted.
+    name: Option<PathBuf>,
+    max_bytes: u64,
+    pending: Vec<u8>,
+}
+
+impl AuditFile {
+    /// Says where lines go from now on, and at what size the next file is begun.
+    pub fn configure(&mut self, name: Option<PathBuf>, max_bytes: u64) {
+        (self.name, self.max_bytes) = (name, max_bytes);
+    }
+
+    /// Queues records for [`Self::flush`], and returns how many had no room.
+    pub fn push(&mut self, records: &[Record], node: &str) -> u64 {
+        let mut dropped = 0;
+        for record in records {
+            if self.pending.len() < MAX_PENDING_BYTES {
+                self.pending
+                    .extend(format!("{}\n", line(record, node)).bytes());
+            } else {
+                dropped += 1;
+            }
+        }
+        dropped
+    }
+
+    /// Writes what is queued. It opens the file each time, so one that was moved away is made anew.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// The file cannot be written. The lines stay queued.
+    pub fn flush(&mut self) -> Result<(), String> {
+        if let Some(name) = &self.name {
+            append(name, self.max_bytes, &self.pending)
+                .map_err(|error| format!("cannot write the audit {}: {error}", name.display()))?;
+        }
+        self.pending = Vec::new();
+        Ok(())
+    }
+}
+
+fn append(name: &Path, max_bytes: u64, lines: &[u8]) -> io::Result<()> {
+    let mut number = newest(name)?;
+    let mut file = open(name, number)?;
+    let mut size = file.metadata()?.len();
+    if size >= max_bytes {
+        number += 1;
+        (file, size) = (open(name, number)?, 0);
+        let _none_yet = fs::remove_file(path(name, number.saturating_sub(KEPT_FILES)));
+    }
+    // Half a line would spoil the next one, too.
+    file.write_all(lines)
+        .inspect_err(|_| drop(file.set_len(size)))
+}
+
+fn path(name: &Path, number: u64) -> PathBuf {
+    let mut path = name.as_os_str().to_owned();
+    path.push(format!(".{number:08}"));
+    path.into()
+}
+
+fn open(name: &Path, number: u64) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options
+        .append(true)
+        .create(true)
+        .mode(0o640)
+        .open(path(name, number))
+}
+
+/// The highest number that a file has; 1 if there is none.
+fn newest(name: &Path) -> io::Result<u64> {
+    let stem = name.file_name().unwrap_or_default().to_string_lossy();
+    let number = |entry: io::Result<fs::DirEntry>| {
+        let file = entry.ok()?.file_name();
+        let digits = file.to_str()?.strip_prefix(&*stem)?.strip_prefix('.')?;
+        digits.parse::<u32>().ok().filter(|_| digits.len() == 8)
+    };
+    let entries = fs::read_dir(name.parent().unwrap_or(name))?;
+    Ok(entries.filter_map(number).max().unwrap_or(1).into())
+}

@@ -1,0 +1,151 @@
+//! What the MCP server has done on this node. Its worker reports each call; the counts are kept
+//! here, so they outlive the worker.
+
+mod audit;
+mod counts;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::{Mutex, MutexGuard};
+use quorumsql_proto::ai::{Phase, Record, ReportRequest};
+use tokio::sync::Notify;
+
+pub use self::audit::AuditFile;
+pub(crate) use self::audit::{phase_name, time};
+pub use self::counts::{Counts, Tally};
+
+/// Records in `stats_mcp_audit`.
+const KEPT_RECORDS: usize = 10_000;
+/// Bytes of a statement or of arguments in that table. The file has more.
+const KEPT_BYTES: usize = 1024;
+/// Calls in `stats_mcp_calls`: the largest `mcp-max_inflight`.
+const MAX_CALLS: usize = 4096;
+/// Ids given to MCP KILL CALL that the worker is told.
+const KEPT_KILLS: usize = 64;
+/// Failed logins that are audited in a minute. Without a limit, anybody could push the records of
+/// real calls out of the audit. All are counted.
+const FAILURES_PER_MINUTE: u32 = 100;
+
+/// The statistics of the MCP server.
+#[derive(Default)]
+pub struct McpStats {
+    state: Mutex<McpState>,
+    /// Told when a call is to be killed.
+    pub kills: Notify,
+}
+
+/// All that is known.
+#[derive(Default)]
+pub struct McpState {
+    /// The totals.
+    pub counts: Counts,
+    /// `running`, or why the worker does not run; empty while MCP is off.
+    pub worker: String,
+    /// Starts of a worker.
+    pub worker_starts: u64,
+    /// Open HTTP connections.
+    pub connections: u32,
+    /// The calls that run, by id.
+    pub calls: BTreeMap<String, Record>,
+    /// The ids of the calls that were killed last.
+    pub killed: VecDeque<String>,
+    /// By id.
+    pub targets: BTreeMap<String, TargetState>,
+    pub(crate) audit: VecDeque<Record>,
+    /// The minute, and the failed logins in it.
+    failures: (u64, u32),
+}
+
+/// Whether a target can be used on this node.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct TargetState {
+    /// Why not; empty if it can.
+    pub skip_reason: String,
+    /// The privilege, the server or its error.
+    pub detail: String,
+}
+
+impl McpStats {
+    /// Locks the state. Clients' queries never wait for it.
+    pub fn state(&self) -> MutexGuard<'_, McpState> {
+        self.state.lock()
+    }
+
+    /// Takes in a report of the worker, and returns the records for the audit file.
+    pub fn add(&self, report: ReportRequest) -> Vec<Record> {
+        let mut records = report.records;
+        records.iter_mut().for_each(audit::clean);
+        let mut state = self.state();
+        state.connections = report.connections;
+        state.counts.dropped_records += report.dropped_records;
+        for requests in report.requests {
+            state.counts.add_requests(requests);
+        }
+        records.retain(|record| state.add(record));
+        records
+    }
+
+    /// Ends the calls of a worker that has ended, and returns their records.
+    pub fn end_calls(&self, now_us: u64) -> Vec<Record> {
+        let calls = std::mem::take(&mut self.state().calls);
+        let ended = |call: Record| Record {
+            phase: Phase::End.into(),
+            error_code: "WORKER_ENDED".into(),
+            duration_us: now_us.saturating_sub(call.time_us),
+            time_us: now_us,
+            ..call
+        };
+        self.add(ReportRequest {
+            records: calls.into_values().map(ended).collect(),
+            ..ReportRequest::default()
+        })
+    }
+
+    /// Has a call cancelled; `false` = it does not run on this node.
+    pub fn kill(&self, call_id: &str) -> bool {
+        let mut state = self.state();
+        if !state.calls.contains_key(call_id) {
+            return false;
+        }
+        if state.killed.len() == KEPT_KILLS {
+            state.killed.pop_front();
+        }
+        state.killed.push_back(call_id.to_owned());
+        self.kills.notify_one();
+        true
+    }
+}
+
+impl McpState {
+    /// Counts a record; `false` = it is left out of the audit.
+    fn add(&mut self, record: &Record) -> bool {
+        let mut record = record.clone();
+        audit::cut(&mut record.digest_text, KEPT_BYTES);
+        audit::cut(&mut record.arguments, KEPT_BYTES);
+        self.counts.add(&record);
+        match record.phase() {
+            Phase::Begin if self.calls.len() < MAX_CALLS => {
+                self.calls.insert(record.call_id.clone(), record.clone());
+            }
+            Phase::End | Phase::Denied => drop(self.calls.remove(&record.call_id)),
+            Phase::AuthFailed if !self.admit_failure(record.time_us) => return false,
+            Phase::Begin | Phase::AuthFailed | Phase::Security => {}
+        }
+        if self.audit.len() == KEPT_RECORDS {
+            self.audit.pop_front();
+        }
+        self.audit.push_back(record);
+        true
+    }
+
+    fn admit_failure(&mut self, time_us: u64) -> bool {
+        let minute = time_us / 60_000_000;
+        if self.failures.0 != minute {
+            self.failures = (minute, 0);
+        }
+        self.failures.1 = self.failures.1.saturating_add(1);
+        self.failures.1 <= FAILURES_PER_MINUTE
+    }
+}

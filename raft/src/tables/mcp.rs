@@ -1,0 +1,172 @@
+//! The tables of the MCP server. Profiles and rules begin with the columns of ProxySQL 4.0.
+
+use super::description::{ColumnDescription, TableDescription, column};
+
+const FLAG_ON: &str = "CHECK (active IN (0,1)) NOT NULL DEFAULT 1";
+const COMMENT: ColumnDescription = column("comment", "VARCHAR", "DEFAULT ''");
+
+const fn text(name: &'static str) -> ColumnDescription {
+    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
+}
+
+pub(super) static MCP_AUTH_PROFILES: TableDescription = TableDescription {
+    name: "mcp_auth_profiles",
+    since: 5,
+    columns: &[
+        column("auth_profile_id", "VARCHAR", "NOT NULL PRIMARY KEY"),
+        column("db_username", "VARCHAR", "NOT NULL"),
+        column("db_password", "VARCHAR", "NOT NULL"),
+        text("default_schema"),
+        column(
+            "use_ssl",
+            "INT",
+            "CHECK (use_ssl IN (0,1)) NOT NULL DEFAULT 0",
+        ),
+        column("ssl_mode", "VARCHAR", "DEFAULT ''"),
+        COMMENT,
+    ],
+    primary_key: &["auth_profile_id"],
+    unique: &[],
+    autoincrement: false,
+    secrets: &["db_password"],
+};
+
+pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
+    name: "mcp_target_profiles",
+    since: 5,
+    columns: &[
+        column("target_id", "VARCHAR", "NOT NULL PRIMARY KEY"),
+        column(
+            "protocol",
+            "VARCHAR",
+            "CHECK (protocol IN ('mysql','pgsql')) NOT NULL",
+        ),
+        column("hostgroup_id", "INT", "CHECK (hostgroup_id >= 0) NOT NULL"),
+        column("auth_profile_id", "VARCHAR", "NOT NULL"),
+        column("description", "VARCHAR", "DEFAULT ''"),
+        column(
+            "max_rows",
+            "INT",
+            "CHECK (max_rows BETWEEN 1 AND 100000) NOT NULL DEFAULT 200",
+        ),
+        column(
+            "timeout_ms",
+            "INT",
+            "CHECK (timeout_ms BETWEEN 10 AND 300000) NOT NULL DEFAULT 5000",
+        ),
+        column(
+            "allow_explain",
+            "INT",
+            "CHECK (allow_explain IN (0,1)) NOT NULL DEFAULT 1",
+        ),
+        column(
+            "allow_discovery",
+            "INT",
+            "CHECK (allow_discovery IN (0,1)) NOT NULL DEFAULT 1",
+        ),
+        column("active", "INT", FLAG_ON),
+        COMMENT,
+        column(
+            "max_bytes",
+            "INT",
+            "CHECK (max_bytes BETWEEN 1024 AND 67108864) NOT NULL DEFAULT 100000",
+        ),
+        column(
+            "max_cell_bytes",
+            "INT",
+            "CHECK (max_cell_bytes BETWEEN 1 AND 67108864) NOT NULL DEFAULT 8192",
+        ),
+        column(
+            "max_concurrency",
+            "INT",
+            "CHECK (max_concurrency BETWEEN 1 AND 4096) NOT NULL DEFAULT 4",
+        ),
+        column(
+            "max_cost",
+            "INT",
+            "CHECK (max_cost >= 0) NOT NULL DEFAULT 0",
+        ),
+        text("schemas_allow"),
+        text("schemas_deny"),
+        text("attributes"),
+    ],
+    primary_key: &["target_id"],
+    unique: &[],
+    autoincrement: false,
+    secrets: &[],
+};
+
+pub(super) static MCP_USERS: TableDescription = TableDescription {
+    name: "mcp_users",
+    since: 5,
+    columns: &[
+        column("name", "VARCHAR", "NOT NULL PRIMARY KEY"),
+        column("active", "INT", FLAG_ON),
+        column(
+            "scopes",
+            "VARCHAR",
+            "NOT NULL DEFAULT 'query:meta query:sql'",
+        ),
+        text("targets"),
+        text("tool_allow"),
+        text("tool_deny"),
+        text("client_cidrs"),
+        column(
+            "max_concurrency",
+            "INT",
+            "CHECK (max_concurrency BETWEEN 1 AND 4096) NOT NULL DEFAULT 4",
+        ),
+        column(
+            "max_rps",
+            "INT",
+            "CHECK (max_rps BETWEEN 1 AND 1000000) NOT NULL DEFAULT 20",
+        ),
+        column("max_rows", "INT", "CHECK (max_rows >= 1)"),
+        column("max_bytes", "INT", "CHECK (max_bytes >= 1024)"),
+        column("timeout_ms", "INT", "CHECK (timeout_ms >= 10)"),
+        COMMENT,
+    ],
+    primary_key: &["name"],
+    unique: &[],
+    autoincrement: false,
+    secrets: &[],
+};
+
+pub(super) static MCP_QUERY_RULES: TableDescription = TableDescription {
+    name: "mcp_query_rules",
+    since: 5,
+    columns: &[
+        column("rule_id", "INTEGER", "NOT NULL"),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 0",
+        ),
+        column("username", "VARCHAR", ""),
+        column("target_id", "VARCHAR", ""),
+        column("schemaname", "VARCHAR", ""),
+        column("tool_name", "VARCHAR", ""),
+        column("match_pattern", "VARCHAR", ""),
+        column(
+            "negate_match_pattern",
+            "INT",
+            "CHECK (negate_match_pattern IN (0,1)) NOT NULL DEFAULT 0",
+        ),
+        column("re_modifiers", "VARCHAR", "DEFAULT 'CASELESS'"),
+        column("flagIN", "INT", "CHECK (flagIN >= 0) NOT NULL DEFAULT 0"),
+        column("flagOUT", "INT", "CHECK (flagOUT >= 0)"),
+        column("replace_pattern", "VARCHAR", ""),
+        column("timeout_ms", "INT", "CHECK (timeout_ms >= 0)"),
+        column("error_msg", "VARCHAR", ""),
+        column("OK_msg", "VARCHAR", ""),
+        column("log", "INT", "CHECK (log IN (0,1))"),
+        column("apply", "INT", "CHECK (apply IN (0,1)) NOT NULL DEFAULT 1"),
+        column("comment", "VARCHAR", ""),
+        column("db_username", "VARCHAR", ""),
+        text("attributes"),
+    ],
+    primary_key: &["rule_id"],
+    unique: &[],
+    autoincrement: true,
+    secrets: &[],
+};
