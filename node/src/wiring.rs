@@ -140,7 +140,10 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &mut sockets,
         &mut tasks,
     )?;
+    let feeds = ai::Feeds::start(consensus.clone(), &config.node.data_dir);
+    tasks.spawn(feeds.clone().sweep());
     let parts = ai::Parts {
+        feeds,
         node: operator.clone(),
         admin: admin.clone(),
         statistics,

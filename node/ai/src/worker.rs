@@ -9,6 +9,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::catalog::Catalog;
 use crate::mcp::{Admission, Audit, Config, listener};
 use crate::sql::Accounts;
 
@@ -23,6 +24,8 @@ pub struct Worker {
     pub config: watch::Receiver<Arc<Config>>,
     /// Which targets have an account that only reads.
     pub accounts: Arc<Accounts>,
+    /// What is known about the targets' schemas.
+    pub catalog: Arc<Catalog>,
     pub(crate) admission: Arc<Admission>,
     pub(crate) audit: Audit,
 }
@@ -56,7 +59,9 @@ pub async fn run(
     let (configs, config) = watch::channel(Arc::new(Config::new(first)));
     let (audit, records) = Audit::new();
     let accounts = Arc::new(Accounts::default());
+    let catalog = Catalog::start(channel.clone(), &configs.borrow().data_dir);
     let worker = Arc::new(Worker {
+        catalog,
         channel,
         config,
         accounts,

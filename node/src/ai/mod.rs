@@ -5,9 +5,12 @@
 //!                        ├─► targets ─► private listeners of the data plane ◄── SQL ──┤
 //!                        └─► service: configuration, admin reads, reports ◄── gRPC ───┘
 //! ```
+//! `feeds` carries what the workers of all nodes share.
+//!
 //! While `mcp-enabled` is off there is no process, no socket and no timer.
 
 pub(crate) mod child;
+mod feeds;
 mod port;
 mod process;
 mod service;
@@ -22,6 +25,7 @@ use quorumsql_runtime::RowValidator;
 use quorumsql_runtime::mcp::{self, Mcp};
 use quorumsql_stats::mcp::McpStats;
 
+pub(crate) use self::feeds::Feeds;
 pub(crate) use self::supervisor::{Parts, Supervisor};
 
 /// The checks of a LOAD, with those of MCP rules by the worker's own code.

@@ -39,6 +39,7 @@ pub(crate) struct Parts {
     pub(crate) statistics: Arc<Statistics>,
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) interfaces: Arc<Interfaces>,
+    pub(crate) feeds: Arc<super::Feeds>,
     /// An absolute path.
     pub(crate) data_dir: PathBuf,
     pub(crate) log_level: String,
@@ -341,7 +342,7 @@ impl Supervisor {
     fn start_worker(&mut self, launch: Launch) -> anyhow::Result<()> {
         let (parts, directory) = (&self.parts, self.parts.data_dir.join("ai"));
         if self.sockets.is_none() {
-            let routes = service::routes(&self.shared);
+            let routes = parts.feeds.add_to(service::routes(&self.shared));
             self.sockets = Some(PrivateSockets::open(
                 &directory,
                 &parts.node.dataplane,

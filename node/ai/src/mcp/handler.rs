@@ -74,8 +74,8 @@ impl Handler {
             Effect::Reads => annotations.read_only(true),
             effect => annotations
                 .read_only(false)
-                .destructive(false)
-                .idempotent(effect == Effect::Sets),
+                .destructive(effect == Effect::Removes)
+                .idempotent(effect != Effect::Adds),
         };
         model::Tool::new(name, tool.description, tool.input_schema()).with_annotations(annotations)
     }

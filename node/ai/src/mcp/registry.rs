@@ -9,12 +9,17 @@ use super::{Kind, Parameter, Prompt, Resource, TargetUse, Tool};
 const TOOLS: &[&[Tool]] = &[
     targets::TOOLS,
     crate::sql::TOOLS,
+    crate::catalog::TOOLS,
     stats::TOOLS,
     config::TOOLS,
     cache::TOOLS,
 ];
-const RESOURCES: &[&[Resource]] = &[super::tools::RESOURCES, crate::sql::RESOURCES];
-const PROMPTS: &[&[Prompt]] = &[stats::PROMPTS];
+const RESOURCES: &[&[Resource]] = &[
+    super::tools::RESOURCES,
+    crate::sql::RESOURCES,
+    crate::catalog::RESOURCES,
+];
+const PROMPTS: &[&[Prompt]] = &[crate::catalog::PROMPTS, stats::PROMPTS];
 
 /// The parameter that every tool with a target has.
 pub(super) const TARGET_ID: Parameter = Parameter::optional("target_id", Kind::NAME);

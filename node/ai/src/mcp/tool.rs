@@ -80,6 +80,8 @@ pub enum Effect {
     Sets,
     /// It adds to the catalogue or the audit with each call.
     Adds,
+    /// It removes a row of the catalog.
+    Removes,
 }
 
 /// A tool.

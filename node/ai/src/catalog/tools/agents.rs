@@ -1,0 +1,203 @@
+//! `agent.*`: a client's round of enrichment, and the budget that it has given itself. A run is a
+//! curated row, so that every node knows it. Its events go to the audit only.
+
+use quorumsql_proto::feed::{WriteRequest, Written};
+use serde_json::{Map, Value, json};
+
+use super::view::{id, read};
+use super::writes::RESERVE;
+use crate::catalog::entry::Stored;
+use crate::catalog::now_ms;
+use crate::mcp::{Call, ErrorCode, Output, ToolError};
+
+/// The kind of a run's row.
+const KIND: &str = "agent_run";
+/// Runs that a target keeps. A new one removes the oldest, finished ones first.
+const KEPT_RUNS: usize = 64;
+const BUDGETS: [&str; 3] = ["max_calls", "max_seconds", "max_objects"];
+
+/// A run, as its row has it.
+struct AgentRun {
+    target: String,
+    key: String,
+    version: u64,
+    facts: Map<String, Value>,
+}
+
+impl AgentRun {
+    fn of(target: String, row: Stored) -> Self {
+        Self {
+            target,
+            key: row.key,
+            version: row.version,
+            facts: row.entry.content,
+        }
+    }
+
+    /// The caller's own run with this id.
+    async fn find(call: &Call, id: u64) -> Result<Self, ToolError> {
+        let replica = &call.worker.catalog.replica;
+        replica.refresh().await?;
+        let is_own = |(target, row): &(String, Stored)| {
+            row.kind == KIND && row.author == call.user.name() && call.user.has_target(target)
+        };
+        let found = replica.with(move |store| store.entry(id)).await?;
+        let (target, row) = found.filter(is_own).ok_or_else(no_such_run)?;
+        Ok(Self::of(target, row))
+    }
+
+    fn is_running(&self) -> bool {
+        !self.facts.contains_key("finished_at")
+    }
+
+    fn require_running(self) -> Result<Self, ToolError> {
+        if self.is_running() {
+            return Ok(self);
+        }
+        Err(ToolError::argument(
+            "agent_run_id",
+            "a run that has not finished",
+        ))
+    }
+
+    fn number(&self, fact: &str) -> Option<u64> {
+        self.facts.get(fact)?.as_u64()
+    }
+
+    fn request(&self, call: &Call) -> WriteRequest {
+        WriteRequest {
+            scope: self.target.clone(),
+            kind: KIND.into(),
+            key: self.key.clone(),
+            author: call.user.name().into(),
+            ..WriteRequest::default()
+        }
+    }
+
+    async fn save(&self, call: &Call) -> Result<Written, ToolError> {
+        let request = WriteRequest {
+            body: Some(json!({"content": self.facts}).to_string()),
+            expected_version: Some(self.version),
+            reserve: RESERVE,
+            ..self.request(call)
+        };
+        call.worker.catalog.replica.write(request).await
+    }
+}
+
+fn no_such_run() -> ToolError {
+    ToolError::new(ErrorCode::NotFound, "you have no such agent run")
+}
+
+/// `agent.run_start`.
+pub(super) async fn start(call: &Call) -> Result<Output, ToolError> {
+    let mut facts = budget(call)?;
+    let (run_id, rows) = read(call, |view| {
+        let rows = view
+            .store
+            .entries(&view.target.id, &[KIND], usize::MAX, |_| true)?;
+        Ok((view.run_id()?, rows))
+    })
+    .await?;
+    let target = &call.target()?.id;
+    let mut earlier: Vec<_> = rows
+        .into_iter()
+        .map(|row| AgentRun::of(target.clone(), row))
+        .collect();
+    earlier.sort_by_key(|run| !run.is_running());
+    for run in earlier.iter().skip(KEPT_RUNS - 1) {
+        call.worker.catalog.replica.write(run.request(call)).await?;
+    }
+    let started_at = now_ms() / 1000;
+    facts.extend([
+        ("run_id".into(), run_id.into()),
+        ("started_at".into(), started_at.into()),
+    ]);
+    facts.extend(given(call, &["model_name", "prompt_hash"]));
+    let run = AgentRun {
+        target: target.clone(),
+        key: call.id.clone(),
+        version: 0,
+        facts,
+    };
+    let id = run.save(call).await?.id;
+    Ok(Output::own(
+        json!({"agent_run_id": id, "started_at": started_at}),
+    ))
+}
+
+fn budget(call: &Call) -> Result<Map<String, Value>, ToolError> {
+    let budget = call.arguments.value("budget").and_then(Value::as_object);
+    let budget = budget.cloned().unwrap_or_default();
+    if budget
+        .iter()
+        .all(|(name, limit)| BUDGETS.contains(&name.as_str()) && limit.is_u64())
+    {
+        return Ok(budget);
+    }
+    let expected = format!("an object with whole numbers for {}", BUDGETS.join(", "));
+    Err(ToolError::argument("budget", expected))
+}
+
+fn given(call: &Call, names: &[&str]) -> Map<String, Value> {
+    let given = |name: &&str| Some(((*name).to_owned(), call.arguments.value(name)?.clone()));
+    names.iter().filter_map(given).collect()
+}
+
+async fn named_run(call: &Call) -> Result<AgentRun, ToolError> {
+    AgentRun::find(
+        call,
+        id(&call.arguments, "agent_run_id").unwrap_or_default(),
+    )
+    .await
+}
+
+/// `agent.event_append`.
+pub(super) async fn append_event(call: &Call) -> Result<Output, ToolError> {
+    named_run(call).await?.require_running()?;
+    call.note(Value::Object(call.arguments.all().clone()).to_string());
+    Ok(Output::own(json!({"event_id": call.id})))
+}
+
+/// `agent.run_finish`. A repeated call changes nothing.
+pub(super) async fn finish(call: &Call) -> Result<Output, ToolError> {
+    let mut run = named_run(call).await?;
+    if run.is_running() {
+        run.facts
+            .insert("finished_at".into(), (now_ms() / 1000).into());
+        run.facts.extend(given(call, &["status", "error"]));
+        run.save(call).await?;
+    }
+    Ok(Output::own(
+        json!({"finished_at": run.number("finished_at")}),
+    ))
+}
+
+/// Counts a write against the budget of the run `id`. `adds_entry` says that the run has not
+/// written that entry before.
+pub(super) async fn charge(call: &Call, id: u64, adds_entry: bool) -> Result<(), ToolError> {
+    let run = AgentRun::find(call, id).await?.require_running()?;
+    if run.target != call.target()?.id {
+        return Err(no_such_run());
+    }
+    let entries = call
+        .worker
+        .catalog
+        .replica
+        .with(move |store| store.entries_of_run(id));
+    let seconds = (now_ms() / 1000).saturating_sub(run.number("started_at").unwrap_or_default());
+    // The row's version counts the calls, this one included.
+    let used = [run.version, seconds, entries.await? + u64::from(adds_entry)];
+    for (budget, used) in BUDGETS.into_iter().zip(used) {
+        if let Some(allowed) = run.number(budget).filter(|allowed| used > *allowed) {
+            let message = format!("the agent run has used up its {budget} of {allowed}");
+            return Err(ToolError::new(ErrorCode::LimitExceeded, message)
+                .detail("which", budget)
+                .detail("allowed", allowed));
+        }
+    }
+    if run.number("max_calls").is_some() {
+        run.save(call).await?;
+    }
+    Ok(())
+}

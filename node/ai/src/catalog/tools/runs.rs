@@ -1,0 +1,114 @@
+//! `discovery.run_static` and `catalog.init`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+
+use super::view::id;
+use crate::catalog::discovery;
+use crate::catalog::store::LAYOUT;
+use crate::mcp::{Call, ErrorCode, Output, ToolError};
+
+/// How long a call waits for its run, unless it says otherwise.
+const USUAL_WAIT: f64 = 30.0;
+/// How often a call looks after a run that it has not started.
+const POLL: Duration = Duration::from_millis(250);
+
+/// Starts a run, or asks after one, and waits for its end.
+pub(super) async fn run_static(call: &Call) -> Result<Output, ToolError> {
+    let wait = Duration::from_secs_f64(call.arguments.number("wait_sec").unwrap_or(USUAL_WAIT));
+    // The caller must get the id before the call's time is over.
+    let until = (Instant::now() + wait).min(call.deadline - call.limits.time / 5);
+    let run_id = match id(&call.arguments, "run_id") {
+        Some(run_id) => run_id,
+        None => start(call, until).await?,
+    };
+    call.set_run_id(run_id);
+    let last_moment = call.deadline - call.limits.time / 20;
+    loop {
+        let Ok(status) = timeout_at(last_moment, status(call, run_id)).await else {
+            return Ok(Output::own(json!({"run_id": run_id, "status": "running"})));
+        };
+        let status = status?;
+        if status["status"] != "running" || Instant::now() + POLL > until {
+            return Ok(Output::data(status));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
+    let target = call.target()?;
+    if !target.allow_discovery {
+        let message = format!("target {} has allow_discovery=0", target.id);
+        return Err(ToolError::new(ErrorCode::Forbidden, message));
+    }
+    if !target.skip_reason.is_empty() {
+        let message = format!(
+            "target {} cannot be used: {}",
+            target.id, target.skip_reason
+        );
+        return Err(ToolError::new(ErrorCode::BackendUnavailable, message));
+    }
+    call.worker.accounts.admit(target).await?;
+    let arguments = &call.arguments;
+    let mut filter = arguments.texts("schema_filter");
+    filter.extend(
+        arguments
+            .text("schema_filter")
+            .filter(|glob| !glob.is_empty()),
+    );
+    let filter = filter.into_iter().map(Into::into).collect();
+    let notes = arguments.text("notes").unwrap_or_default().into();
+    let (run_id, task) = discovery::start(call, filter, notes).await?;
+    if let Ok(ended) = timeout_at(until, task).await {
+        ended.map_err(ToolError::internal)?;
+    }
+    Ok(run_id)
+}
+
+async fn status(call: &Call, run_id: u64) -> Result<Value, ToolError> {
+    let (replica, target) = (&call.worker.catalog.replica, &call.target()?.id);
+    // The row first: it is removed only after the harvest is committed.
+    replica.refresh().await?;
+    let row = replica.with(move |store| store.entry(run_id)).await?;
+    let harvests = replica.refresh().await?;
+    if let Some(harvest) = harvests
+        .iter()
+        .find(|it| it.run_id == run_id && it.target == *target)
+        && replica.load(harvest).await?
+        && let Some(run) = replica.with(move |store| store.run(run_id)).await?
+    {
+        return Ok(json!({
+            "run_id": run_id,
+            "status": "finished",
+            "started_at": run.started_at,
+            "finished_at": run.finished_at,
+            "counts": run.counts,
+            "errors": [],
+        }));
+    }
+    match row {
+        Some((of, row)) if of == *target && row.kind == discovery::KIND => {
+            Ok(match discovery::failure(&row) {
+                Some(error) => json!({"run_id": run_id, "status": "failed", "errors": [error]}),
+                None => {
+                    json!({"run_id": run_id, "status": "running", "started_at": row.updated_at})
+                }
+            })
+        }
+        _ => Err(
+            ToolError::new(ErrorCode::NotFound, "the target has no such run")
+                .hint("leave run_id out to start one"),
+        ),
+    }
+}
+
+/// Older clients call this first. The catalog needs no such call.
+pub(super) async fn init(call: &Call) -> Result<Output, ToolError> {
+    call.worker.catalog.replica.refresh().await?;
+    Ok(Output::own(
+        json!({"layout_version": LAYOUT, "ready": true}),
+    ))
+}

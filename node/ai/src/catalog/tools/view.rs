@@ -1,0 +1,263 @@
+//! The catalog as one call sees it: one target, one run, and only the schemas that are allowed.
+
+use quorumsql_proto::ai::Target;
+use serde_json::{Value, json};
+
+use crate::catalog::entry::{Mention, Status, Stored};
+use crate::catalog::harvest::{Name, Object, Run};
+use crate::catalog::replica::{Committed, Replica};
+use crate::catalog::store::{Error, Store};
+use crate::mcp::{Arguments, Call, ErrorCode, ToolError};
+use crate::sql;
+
+pub(super) struct View<'a> {
+    pub(super) store: &'a Store,
+    pub(super) target: &'a Target,
+    /// `None` if the target has no harvest. Its entries can still be read, as after a restore.
+    pub(super) run: Option<Run>,
+    pub(super) arguments: &'a Arguments,
+    /// The size that the result may have.
+    pub(super) max_bytes: usize,
+}
+
+/// Waits until this node has what the call must see, then runs `work`.
+pub(super) async fn read<T: Send + 'static>(
+    call: &Call,
+    work: impl FnOnce(&View<'_>) -> Result<T, Error> + Send + 'static,
+) -> Result<T, ToolError> {
+    let (replica, target) = (&call.worker.catalog.replica, call.target()?.clone());
+    let mut harvests = replica.refresh().await?;
+    harvests.retain(|harvest| harvest.target == target.id);
+    let run_id = choose_run(replica, &harvests, RunRef::of(&call.arguments), &target).await?;
+    call.set_run_id(run_id.unwrap_or_default());
+    let (arguments, max_bytes) = (call.arguments.clone(), call.limits.bytes);
+    let work = move |store: &mut Store| {
+        let run = run_id.map(|id| store.run(id)?.ok_or_else(|| Error::from(no_such_run())));
+        work(&View {
+            run: run.transpose()?,
+            store,
+            target: &target,
+            arguments: &arguments,
+            max_bytes,
+        })
+    };
+    replica.with(work).await
+}
+
+/// The run that a call names.
+#[derive(Clone, Copy)]
+enum RunRef<'a> {
+    Latest,
+    Id(u64),
+    /// The newest that has this schema.
+    Schema(&'a str),
+}
+
+impl<'a> RunRef<'a> {
+    fn of(arguments: &'a Arguments) -> Self {
+        // The resource of an object has `schema` instead.
+        match (arguments.text("run_id"), arguments.text("schema")) {
+            (Some("latest"), _) => Self::Latest,
+            (Some(text), _) => text.parse().map_or(Self::Schema(text), Self::Id),
+            (None, Some(schema)) => Self::Schema(schema),
+            (None, None) => id(arguments, "run_id").map_or(Self::Latest, Self::Id),
+        }
+    }
+}
+
+async fn choose_run(
+    replica: &Replica,
+    harvests: &[Committed],
+    wanted: RunRef<'_>,
+    target: &Target,
+) -> Result<Option<u64>, ToolError> {
+    for harvest @ &Committed { run_id, .. } in harvests {
+        let fits = match wanted {
+            RunRef::Latest => replica.load(harvest).await?,
+            RunRef::Id(id) => id == run_id && replica.load(harvest).await?,
+            RunRef::Schema(schema) if !sql::is_schema_allowed(target, schema) => false,
+            RunRef::Schema(schema) => {
+                let schema = schema.to_owned();
+                let has_schema = move |store: &mut Store| store.has_schema(run_id, &schema);
+                replica.load(harvest).await? && replica.with(has_schema).await?
+            }
+        };
+        if fits {
+            return Ok(Some(run_id));
+        }
+    }
+    match wanted {
+        RunRef::Latest => Ok(None),
+        RunRef::Id(_) | RunRef::Schema(_) => Err(no_such_run()),
+    }
+}
+
+fn no_such_run() -> ToolError {
+    ToolError::new(ErrorCode::NotFound, "the target has no such finished run")
+        .hint("leave run_id out for the newest run; discovery.run_static makes a new one")
+}
+
+/// An argument of `Kind::ID`.
+pub(super) fn id(arguments: &Arguments, name: &str) -> Option<u64> {
+    arguments.integer(name).map(i64::cast_unsigned)
+}
+
+impl View<'_> {
+    pub(super) fn run_id(&self) -> Result<u64, Error> {
+        let Some(run) = &self.run else {
+            let error = ToolError::new(ErrorCode::StaleCatalog, "the target has no harvest yet");
+            let hint = "call discovery.run_static, or read the live schema with describe_table";
+            return Err(error.hint(hint).into());
+        };
+        Ok(run.run_id)
+    }
+
+    /// The lists of schemas may have changed since the harvest, so every read applies them.
+    pub(super) fn allows(&self, name: &Name) -> bool {
+        sql::is_schema_allowed(self.target, &name.schema)
+    }
+
+    pub(super) fn shows(&self, stored: &Stored) -> bool {
+        let mentions = &stored.entry.mentions;
+        mentions.iter().all(|mention| self.allows(&mention.name))
+    }
+
+    pub(super) fn find(&self, key: &str) -> Result<Option<Object>, Error> {
+        let object = self.store.object_by_key(self.run_id()?, key)?;
+        Ok(object.filter(|object| self.allows(&object.name)))
+    }
+
+    /// The object with this id or key.
+    pub(super) fn object(&self, reference: &Value) -> Result<Object, Error> {
+        let object = match reference {
+            Value::String(key) => self.find(key)?,
+            id => {
+                let id = id.as_f64().map_or(u64::MAX, |id| id as u64);
+                let object = self.store.object(self.run_id()?, id)?;
+                object.filter(|object| self.allows(&object.name))
+            }
+        };
+        object.ok_or_else(|| {
+            ToolError::new(
+                ErrorCode::NotFound,
+                format!("the run has no object {reference}"),
+            )
+            .hint("find it with catalog.search; a key reads SCHEMA.NAME")
+            .into()
+        })
+    }
+
+    /// The object of `object_id` or `object_key`, if one is given.
+    pub(super) fn named_object(&self) -> Result<Option<Object>, Error> {
+        match ["object_id", "object_key"].map(|name| self.arguments.value(name)) {
+            [Some(_), Some(_)] => {
+                Err(ToolError::argument("object_key", "left out if object_id is given").into())
+            }
+            [id, key] => id.or(key).map(|it| self.object(it)).transpose(),
+        }
+    }
+
+    pub(super) fn required_object(&self) -> Result<Object, Error> {
+        let missing = || ToolError::argument("object_id", "given, or else object_key").into();
+        self.named_object()?.ok_or_else(missing)
+    }
+
+    /// Names the first thing that the entry mentions and that the run has looked for in vain.
+    pub(super) fn missing(&self, stored: &Stored) -> Result<Option<String>, Error> {
+        let Some(run) = &self.run else {
+            return Ok(None);
+        };
+        let is_known = |it: &&Mention| run.covers(&it.name.schema) && !it.name.object.is_empty();
+        for mention in stored.entry.mentions.iter().filter(is_known) {
+            let key = mention.name.key();
+            if self.store.listed(run.run_id, &key)?.is_none() {
+                return Ok(Some(key));
+            }
+            // Reading the details costs more, and a domain mentions many objects.
+            if !mention.columns.is_empty()
+                && let Some(object) = self.find(&key)?
+                && let Some(column) = mention.column_missing_in(&object)
+            {
+                return Ok(Some(format!("{key}.{column}")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What a reader needs to judge an entry: who wrote it, how sure they were, whether it still fits.
+    pub(super) fn provenance(&self, stored: &Stored) -> Result<Value, Error> {
+        let mut shown = json!({
+            "id": stored.id,
+            "version": stored.version,
+            "author": stored.author,
+            "confidence": stored.entry.confidence,
+            "status": stored.entry.status,
+        });
+        if let Some(missing) = self.missing(stored)? {
+            shown["status"] = json!(Status::Stale);
+            shown["missing"] = missing.into();
+        }
+        Ok(shown)
+    }
+
+    /// All of an entry.
+    pub(super) fn whole(&self, stored: &Stored) -> Result<Value, Error> {
+        let mut shown = self.provenance(stored)?;
+        shown["kind"] = stored.kind.as_str().into();
+        shown["title"] = stored.entry.title.as_str().into();
+        shown["updated_at"] = stored.updated_at.into();
+        for (name, value) in &stored.entry.content {
+            shown[name] = value.clone();
+        }
+        Ok(shown)
+    }
+
+    pub(super) fn room(&self) -> Room {
+        Room {
+            left: self.max_bytes,
+            truncated: false,
+        }
+    }
+}
+
+/// The bytes that a result may still take.
+pub(super) struct Room {
+    left: usize,
+    pub(super) truncated: bool,
+}
+
+impl Room {
+    /// Takes the room for `value`, if there is enough.
+    pub(super) fn admits(&mut self, value: &Value) -> bool {
+        let left = self.left.checked_sub(value.to_string().len() + 1);
+        self.left = left.unwrap_or(self.left);
+        self.truncated |= left.is_none();
+        left.is_some()
+    }
+
+    /// The first items, as far as they fit.
+    pub(super) fn fill(
+        &mut self,
+        items: impl IntoIterator<Item = Result<Value, Error>>,
+    ) -> Result<Vec<Value>, Error> {
+        let fits = |item: &Result<Value, Error>| item.as_ref().map_or(true, |it| self.admits(it));
+        items.into_iter().take_while(fits).collect()
+    }
+
+    /// A value that is of no use in part.
+    pub(super) fn whole(&mut self, value: Value) -> Result<Value, Error> {
+        if self.admits(&value) {
+            return Ok(value);
+        }
+        let message = format!("the result is larger than max_bytes ({})", self.left);
+        Err(ToolError::new(ErrorCode::LimitExceeded, message).into())
+    }
+}
+
+/// Removes the fields of an object that are null. A model pays for each.
+pub(super) fn compact(mut value: Value) -> Value {
+    if let Value::Object(fields) = &mut value {
+        fields.retain(|_, field| !field.is_null());
+    }
+    value
+}

@@ -1,0 +1,118 @@
+//! From people's text to the words that FTS5 indexes and searches.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+
+/// Terms of one search. Further ones are ignored.
+const MAX_TERMS: usize = 48;
+
+/// English words that every question has. Terms are joined by OR, so one of these would make any
+/// question match any other.
+const STOP_WORDS: &[&str] = &[
+    "a", "an", "and", "are", "as", "at", "be", "by", "can", "did", "do", "does", "for", "from",
+    "has", "have", "how", "i", "in", "is", "it", "me", "of", "on", "or", "our", "s", "that", "the",
+    "their", "there", "this", "to", "was", "we", "were", "what", "which", "who", "with",
+];
+
+/// The words and identifiers of a text.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    let separates =
+        |c: char| c.is_whitespace() || c.is_control() || (c.is_ascii_punctuation() && c != '_');
+    text.split(separates).filter(|word| !word.is_empty())
+}
+
+/// Splits an identifier at `_` and where a capital begins a word: `XMLOrder_id` has three parts.
+fn parts(identifier: &str) -> Vec<&str> {
+    let mut parts = Vec::new();
+    for piece in identifier.split('_').filter(|piece| !piece.is_empty()) {
+        let letters: Vec<_> = piece.char_indices().collect();
+        let mut start = 0;
+        for (position, pair) in letters.windows(2).enumerate() {
+            let ((_, before), (at, letter)) = (pair[0], pair[1]);
+            let before_lowercase = letters
+                .get(position + 2)
+                .is_some_and(|(_, next)| next.is_lowercase());
+            if letter.is_uppercase() && (!before.is_uppercase() || before_lowercase) {
+                parts.push(&piece[start..at]);
+                start = at;
+            }
+        }
+        parts.push(&piece[start..]);
+    }
+    parts
+}
+
+/// The text, followed by the parts of its identifiers in mixed case. FTS5 itself splits at `_`.
+pub(super) fn searchable(text: &str) -> String {
+    let mut all = text.to_owned();
+    let pieces = words(text).flat_map(|word| word.split('_'));
+    for parts in pieces.map(parts).filter(|parts| parts.len() > 1) {
+        all.push(' ');
+        all.push_str(&parts.join(" "));
+    }
+    all
+}
+
+/// The FTS5 query for what somebody has typed, or `None` if that has no words. Each term is quoted,
+/// so none is an operator.
+pub(super) fn query(text: &str) -> Option<String> {
+    let mut seen = HashSet::new();
+    let mut terms: Vec<String> = words(text)
+        .flat_map(|word| [word].into_iter().chain(parts(word)))
+        .map(str::to_lowercase)
+        .filter(|term| seen.insert(term.clone()))
+        .collect();
+    let is_telling = |term: &String| !STOP_WORDS.contains(&term.as_str());
+    if terms.iter().any(is_telling) {
+        terms.retain(is_telling);
+    }
+    let quoted = terms
+        .iter()
+        .take(MAX_TERMS)
+        .map(|term| format!("\"{term}\""));
+    Some(quoted.collect::<Vec<_>>().join(" OR ")).filter(|query| !query.is_empty())
+}
+
+/// All strings in a JSON value. The names of its fields are left out: every entry has them.
+pub(super) fn strings(value: &Value) -> Vec<&str> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter().flat_map(strings).collect(),
+        Value::Object(fields) => fields.values().flat_map(strings).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn identifiers_are_split_at_underscores_and_capitals() {
+        assert_eq!(parts("XMLOrder_id"), ["XML", "Order", "id"]);
+        assert_eq!(parts("_straßeÄlter2ID"), ["straße", "Älter2", "ID"]);
+        assert_eq!(
+            searchable("InvoiceLine, unit_price"),
+            "InvoiceLine, unit_price Invoice Line"
+        );
+    }
+
+    #[test]
+    fn a_query_has_only_quoted_terms() {
+        for (text, expected) in [
+            ("foo\" OR *", Some(r#""foo""#)),
+            ("a:b\0NEAR(b)", Some(r#""b" OR "near""#)),
+            (
+                "Who is the orderItem?",
+                Some(r#""orderitem" OR "order" OR "item""#),
+            ),
+            ("who", Some(r#""who""#)),
+            (" *\" ", None),
+        ] {
+            assert_eq!(query(text).as_deref(), expected);
+        }
+        let many: String = (0..200).map(|n| format!("{n} ")).collect();
+        assert_eq!(query(&many).unwrap().split(" OR ").count(), MAX_TERMS);
+    }
+}
