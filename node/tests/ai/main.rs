@@ -1,1 +1,34 @@
-//! The MCP server of three nodes, in front of real databases, called by the official SDKs.
+//! The MCP server of three nodes, in front of real databases.
+//!
+//! Servers and nodes are started once, and the parts run one after another. A part leaves rules,
+//! variables and nodes as it has found them. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
+
+mod lab;
+mod node;
+
+use lab::Lab;
+
+type Part = (&'static str, fn(&mut Lab));
+
+const PARTS: &[Part] = &[
+    ("targets", node::targets::check),
+    ("tokens", node::tokens::check),
+    ("audit", node::audit::check),
+    // Last: it restarts nodes, and switches MCP off.
+    ("worker", node::worker::check),
+];
+
+#[test]
+fn agents_query_through_three_nodes() {
+    let wanted = std::env::var("QUORUMSQL_AI_PARTS").ok();
+    let is_wanted = |name| {
+        wanted
+            .as_ref()
+            .is_none_or(|list| list.split(',').any(|one| one == name))
+    };
+    let mut lab = Lab::start();
+    for (name, check) in PARTS.iter().filter(|(name, _)| is_wanted(*name)) {
+        println!("part {name}");
+        check(&mut lab);
+    }
+}
