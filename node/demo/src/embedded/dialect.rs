@@ -140,7 +140,7 @@ fn edit(
             edits.replace(token.start, tokens[at + 1].end(), &format!("'{text}'"));
             2
         }
-        Kind::Word if word(0, "pg_catalog") && sign(1, '.') => {
+        _ if sign(1, '.') && token.is_name() && is_schema(&token.unquoted()) => {
             edits.replace(token.start, tokens[at + 1].end(), "");
             2
         }
@@ -160,6 +160,14 @@ fn edit(
         }
         _ => 1,
     }
+}
+
+/// Whether `name` is one of the schemas that clients see. SQLite has all their objects in one.
+fn is_schema(name: &str) -> bool {
+    let schemas = ["pg_catalog", "public", "demo"];
+    schemas
+        .iter()
+        .any(|schema| schema.eq_ignore_ascii_case(name))
 }
 
 /// Whether the token at `at` is the whole of an item of a SELECT's list, without an alias.

@@ -32,7 +32,10 @@ const SERVERS: u8 = 3;
 /// Time in which `SHUTDOWN` is answered, before all connections are cut.
 const LAST_ANSWER: Duration = Duration::from_millis(100);
 
-/// Version that MySQL clients see.
+/// Name and password of the account that can only read.
+const READER: &str = "agent";
+
+/// Version that MySQL clients see. The MCP tools recognise the database by these two.
 const MYSQL_VERSION: &str = "8.0.36-quorumsql-demo";
 
 /// Version that PostgreSQL clients see.
@@ -49,7 +52,7 @@ pub(super) struct Embedded {
 }
 
 impl Embedded {
-    /// Listens on free ports of 127.0.0.1. `accounts` are names and passwords besides `demo` and `monitor`.
+    /// Listens on free ports of 127.0.0.1. `accounts` are names and passwords besides `demo`, `monitor` and `agent`.
     pub(super) async fn start(accounts: &[(String, String)]) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("quorumsql-demo-database-")?;
         let file = directory.path().join("demo.db");
@@ -57,6 +60,7 @@ impl Embedded {
         let mut known = vec![
             ("demo".to_owned(), "demo".to_owned()),
             ("monitor".to_owned(), "monitor".to_owned()),
+            (READER.to_owned(), READER.to_owned()),
         ];
         known.extend_from_slice(accounts);
         let known: Arc<Vec<DemoUser>> = Arc::new(
@@ -248,6 +252,7 @@ fn prepare(file: &Path) -> anyhow::Result<()> {
         "CREATE TABLE greetings (id INT PRIMARY KEY, text TEXT NOT NULL);
          INSERT INTO greetings VALUES (1, 'hello'), (2, 'from a database'), (3, 'that lives in this process');",
     )?;
+    connection.execute_batch(include_str!("samples.sql"))?;
     Ok(())
 }
 
@@ -325,6 +330,8 @@ mod tests {
                 "ok",
             ),
             (&reader, Face::Pgsql, "SELECT * FROM t FOR UPDATE", "1|one"),
+            (&reader, Face::Pgsql, "SELECT v FROM public.t", "one"),
+            (&reader, Face::Mysql, "SELECT v FROM `demo`.`t`", "one"),
             (
                 &reader,
                 Face::Mysql,
@@ -379,7 +386,12 @@ mod tests {
                 "ok",
             ),
             (&writer, Face::Mysql, "SET NAMES utf8mb4", "ok"),
-            (&writer, Face::Mysql, "SHOW TABLES", "a / greetings / s / t"),
+            (
+                &writer,
+                Face::Mysql,
+                "SHOW TABLES",
+                "a / customers / greetings / order_items / orders / products / s / t",
+            ),
             (&writer, Face::Mysql, "COMMIT", "ok"),
             (
                 &reader,

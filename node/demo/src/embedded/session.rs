@@ -37,7 +37,9 @@ impl EmbeddedSession {
         login: Login,
         connection: Connection,
     ) -> Result<Self, SqlError> {
+        let is_reader = login.user == super::READER;
         register(&connection, &server, &login, 0)
+            .and_then(|()| connection.pragma_update(None, "query_only", is_reader))
             .map_err(|error| SqlError::new(1105, "HY000", "XX000", error.to_string()))?;
         let database = login.database.clone();
         let connection = Arc::new(Mutex::new(connection));
@@ -326,6 +328,11 @@ fn register(
     };
     functions::register(connection, &facts)?;
     let flags = FunctionFlags::SQLITE_UTF8;
+    let schema = match login.face {
+        Face::Mysql => "demo",
+        Face::Pgsql => "public",
+    };
+    connection.create_scalar_function("current_schema", 0, flags, move |_| Ok(schema))?;
     let recovery = server.clone();
     connection.create_scalar_function("pg_is_in_recovery", 0, flags, move |_| {
         Ok(if recovery.is_read_only() { "t" } else { "f" })
