@@ -140,7 +140,7 @@ pub struct User {
     pub default_schema: Option<String>,
     /// `transaction_persistent`.
     pub transaction_persistent: bool,
-    /// `attributes.hints`: comments of its statements may choose the hostgroup.
+    /// `attributes.hints`: the comment hints of its statements count.
     pub hints: bool,
     /// `attributes.read_consistency`; `None` = the variable.
     pub read_consistency: Option<ReadConsistency>,
@@ -320,6 +320,16 @@ pub struct Variables {
     pub cache: CacheSettings,
     /// `query_processor_first_comment_parsing`.
     pub hint_order: HintOrder,
+    /// `ignore_min_gtid_annotations` (MySQL).
+    pub ignores_min_gtid: bool,
+    /// `default_query_delay`, in milliseconds.
+    pub query_delay: u32,
+    /// `query_retries_on_failure`.
+    pub query_retries: u32,
+    /// `default_reconnect`.
+    pub reconnect: bool,
+    /// `query_processor_iterations`.
+    pub rule_iterations: u32,
     /// `long_query_time`: a statement that takes longer counts as slow.
     pub long_query_micros: u64,
     /// `query_digests`: statements are counted by digest.
@@ -361,10 +371,12 @@ pub enum GuardMode {
 pub enum HintOrder {
     /// 0.
     Never,
-    /// 1: a rule's hostgroup wins.
+    /// 1: a rule's column wins.
     BeforeRules,
-    /// 2 and 3: the hint wins.
+    /// 2: the hint wins.
     AfterRules,
+    /// 3: so does one that a rule has written into the statement.
+    AlsoRewritten,
 }
 
 impl Default for Variables {
@@ -399,6 +411,11 @@ impl Default for Variables {
             read_consistency: ReadConsistency::Eventual,
             cache: CacheSettings::default(),
             hint_order: HintOrder::AfterRules,
+            ignores_min_gtid: false,
+            query_delay: 0,
+            query_retries: 1,
+            reconnect: true,
+            rule_iterations: 0,
             long_query_micros: 1_000_000,
             query_digests: true,
             query_digests_track_hostname: false,

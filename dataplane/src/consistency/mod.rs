@@ -141,19 +141,24 @@ pub(crate) enum ReaderChoice {
     Writer,
 }
 
-/// Decides where a read of a session that last wrote at `wrote` runs. `level` is not `Eventual`.
+/// Decides where a read runs that must see the time `since`. `level` is not `Eventual`.
 pub(crate) fn choose(
     ctx: &WorkerContext,
     protocol: Protocol,
     pair: ReplicationPair,
     level: ReadConsistency,
-    wrote: u64,
+    since: u64,
 ) -> ReaderChoice {
     let is_strong = level == ReadConsistency::Strong;
-    let since = if is_strong { micros() } else { wrote };
     let domains = &ctx.shared().domains;
     match outlook(ctx.candidates().of(protocol, pair.reader), since) {
-        ready @ ReaderChoice::Ready(_) => ready,
+        ready @ ReaderChoice::Ready(_) => {
+            if is_strong {
+                // Reads that allow some lag keep finding a reader only if the positions move on.
+                domains.demand(protocol, pair.writer, Demand::Soon);
+            }
+            ready
+        }
         awaited @ ReaderChoice::Awaited(_) if is_strong => {
             domains.demand(protocol, pair.writer, Demand::Now);
             awaited
@@ -197,6 +202,26 @@ fn count_on_writer(ctx: &WorkerContext, protocol: Protocol, is_strong: bool) {
     } else {
         stats.session_reads_on_writer.add(1);
     }
+}
+
+/// [`acquire`] for a statement that may need a connection that `is_new`. That takes the place of
+/// the one that the pool gives, so that no client can make the pool grow.
+pub(crate) async fn acquire_for<D: Dialect>(
+    ctx: &WorkerContext,
+    pool: &Rc<Pool<D>>,
+    config: &Snapshot,
+    mut request: ConnectionRequest<'_, D>,
+    read: ReadRoute,
+    is_new: bool,
+) -> Result<PooledConnection<D>, AcquireError> {
+    let found = acquire(ctx, pool, config, ConnectionRequest { ..request }, read).await?;
+    if !is_new {
+        return Ok(found);
+    }
+    if found.hostgroup() != request.hostgroup {
+        (request.hostgroup, request.since) = (found.hostgroup(), 0);
+    }
+    Box::pin(pool.acquire_instead(config, request, found)).await
 }
 
 /// [`Pool::acquire`] for a statement with this route. The connection is the writer's if no reader

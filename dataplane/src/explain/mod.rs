@@ -3,6 +3,7 @@
 //! It observes `pipeline::plan` for a session that has just logged in. No hit is counted and no
 //! server is touched.
 
+mod actions;
 mod pins;
 mod steps;
 
@@ -27,7 +28,7 @@ use crate::rules::{RuleInput, RuleOutcome};
 use crate::session::mysql::affinity::is_vouched;
 use crate::sharing::Databases;
 use crate::stats::PoolRow;
-use steps::{answered, consistency, default, guard, hint, parsed, refused, rule, servers};
+use steps::{answered, consistency, default, guard, parsed, refused, rule, servers};
 
 /// What is asked. The session that is imagined has just logged in: no transaction, no pin.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,7 +50,8 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `consistency`, `cache`, `pin`, `server`.
+    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `default`, `answer`, `guard`,
+    /// `consistency`, `cache`, `delay`, `retries`, `pin`, `server`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -98,9 +100,8 @@ pub(crate) fn explain(
         sql: question.sql.as_bytes(),
         scanned: None,
     };
-    let Plan { facts, action } = pipeline::plan(&recorder, &state.config, &session, text);
-    let mut steps = vec![parsed(&facts)];
-    steps.append(&mut recorder.steps.borrow_mut());
+    let Plan { facts, action, .. } = pipeline::plan(&recorder, &state.config, &session, text);
+    let mut steps = recorder.steps.take();
     match action {
         Action::Local(step) => steps.push(step),
         Action::Answer(text) => {
@@ -115,6 +116,7 @@ pub(crate) fn explain(
         Action::Refuse(refusal) => steps.push(refused(&refusal)),
         Action::Run(run) => {
             let side = state.config.side(question.protocol);
+            steps.extend(actions::attempts(&run, &side.variables));
             let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
             steps.extend(pins);
             steps.extend(servers(
@@ -237,15 +239,21 @@ impl Context for Recorder<'_> {
         _protocol: Protocol,
         side: &ProtocolConfig,
         input: &RuleInput<'_>,
-        _facts: &KnownStatement,
+        facts: &KnownStatement,
     ) -> RuleOutcome {
         let (tried, outcome) = side.rules.explain(input);
+        self.steps.borrow_mut().push(parsed(facts));
         self.steps.borrow_mut().extend(tried.into_iter().map(rule));
         outcome
     }
 
     fn on_hints(&self, _side: &ProtocolConfig, _user: &str, result: &HintResult<'_>) {
-        self.steps.borrow_mut().extend(result.hostgroup.map(hint));
+        self.steps.borrow_mut().extend(actions::hints(result));
+    }
+
+    fn on_rewrite(&self, sql: &[u8], facts: &KnownStatement) {
+        let steps = [actions::rewritten(sql), parsed(facts)];
+        self.steps.borrow_mut().extend(steps);
     }
 
     fn refusals(&self, _protocol: Protocol) -> &Refusals {
@@ -257,7 +265,7 @@ impl Context for Recorder<'_> {
         _protocol: Protocol,
         pair: ReplicationPair,
         level: ReadConsistency,
-        _wrote: u64,
+        _since: u64,
     ) -> ReaderChoice {
         self.consistency.set(Some(consistency(level, pair)));
         ReaderChoice::Ready(0)

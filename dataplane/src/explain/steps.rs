@@ -52,18 +52,6 @@ pub(super) fn rule(
     }
 }
 
-pub(super) fn hint(result: Result<u32, &'static str>) -> ExplainStep {
-    match result {
-        Ok(hostgroup) => ExplainStep::new(
-            "hint",
-            "applied",
-            "the first comment names a hostgroup",
-            format!("hostgroup {hostgroup}"),
-        ),
-        Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
-    }
-}
-
 pub(super) fn refused(refusal: &RouteError) -> ExplainStep {
     let (kind, detail) = match refusal {
         RouteError::Rule(_) => ("answer", "error_msg of a rule"),

@@ -45,6 +45,10 @@ pub(super) fn apply(
             "the read consistency is strong",
         ),
         (
+            actions.gtid_from_hostgroup.is_some() || actions.new_connection == Some(true),
+            "gtid_from_hostgroup or create_new_connection asks for a server",
+        ),
+        (
             !side.hostgroups.of(hostgroup).multiplex,
             "the hostgroup does not share connections",
         ),

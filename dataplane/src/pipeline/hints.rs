@@ -2,14 +2,16 @@
 
 use std::cell::RefCell;
 use std::collections::HashSet;
+use std::time::SystemTime;
 
 use parking_lot::Mutex;
+use quorumsql_wire::sql::Hints;
 
 use super::Context;
 use super::scan::KnownStatement;
-use crate::config::{HintOrder, HostgroupId, ProtocolConfig};
+use crate::config::{HintOrder, HostgroupId, ProtocolConfig, ReadConsistency, Variables};
 use crate::origin::Origin;
-use crate::rules::RuleOutcome;
+use crate::rules::{RuleActions, RuleOutcome};
 
 /// Most keys that the log names.
 const MAX_KEYS: usize = 100;
@@ -18,11 +20,13 @@ const MAX_KEYS: usize = 100;
 pub(crate) struct HintResult<'a> {
     /// The hostgroup that a hint has made the destination, or why that hint does not count.
     pub(crate) hostgroup: Option<Result<u32, &'static str>>,
+    /// What the other hints ask for, or why they do not count.
+    pub(crate) others: Option<Result<&'a RuleOutcome, &'static str>>,
     /// Keys that have no effect.
     pub(crate) ignored: &'a [Box<str>],
 }
 
-/// Lets the first comment of a statement name its hostgroup.
+/// Lets the first comment of a statement set what rules set.
 #[inline]
 pub(super) fn apply(
     context: &impl Context,
@@ -31,35 +35,92 @@ pub(super) fn apply(
     facts: &KnownStatement,
     rules: &mut RuleOutcome,
 ) {
-    let Some(hints) = &facts.hints else { return };
-    let follow =
-        |hostgroup| set_hostgroup(hostgroup, side, &origin.user, rules).map(|()| hostgroup);
-    let result = HintResult {
-        hostgroup: hints.hostgroup.map(follow),
-        ignored: &hints.ignored,
-    };
-    context.on_hints(side, &origin.user, &result);
+    if let Some(hints) = &facts.hints {
+        follow(context, side, &origin.user, hints, rules);
+    }
 }
 
-/// Makes `hostgroup` the destination, or says why the hint does not count.
-fn set_hostgroup(
-    hostgroup: u32,
+#[inline(never)]
+fn follow(
+    context: &impl Context,
     side: &ProtocolConfig,
     user: &str,
+    hints: &Hints,
     rules: &mut RuleOutcome,
-) -> Result<(), &'static str> {
+) {
+    let wins = wins_over_rules(side, user);
+    let hostgroup = hints.hostgroup.map(|hostgroup| {
+        if !wins? && rules.destination.is_some() {
+            return Err("query_processor_first_comment_parsing is 1, and a rule names a hostgroup");
+        }
+        (rules.destination, rules.destination_rule) = (Some(HostgroupId(hostgroup)), None);
+        Ok(hostgroup)
+    });
+    let others = as_outcome(hints, &side.variables);
+    if let Ok(wins) = wins {
+        merge(rules, &others, wins);
+    }
+    let result = HintResult {
+        hostgroup,
+        others: (others != RuleOutcome::default()).then(|| wins.map(|_| &others)),
+        ignored: &hints.ignored,
+    };
+    context.on_hints(side, user, &result);
+}
+
+/// Whether a hint overrides a rule's column, or why no hint counts.
+fn wins_over_rules(side: &ProtocolConfig, user: &str) -> Result<bool, &'static str> {
     match side.variables.hint_order {
         HintOrder::Never => Err("query_processor_first_comment_parsing is 0"),
-        HintOrder::BeforeRules if rules.destination.is_some() => {
-            Err("query_processor_first_comment_parsing is 1, and a rule names a hostgroup")
-        }
         _ if !side.users.get(user).is_some_and(|user| user.hints) => {
             Err("the user is unknown, or has the attribute \"hints\": false")
         }
-        HintOrder::BeforeRules | HintOrder::AfterRules => {
-            (rules.destination, rules.destination_rule) = (Some(HostgroupId(hostgroup)), None);
-            Ok(())
-        }
+        order => Ok(order != HintOrder::BeforeRules),
+    }
+}
+
+/// All hints but the hostgroup, as if a rule had said them.
+fn as_outcome(hints: &Hints, variables: &Variables) -> RuleOutcome {
+    let age = |time: u64| {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        (now.as_millis() as u64).saturating_sub(time)
+    };
+    let lag = hints
+        .max_lag
+        .into_iter()
+        .chain(hints.min_epoch.map(age))
+        .min();
+    // A transaction that a client can name was acknowledged, so a strong read sees it.
+    let needs_gtid = hints.has_min_gtid && !variables.ignores_min_gtid;
+    let actions = RuleActions {
+        cache_ttl: hints.cache_ttl,
+        retries: hints.retries,
+        delay: hints.delay,
+        mirror_hostgroup: hints.mirror.map(HostgroupId),
+        max_lag: lag.filter(|_| !needs_gtid),
+        new_connection: hints.new_connection.then_some(true),
+        ..RuleActions::default()
+    };
+    RuleOutcome {
+        timeout: hints.timeout,
+        read_consistency: (needs_gtid || lag.is_some()).then_some(ReadConsistency::Strong),
+        actions: actions.boxed(),
+        ..RuleOutcome::default()
+    }
+}
+
+/// No column says how current a reader must be for one statement, so those hints always count.
+fn merge(rules: &mut RuleOutcome, hints: &RuleOutcome, hints_win: bool) {
+    rules.read_consistency = hints.read_consistency.or(rules.read_consistency);
+    if hints_win || rules.timeout.is_none() {
+        rules.timeout = hints.timeout.or(rules.timeout);
+    }
+    let Some(hinted) = &hints.actions else { return };
+    let actions = rules.actions.get_or_insert_default();
+    let of_rules = (!hints_win).then(|| actions.clone());
+    actions.overwrite(hinted);
+    if let Some(of_rules) = of_rules {
+        actions.overwrite(&of_rules);
     }
 }
 
@@ -87,7 +148,7 @@ pub(crate) fn warn_once(
     {
         tracing::warn!(
             user,
-            "comment hint `{key}` is ignored: only hostgroup=NUMBER has an effect"
+            "comment hint `{key}` is ignored: its name or its value is unknown"
         );
     }
 }

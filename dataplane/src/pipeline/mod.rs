@@ -2,16 +2,19 @@
 //! and EXPLAIN RULES.
 //!
 //! ```text
-//! plan(configuration, session, text):  scan ─► rules ─► hints ─► route ─► reader ─► cache ─► Plan
+//! plan(configuration, session, text):
+//!     scan ─► rules ─► hints ─► rewrite ─► route ─► reader ─► cache ─► Plan
 //! ```
 //! Each step is a file here, and [`plan`] alone knows their order. It is synchronous, reads one
 //! configuration and changes nothing in the session, which carries the plan out afterwards. A step
 //! that is not configured costs a branch and no allocation.
 
+pub(crate) mod attempts;
 pub(crate) mod cache;
 pub(crate) mod hints;
 mod private;
 pub(crate) mod reader;
+pub(crate) mod rewrite;
 pub(crate) mod route;
 pub(crate) mod rules;
 pub(crate) mod scan;
@@ -41,9 +44,13 @@ pub(crate) struct Text<'a> {
 
 /// What becomes of a statement.
 pub(crate) struct Plan<L> {
-    /// The scan of its text.
+    /// The scan of the text that is sent.
     pub(crate) facts: Rc<KnownStatement>,
     pub(crate) action: Action<L>,
+    /// That text, if it is not the one that was planned.
+    pub(crate) rewritten: Option<Vec<u8>>,
+    /// The flag at which the rules start for the session's next statement, if this one runs.
+    pub(crate) next_flag: u32,
 }
 
 /// What the session has to do.
@@ -88,6 +95,11 @@ pub(crate) trait SessionFacts {
     /// Whether it has come through a private listener.
     fn is_private(&self) -> bool {
         false
+    }
+
+    /// The flag at which the rules start.
+    fn flag(&self) -> u32 {
+        0
     }
 
     /// The origin that the session will have, if the statement changes its schema.
@@ -140,16 +152,19 @@ pub(crate) trait Context {
     /// Observes what came of a statement's comment hints.
     fn on_hints(&self, side: &ProtocolConfig, user: &str, result: &HintResult<'_>);
 
+    /// Observes the text that the rules have made of a statement, and its scan.
+    fn on_rewrite(&self, _sql: &[u8], _facts: &KnownStatement) {}
+
     /// What readers have refused.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
 
-    /// Where a read of a session that last wrote at `wrote` sees what `level` demands.
+    /// Where a read sees what the writer had committed at the time `since`.
     fn choose_reader(
         &self,
         protocol: Protocol,
         pair: ReplicationPair,
         level: ReadConsistency,
-        wrote: u64,
+        since: u64,
     ) -> ReaderChoice;
 
     /// Observes what came of a `cache_ttl`.
@@ -174,44 +189,88 @@ pub(crate) fn plan<S: SessionFacts>(
     session: &S,
     Text { sql, scanned }: Text<'_>,
 ) -> Plan<S::Local> {
-    let protocol = session.protocol();
+    let (protocol, is_prepared) = (session.protocol(), scanned.is_some());
     let side = config.side(protocol);
-    let facts = scanned.unwrap_or_else(|| {
+    let mut facts = scanned.unwrap_or_else(|| {
         scan::scan(context, protocol, side, sql, |options| {
             session.text_mode(sql, options)
         })
     });
     if let Some(local) = session.answer_before_rules(&facts) {
-        let action = Action::Local(local);
-        return Plan { facts, action };
+        return Plan::unruled(facts, Action::Local(local), session.flag());
     }
     if session.is_private() {
         let action = private::plan(context, config, session, sql, &facts);
-        return Plan { facts, action };
+        return Plan::unruled(facts, action, 0);
     }
     let mut rules = rules::apply(context, side, session, sql, &facts);
-    hints::apply(context, side, session.origin(), &facts, &mut rules);
-    if let Some(local) = session.answer_after_rules(sql, &facts, &rules)
+    let next_flag = rules::follow_actions(&mut rules);
+    let mut rewritten = None;
+    if rules.rewritten.is_some()
+        && let Some((text, sent)) = rewrite::apply(context, side, session, is_prepared, &mut rules)
+    {
+        if let Some(local) = session
+            .answer_before_rules(&sent)
+            .filter(|_| !rules.is_answer())
+        {
+            return Plan::unruled(sent, Action::Local(local), next_flag);
+        }
+        (rewritten, facts) = (Some(text), sent);
+    }
+    let sql = rewritten.as_deref().unwrap_or(sql);
+    rules::follow_schema(side, session, sql, &facts, &mut rules);
+    Plan {
+        action: decide(context, config, session, sql, &facts, rules),
+        facts,
+        rewritten,
+        next_flag,
+    }
+}
+
+impl<L> Plan<L> {
+    /// One in which rules route nothing.
+    fn unruled(facts: Rc<KnownStatement>, action: Action<L>, next_flag: u32) -> Self {
+        Self {
+            facts,
+            action,
+            rewritten: None,
+            next_flag,
+        }
+    }
+}
+
+/// The steps behind the rules. `sql` and `facts` are those of the text that is sent.
+#[inline]
+fn decide<S: SessionFacts>(
+    context: &impl Context,
+    config: &RuntimeConfig,
+    session: &S,
+    sql: &[u8],
+    facts: &KnownStatement,
+    rules: RuleOutcome,
+) -> Action<S::Local> {
+    let protocol = session.protocol();
+    let side = config.side(protocol);
+    if let Some(local) = session.answer_after_rules(sql, facts, &rules)
         && !rules.is_answer()
     {
-        let action = Action::Local(local);
-        return Plan { facts, action };
+        return Action::Local(local);
     }
-    let input = session.route_input(config, &facts, &rules);
+    let input = session.route_input(config, facts, &rules);
     let mut route = route::route(&input);
     let read = match &mut route {
-        Route::Server(to) => reader::apply(context, side, session, &input, &facts, to),
+        Route::Server(to) => reader::apply(context, side, session, &input, facts, to),
         _ => ReadRoute::default(),
     };
-    context.on_route(protocol, side, &input, &facts, &route);
-    let action = match route {
+    context.on_route(protocol, side, &input, facts, &route);
+    match route {
         Route::Answer(text) => Action::Answer(text),
         Route::Refuse(refusal) => Action::Refuse(refusal),
         Route::Server(destination) => Action::Run(Run {
             destination,
             read,
             cache: rules.actions.as_deref().and_then(|actions| {
-                let decision = cache::apply(side, session, &input, &facts, (actions, read))?;
+                let decision = cache::apply(side, session, &input, facts, (actions, read))?;
                 context.on_cache(&decision);
                 decision.ok().map(Box::new)
             }),
@@ -219,6 +278,5 @@ pub(crate) fn plan<S: SessionFacts>(
             timeout: rules.timeout,
             actions: rules.actions,
         }),
-    };
-    Plan { facts, action }
+    }
 }

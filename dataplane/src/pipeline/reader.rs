@@ -1,6 +1,7 @@
 //! The reader step: a statement that the route step has left on a reader stays there only if the
 //! reader answers it as the writer would.
 
+use quorumsql_io::ticker::micros;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::route::{Affinity, Destination, RouteInput};
@@ -8,7 +9,7 @@ use super::scan::KnownStatement;
 use super::{Context, SessionFacts};
 use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
 use crate::consistency::ReaderChoice;
-use crate::rules::Multiplex;
+use crate::rules::{Multiplex, RuleActions};
 
 /// What the step asks about a session.
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,6 +60,17 @@ pub(super) fn apply(
         .held
         .is_some_and(|held| held.affinity != Affinity::None);
     let pair = input.pair_of_reader(destination.hostgroup);
+    let actions = input.rules.actions.as_deref();
+    if let Some(source) = actions.and_then(|actions| actions.gtid_from_hostgroup)
+        && !is_tied
+        && input.class.is_plain_read()
+        && destination.hostgroup != source
+        && pair.is_none_or(|pair| pair.writer != source)
+    {
+        destination.guarded = Some("a read whose servers are no readers of gtid_from_hostgroup");
+        move_to(destination, input, source);
+        return ReadRoute::default();
+    }
     let Some(pair) = pair.filter(|_| !is_tied) else {
         return ReadRoute::default();
     };
@@ -82,11 +94,21 @@ pub(super) fn apply(
         }
     }
     let level = input.rules.read_consistency.or(own.consistency);
-    let level = level.unwrap_or(side.variables.read_consistency);
+    let mut level = level.unwrap_or(side.variables.read_consistency);
+    if level == ReadConsistency::Eventual
+        && actions.is_some_and(|actions| actions.gtid_from_hostgroup.is_some())
+    {
+        level = ReadConsistency::Session;
+    }
     let choice = if level == ReadConsistency::Eventual || !sees_data(input.class) {
         ReaderChoice::Ready(0)
     } else {
-        context.choose_reader(protocol, pair, level, own.wrote)
+        context.choose_reader(
+            protocol,
+            pair,
+            level,
+            needed_time(level, actions, own.wrote),
+        )
     };
     let (ReaderChoice::Ready(since) | ReaderChoice::Awaited(since)) = choice else {
         move_to(destination, input, pair.writer);
@@ -101,6 +123,17 @@ pub(super) fn apply(
         may_rerun,
         may_write: false,
     }
+}
+
+/// The time up to which a reader must have the writer's commits; 0 = any reader will do.
+#[inline]
+fn needed_time(level: ReadConsistency, actions: Option<&RuleActions>, wrote: u64) -> u64 {
+    if level != ReadConsistency::Strong {
+        return wrote;
+    }
+    let lag = actions.and_then(|actions| actions.max_lag).unwrap_or(0);
+    let oldest = micros().saturating_sub(lag.saturating_mul(1000));
+    oldest.max(wrote).max(1)
 }
 
 /// Why a reader would answer differently, however current it is; `None` = it would not.

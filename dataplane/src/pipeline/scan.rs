@@ -45,6 +45,15 @@ pub(crate) struct KnownStatement {
     pub(crate) rules: OriginCache<Rc<CandidateRules>>,
     /// Where its last execution was counted, and whose that was.
     pub(crate) counted: OriginCache<Arc<DigestEntry>>,
+    /// Of a prepared statement that rules have rewritten: what its client has written.
+    pub(crate) written: Option<Box<Written>>,
+}
+
+/// A text as rules see it, with its scan.
+#[derive(Clone, Debug)]
+pub(crate) struct Written {
+    pub(crate) sql: Box<[u8]>,
+    pub(crate) facts: Rc<KnownStatement>,
 }
 
 impl KnownStatement {
@@ -59,11 +68,25 @@ impl KnownStatement {
     /// One to hold for long: this one, unless its buffer is larger than what is in it.
     pub(crate) fn kept(self: Rc<Self>) -> Rc<Self> {
         let fits = self.scan.digest_text.capacity() == self.scan.digest_text.len();
-        if fits {
+        if fits || self.written.is_some() {
             self
         } else {
             Self::new(self.scan.clone())
         }
+    }
+
+    /// The bytes of the client's text that it holds.
+    pub(crate) fn written_len(&self) -> usize {
+        self.written.as_ref().map_or(0, |written| written.sql.len())
+    }
+
+    /// A copy for one prepared statement, to hold for long.
+    pub(super) fn rewritten_from(&self, written: Written) -> Rc<Self> {
+        Rc::new(Self {
+            scan: self.scan.clone(),
+            written: Some(Box::new(written)),
+            ..Self::default()
+        })
     }
 }
 

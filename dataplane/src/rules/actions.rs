@@ -1,6 +1,11 @@
 //! The columns that few rules set. They travel in one box, which most statements do not have.
 
+use std::fmt;
+
 use crate::ids::HostgroupId;
+
+/// Longest delay of a statement, in milliseconds.
+pub(crate) const MAX_DELAY: u64 = 3_600_000;
 
 /// What a rule asks for beyond a statement's route; `None` = the column is NULL.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,16 +34,20 @@ pub struct RuleActions {
     pub gtid_from_hostgroup: Option<HostgroupId>,
     /// `log`.
     pub log: Option<bool>,
+    /// The hints `max_lag_ms` and `min_epoch_ms`: by how many milliseconds a reader may be behind.
+    pub max_lag: Option<u64>,
+    /// The hint `create_new_connection`.
+    pub new_connection: Option<bool>,
 }
 
 impl RuleActions {
     /// `None` if no column is set.
-    pub(super) fn boxed(self) -> Option<Box<Self>> {
+    pub(crate) fn boxed(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
     }
 
     /// Takes over the columns that a `later` rule sets.
-    pub(super) fn overwrite(&mut self, later: &Self) {
+    pub(crate) fn overwrite(&mut self, later: &Self) {
         *self = Self {
             cache_ttl: later.cache_ttl.or(self.cache_ttl),
             cache_empty_result: later.cache_empty_result.or(self.cache_empty_result),
@@ -52,6 +61,33 @@ impl RuleActions {
             mirror_flag_out: later.mirror_flag_out.or(self.mirror_flag_out),
             gtid_from_hostgroup: later.gtid_from_hostgroup.or(self.gtid_from_hostgroup),
             log: later.log.or(self.log),
+            max_lag: later.max_lag.or(self.max_lag),
+            new_connection: later.new_connection.or(self.new_connection),
         };
+    }
+}
+
+/// The columns that are set, as `name=value`.
+impl fmt::Display for RuleActions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let hostgroup = |id: Option<HostgroupId>| id.map(|id| u64::from(id.0));
+        let columns = [
+            ("cache_ttl", self.cache_ttl),
+            ("cache_empty_result", self.cache_empty_result.map(u64::from)),
+            ("cache_timeout", self.cache_timeout),
+            ("retries", self.retries.map(u64::from)),
+            ("delay", self.delay),
+            ("reconnect", self.reconnect.map(u64::from)),
+            ("sticky_conn", self.sticky_conn.map(u64::from)),
+            ("next_query_flagIN", self.next_query_flag_in.map(u64::from)),
+            ("mirror_hostgroup", hostgroup(self.mirror_hostgroup)),
+            ("mirror_flagOUT", self.mirror_flag_out.map(u64::from)),
+            ("gtid_from_hostgroup", hostgroup(self.gtid_from_hostgroup)),
+            ("log", self.log.map(u64::from)),
+            ("max_lag_ms", self.max_lag),
+            ("create_new_connection", self.new_connection.map(u64::from)),
+        ];
+        let set = columns.map(|(name, value)| Some(format!("{name}={}", value?)));
+        f.write_str(&set.into_iter().flatten().collect::<Vec<_>>().join(", "))
     }
 }

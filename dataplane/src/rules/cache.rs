@@ -6,6 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::evaluate::RuleInput;
+use crate::ids::HostgroupId;
 use crate::intern::Recent;
 use crate::origin::Origin;
 
@@ -31,7 +32,16 @@ pub(crate) struct CandidateRules {
     text: Box<[u8]>,
     /// One of those that it holds for.
     origin: Arc<Origin>,
+    pub(super) candidates: Candidates,
+}
+
+/// What digest, user, schema and listener leave open.
+#[derive(Debug)]
+pub(super) struct Candidates {
+    /// Of the rules, in order.
     pub(super) positions: Box<[u32]>,
+    /// The destination of the fast route for flag 0.
+    pub(super) fast_route: Option<HostgroupId>,
 }
 
 impl CandidateRules {
@@ -69,7 +79,7 @@ impl RuleCache {
         &mut self,
         stamp: u64,
         input: &RuleInput<'_>,
-        find: impl FnOnce() -> Box<[u32]>,
+        find: impl FnOnce() -> Candidates,
     ) -> Rc<CandidateRules> {
         if self.stamp != stamp {
             self.known.clear();
@@ -86,14 +96,15 @@ impl RuleCache {
             known.digest == digest && *known.text == *digest_text && known.are_for(origin)
         };
         self.known.get(hash, is_for).unwrap_or_else(|| {
-            let (text, positions) = (Box::from(digest_text), find());
-            let bytes = size_of::<CandidateRules>() + digest_text.len() + 4 * positions.len();
+            let (text, candidates) = (Box::from(digest_text), find());
+            let bytes =
+                size_of::<CandidateRules>() + digest_text.len() + 4 * candidates.positions.len();
             let found = Rc::new(CandidateRules {
                 stamp,
                 digest,
                 text,
                 origin: Arc::clone(origin),
-                positions,
+                candidates,
             });
             self.known.insert(hash, bytes, Rc::clone(&found));
             found

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 use super::criterion::Criterion;
 use super::fast_routing::FastRoutes;
 use super::pattern::Pattern;
-use super::{Multiplex, RuleActions, RuleRow};
+use super::rewrite::Replacement;
+use super::{MAX_RESTARTS, Multiplex, RuleActions, RuleRow, WeightedFlag, warnings};
 use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 use crate::stats::{Counter, RuleHits};
@@ -16,6 +17,8 @@ use crate::stats::{Counter, RuleHits};
 pub struct CompileOptions {
     /// `query_processor_regex` = 1: patterns with look-around may use the backtracking engine.
     pub backtracking: bool,
+    /// `query_processor_iterations`: how often a new flag leads back to the first rule.
+    pub iterations: u32,
     /// What follows the rules.
     pub fast_routes: Arc<FastRoutes>,
 }
@@ -24,6 +27,7 @@ impl Default for CompileOptions {
     fn default() -> Self {
         Self {
             backtracking: true,
+            iterations: 0,
             fast_routes: Arc::default(),
         }
     }
@@ -49,7 +53,13 @@ pub struct RuleSet {
     pub(super) fast_routes: Option<Arc<FastRoutes>>,
     /// Tells sets apart for caches; 0 = the empty set.
     pub(super) stamp: u64,
+    /// How often an evaluation may return to the first rule.
+    pub(super) restarts: u32,
+    /// Each evaluation starts at flag 0, and passes a rule once.
+    pub(super) is_linear: bool,
     pub(super) has_session_consistency: bool,
+    pub(super) has_replacement: bool,
+    pub(super) has_delay: bool,
     /// By worker, made when the first of them asks.
     hits: OnceLock<Vec<RuleCells>>,
 }
@@ -64,8 +74,14 @@ pub(super) struct Rule {
     pub(super) flag_in: u32,
     /// Those that are static come first.
     pub(super) criteria: Vec<Criterion>,
+    /// All of them are.
+    pub(super) is_static: bool,
+    /// It has a message, a replacement, `flag_outs` or `actions`.
+    pub(super) is_rare: bool,
     pub(super) negate: bool,
+    pub(super) replacement: Option<Box<Replacement>>,
     pub(super) flag_out: Option<u32>,
+    pub(super) flag_outs: Box<[WeightedFlag]>,
     pub(super) destination: Option<HostgroupId>,
     pub(super) apply: bool,
     pub(super) error_msg: Option<Arc<str>>,
@@ -88,25 +104,39 @@ impl RuleSet {
         static STAMPS: AtomicU64 = AtomicU64::new(1);
         Pattern::forget_unused();
         rows.sort_by_key(|row| row.rule_id);
-        let mut warnings = Vec::new();
-        let rules = rows
-            .into_iter()
-            .map(|row| compile_row(row, &options, &mut warnings))
-            .collect::<Result<Vec<_>, _>>()?;
-        warn_about_flags(&rules, &options.fast_routes, &mut warnings);
-        let fast_routes = Some(options.fast_routes).filter(|routes| !routes.is_empty());
-        Ok((
-            Self {
-                has_session_consistency: rules
-                    .iter()
-                    .any(|rule| rule.read_consistency == Some(ReadConsistency::Session)),
-                rules,
-                fast_routes,
-                stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
-                hits: OnceLock::new(),
-            },
-            warnings,
-        ))
+        let any = |has: fn(&RuleRow) -> bool| rows.iter().any(has);
+        let has_entry = any(|row| {
+            row.actions.next_query_flag_in.is_some() || row.actions.mirror_flag_out.is_some()
+        });
+        let mut set = Self {
+            rules: Vec::with_capacity(rows.len()),
+            fast_routes: Some(Arc::clone(&options.fast_routes)).filter(|all| !all.is_empty()),
+            stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
+            restarts: options.iterations.min(MAX_RESTARTS),
+            is_linear: options.iterations == 0 && !has_entry,
+            has_session_consistency: any(|row| {
+                row.read_consistency == Some(ReadConsistency::Session)
+                    || row.actions.gtid_from_hostgroup.is_some()
+            }),
+            has_replacement: any(|row| row.replace_pattern.is_some()),
+            has_delay: any(|row| row.actions.delay.is_some()),
+            hits: OnceLock::new(),
+        };
+        let (mut warnings, of_rows) = (Vec::new(), warnings::of_rows(&rows, &options.fast_routes));
+        for row in rows {
+            set.rules.push(compile_row(row, &options, &mut warnings)?);
+        }
+        warnings.extend(of_rows);
+        Ok((set, warnings))
+    }
+}
+
+impl Rule {
+    pub(super) fn match_pattern(&self) -> Option<&Pattern> {
+        match self.criteria.last()? {
+            Criterion::MatchPattern(pattern) => Some(pattern),
+            _ => None,
+        }
     }
 }
 
@@ -167,12 +197,31 @@ fn compile_row(
         client_addr(rule_id, row.client_addr)?.map(Criterion::ClientAddr),
         compile("match_pattern", row.match_pattern)?.map(Criterion::MatchPattern),
     ];
+    let criteria: Vec<_> = criteria.into_iter().flatten().collect();
+    let replacement = match (criteria.last(), row.replace_pattern) {
+        (Some(Criterion::MatchPattern(pattern)), Some(text)) if !row.negate_match_pattern => {
+            let warn =
+                |why| warnings.push(format!("rule_id {rule_id}, column replace_pattern: {why}"));
+            let replacement = Replacement::parse(&text, row.global, pattern.groups(), warn);
+            Some(Box::new(replacement))
+        }
+        _ => None,
+    };
+    let actions = row.actions.boxed();
+    let has_message = row.error_msg.is_some() || row.ok_msg.is_some();
     Ok(Rule {
         id: RuleId(rule_id),
         flag_in: row.flag_in,
-        criteria: criteria.into_iter().flatten().collect(),
+        is_static: criteria.iter().all(Criterion::is_static),
+        is_rare: has_message
+            || replacement.is_some()
+            || actions.is_some()
+            || !row.flag_outs.is_empty(),
+        criteria,
         negate: row.negate_match_pattern,
+        replacement,
         flag_out: row.flag_out,
+        flag_outs: row.flag_outs.into(),
         destination: row.destination_hostgroup,
         apply: row.apply,
         error_msg: row.error_msg.map(Arc::from),
@@ -180,7 +229,7 @@ fn compile_row(
         timeout: row.timeout,
         multiplex: row.multiplex,
         read_consistency: row.read_consistency,
-        actions: row.actions.boxed(),
+        actions,
     })
 }
 
@@ -199,23 +248,5 @@ fn client_addr(rule_id: i64, text: Option<String>) -> Result<Option<Box<str>>, R
             message: format!("`%` may only be the last character: {text}"),
         }),
         _ => Ok(address),
-    }
-}
-
-/// A flag that only earlier rules accept leads nowhere.
-fn warn_about_flags(rules: &[Rule], fast_routes: &FastRoutes, warnings: &mut Vec<String>) {
-    for (position, rule) in rules.iter().enumerate() {
-        if let Some(flag) = rule.flag_out
-            && !rule.apply
-            && !fast_routes.flags.contains(&flag)
-            && !rules[position + 1..]
-                .iter()
-                .any(|later| later.flag_in == flag)
-        {
-            warnings.push(format!(
-                "rule_id {}: no later rule has flagIN = {flag}",
-                rule.id.0
-            ));
-        }
     }
 }

@@ -3,13 +3,16 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::cache::{CandidateRules, MAX_TEXT, RuleCache};
+use quorumsql_io::ticker::micros;
+
+use super::cache::{CandidateRules, Candidates, MAX_TEXT, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::Criterion;
 use super::fast_routing::FastRoute;
-use super::{Multiplex, RuleActions};
+use super::rewrite::{MAX_GROWTH, RewriteError};
+use super::{Multiplex, RuleActions, flags};
 use crate::config::ReadConsistency;
-use crate::ids::{HostgroupId, RuleId};
+use crate::ids::HostgroupId;
 use crate::origin::{Origin, OriginCache};
 
 /// What rules can match on.
@@ -21,8 +24,12 @@ pub struct RuleInput<'a> {
     pub digest: u64,
     /// Digest text.
     pub digest_text: &'a [u8],
-    /// The statement as the client sent it, or as it was prepared.
+    /// The statement as the client has written it.
     pub sql: &'a [u8],
+    /// The flag at which the evaluation starts.
+    pub flag: u32,
+    /// Decides the draws among `flagOUTs`; 0 = they are random.
+    pub seed: u32,
 }
 
 /// What the rules said; a later matching rule overwrites an earlier one column by column.
@@ -44,6 +51,34 @@ pub struct RuleOutcome {
     pub read_consistency: Option<ReadConsistency>,
     /// The other columns; `None` = no rule has set any.
     pub actions: Option<Box<RuleActions>>,
+    /// The flag that the last matching rule has left.
+    pub flag: u32,
+    /// The statement behind all `replace_pattern`s; `None` = no rule has rewritten it.
+    pub rewritten: Option<Box<Rewritten>>,
+}
+
+/// A statement that rules have rewritten.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Rewritten {
+    /// Its new text.
+    pub sql: Vec<u8>,
+    /// Positions of those rules. None of them rewrites it again behind a restart.
+    by: Vec<usize>,
+}
+
+/// An evaluation under way.
+pub(super) struct Walk {
+    pub(super) outcome: RuleOutcome,
+    /// How often it has returned to the first rule.
+    pub(super) restarts: u32,
+}
+
+/// What follows a rule that has matched.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Next {
+    Rule,
+    Restart,
+    End,
 }
 
 impl RuleOutcome {
@@ -51,11 +86,40 @@ impl RuleOutcome {
     pub(crate) fn is_answer(&self) -> bool {
         self.ok_msg.is_some() || self.error_msg.is_some()
     }
+
+    pub(super) fn route_fast(&mut self, destination: HostgroupId) {
+        (self.destination, self.destination_rule) = (Some(destination), None);
+    }
+}
+
+impl Walk {
+    #[inline]
+    pub(super) fn new(input: &RuleInput<'_>) -> Self {
+        let outcome = RuleOutcome {
+            flag: input.flag,
+            ..RuleOutcome::default()
+        };
+        Self {
+            outcome,
+            restarts: 0,
+        }
+    }
+
+    /// `input` with the text as it is rewritten so far. The digest stays the client's.
+    #[inline]
+    pub(super) fn current<'a>(&'a self, input: &RuleInput<'a>) -> RuleInput<'a> {
+        let rewritten = self.outcome.rewritten.as_ref();
+        RuleInput {
+            sql: rewritten.map_or(input.sql, |text| &text.sql),
+            ..*input
+        }
+    }
 }
 
 impl RuleSet {
-    /// Evaluates the rules ([`RuleSet::explain`] is the same without memory); `hit` is called with the position of every rule that
-    /// matches. `last` belongs to the text and is tried first. Allocates only for a combination of digest, user, schema and listener
+    /// Evaluates the rules ([`RuleSet::explain`] is the same without memory); `hit` is called with
+    /// the position of every rule that matches. `last` belongs to the text and is tried first.
+    /// Allocates only for rare columns, and for a combination of digest, user, schema and listener
     /// that neither knows.
     pub(crate) fn evaluate(
         &self,
@@ -65,9 +129,10 @@ impl RuleSet {
         hit: impl FnMut(usize),
     ) -> RuleOutcome {
         if self.rules.is_empty() && self.fast_routes.is_none() {
-            return RuleOutcome::default();
+            return Walk::new(input).outcome;
         }
-        if input.digest_text.len() > MAX_TEXT {
+        // A flag that an earlier rule set has left may start where no rule of this one does.
+        if input.digest_text.len() > MAX_TEXT || input.flag != 0 && self.is_linear {
             return self.run(input, &self.candidates(input), hit);
         }
         let find = || cache.get(self.stamp, input, || self.candidates(input));
@@ -77,7 +142,7 @@ impl RuleSet {
             |known| known.stamp == self.stamp,
             is_for,
             find,
-            |known| self.run(input, &known.positions, hit),
+            |known| self.run(input, &known.candidates, hit),
         )
     }
 
@@ -86,128 +151,95 @@ impl RuleSet {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
 
-    /// Tries the rules at `candidates`, whose static criteria hold.
+    /// Tries the `candidates`, whose static criteria hold.
     fn run(
         &self,
         input: &RuleInput<'_>,
-        candidates: &[u32],
+        candidates: &Candidates,
         mut hit: impl FnMut(usize),
     ) -> RuleOutcome {
-        let mut decision = RuleOutcome::default();
-        let mut flag = 0;
-        for position in candidates.iter().map(|position| *position as usize) {
+        let mut walk = Walk::new(input);
+        let mut positions = candidates.positions.iter();
+        while let Some(position) = positions.next().map(|position| *position as usize) {
             let Some(rule) = self.rules.get(position) else {
                 break;
             };
-            if rule.flag_in != flag || !rule.matches(input, |criterion| !criterion.is_static()) {
+            if rule.flag_in != walk.outcome.flag
+                || !rule.is_static && !rule.matches(&walk.current(input), |of| !of.is_static())
+            {
                 continue;
             }
             hit(position);
-            rule.write(position, &mut decision);
-            if rule.apply {
-                return decision;
+            match self.follow(rule, position, input, &mut walk) {
+                Next::Rule => {}
+                Next::Restart => positions = candidates.positions.iter(),
+                Next::End => return walk.outcome,
             }
-            flag = rule.flag_out.unwrap_or(flag);
         }
-        self.route_fast(input, flag, &mut decision);
-        decision
+        let fast_route = match walk.outcome.flag {
+            0 => candidates.fast_route,
+            flag => self
+                .fast_route(input.origin, flag)
+                .map(|route| route.destination),
+        };
+        if let Some(destination) = fast_route {
+            walk.outcome.route_fast(destination);
+        }
+        walk.outcome
     }
 
-    /// Lets the fast route for `flag`, if there is one, give the destination.
-    fn route_fast(
+    /// Does what a rule says that has matched.
+    #[inline]
+    pub(super) fn follow(
         &self,
+        rule: &Rule,
+        position: usize,
         input: &RuleInput<'_>,
-        flag: u32,
-        decision: &mut RuleOutcome,
-    ) -> Option<&FastRoute> {
-        let route = self.fast_routes.as_ref()?.find(input.origin, flag)?;
-        (decision.destination, decision.destination_rule) = (Some(route.destination), None);
-        Some(route)
+        walk: &mut Walk,
+    ) -> Next {
+        let (outcome, flag) = (&mut walk.outcome, rule.flag_in);
+        rule.write(position, outcome);
+        if rule.is_rare && rule.write_rare(position, input, outcome).is_err() {
+            return Next::End;
+        }
+        outcome.flag = rule.flag_out.unwrap_or(outcome.flag);
+        if rule.apply {
+            Next::End
+        } else if outcome.flag != flag && walk.restarts < self.restarts {
+            walk.restarts += 1;
+            Next::Restart
+        } else {
+            Next::Rule
+        }
     }
 
-    /// Positions of the rules that digest, user, schema and listener do not exclude, up to the one that surely ends it.
+    pub(super) fn fast_route(&self, origin: &Origin, flag: u32) -> Option<&FastRoute> {
+        self.fast_routes.as_ref()?.find(origin, flag)
+    }
+
+    /// The rules that digest, user, schema and listener do not exclude. Where each is passed once,
+    /// from flag 0, they end with the one that surely applies.
     #[cold]
-    fn candidates(&self, input: &RuleInput<'_>) -> Box<[u32]> {
+    fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
         let mut positions = Vec::new();
-        let mut flag_is_zero = true;
+        let mut flag_is_zero = self.is_linear && input.flag == 0;
         for (position, rule) in self.rules.iter().enumerate() {
             if (flag_is_zero && rule.flag_in != 0) || !rule.matches(input, Criterion::is_static) {
                 continue;
             }
             positions.push(position as u32);
-            if flag_is_zero && rule.apply && rule.criteria.iter().all(Criterion::is_static) {
+            if flag_is_zero && rule.apply && rule.is_static {
                 break;
             }
-            flag_is_zero &= rule.flag_out.is_none_or(|flag| flag == 0);
+            flag_is_zero &= rule
+                .flag_out
+                .map_or(rule.flag_outs.is_empty(), |out| out == 0);
         }
-        positions.into()
-    }
-}
-
-/// How one rule took part.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Tried {
-    /// The rule; `None` = a fast route.
-    pub rule_id: Option<RuleId>,
-    /// `matched`, `applied` (it matched, and evaluation ended with it), `not matched`, `skipped` (its `flagIN` is another).
-    pub result: &'static str,
-    /// Why: the first of its criteria that did not hold, with both values; both flags.
-    pub detail: String,
-    /// What it said of the statement, if it matched.
-    pub effect: String,
-}
-
-impl RuleSet {
-    /// The decision of `evaluate`, with reasons: tries the rules in order up to the one that ends it. Counts no hits.
-    #[must_use]
-    pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<Tried>, RuleOutcome) {
-        let (mut tried, mut decision, mut flag) = (Vec::new(), RuleOutcome::default(), 0);
-        for (position, rule) in self.rules.iter().enumerate() {
-            let mut effect = String::new();
-            let (result, detail) = if rule.flag_in != flag {
-                (
-                    "skipped",
-                    format!("flagIN {}, current {flag}", rule.flag_in),
-                )
-            } else if let Some(failed) = rule
-                .criteria
-                .iter()
-                .find(|criterion| !criterion.holds(input, rule.negate))
-            {
-                ("not matched", failed.failure(input))
-            } else {
-                effect = rule.effect();
-                rule.write(position, &mut decision);
-                flag = rule.flag_out.unwrap_or(flag);
-                if rule.apply {
-                    ("applied", "apply=1: the last rule".to_owned())
-                } else {
-                    ("matched", String::new())
-                }
-            };
-            tried.push(Tried {
-                rule_id: Some(rule.id),
-                result,
-                detail,
-                effect,
-            });
-            if result == "applied" {
-                return (tried, decision);
-            }
+        let fast_route = self.fast_route(input.origin, 0);
+        Candidates {
+            positions: positions.into(),
+            fast_route: fast_route.map(|route| route.destination),
         }
-        tried.extend(
-            self.route_fast(input, flag, &mut decision)
-                .map(|route| Tried {
-                    rule_id: None,
-                    result: "applied",
-                    detail: format!(
-                        "user '{}', schema '{}', flagIN {flag}",
-                        route.user, input.origin.schema
-                    ),
-                    effect: format!("destination_hostgroup={}", route.destination.0),
-                }),
-        );
-        (tried, decision)
     }
 }
 
@@ -218,42 +250,63 @@ impl Rule {
             .all(|criterion| !are_tried(criterion) || criterion.holds(input, self.negate))
     }
 
-    fn effect(&self) -> String {
-        let parts = [
-            self.destination
-                .map(|hostgroup| format!("destination_hostgroup={}", hostgroup.0)),
-            self.error_msg
-                .as_ref()
-                .map(|text| format!("error_msg={text}")),
-            self.ok_msg.as_ref().map(|text| format!("OK_msg={text}")),
-            self.timeout.map(|timeout| format!("timeout={timeout}")),
-            self.multiplex
-                .map(|multiplex| format!("multiplex={}", multiplex as u8)),
-            self.read_consistency
-                .map(|level| format!("read_consistency={}", level.as_str())),
-            self.flag_out.map(|flag| format!("flagOUT={flag}")),
-        ];
-        parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    #[inline]
+    fn write(&self, position: usize, outcome: &mut RuleOutcome) {
+        if self.destination.is_some() {
+            outcome.destination = self.destination;
+            outcome.destination_rule = Some(position);
+        }
+        outcome.read_consistency = self.read_consistency.or(outcome.read_consistency);
+        outcome.timeout = self.timeout.or(outcome.timeout);
+        outcome.multiplex = self.multiplex.or(outcome.multiplex);
     }
 
-    fn write(&self, position: usize, decision: &mut RuleOutcome) {
-        if self.destination.is_some() {
-            decision.destination = self.destination;
-            decision.destination_rule = Some(position);
-        }
-        if self.error_msg.is_some() {
-            decision.error_msg.clone_from(&self.error_msg);
-        }
-        if self.ok_msg.is_some() {
-            decision.ok_msg.clone_from(&self.ok_msg);
-        }
-        decision.read_consistency = self.read_consistency.or(decision.read_consistency);
-        decision.timeout = self.timeout.or(decision.timeout);
-        if self.multiplex.is_some() {
-            decision.multiplex = self.multiplex;
-        }
+    /// Writes the columns that few rules have. A rewrite that fails becomes the statement's error.
+    #[cold]
+    fn write_rare(
+        &self,
+        position: usize,
+        input: &RuleInput<'_>,
+        outcome: &mut RuleOutcome,
+    ) -> Result<(), RewriteError> {
+        outcome.error_msg = self.error_msg.clone().or(outcome.error_msg.take());
+        outcome.ok_msg = self.ok_msg.clone().or(outcome.ok_msg.take());
         if let Some(actions) = &self.actions {
-            decision.actions.get_or_insert_default().overwrite(actions);
+            outcome.actions.get_or_insert_default().overwrite(actions);
         }
+        if !self.flag_outs.is_empty() {
+            let seed = match input.seed {
+                0 => micros(),
+                seed => u64::from(seed) ^ input.digest,
+            };
+            outcome.flag = flags::draw(&self.flag_outs, seed, position).unwrap_or(outcome.flag);
+        }
+        self.rewrite(position, input.sql, &mut outcome.rewritten)
+            .inspect_err(|error| {
+                let text = format!("query rule {} cannot rewrite: {error}", self.id.0);
+                (outcome.error_msg, outcome.ok_msg) = (Some(text.into()), None);
+                outcome.rewritten = None;
+            })
+    }
+
+    fn rewrite(
+        &self,
+        position: usize,
+        written: &[u8],
+        rewritten: &mut Option<Box<Rewritten>>,
+    ) -> Result<(), RewriteError> {
+        let (Some(replacement), Some(pattern)) = (&self.replacement, self.match_pattern()) else {
+            return Ok(());
+        };
+        let sql = match rewritten {
+            Some(text) if text.by.contains(&position) => return Ok(()),
+            Some(text) => &text.sql,
+            None => written,
+        };
+        let sql = replacement.apply(pattern, sql, written.len() + MAX_GROWTH)?;
+        let text = rewritten.get_or_insert_default();
+        text.sql = sql;
+        text.by.push(position);
+        Ok(())
     }
 }

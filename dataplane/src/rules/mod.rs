@@ -11,17 +11,24 @@ mod cache;
 mod compile;
 mod criterion;
 mod evaluate;
+mod explain;
 mod fast_routing;
+mod flags;
 mod pattern;
+mod rewrite;
+mod warnings;
 
 use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 
+pub(crate) use actions::MAX_DELAY;
 pub use actions::RuleActions;
 pub(crate) use cache::{CandidateRules, RuleCache};
 pub use compile::{CompileOptions, RuleError, RuleSet};
-pub use evaluate::{RuleInput, RuleOutcome, Tried};
+pub use evaluate::{Rewritten, RuleInput, RuleOutcome};
+pub use explain::Tried;
 pub use fast_routing::{FastRoute, FastRoutes};
+pub use flags::{MAX_RESTARTS, WeightedFlag, looping_rule};
 
 /// The columns of an active `*_query_rules` row that have an effect; `None` = the column is NULL.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -50,8 +57,14 @@ pub struct RuleRow {
     pub negate_match_pattern: bool,
     /// `re_modifiers` contains CASELESS.
     pub caseless: bool,
+    /// `re_modifiers` contains GLOBAL.
+    pub global: bool,
+    /// `replace_pattern`.
+    pub replace_pattern: Option<String>,
     /// `flagOUT`.
     pub flag_out: Option<u32>,
+    /// `attributes.flagOUTs`; `flagOUT` overrides them.
+    pub flag_outs: Vec<WeightedFlag>,
     /// `destination_hostgroup`.
     pub destination_hostgroup: Option<HostgroupId>,
     /// `apply`.
@@ -99,6 +112,16 @@ impl RuleSet {
     /// Whether a rule lets its reads see the session's own writes.
     pub(crate) fn asks_for_session_consistency(&self) -> bool {
         self.has_session_consistency
+    }
+
+    /// Whether a rule has a `replace_pattern`.
+    pub(crate) fn rewrites(&self) -> bool {
+        self.has_replacement
+    }
+
+    /// Whether a rule has a `delay`.
+    pub(crate) fn delays(&self) -> bool {
+        self.has_delay
     }
 
     /// Ids of the rules in evaluation order; hit counters have this length and order.

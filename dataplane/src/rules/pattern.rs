@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -12,6 +13,8 @@ use tracing::warn;
 
 /// Steps after which a backtracking match is given up; such a rule does not match.
 const BACKTRACK_LIMIT: usize = 100_000;
+/// Matches in one text that the backtracking engine looks for, each with its own steps.
+const MATCH_LIMIT: usize = 1000;
 /// Memory that one compiled pattern may take, bytes.
 const SIZE_LIMIT: usize = 4 << 20;
 /// Longest pattern, bytes.
@@ -19,6 +22,9 @@ const MAX_PATTERN: usize = 16 << 10;
 
 /// The linear patterns that rules have now, by text and `caseless`. A LOAD changes few of them, and to compile is most of its work.
 static IN_USE: Mutex<BTreeMap<(String, bool), Weak<Regex>>> = Mutex::new(BTreeMap::new());
+
+/// Where a match and its first nine groups are.
+pub(super) type Groups = [Option<Range<usize>>; 10];
 
 /// A compiled pattern.
 #[derive(Debug)]
@@ -97,6 +103,61 @@ impl Pattern {
                 found
             }
         }
+    }
+
+    /// The number of its groups.
+    pub(super) fn groups(&self) -> usize {
+        match self {
+            Self::Linear(regex) => regex.captures_len() - 1,
+            Self::Backtracking(pattern) => pattern.regex.captures_len() - 1,
+        }
+    }
+
+    /// Calls `each` for the matches in `text` until it breaks; `false` = a limit came first.
+    pub(super) fn for_each_match(
+        &self,
+        text: &[u8],
+        mut each: impl FnMut(&Groups) -> ControlFlow<()>,
+    ) -> bool {
+        match self {
+            Self::Linear(regex) => {
+                let _ends = regex.captures_iter(text).try_for_each(|found| {
+                    each(&std::array::from_fn(|group| {
+                        Some(found.get(group)?.range())
+                    }))
+                });
+                true
+            }
+            Self::Backtracking(pattern) => pattern.for_each_match(text, each),
+        }
+    }
+}
+
+impl Backtracking {
+    fn for_each_match(
+        &self,
+        text: &[u8],
+        mut each: impl FnMut(&Groups) -> ControlFlow<()>,
+    ) -> bool {
+        let wide = latin1(text);
+        // Each of these characters takes two bytes there, and one in `text`.
+        let doubled = wide.char_indices().filter(|(_, sign)| !sign.is_ascii());
+        let doubled: Vec<usize> = doubled.map(|(at, _)| at).collect();
+        let narrow = |at: usize| at - doubled.partition_point(|other| *other < at);
+        for (count, found) in self.regex.captures_iter(&wide).enumerate() {
+            let Some(found) = found.ok().filter(|_| count < MATCH_LIMIT) else {
+                return false;
+            };
+            let range = |group| {
+                found
+                    .get(group)
+                    .map(|at| narrow(at.start())..narrow(at.end()))
+            };
+            if each(&std::array::from_fn(range)).is_break() {
+                break;
+            }
+        }
+        true
     }
 }
 

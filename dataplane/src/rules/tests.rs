@@ -43,6 +43,8 @@ fn input(sql: &str) -> RuleInput<'_> {
         digest: 7,
         digest_text: sql.as_bytes(),
         sql: sql.as_bytes(),
+        flag: 0,
+        seed: 1,
     }
 }
 
@@ -56,12 +58,9 @@ fn evaluate(
     let (tried, plain) = rules.explain(input);
     let matched =
         |tried: &Tried| tried.rule_id.is_some() && matches!(tried.result, "matched" | "applied");
-    let told: Vec<usize> = tried
-        .iter()
-        .enumerate()
-        .filter(|(_, tried)| matched(tried))
-        .map(|(position, _)| position)
-        .collect();
+    let position = |tried: &Tried| rules.ids().position(|id| Some(id) == tried.rule_id);
+    let told = tried.iter().filter(|tried| matched(tried));
+    let told: Vec<usize> = told.filter_map(position).collect();
     let fresh = rules.evaluate(input, &OriginCache::default(), cache, |position| {
         hits[0].push(position)
     });
@@ -367,7 +366,14 @@ fn random_rule(rule_id: i64, seed: &[u8; 12]) -> RuleRow {
         match_pattern: pick(7, &["1", "^.{9}$"]).filter(|_| seed[7] >= 128),
         negate_match_pattern: seed[8].is_multiple_of(4),
         caseless: !seed[8].is_multiple_of(3),
+        global: seed[7].is_multiple_of(3),
+        replace_pattern: pick(9, &["11", ""]),
         flag_out: optional(9),
+        flag_outs: Vec::from_iter(optional(5).map(|flag| WeightedFlag { flag, weight: 1 })),
+        actions: RuleActions {
+            next_query_flag_in: optional(4).filter(|_| seed[4] >= 224),
+            ..RuleActions::default()
+        },
         destination_hostgroup: optional(10).map(HostgroupId),
         apply: seed[11].is_multiple_of(4),
         error_msg: seed[11].is_multiple_of(7).then(|| format!("e{rule_id}")),
@@ -392,15 +398,19 @@ fn cached_and_uncached_evaluation_agree() {
     const SQL: [&str; 3] = ["SELECT 1", "SELECT 2", "UPDATE t1"];
     const USERS: [&str; 3] = ["app", "root", "bob"];
     bolero::check!()
-        .with_type::<(Vec<[u8; 12]>, Vec<[u8; 6]>)>()
-        .for_each(|(rules, statements)| {
+        .with_type::<(Vec<[u8; 12]>, Vec<[u8; 6]>, u8)>()
+        .for_each(|(rules, statements, iterations)| {
             let rows = rules
                 .iter()
                 .take(24)
                 .zip(1..)
                 .map(|(seed, rule_id)| random_rule(rule_id, seed))
                 .collect();
-            let rules = compile(rows);
+            let options = CompileOptions {
+                iterations: u32::from(iterations % 6).saturating_sub(3),
+                ..CompileOptions::default()
+            };
+            let rules = RuleSet::compile(rows, options).unwrap().0;
             let mut cache = RuleCache::default();
             for seed in statements {
                 let pick = |n: usize, count: usize| usize::from(seed[n]) % count;
@@ -416,6 +426,8 @@ fn cached_and_uncached_evaluation_agree() {
                     digest: u64::from(seed[4] % 2),
                     digest_text: TEXTS[pick(4, 6)].as_bytes(),
                     sql: SQL[pick(5, 3)].as_bytes(),
+                    flag: u32::from(seed[5] / 64).saturating_sub(1),
+                    seed: 1,
                 };
                 evaluate(&rules, &mut cache, &statement);
             }
@@ -460,8 +472,8 @@ fn fast_routes_follow_the_rules_unless_one_applied() {
     ] {
         let (rules, warnings) = RuleSet::compile(rows.clone(), options.clone()).unwrap();
         assert_eq!(
-            (destination(&rules, "SELECT 1"), warnings),
-            (Some(expected), vec![]),
+            (destination(&rules, "SELECT 1"), warnings.len()),
+            (Some(expected), rows.iter().filter(|row| row.apply).count()),
             "{rows:?}"
         );
     }

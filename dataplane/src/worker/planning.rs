@@ -57,12 +57,12 @@ impl Context for WorkerContext {
         protocol: Protocol,
         pair: ReplicationPair,
         level: ReadConsistency,
-        wrote: u64,
+        since: u64,
     ) -> ReaderChoice {
-        if level == ReadConsistency::Session && wrote == 0 {
+        if level == ReadConsistency::Session && since == 0 {
             return ReaderChoice::Ready(0);
         }
-        consistency::choose(self, protocol, pair, level, wrote)
+        consistency::choose(self, protocol, pair, level, since)
     }
 
     #[inline]
@@ -117,9 +117,9 @@ impl Context for Preview<'_> {
         protocol: Protocol,
         pair: ReplicationPair,
         level: ReadConsistency,
-        wrote: u64,
+        since: u64,
     ) -> ReaderChoice {
-        self.0.choose_reader(protocol, pair, level, wrote)
+        self.0.choose_reader(protocol, pair, level, since)
     }
 
     /// At its turn the statement is on the writer already, and the guard has nothing to count.

@@ -12,33 +12,33 @@ use super::source::{Committed, Side};
 use super::{attributes, variables};
 use crate::tls::{ServerFiles, Shown};
 
+/// Whether patterns may backtrack, and `query_processor_iterations`.
+type Engine = (bool, u32);
+
 /// Compiled rules that can be kept while rows and engine stay the same.
 #[derive(Clone, Default)]
 pub(crate) struct CompiledRules {
-    key: Option<(Arc<Vec<quorumsql_dataplane::rules::RuleRow>>, bool)>,
+    key: Option<(Arc<Vec<quorumsql_dataplane::rules::RuleRow>>, Engine)>,
     rules: Arc<RuleSet>,
 }
 
 impl CompiledRules {
     /// The compiled form of `side`'s rules; the previous one if nothing changed.
-    pub(crate) fn refresh(
-        &mut self,
-        side: &Side,
-        regex_backtracking: bool,
-    ) -> Result<Arc<RuleSet>, String> {
-        let fresh = self.key.as_ref().is_some_and(|(rows, engine)| {
-            Arc::ptr_eq(rows, &side.rules) && *engine == regex_backtracking
-        });
+    pub(crate) fn refresh(&mut self, side: &Side, engine: Engine) -> Result<Arc<RuleSet>, String> {
+        let fresh = self
+            .key
+            .as_ref()
+            .is_some_and(|(rows, known)| Arc::ptr_eq(rows, &side.rules) && *known == engine);
         if !fresh {
             self.rules = Arc::new(
                 super::compile_rules(
                     side.rules.as_ref().clone(),
                     side.fast_routes.clone(),
-                    regex_backtracking,
+                    engine,
                 )?
                 .0,
             );
-            self.key = Some((side.rules.clone(), regex_backtracking));
+            self.key = Some((side.rules.clone(), engine));
         }
         Ok(self.rules.clone())
     }
@@ -99,7 +99,10 @@ fn side(
     let variables = variables::dataplane(&from, protocol);
     let config = ProtocolConfig {
         users: side.users.as_ref().clone(),
-        rules: carried.rules.refresh(side, variables.regex_backtracking)?,
+        rules: carried.rules.refresh(
+            side,
+            (variables.regex_backtracking, variables.rule_iterations),
+        )?,
         pairs: side
             .servers
             .domains

@@ -20,6 +20,7 @@ mod narrowing;
 mod overrides;
 mod placement;
 mod rows;
+mod rule_attributes;
 mod servers;
 mod source;
 mod states;
@@ -457,12 +458,13 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
 fn compile_rules(
     rows: Vec<RuleRow>,
     fast_routes: Arc<FastRoutes>,
-    backtracking: bool,
+    (backtracking, iterations): (bool, u32),
 ) -> Result<(RuleSet, Vec<String>), String> {
     RuleSet::compile(
         rows,
         CompileOptions {
             backtracking,
+            iterations,
             fast_routes,
         },
     )

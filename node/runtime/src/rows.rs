@@ -1,5 +1,6 @@
 //! From rows as SQLite stores them to values with types. Every error names table, row and column.
 
+use std::cell::RefCell;
 use std::str::FromStr;
 
 use quorumsql_dataplane::config::{
@@ -8,6 +9,8 @@ use quorumsql_dataplane::config::{
 use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
 use quorumsql_documents::password_hashes;
 use quorumsql_raft::command::{TableRows, Value};
+
+use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY};
 
 /// One row of `*_servers` as the operator wrote it.
 #[derive(Clone, PartialEq, Debug)]
@@ -137,13 +140,11 @@ pub(crate) fn rules(
                 warnings.push(row.error(column, "is stored and has no effect in this version"));
             }
         }
-        let attributes = rule_attributes(&row)?;
-        let keys = attributes.as_object().map(serde_json::Map::keys);
-        let has_others = keys.is_none_or(|mut keys| keys.any(|key| key != READ_CONSISTENCY));
-        if has_others && !attributes.is_null() {
-            let text = "is stored and has no effect in this version, but for read_consistency";
-            warnings.push(row.error("attributes", text));
-        }
+        let attributes = attributes_of(&row)?;
+        let unknown = rule_attributes::warning(&attributes);
+        warnings.extend(unknown.map(|text| row.error("attributes", &text)));
+        let modifiers = row.optional_text("re_modifiers")?.unwrap_or_default();
+        let modifiers = modifiers.to_ascii_uppercase();
         let digest = match row.optional_text("digest")? {
             Some(text) if !text.is_empty() => Some(
                 parse_digest(&text)
@@ -170,9 +171,10 @@ pub(crate) fn rules(
             match_digest: row.optional_text("match_digest")?,
             match_pattern: row.optional_text("match_pattern")?,
             negate_match_pattern: row.flag("negate_match_pattern")?,
-            caseless: row
-                .optional_text("re_modifiers")?
-                .is_some_and(|text| text.to_ascii_uppercase().contains("CASELESS")),
+            caseless: modifiers.contains("CASELESS"),
+            global: modifiers.contains("GLOBAL"),
+            replace_pattern: row.optional_text("replace_pattern").ok().flatten(),
+            flag_outs: rule_attributes::flag_outs(&attributes).unwrap_or_default(),
             flag_out: row.optional_number("flagOUT")?,
             destination_hostgroup: row
                 .optional_number("destination_hostgroup")?
@@ -184,7 +186,7 @@ pub(crate) fn rules(
                 .optional_number::<u64>("timeout")?
                 .map(|millis| u32::try_from(millis).unwrap_or(u32::MAX)),
             multiplex: row.optional_number("multiplex")?,
-            actions: rule_actions(&row),
+            actions: rule_actions(&row, &mut warnings),
             read_consistency: read_consistency(&attributes),
         }))
     })?;
@@ -194,9 +196,21 @@ pub(crate) fn rules(
 }
 
 /// A value that is no number counts as NULL: an older build may have put the row in force.
-fn rule_actions(row: &Row<'_>) -> RuleActions {
-    let number = |column| row.optional_number::<u64>(column).ok().flatten();
-    let small = |column| row.optional_number::<u32>(column).ok().flatten();
+fn rule_actions(row: &Row<'_>, warnings: &mut Vec<String>) -> RuleActions {
+    let warnings = RefCell::new(warnings);
+    let read = |column: &str, limit: u64| {
+        let number = row
+            .has(column)
+            .then(|| row.optional_number::<u64>(column))?;
+        let number = number.ok().filter(|number| *number <= Some(limit));
+        if number.is_none() {
+            let warning = row.error(column, "is no number in range, and counts as NULL");
+            warnings.borrow_mut().push(warning);
+        }
+        number?
+    };
+    let number = |column| read(column, u64::MAX);
+    let small = |column| read(column, u32::MAX.into())?.try_into().ok();
     let flag = |column| number(column).map(|number| number != 0);
     RuleActions {
         cache_ttl: number("cache_ttl"),
@@ -211,18 +225,16 @@ fn rule_actions(row: &Row<'_>) -> RuleActions {
         mirror_flag_out: small("mirror_flagOUT"),
         gtid_from_hostgroup: small("gtid_from_hostgroup").map(HostgroupId),
         log: flag("log"),
+        ..RuleActions::default()
     }
 }
-
-/// The key of users' and rules' `attributes` that overrides the variable.
-const READ_CONSISTENCY: &str = "read_consistency";
 
 fn read_consistency(attributes: &serde_json::Value) -> Option<ReadConsistency> {
     attributes.get(READ_CONSISTENCY)?.as_str()?.parse().ok()
 }
 
 /// `Null` where a rule has none.
-fn rule_attributes(row: &Row<'_>) -> Result<serde_json::Value, String> {
+fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
     if !row.has("attributes") {
         return Ok(serde_json::Value::Null);
     }
@@ -234,12 +246,24 @@ fn rule_attributes(row: &Row<'_>) -> Result<serde_json::Value, String> {
 /// in force already are not checked: an older build may have loaded them.
 pub(crate) fn check_read_consistency(table: &TableRows) -> Result<(), String> {
     let checked = each(table, |row| {
-        let attributes = rule_attributes(&row)?;
+        let attributes = attributes_of(&row)?;
         if attributes.get(READ_CONSISTENCY).is_some() && read_consistency(&attributes).is_none() {
             let text = "has a read_consistency that is not eventual, session or strong";
             return Err(row.error("attributes", text));
         }
         Ok(())
+    });
+    checked.map(drop)
+}
+
+/// Refuses a LOAD of rules with malformed `flagOUTs`. In rows that are in force they count as none.
+pub(crate) fn check_flag_outs(table: &TableRows) -> Result<(), String> {
+    let checked = each(table, |row| {
+        let is_good = rule_attributes::flag_outs(&attributes_of(&row)?).is_some();
+        if is_good || !row.flag("active")? {
+            return Ok(());
+        }
+        Err(row.error("attributes", FLAG_OUTS_FORM))
     });
     checked.map(drop)
 }
@@ -563,7 +587,7 @@ pub(super) mod tests {
             ("", None, 0, true),
             (r#"{"read_consistency": "strong"}"#, strong, 0, true),
             (
-                r#"{"read_consistency": "STRONG", "flagOUTs": []}"#,
+                r#"{"read_consistency": "STRONG", "flagOUTs": [], "other": 1}"#,
                 strong,
                 1,
                 true,

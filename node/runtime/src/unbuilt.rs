@@ -35,27 +35,19 @@ const COLUMNS: [(&str, &str); 4] = [
     ),
     ("schema_locked", "the user can change the schema"),
     ("compression", "connections are not compressed"),
-    ("gtid_port", "statements are not routed by GTID"),
+    (
+        "gtid_port",
+        "no binlog reader is needed: the monitor's account reads the positions",
+    ),
 ];
 const ISOLATION: &str = "default-transaction_isolation";
 
 /// Columns of `*_query_rules` that are kept but do nothing yet.
-pub(crate) const RULE_COLUMNS: [&str; 10] = [
-    "replace_pattern",
-    "reconnect",
-    "sticky_conn",
-    "retries",
-    "delay",
-    "next_query_flagIN",
-    "mirror_flagOUT",
-    "mirror_hostgroup",
-    "gtid_from_hostgroup",
-    "log",
-];
+pub(crate) const RULE_COLUMNS: [&str; 3] = ["mirror_flagOUT", "mirror_hostgroup", "log"];
 
 /// Whether `value` in one of [`RULE_COLUMNS`] asks for something, rather than turning it off.
 pub(crate) fn asks_for_action(column: &str, value: &str) -> bool {
-    let zero_is_off = ["sticky_conn", "delay", "log"].contains(&column);
+    let zero_is_off = column == "log";
     !(value.is_empty() || (zero_is_off && value == "0"))
 }
 

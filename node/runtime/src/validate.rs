@@ -52,9 +52,10 @@ impl Validator for RowValidator {
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
                     rows::check_read_consistency(table)?;
+                    rows::check_flag_outs(table)?;
                     warnings.extend(without_effect);
                     let routes = rows::fast_routes(tables)?.into();
-                    let (_, notes) = super::compile_rules(rules, routes, true)
+                    let (_, notes) = super::compile_rules(rules, routes, (true, 0))
                         .map_err(|error| format!("{} {error}", table.table))?;
                     warnings.extend(notes);
                 }

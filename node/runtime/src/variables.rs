@@ -210,8 +210,14 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         hint_order: match from.number("query_processor_first_comment_parsing", 2) {
             0 => HintOrder::Never,
             1 => HintOrder::BeforeRules,
+            3 => HintOrder::AlsoRewritten,
             _ => HintOrder::AfterRules,
         },
+        ignores_min_gtid: from.flag("ignore_min_gtid_annotations", d.ignores_min_gtid),
+        query_delay: from.number("default_query_delay", d.query_delay),
+        query_retries: from.number("query_retries_on_failure", d.query_retries),
+        reconnect: from.flag("default_reconnect", d.reconnect),
+        rule_iterations: from.number("query_processor_iterations", d.rule_iterations),
         long_query_micros: from.number("long_query_time", d.long_query_micros / 1000) * 1000,
         query_digests: from.flag("query_digests", d.query_digests),
         query_digests_track_hostname: from.flag(

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::rules::{MAX_RESTARTS, looping_rule};
 use quorumsql_topology::{
     Assignment, Domain, DomainKind, DomainState, MinorityPolicy, Reason, Role,
 };
@@ -52,7 +54,27 @@ pub(super) fn after_load(
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));
     }
+    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+        let of_protocol = |module| loaded(&format!("{} {module}", prefix(protocol)));
+        if of_protocol("QUERY RULES") || of_protocol("VARIABLES") {
+            warnings.extend(flags_loop(committed, protocol));
+        }
+    }
     warnings
+}
+
+/// Flags can only loop where a new flag leads back to the first rule.
+fn flags_loop(committed: &Committed, protocol: Protocol) -> Option<String> {
+    let variables = committed.variables.of(protocol);
+    let restarts = variables
+        .number("query_processor_iterations", 0)
+        .min(MAX_RESTARTS);
+    let rule = (restarts > 0).then(|| looping_rule(&committed.side(protocol).rules))??;
+    Some(format!(
+        "{}_query_rules ({rule}): the rule closes a loop of flags, which ends after {restarts} \
+         restarts; a rule rewrites a statement only once in it",
+        prefix(protocol)
+    ))
 }
 
 /// Warns that the rows name another writer than the decided one, since LOAD never moves a writer.

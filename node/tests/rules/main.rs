@@ -1,1 +1,54 @@
 //! What query rules do, through three nodes in front of MariaDB, MySQL 9 and PostgreSQL.
+//!
+//! Each test starts one [`Lab`], on which every feature's module runs its cases. A module loads the
+//! rules that it needs, and sets back the variables and users that it changes.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+mod attempts;
+mod client;
+mod flags;
+mod hints;
+mod lab;
+mod rewrite;
+
+use lab::{Lab, Server};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+
+/// `QUORUMSQL_FEATURE=rewrite` runs one module only.
+async fn check_all(server: Server) {
+    let lab = &Lab::start(server).await;
+    let only = std::env::var("QUORUMSQL_FEATURE").ok();
+    macro_rules! check {
+        ($feature:ident) => {
+            if only
+                .as_deref()
+                .is_none_or(|only| only == stringify!($feature))
+            {
+                Box::pin($feature::check(lab)).await;
+            }
+        };
+    }
+    // First: a MySQL server that has run a KILL is suspected of killing each connection that it loses.
+    check!(attempts);
+    check!(rewrite);
+    check!(flags);
+    check!(hints);
+}
+
+#[tokio::test]
+async fn rules_have_their_effect_on_mariadb() {
+    check_all(Server::MariaDb(MariaDb::start(1, &[]))).await;
+}
+
+#[tokio::test]
+async fn rules_have_their_effect_on_mysql_9() {
+    check_all(Server::Mysql9(Mysql9::start(1, &[]))).await;
+}
+
+#[tokio::test]
+async fn rules_have_their_effect_on_postgresql() {
+    check_all(Server::Postgres(Postgres::start(&[]))).await;
+}

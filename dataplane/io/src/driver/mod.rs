@@ -11,6 +11,7 @@
 //!               turn ─► event ─► readiness of the socket, its wakers ─► queue
 //! ```
 
+mod sleep;
 mod socket;
 mod tasks;
 
@@ -35,6 +36,8 @@ use rustix::time::{
     timerfd_settime,
 };
 
+use sleep::Sleepers;
+pub use sleep::sleep;
 pub(crate) use socket::Driven;
 use socket::Sockets;
 use tasks::{MAIN, TaskWaker, Tasks};
@@ -69,6 +72,7 @@ pub struct Driver {
     has_ticked: Cell<bool>,
     /// Who waits for it.
     listener: RefCell<Option<Waker>>,
+    sleepers: Sleepers,
 }
 
 /// What other threads may touch of a driver.
@@ -212,6 +216,7 @@ impl Driver {
             clock,
             has_ticked: Cell::new(false),
             listener: RefCell::default(),
+            sleepers: Sleepers::default(),
         }))
     }
 
@@ -248,8 +253,9 @@ impl Driver {
 
     /// Takes what the kernel has to tell; waits for it if there is nothing else to do.
     fn turn(&self) {
+        let next_sleeper = self.sleepers.wake_due();
         let patience = if self.tasks.is_idle() {
-            None
+            next_sleeper
         } else {
             Some(Duration::ZERO)
         };

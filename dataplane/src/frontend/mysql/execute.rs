@@ -36,14 +36,18 @@ const LONG_DATA_PIECE: usize = 512 << 10;
 impl MysqlSession {
     /// COM_STMT_PREPARE: prepared on a connection of the hostgroup that the rules choose, under an id of our own.
     #[cold]
-    pub(super) fn prepare(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+    pub(super) fn prepare(&mut self, mut request: Request, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).prepares.add(1);
+        let facts = self.scan_prepared(&config, &mut request);
         let sql = &request.payload()[1..];
-        let Some(id) = self.state.statements.next_id(sql.len()) else {
+        let Some(id) = self
+            .state
+            .statements
+            .next_id(sql.len() + facts.written_len())
+        else {
             let text = "Can't create more than max_prepared_stmt_count statements in this session";
             return self.send_error(request.sequence, error_code::MAX_PREPARED, text);
         };
-        let facts = self.scan(&config, sql);
         let settings = &self.state.settings;
         let text = self.texts.borrow_mut().intern(StatementText::new(
             sql,

@@ -13,6 +13,7 @@ use crate::config::{HostgroupId, Protocol};
 use crate::fence;
 use crate::frontend::commit::doubt;
 use crate::frontend::drive::Next;
+use crate::pipeline::attempts::Failure;
 use crate::pool::{Avoid, PooledConnection};
 use crate::session::mysql::state::SessionState;
 
@@ -120,9 +121,9 @@ impl RunningCommand {
         let is_single_write = sent.class == StatementClass::Write
             && sent.is_single_plain()
             && !sent.effects.contains(Effects::FOUND_ROWS);
-        let may_repeat = !unit.is_repeated
-            && server.state.kills.is_empty()
-            && (sent.may_run_again() || is_refused && is_single_write);
+        let may_repeat = server.state.kills.is_empty()
+            && (sent.may_run_again() && unit.has_retry(Failure::Lost)
+                || is_refused && is_single_write && unit.has_retry(Failure::Refused));
         may_repeat.then(|| Remedy::RunAgain(server.avoid_refusing()))
     }
 }
@@ -149,7 +150,8 @@ impl MysqlSession {
         match remedy {
             Remedy::RunAgain(avoid) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on another connection");
-                (unit.is_repeated, unit.on_held, unit.avoid) = (true, false, Some(avoid));
+                unit.repeats += 1;
+                (unit.on_held, unit.avoid) = (false, Some(avoid));
                 // It is asked for its LAST_INSERT_ID(), and closed.
                 self.state.last_insert_id = self.state.known_insert_id();
                 server.state.is_ones_own = true;

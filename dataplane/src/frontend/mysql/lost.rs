@@ -11,6 +11,7 @@ use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
+use crate::pipeline::attempts::Failure;
 use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
 use crate::session::mysql::affinity::ConnectionAffinity;
 use crate::stats::digests::RowCounts;
@@ -123,7 +124,7 @@ impl MysqlSession {
         self.ctx.shared().pins.explain(Protocol::Mysql, &mut error);
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
         // Of a write, 2013 would say that the outcome is unknown.
-        let is_lost_read = unit.is_repeated && unit.traits.only_reads();
+        let is_lost_read = unit.repeats > 0 && unit.traits.only_reads();
         self.fail(unit, |client, sequence| match error {
             _ if is_lost_read => client.send_error(sequence, error_code::SERVER_LOST, LOST),
             AcquireError::Refused(refused) => client.send_payload(sequence, &refused.raw),
@@ -181,7 +182,7 @@ impl MysqlSession {
     }
 
     /// A connection is lost under a command, or before it if there is no `answer`. What surely has not run, and a plain read or BEGIN of whose
-    /// answer nothing has come, runs once more on another. Else the session goes on if it loses no state by it, its data are surely as before, and the
+    /// answer nothing has come, runs on another if it has a retry left. Else the session goes on if it loses no state by it, its data are surely as before, and the
     /// client can be told.
     #[cold]
     pub(super) fn lose(
@@ -225,14 +226,12 @@ impl MysqlSession {
                     .add((ran && server.is_cut()).into());
                 // What was held back from a server that is out of service has not had its attempt.
                 let is_attempt = answer.is_some() || !server.is_cut();
+                let failure = answer.map_or(Failure::Unsent, |_| Failure::Lost);
                 let may_run = (answer.is_none() || told.is_none() && unit.is_harmless(autocommit))
-                    && !(is_attempt && unit.is_repeated);
+                    && (!is_attempt || unit.has_retry(failure));
                 if may_run && !affinity.hard() && !affinity.untold_id {
-                    (unit.is_repeated, unit.on_held, unit.avoid) = (
-                        unit.is_repeated || is_attempt,
-                        false,
-                        Some(server.avoid_lost()),
-                    );
+                    unit.repeats += u32::from(is_attempt);
+                    (unit.on_held, unit.avoid) = (false, Some(server.avoid_lost()));
                     return self.begin(if ran && sent.may_run_again() && !server.is_cut() {
                         Task::RunUnlessKilled(unit, server.server())
                     } else {

@@ -25,6 +25,7 @@ mod proof;
 mod reader;
 mod relay;
 mod reply;
+mod rules;
 mod run;
 mod set;
 mod settle;
@@ -126,6 +127,8 @@ enum Task {
     Run(PendingCommand, Option<PooledConnection<Mysql>>),
     /// Runs a read again that has lost its connection to this server, unless it was killed there.
     RunUnlessKilled(PendingCommand, Server),
+    /// Waits so many milliseconds, and runs a command.
+    Delay(PendingCommand, u32),
     /// Waits for the catalog by which a command is judged.
     AwaitCatalog(PendingCommand, Rc<View>),
     /// Waits for the result of another session's equal statement.
@@ -215,6 +218,7 @@ impl Session for MysqlSession {
         let next = match *task {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
             Task::RunUnlessKilled(unit, server) => self.run_unless_killed(unit, &server).await,
+            Task::Delay(unit, millis) => self.delay(unit, millis).await,
             Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
             Task::AwaitResult(unit) => self.await_result(unit).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,

@@ -32,6 +32,17 @@ impl Request {
         }
     }
 
+    /// Puts `sql` in the place of the text of a COM_QUERY or COM_STMT_PREPARE.
+    #[cold]
+    pub(super) fn set_text(&mut self, sql: &[u8]) {
+        let (payload, mut raw) = ([&self.payload()[..1], sql].concat(), Vec::new());
+        let mut packets = PacketWriter::new(&mut raw, 0);
+        packets.payload(&payload);
+        self.server_sequence = packets.sequence();
+        self.joined = (raw.len() > HEADER_LEN + payload.len()).then_some(payload);
+        self.raw = Chunk::from_vec(raw);
+    }
+
     /// The payload.
     pub(super) fn payload(&self) -> &[u8] {
         self.joined.as_deref().unwrap_or(&self.raw[HEADER_LEN..])

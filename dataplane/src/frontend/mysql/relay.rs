@@ -100,7 +100,7 @@ impl MysqlSession {
             ..
         } = *running;
         server.close_statements(spare);
-        unit.is_repeated = true;
+        unit.repeats += 1;
         self.send_to_server(server, unit)
     }
 
@@ -156,7 +156,7 @@ impl RunningCommand {
         let error = self.scanner.answer().error.as_ref();
         let is_full = matches!(self.unit.command, ServerCommand::Prepare { .. })
             && error.is_some_and(|error| error.code == error_code::MAX_PREPARED.code);
-        if is_full && !self.unit.is_repeated {
+        if is_full && self.unit.repeats == 0 {
             self.server.state.prepared.take_all()
         } else {
             Vec::new()

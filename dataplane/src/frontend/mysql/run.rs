@@ -27,7 +27,7 @@ use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{self, Dialect as _, PooledConnection};
-use crate::rules::Multiplex;
+use crate::rules::{Multiplex, RuleActions};
 use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
@@ -54,10 +54,12 @@ pub(super) struct PendingCommand {
     pub(super) started: Option<u64>,
     /// `timeout` of its rules.
     pub(super) timeout: Option<u32>,
+    /// The other columns of its rules.
+    pub(super) actions: Option<Box<RuleActions>>,
     /// Why stored code pins the session behind it.
     pub(super) pin: Option<&'static str>,
-    /// It runs for the second time, which is the last.
-    pub(super) is_repeated: bool,
+    /// How often it has been started again.
+    pub(super) repeats: u32,
     /// The server that has failed it.
     pub(super) avoid: Option<pool::Avoid>,
     pub(super) read: ReadRoute,
@@ -194,7 +196,7 @@ impl MysqlSession {
         }
         let server = if unit.on_held {
             self.held.take()
-        } else if self.held.is_none() && !unit.read.must_wait {
+        } else if self.held.is_none() && !unit.read.must_wait && !unit.needs_new_connection() {
             let request = pool::ConnectionRequest {
                 since: unit.read.since,
                 ..self.pool_request(unit.hostgroup)
@@ -346,7 +348,11 @@ impl MysqlSession {
         let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == unit.hostgroup);
         let acquired = pin!(async {
             match unfit {
-                None => consistency::acquire(&self.ctx, pool, config, request, unit.read).await,
+                None => {
+                    let is_new = unit.needs_new_connection();
+                    consistency::acquire_for(&self.ctx, pool, config, request, unit.read, is_new)
+                        .await
+                }
                 Some(unfit) => Box::pin(pool.acquire_instead(config, request, unfit)).await,
             }
         });

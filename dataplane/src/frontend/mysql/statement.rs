@@ -67,7 +67,7 @@ impl MysqlSession {
     /// Plans a statement, and answers it or runs it. `scanned` is the scan of a prepared one.
     pub(super) fn statement(
         &mut self,
-        request: Request,
+        mut request: Request,
         command: ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
         config: Rc<Snapshot>,
@@ -75,7 +75,18 @@ impl MysqlSession {
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
         let started = (command.runs() && variables.query_digests).then(micros);
-        let Plan { facts, action } = self.plan(&config, &request, &command, scanned);
+        let Plan {
+            facts,
+            action,
+            rewritten,
+            next_flag,
+        } = self.plan(&config, &request, &command, scanned);
+        if let Some(sql) = rewritten {
+            request.set_text(&sql);
+        }
+        if command.runs() {
+            self.state.flag = next_flag;
+        }
         self.session
             .activity
             .replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
@@ -110,8 +121,9 @@ impl MysqlSession {
             config,
             started,
             timeout: run.timeout,
+            actions: run.actions,
             pin: None,
-            is_repeated: false,
+            repeats: 0,
             avoid: None,
             read: run.read,
             cache: None,
@@ -122,7 +134,7 @@ impl MysqlSession {
         if run.read.may_write {
             unit.assume_write();
         }
-        self.run(unit)
+        self.run_planned(unit)
     }
 
     #[inline]
@@ -268,8 +280,9 @@ impl MysqlSession {
             config,
             started: None,
             timeout: None,
+            actions: None,
             pin: None,
-            is_repeated: false,
+            repeats: 0,
             avoid: None,
             read: ReadRoute::default(),
             cache: None,
@@ -308,6 +321,10 @@ impl SessionFacts for Sender<'_> {
 
     fn origin(&self) -> &Arc<Origin> {
         self.origin
+    }
+
+    fn flag(&self) -> u32 {
+        self.session.state.flag
     }
 
     #[inline]

@@ -15,9 +15,9 @@ use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
 use super::run::Unit;
-use super::statement::run_or_error;
+use super::statement::{SentAs, run_or_error};
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::pipeline::Action;
+use crate::pipeline::{Action, attempts, rewrite};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 
@@ -39,6 +39,9 @@ impl PgsqlSession {
         input: &[u8],
     ) -> Handled {
         if !self.is_in_batch() {
+            if self.phase.waiting().is_none() {
+                self.state.flags.current = self.state.flags.next;
+            }
             if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
                 self.answer_alone(config, header, input)?;
             }
@@ -99,7 +102,11 @@ impl PgsqlSession {
                 ..self.unknown_unit(config)
             });
         };
-        let action = self.plan_prepared(config, &first, unit.class, unit.effects);
+        let (sent_as, runs) = (SentAs::Batch(unit.class, unit.effects), !unit.only_prepares);
+        if runs {
+            self.state.flags.next = 0;
+        }
+        let action = self.plan_prepared(config, &first, sent_as, runs);
         if let (Action::Answer(text), true) = (&action, self.server.is_none() && others.is_empty())
         {
             let notice = Some(ErrorFields::notice(
@@ -122,6 +129,10 @@ impl PgsqlSession {
             .chain(&others)
             .any(|text| text.scanned.sets_context());
         (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
+        if runs {
+            unit.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
+        }
+        unit.actions = run.actions;
         if others.is_empty() {
             unit.only_sets = unit.class == first.scanned.class && only_sets(&first.scanned);
             self.place_set(&mut unit, &first.scanned);
@@ -130,6 +141,9 @@ impl PgsqlSession {
             }
         } else {
             self.route_by_all(config, &mut unit, &others);
+            if runs {
+                self.delay_by_all(config, &mut unit, &others);
+            }
         }
         for text in [&first].into_iter().chain(&others) {
             unit.note_text(&text.scanned);
@@ -196,8 +210,25 @@ impl PgsqlSession {
         Continue(facts)
     }
 
-    /// This text with these types, read once.
+    /// The statement that a Parse of this text and these types prepares.
+    #[inline]
     pub(super) fn text(&self, config: &Snapshot, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
+        let text = self.shared_text(config, sql, types, None);
+        if config.pgsql.rules.rewrites() && !self.identity.default_hostgroup.is_fixed() {
+            self.rewrite(config, text)
+        } else {
+            text
+        }
+    }
+
+    /// This text with these types, read once. Rules have made it of `written`, if that is given.
+    pub(super) fn shared_text(
+        &self,
+        config: &Snapshot,
+        sql: &[u8],
+        types: &[u8],
+        written: Option<&StatementText>,
+    ) -> Rc<StatementText> {
         // What is not ASCII is another text to a client of another encoding.
         let encoding = self
             .state
@@ -213,13 +244,17 @@ impl PgsqlSession {
             sql: sql.into(),
             types: types.into(),
             encoding: encoding.map(Into::into),
-            scanned: self.scan(config, sql).kept(),
+            scanned: match (self.scan(config, sql), written) {
+                (sent, Some(text)) => rewrite::remember(&sent, &text.sql, Rc::clone(&text.scanned)),
+                (sent, None) => sent.kept(),
+            },
         };
-        self.identity
-            .worker
-            .registry
-            .borrow_mut()
-            .text((sql, encoding), types, describe)
+        self.identity.worker.registry.borrow_mut().text(
+            (sql, encoding),
+            written.map(|text| &*text.sql),
+            types,
+            describe,
+        )
     }
 
     /// What the client prepares by this text.
@@ -244,6 +279,7 @@ impl PgsqlSession {
 impl BatchFacts {
     /// The batch has been seen to its end. One that binds nothing only prepares, which changes no data whatever the statement is.
     fn complete(mut self, has_bound: bool) -> Self {
+        self.unit.only_prepares = !has_bound;
         if self.others.is_empty() {
             self.unit.repeat_on = if has_bound {
                 RepeatOn::of(self.unit.class, self.unit.effects)

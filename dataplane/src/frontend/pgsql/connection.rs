@@ -24,7 +24,6 @@ use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
-use crate::sharing::View;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
 use crate::worker::vacate::Vacating;
 
@@ -102,8 +101,12 @@ impl PgsqlSession {
                 self.fail_if_ended_on_purpose(*terminated).await;
                 return Ok(());
             }
+            if unit.delay > 0 {
+                let delay = Duration::from_millis(std::mem::take(&mut unit.delay).into());
+                return self.wait_for(driver::sleep(delay)).await;
+            }
             if let Some(view) = unit.catalog.clone() {
-                return self.await_catalog(&view).await;
+                return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
             }
             if unit
                 .cache
@@ -127,7 +130,9 @@ impl PgsqlSession {
             &self.identity.pool,
             self.identity.request(&self.guard, unit),
         );
-        let acquire = consistency::acquire(&self.ctx, pool, &config, request, unit.read);
+        let is_new = unit.needs_new_connection();
+        let acquire =
+            consistency::acquire_for(&self.ctx, pool, &config, request, unit.read, is_new);
         // What stands before a Terminate is run though the client may be gone.
         let acquired = if self.has_said_goodbye() {
             Ok(acquire.await)
@@ -154,10 +159,9 @@ impl PgsqlSession {
         Ok(())
     }
 
-    /// The unit at the front waits until it can be judged.
-    async fn await_catalog(&mut self, view: &View) -> Result<(), End> {
-        let ctx = Rc::clone(&self.ctx);
-        let ready = pin!(view.ready(&ctx));
+    /// The unit at the front waits for its delay, or for the catalog by which it is judged.
+    async fn wait_for(&mut self, ready: impl Future<Output = ()>) -> Result<(), End> {
+        let ready = pin!(ready);
         if self.has_said_goodbye() {
             ready.await;
             return Ok(());

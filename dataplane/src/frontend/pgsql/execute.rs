@@ -11,7 +11,7 @@ use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::reply::{has_reserved_name, reserved_name_error, timer};
-use super::statement::run_or_error;
+use super::statement::{SentAs, run_or_error};
 use super::{Exchange, PgsqlSession, Portal};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
@@ -101,9 +101,9 @@ impl PgsqlSession {
         let allowed = self.evaluate_in_batch(config, &text);
         self.or_refuse(allowed, header)?;
         let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
-        if is_taken || self.has_too_many_statements(parse.sql.len()) {
+        if is_taken || self.has_too_many_statements(text.bytes()) {
             // Whether the text can be parsed is told before.
-            self.parse(0, parse.sql, parse.parameter_types);
+            self.parse(0, &text.sql, parse.parameter_types);
             let (code, text) = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
                 (
@@ -118,16 +118,16 @@ impl PgsqlSession {
             };
             return Break(self.refuse(&ErrorFields::error(code, text), header));
         }
-        let renamed = match &text.scanned.changes[..] {
+        let replaced = match &text.scanned.changes[..] {
             // What was prepared by protocol is forgotten by us; the server forgets another that is there for that.
             [SessionChange::Deallocate(name)]
                 if self.prepared_statement(name.as_bytes()).is_some() =>
             {
                 Some([b"DEALLOCATE ", &*self.parse(0, b"", b"")].concat())
             }
-            _ => None,
+            _ => text.written().map(|_| text.sql.to_vec()),
         };
-        let sql = renamed.as_deref().unwrap_or(parse.sql);
+        let sql = replaced.as_deref().unwrap_or(parse.sql);
         let says_all = text.says_all();
         let statement = self.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
@@ -142,7 +142,7 @@ impl PgsqlSession {
         });
         // What it means is to be known where it is executed later: the client asks for that, or we do. An unnamed one that is bound at once is not.
         let is_described = says_all || is_followed_up(parse.name, &input[header.size()..]);
-        if number == 0 && renamed.is_none() && is_described {
+        if number == 0 && replaced.is_none() && is_described {
             return Break(forward(header));
         }
         let name = ServerName::of(number);
@@ -167,7 +167,7 @@ impl PgsqlSession {
             self.state
                 .statements
                 .values()
-                .map(|statement| statement.text.sql.len())
+                .map(|statement| statement.text.bytes())
                 .sum::<usize>()
         };
         self.state.statements.len() >= PER_CLIENT_LIMIT
@@ -319,7 +319,11 @@ impl PgsqlSession {
         server.unit.ends |= facts.ends;
         // A batch may stay open for ever, so each new statement is planned under the newest rules.
         server.unit.config = Some(Rc::clone(config));
-        let action = self.plan_prepared(config, text, facts.class, facts.effects);
+        let (sent_as, runs) = (
+            SentAs::Batch(facts.class, facts.effects),
+            !server.unit.only_prepares,
+        );
+        let action = self.plan_prepared(config, text, sent_as, runs);
         let multiplex = run_or_error(action, facts)?.multiplex;
         if let Some(server) = &mut self.server {
             server.unit.multiplex = multiplex;

@@ -27,6 +27,7 @@ mod reader;
 mod relay;
 mod repeat;
 mod reply;
+mod rules;
 mod run;
 mod sequences;
 mod settle;
@@ -74,6 +75,7 @@ use lost::LostTransaction;
 use messages::ClientInput;
 use repeat::Replay;
 use reply::LocalBatch;
+use rules::StartFlags;
 use run::Unit;
 use sequences::Sequences;
 use unread::Unread;
@@ -144,6 +146,7 @@ struct SessionState {
     made_names: SettingNames,
     statements: Names,
     sequences: Sequences,
+    flags: StartFlags,
     /// What was bound in the open transaction. Kept here so that its memory serves the next.
     portals: Vec<Portal>,
 }

@@ -8,18 +8,18 @@ use crate::pool::KeyParts;
 use crate::session::pgsql::settings::APPLICATION_NAME;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
-use quorumsql_wire::pgsql::frontend::FrontendMessage;
+use quorumsql_wire::pgsql::frontend::{self, FrontendMessage};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::PgsqlSession;
-use super::messages::{Handled, MessageStep, decode, forward, violation};
+use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error, timer};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
-use crate::pipeline::{Action, Plan, Text};
+use crate::pipeline::{Action, Plan, Text, attempts};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
 use crate::session::pgsql::pins::Pin;
@@ -58,15 +58,21 @@ impl PgsqlSession {
         self.server
             .iter_mut()
             .for_each(|server| server.conn.begin_write(text.class));
+        let unit = self.server.as_ref().map(|server| &server.unit);
+        let rewritten = unit.and_then(|unit| unit.rewritten.clone());
         if text.class == StatementClass::Ddl {
-            self.vacate_for(sql);
+            self.vacate_for(rewritten.as_ref().map_or(sql, |sql| sql));
         }
         self.expect(PendingResponse {
             on_success,
             timer,
             ..PendingResponse::new(Expects::Query)
         });
-        Break(forward(header))
+        let Some(sql) = rewritten else {
+            return Break(forward(header));
+        };
+        self.write_to_server(|out| frontend::query(out, &sql));
+        Break(drop_message(header))
     }
 
     fn decide_query(
@@ -75,7 +81,14 @@ impl PgsqlSession {
         sql: &[u8],
         header: Header,
     ) -> ControlFlow<MessageStep, Unit> {
-        let Plan { facts, action } = self.plan(config, Text { sql, scanned: None }, SentAs::Query);
+        self.state.flags.current = self.state.flags.next;
+        let Plan {
+            facts,
+            action,
+            rewritten,
+            next_flag,
+        } = self.plan(config, Text { sql, scanned: None }, SentAs::Query);
+        self.state.flags.next = next_flag;
         let run = match action {
             Action::Local(LocalAnswer::ReservedName) => {
                 return Break(self.refuse(&reserved_name_error(), header));
@@ -102,14 +115,18 @@ impl PgsqlSession {
             ends: facts.ends,
             multiplex: run.multiplex,
             timeout: run.timeout,
+            delay: attempts::delay(run.actions.as_deref(), &config.pgsql.variables),
+            rewritten: rewritten.map(Rc::new),
             ..Unit::default()
         };
         (unit.begins, unit.sets_context) = (facts.begins(), facts.sets_context());
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
         unit.follow(&run, &facts);
+        unit.actions = run.actions;
         self.place_set(&mut unit, &facts);
         unit.note_text(&facts);
         if let Some(policy) = &run.cache {
+            let sql = unit.rewritten.as_ref().map_or(sql, |sql| sql);
             unit.cache = self.cached_query(**policy, (sql, &facts), header);
         }
         self.name_connections(&facts);

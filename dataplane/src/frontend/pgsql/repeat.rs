@@ -1,4 +1,4 @@
-//! Units that run once more on another connection: a plain read or a BEGIN whose server is lost, and a single write that a
+//! Units that run again on another connection: a plain read or a BEGIN whose server is lost, and a single write that a
 //! server has refused because it is read-only; also what a reader refuses (`reader.rs`). All only outside a transaction, and only while the client has read nothing of the answer.
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input. A server keeps what precedes an error (ParseComplete,
@@ -11,6 +11,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 use super::messages::Passing;
 use super::run::Unit;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
+use crate::pipeline::attempts::Failure;
 
 /// Bytes of the longest unit that is kept.
 const LIMIT: usize = 1 << 20;
@@ -56,7 +57,7 @@ impl AttachedServer {
     /// The unit begins: it is kept if it may run again.
     pub(super) fn begin_exchange(&mut self) {
         (self.exchange, self.cancellation) = (Exchange::Plain, None);
-        let may_repeat = self.unit.repeat_on.is_some() && !self.unit.is_repeated;
+        let may_repeat = self.unit.repeat_on.is_some();
         if (may_repeat || self.unit.read.may_rerun) && self.has_nothing_to_lose() {
             self.exchange = Exchange::Repeatable(Replay {
                 sent: Vec::with_capacity(256),
@@ -84,9 +85,13 @@ impl AttachedServer {
 
     /// Whether the unit in flight runs again after `event`.
     pub(super) fn repeats_on(&self, event: RepeatOn) -> bool {
+        let failure = match event {
+            RepeatOn::Loss => Failure::Lost,
+            RepeatOn::Refusal => Failure::Refused,
+        };
         matches!(self.exchange, Exchange::Repeatable(_))
             && self.unit.repeat_on == Some(event)
-            && !self.unit.is_repeated
+            && self.unit.has_retry(failure)
     }
 
     fn has_nothing_to_lose(&self) -> bool {
@@ -101,12 +106,12 @@ impl PgsqlSession {
             return false;
         };
         if let Phase::Waiting(unsent) = &mut self.phase
-            && !unsent.is_repeated
+            && unsent.has_retry(Failure::Unsent)
             && server.has_nothing_to_lose()
         {
             // What was held back from a server that is out of service has not had its attempt.
-            (unsent.is_repeated, unsent.avoid) =
-                (!server.conn.is_cut(), Some(server.conn.avoid_lost()));
+            unsent.repeats += u32::from(!server.conn.is_cut());
+            unsent.avoid = Some(server.conn.avoid_lost());
             self.server = None;
         } else if server.repeats_on(RepeatOn::Loss) {
             self.repeat(cause);
@@ -143,7 +148,7 @@ impl PgsqlSession {
             conn.avoid_lost()
         });
         self.phase = Phase::Waiting(Box::new(Unit {
-            is_repeated: true,
+            repeats: unit.repeats + 1,
             avoid,
             has_bound: false,
             ..unit

@@ -62,7 +62,7 @@ impl PgsqlSession {
         };
         let LocalBatch { text, tag, notice } = &**batch;
         let is_another = match &message {
-            FrontendMessage::Parse(parse) => *parse.sql != *text.sql,
+            FrontendMessage::Parse(parse) => parse.sql != text.written().unwrap_or(&text.sql),
             FrontendMessage::Bind(bind) => self
                 .prepared_statement(bind.statement)
                 .is_none_or(|named| named.text.sql != text.sql),

@@ -20,7 +20,7 @@ use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
-use crate::rules::Multiplex;
+use crate::rules::{Multiplex, RuleActions};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::settings::{encode, means_literals};
@@ -68,15 +68,23 @@ pub(super) struct Unit {
     pub(super) ends_pipeline: bool,
     /// Something was bound in its batch.
     pub(super) has_bound: bool,
-    /// When it may run again, and whether this is its second connection.
+    /// Its batch binds nothing.
+    pub(super) only_prepares: bool,
+    /// When it may run again, and how often it has.
     pub(super) repeat_on: Option<RepeatOn>,
-    pub(super) is_repeated: bool,
+    pub(super) repeats: u32,
     /// The server that has failed it.
     pub(super) avoid: Option<Avoid>,
     /// It is a write to a fence, or its transaction has had one.
     pub(super) writes: bool,
     /// `timeout` of the rules of its first statement.
     pub(super) timeout: Option<u32>,
+    /// The other columns of those rules.
+    pub(super) actions: Option<Box<RuleActions>>,
+    /// Milliseconds that it has yet to wait.
+    pub(super) delay: u32,
+    /// What the server gets in place of the client's Query.
+    pub(super) rewritten: Option<Rc<Vec<u8>>>,
     /// The configuration under which its latest statement was planned. `None` while no answer is
     /// due, so that an idle session keeps no old configuration alive.
     pub(super) config: Option<Rc<Snapshot>>,
@@ -150,7 +158,10 @@ impl PgsqlSession {
             None => decide(self)?,
         };
         unit.config = Some(Rc::clone(config));
-        if unit.terminated.is_some() || !unit.is_judged && !self.judge(config, &mut unit) {
+        if unit.terminated.is_some()
+            || unit.delay > 0
+            || !unit.is_judged && !self.judge(config, &mut unit)
+        {
             self.phase = Phase::Waiting(Box::new(unit));
             return Break(MessageStep::Dialogue);
         }
@@ -175,7 +186,7 @@ impl PgsqlSession {
             server.unit = unit;
             return Continue(());
         }
-        if self.server.is_none() && !unit.read.must_wait {
+        if self.server.is_none() && !unit.read.must_wait && !unit.needs_new_connection() {
             self.take_idle_connection(config, &unit);
         }
         let is_usable = self

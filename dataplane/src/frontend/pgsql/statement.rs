@@ -82,20 +82,34 @@ impl PgsqlSession {
         plan
     }
 
-    /// Plans a statement of a batch, by the class and effects of all that go where it goes.
+    /// Plans a statement of a batch, by the class and effects of all that go where it goes. One
+    /// that `runs`, and is not only prepared, may set the flag of the next unit.
     pub(super) fn plan_prepared(
-        &self,
+        &mut self,
         config: &Snapshot,
         text: &StatementText,
-        class: StatementClass,
-        effects: Effects,
+        sent_as: SentAs,
+        runs: bool,
     ) -> Action<LocalAnswer> {
         let text = Text {
             sql: &text.sql,
             scanned: Some(Rc::clone(&text.scanned)),
         };
-        self.plan(config, text, SentAs::Batch(class, effects))
-            .action
+        let plan = self.plan(config, text, sent_as);
+        if plan.next_flag != 0 && runs {
+            self.state.flags.next = plan.next_flag;
+        }
+        plan.action
+    }
+
+    /// What the rules and hints say of a later statement of a batch. Counts no hits.
+    pub(super) fn preview_rules(&self, config: &Snapshot, text: &StatementText) -> RuleOutcome {
+        let sender = Sender {
+            session: self,
+            sent_as: SentAs::Batch(text.scanned.class, text.scanned.effects),
+        };
+        let context = Preview(&self.ctx);
+        pipeline::rules::apply(&context, &config.pgsql, &sender, &text.sql, &text.scanned)
     }
 
     /// What would become of a later statement of a batch on its own. Counts no hits.
@@ -132,6 +146,10 @@ impl SessionFacts for Sender<'_> {
 
     fn origin(&self) -> &Arc<Origin> {
         &self.session.identity.origin
+    }
+
+    fn flag(&self) -> u32 {
+        self.session.state.flags.current
     }
 
     #[inline]

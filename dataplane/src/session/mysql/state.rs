@@ -32,6 +32,8 @@ pub(crate) struct SessionState {
     pub(crate) found_rows: Option<u64>,
     /// `ROW_COUNT()`, in the same way.
     pub(crate) row_count: i64,
+    /// The flag at which the rules start for its next statement: `next_query_flagIN`.
+    pub(crate) flag: u32,
     /// Prepared statements.
     pub(crate) statements: Statements,
     /// What has come for their next executions.
@@ -64,6 +66,7 @@ impl SessionState {
             last_insert_id: 0,
             found_rows: Some(0),
             row_count: 0,
+            flag: 0,
             statements: Statements::default(),
             long_data: LongData::default(),
             affinity: ConnectionAffinity::default(),

@@ -48,6 +48,10 @@ impl ClientStatement {
             types: Vec::new(),
         }
     }
+
+    fn text_bytes(&self) -> usize {
+        self.bound.text.sql.len() + self.scan.written_len()
+    }
 }
 
 /// By the id that the client knows.
@@ -91,7 +95,7 @@ impl Statements {
 
     /// Keeps a statement, whose id is of [`Self::next_id`].
     pub(crate) fn insert(&mut self, statement: ClientStatement) {
-        self.text_bytes += statement.bound.text.sql.len();
+        self.text_bytes += statement.text_bytes();
         let id = statement.bound.id;
         if let Err(at) = self.find(id) {
             self.by_id.insert(at, (id, Box::new(statement)));
@@ -120,9 +124,7 @@ impl Statements {
     pub(crate) fn close(&mut self, id: u32) {
         if let Ok(at) = self.find(id) {
             let (_, statement) = self.by_id.remove(at);
-            self.text_bytes = self
-                .text_bytes
-                .saturating_sub(statement.bound.text.sql.len());
+            self.text_bytes = self.text_bytes.saturating_sub(statement.text_bytes());
         }
     }
 }

@@ -3,12 +3,35 @@
 /// A longer comment has no hints.
 const MAX_COMMENT: usize = 1023;
 
-/// What the first comment says in `key=value` pairs, separated by `;`.
+/// Most `query_retries`, as in the column `retries`.
+const MAX_RETRIES: u32 = 1000;
+/// Most `max_lag_ms`.
+const MAX_LAG: u64 = 600_000;
+
+/// What the first comment says in `key=value` pairs, separated by `;`. Times are milliseconds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Hints {
     /// `hostgroup=`.
     pub hostgroup: Option<u32>,
-    /// All other keys, and `hostgroup` if its value is no number; in lower case.
+    /// `cache_ttl=`.
+    pub cache_ttl: Option<u64>,
+    /// `query_timeout=`.
+    pub timeout: Option<u32>,
+    /// `query_retries=`.
+    pub retries: Option<u32>,
+    /// `query_delay=`.
+    pub delay: Option<u64>,
+    /// `mirror=`: a hostgroup.
+    pub mirror: Option<u32>,
+    /// `max_lag_ms=`.
+    pub max_lag: Option<u64>,
+    /// `min_epoch_ms=`, since 1970.
+    pub min_epoch: Option<u64>,
+    /// `min_gtid=` is there, with a value.
+    pub has_min_gtid: bool,
+    /// `create_new_connection=1`.
+    pub new_connection: bool,
+    /// Unknown keys, and those with a value that is not allowed; in lower case.
     pub ignored: Vec<Box<str>>,
 }
 
@@ -33,14 +56,31 @@ impl Hints {
             .map(|(key, value)| (key.trim(), value.trim()))
             .filter(|(key, _)| is_key(key))
         {
-            match value.parse() {
-                Ok(hostgroup) if key.eq_ignore_ascii_case("hostgroup") => {
-                    hints.hostgroup = Some(hostgroup)
-                }
-                _ => hints.ignored.push(key.to_ascii_lowercase().into()),
+            let key = key.to_ascii_lowercase();
+            if hints.set(&key, value).is_none() {
+                hints.ignored.push(key.into());
             }
         }
         (hints != Self::default()).then(|| Box::new(hints))
+    }
+
+    /// `None` = the key or its value is unknown.
+    fn set(&mut self, key: &str, value: &str) -> Option<()> {
+        let (large, small) = (value.parse::<u64>().ok(), value.parse::<u32>().ok());
+        match key {
+            "hostgroup" => self.hostgroup = Some(small?),
+            "cache_ttl" => self.cache_ttl = Some(large?),
+            "query_timeout" => self.timeout = Some(small?),
+            "query_retries" => self.retries = Some(small.filter(|count| *count <= MAX_RETRIES)?),
+            "query_delay" => self.delay = Some(large?),
+            "mirror" => self.mirror = Some(small?),
+            "max_lag_ms" => self.max_lag = Some(large.filter(|lag| *lag <= MAX_LAG)?),
+            "min_epoch_ms" => self.min_epoch = Some(large?),
+            "min_gtid" if !value.is_empty() => self.has_min_gtid = true,
+            "create_new_connection" => self.new_connection = small.filter(|flag| *flag <= 1)? == 1,
+            _ => return None,
+        }
+        Some(())
     }
 }
 
@@ -68,7 +108,12 @@ mod tests {
             (
                 "SELECT 1 /*Cache_ttl=5; HOSTGROUP = 0;mirror=*/",
                 Some(0),
-                "cache_ttl,mirror",
+                "mirror",
+            ),
+            (
+                "/* max_lag_ms=600001;query_retries=1001;min_gtid=;Route=a */ SELECT 1",
+                None,
+                "max_lag_ms,query_retries,min_gtid,route",
             ),
             ("/* hostgroup=-1 */ SELECT 1", None, "hostgroup"),
             ("/* hostgroup=4294967296 */ SELECT 1", None, "hostgroup"),

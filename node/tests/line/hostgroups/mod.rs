@@ -100,13 +100,13 @@ impl Node {
             (
                 3,
                 "",
-                "SELECT /* ;hostgroup=10;cache_ttl=5 */ 1 AS marked",
+                "SELECT /* ;hostgroup=10;shard=5 */ 1 AS marked",
                 "10",
             ),
             (
                 2,
                 "",
-                "/* hostgroup=20;cache_ttl=6 */ CREATE TABLE marked (a INT)",
+                "/* hostgroup=20;shard=6 */ CREATE TABLE marked (a INT)",
                 "10",
             ),
             (1, "", "/* hostgroup=30 */ SELECT 1 AS marked", "20"),
@@ -144,7 +144,7 @@ impl Node {
         assert_eq!(
             self.demo
                 .logs(1)
-                .matches("comment hint `cache_ttl` is ignored")
+                .matches("comment hint `shard` is ignored")
                 .count(),
             1
         );

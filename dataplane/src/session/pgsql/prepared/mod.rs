@@ -45,6 +45,16 @@ pub(crate) struct StatementText {
 }
 
 impl StatementText {
+    /// The text of its client, if rules have rewritten that.
+    pub(crate) fn written(&self) -> Option<&[u8]> {
+        self.scanned.written.as_ref().map(|written| &*written.sql)
+    }
+
+    /// The bytes of both texts.
+    pub(crate) fn bytes(&self) -> usize {
+        self.sql.len() + self.scanned.written_len()
+    }
+
     /// Whether it means the same to every server at any time: it names nothing, has no parameters and yields no rows.
     pub(crate) fn says_all(&self) -> bool {
         matches!(self.scanned.class, StatementClass::Transaction(_))

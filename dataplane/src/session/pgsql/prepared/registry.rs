@@ -23,18 +23,23 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// The text that reads so, in this encoding, with these types; `make` describes it if it is new.
+    /// `written` is the client's text, if rules have rewritten it.
     pub(crate) fn text(
         &mut self,
         (sql, encoding): (&[u8], Option<&str>),
+        written: Option<&[u8]>,
         types: &[u8],
         make: impl FnOnce() -> StatementText,
     ) -> Rc<StatementText> {
-        if sql.len() > SHARED_TEXT {
+        if sql.len() + written.map_or(0, <[u8]>::len) > SHARED_TEXT {
             return Rc::new(make());
         }
         let hash = hash(sql, types, 0);
         let is_meant = |known: &StatementText| {
-            *known.sql == *sql && *known.types == *types && known.encoding.as_deref() == encoding
+            *known.sql == *sql
+                && *known.types == *types
+                && known.encoding.as_deref() == encoding
+                && known.written() == written
         };
         if let Some(known) = self.texts.find(hash, is_meant) {
             return known;
@@ -153,7 +158,7 @@ impl<T> Shared<T> {
 }
 
 fn places(text: &StatementText) -> usize {
-    1 + text.sql.len() / PLACE
+    1 + text.bytes() / PLACE
 }
 
 fn hash(sql: &[u8], types: &[u8], rows: u64) -> u64 {
@@ -181,7 +186,7 @@ mod tests {
             encoding: encoding.map(Into::into),
             ..StatementText::default()
         };
-        registry.text((sql.as_bytes(), encoding), types, make)
+        registry.text((sql.as_bytes(), encoding), None, types, make)
     }
 
     /// By which connections know a statement that was parsed under these settings, and turned out to have these types and rows.

@@ -26,13 +26,7 @@ const TABLES: [(&str, &str); 4] = [
 ];
 
 /// The end of the table's name, a column, its values that ask for nothing, and what is lost.
-const COLUMNS: [(&str, &str, &[&str], &str); 11] = [
-    (
-        "_query_rules",
-        "replace_pattern",
-        &[],
-        "statements are not rewritten",
-    ),
+const COLUMNS: [(&str, &str, &[&str], &str); 5] = [
     (
         "_query_rules",
         "mirror_hostgroup",
@@ -45,37 +39,7 @@ const COLUMNS: [(&str, &str, &[&str], &str); 11] = [
         &[],
         "statements are not mirrored",
     ),
-    (
-        "_query_rules",
-        "next_query_flagIN",
-        &[],
-        "the next statement starts at flagIN 0",
-    ),
-    (
-        "_query_rules",
-        "gtid_from_hostgroup",
-        &[],
-        "reads do not wait for the GTID",
-    ),
-    (
-        "_query_rules",
-        "sticky_conn",
-        &["0"],
-        "the session does not keep its connection",
-    ),
-    (
-        "_query_rules",
-        "delay",
-        &["0"],
-        "statements are not throttled",
-    ),
     ("_query_rules", "log", &["0"], "statements are not logged"),
-    (
-        "_query_rules",
-        "attributes",
-        &["", "{}"],
-        "the rule's attributes are not used",
-    ),
     (
         "sql_users",
         "schema_locked",
@@ -100,7 +64,7 @@ const ATTRIBUTES: [(&str, &str); 2] = [
 ];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 19] = [
+const VARIABLES: [(&str, &str); 17] = [
     ("firewall_whitelist_enabled", "there is no firewall"),
     ("automatic_detect_sqli", "SQL injection is not detected"),
     ("auditlog_filename", "logins are not written to this file"),
@@ -113,7 +77,6 @@ const VARIABLES: [(&str, &str); 19] = [
         "addresses are not blocked after failed logins",
     ),
     ("max_transaction_time", "long transactions are not ended"),
-    ("default_query_delay", "statements are not throttled"),
     (
         "throttle_max_bytes_per_second_to_client",
         "results are not throttled",
@@ -121,10 +84,6 @@ const VARIABLES: [(&str, &str); 19] = [
     (
         "enable_load_data_local_infile",
         "LOAD DATA LOCAL INFILE is refused",
-    ),
-    (
-        "query_processor_iterations",
-        "the rules are passed only once",
     ),
     (
         "passthrough_auth_enabled",
@@ -169,6 +128,14 @@ pub(super) fn report(import: &mut Import) {
                     NotSupported,
                     table,
                     format!("{setting}{name} has no effect: {loss}"),
+                );
+            }
+            if table.ends_with("_query_rules") && text(row, "sticky_conn") == "1" {
+                let effect = "keeps the session on its connection; ProxySQL ignores it";
+                add(
+                    NeedsDecision,
+                    table,
+                    format!("sticky_conn{} {effect}", row_name(row)),
                 );
             }
             // The sources that are no files have replaced such bytes.

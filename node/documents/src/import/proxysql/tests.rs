@@ -184,7 +184,11 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
     for (text, expected) in [
         (
             r#"mysql_query_rules=({rule_id=7 match_pattern="a" replace_pattern="b"})"#,
-            Some("replace_pattern of rule 7"),
+            None,
+        ),
+        (
+            "mysql_query_rules=({rule_id=7 sticky_conn=1})",
+            Some("sticky_conn of rule 7"),
         ),
         (
             "mysql_query_rules=({rule_id=7 mirror_hostgroup=0})",
@@ -207,7 +211,7 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             Some("line 2: invalid value"),
         ),
         (
-            r#"mysql_query_rules=({rule_id=7 active=false replace_pattern="b"})"#,
+            r#"mysql_query_rules=({rule_id=7 active=false sticky_conn=1})"#,
             None,
         ),
         ("mysql_query_rules=({rule_id=7 cache_ttl=100 log=0})", None),

@@ -1,0 +1,86 @@
+//! Waits that are finer than a tick. They cost the driver one look at an empty list while there
+//! are none.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use super::{Driver, current};
+
+/// When a sleeper is due, and its number among those of the same moment.
+type Key = (Instant, u64);
+
+/// The tasks that sleep on one thread.
+#[derive(Default)]
+pub(super) struct Sleepers {
+    waiting: RefCell<BTreeMap<Key, Waker>>,
+    count: Cell<u64>,
+}
+
+impl Sleepers {
+    /// Wakes those that are due, and returns the time until the next is.
+    #[inline]
+    pub(super) fn wake_due(&self) -> Option<Duration> {
+        if self.waiting.borrow().is_empty() {
+            return None;
+        }
+        let (now, mut waiting) = (Instant::now(), self.waiting.borrow_mut());
+        while let Some(first) = waiting.first_entry() {
+            if first.key().0 > now {
+                return Some(first.key().0 - now);
+            }
+            first.remove().wake();
+        }
+        None
+    }
+}
+
+/// A place among the sleepers, given up when the wait is dropped.
+struct Place(Rc<Driver>, Key);
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.0.sleepers.waiting.borrow_mut().remove(&self.1);
+    }
+}
+
+/// Ready when `time` has passed, to the millisecond. Never, if no driver runs on this thread.
+pub async fn sleep(time: Duration) {
+    let Some(driver) = current() else {
+        return std::future::pending().await;
+    };
+    let count = &driver.sleepers.count;
+    let key = (Instant::now() + time, count.replace(count.get() + 1));
+    let place = Place(driver, key);
+    std::future::poll_fn(|cx| {
+        if Instant::now() >= key.0 {
+            return Poll::Ready(());
+        }
+        let mut waiting = place.0.sleepers.waiting.borrow_mut();
+        waiting.insert(key, cx.waker().clone());
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{block_on, spawn, yield_now};
+    use super::*;
+
+    #[test]
+    fn sleepers_wake_and_one_that_is_dropped_leaves_nothing() {
+        block_on(async {
+            spawn(sleep(Duration::from_secs(3600)));
+            yield_now().await;
+            let mut dropped = Box::pin(sleep(Duration::from_secs(1800)));
+            let mut context = std::task::Context::from_waker(Waker::noop());
+            assert!(dropped.as_mut().poll(&mut context).is_pending());
+            drop(dropped);
+            sleep(Duration::from_millis(2)).await;
+            assert_eq!(current().unwrap().sleepers.waiting.borrow().len(), 1);
+        });
+    }
+}

@@ -1,0 +1,114 @@
+//! The way of a statement through the rules, with reasons.
+
+use super::compile::{Rule, RuleSet};
+use super::evaluate::{Next, RuleInput, RuleOutcome, Walk};
+use crate::ids::RuleId;
+
+/// How one rule took part.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Tried {
+    /// The rule; `None` = a fast route.
+    pub rule_id: Option<RuleId>,
+    /// `matched`, `applied` (it matched, and evaluation ended with it), `not matched`, `skipped`
+    /// (its `flagIN` is another).
+    pub result: &'static str,
+    /// Why: the first of its criteria that did not hold, with both values; both flags.
+    pub detail: String,
+    /// What it said of the statement, if it matched.
+    pub effect: String,
+}
+
+impl RuleSet {
+    /// The decision of `evaluate`, with reasons: tries the rules in order up to the one that ends
+    /// it. Behind a restart it tells only of rules with the current flag. Counts no hits.
+    #[must_use]
+    pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<Tried>, RuleOutcome) {
+        let (mut tried, mut walk, mut position) = (Vec::new(), Walk::new(input), 0);
+        while let Some(rule) = self.rules.get(position) {
+            let (step, next) = self.try_rule(rule, position, input, &mut walk);
+            if step.result != "skipped" || walk.restarts == 0 {
+                tried.push(step);
+            }
+            position = match next {
+                Next::Rule => position + 1,
+                Next::Restart => 0,
+                Next::End => return (tried, walk.outcome),
+            };
+        }
+        let flag = walk.outcome.flag;
+        if let Some(route) = self.fast_route(input.origin, flag) {
+            walk.outcome.route_fast(route.destination);
+            let (user, schema) = (&route.user, &input.origin.schema);
+            tried.push(Tried {
+                rule_id: None,
+                result: "applied",
+                detail: format!("user '{user}', schema '{schema}', flagIN {flag}"),
+                effect: format!("destination_hostgroup={}", route.destination.0),
+            });
+        }
+        (tried, walk.outcome)
+    }
+
+    fn try_rule(
+        &self,
+        rule: &Rule,
+        position: usize,
+        input: &RuleInput<'_>,
+        walk: &mut Walk,
+    ) -> (Tried, Next) {
+        let tried = |result, detail, effect| Tried {
+            rule_id: Some(rule.id),
+            result,
+            detail,
+            effect,
+        };
+        let (flag, current) = (walk.outcome.flag, walk.current(input));
+        if rule.flag_in != flag {
+            let detail = format!("flagIN {}, current {flag}", rule.flag_in);
+            return (tried("skipped", detail, String::new()), Next::Rule);
+        }
+        let mut criteria = rule.criteria.iter();
+        if let Some(failed) = criteria.find(|criterion| !criterion.holds(&current, rule.negate)) {
+            let detail = failed.failure(&current);
+            return (tried("not matched", detail, String::new()), Next::Rule);
+        }
+        let next = self.follow(rule, position, input, walk);
+        let changes_flag = walk.outcome.flag != flag;
+        let (result, detail) = match next {
+            Next::End if rule.apply => ("applied", "apply=1: the last rule"),
+            Next::End => ("applied", "the statement cannot be rewritten"),
+            Next::Restart => ("matched", "the rules start again"),
+            Next::Rule if changes_flag && self.restarts > 0 => {
+                ("matched", "query_processor_iterations is used up")
+            }
+            Next::Rule => ("matched", ""),
+        };
+        let effect = rule.effect(walk.outcome.flag);
+        (tried(result, detail.into(), effect), next)
+    }
+}
+
+impl Rule {
+    /// Its actions; it has left this `flag`.
+    fn effect(&self, flag: u32) -> String {
+        let drawn = self.flag_out.is_none() && !self.flag_outs.is_empty();
+        let parts = [
+            self.replacement.as_ref().map(|_| "replace_pattern".into()),
+            self.destination
+                .map(|hostgroup| format!("destination_hostgroup={}", hostgroup.0)),
+            self.error_msg
+                .as_ref()
+                .map(|text| format!("error_msg={text}")),
+            self.ok_msg.as_ref().map(|text| format!("OK_msg={text}")),
+            self.timeout.map(|timeout| format!("timeout={timeout}")),
+            self.multiplex
+                .map(|multiplex| format!("multiplex={}", multiplex as u8)),
+            self.read_consistency
+                .map(|level| format!("read_consistency={}", level.as_str())),
+            self.actions.as_ref().map(ToString::to_string),
+            self.flag_out.map(|flag| format!("flagOUT={flag}")),
+            drawn.then(|| format!("flagOUT={flag} (drawn from flagOUTs)")),
+        ];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+    }
+}

@@ -1,0 +1,103 @@
+//! Flags: the draw among `flagOUTs`, and chains that loop.
+
+use std::collections::HashMap;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::RuleRow;
+
+/// Most times that the rules start again for one statement, whatever the variable says.
+pub const MAX_RESTARTS: u32 = 100;
+
+/// One entry of `attributes.flagOUTs`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct WeightedFlag {
+    /// `id`.
+    pub flag: u32,
+    /// `weight`; 0 = never drawn.
+    pub weight: u32,
+}
+
+/// Draws the flag of the rule at `position`. The same `seed` draws the same.
+pub(super) fn draw(flags: &[WeightedFlag], seed: u64, position: usize) -> Option<u32> {
+    let sum: u64 = flags.iter().map(|entry| u64::from(entry.weight)).sum();
+    let mut point = xxh3_64_with_seed(&position.to_le_bytes(), seed).checked_rem(sum)?;
+    let drawn = flags.iter().find(|entry| {
+        let is_here = point < entry.weight.into();
+        point = point.saturating_sub(entry.weight.into());
+        is_here
+    });
+    drawn.map(|entry| entry.flag)
+}
+
+impl RuleRow {
+    /// The flags with which the evaluation may go on behind this rule.
+    pub(super) fn flags_out(&self) -> impl Iterator<Item = u32> {
+        let drawn = self.flag_outs.iter().filter(|_| self.flag_out.is_none());
+        let all = drawn.map(|entry| entry.flag).chain(self.flag_out);
+        all.filter(|_| !self.apply)
+    }
+}
+
+/// The id of a rule whose flag can lead back to its own `flagIN`, if there is one.
+#[must_use]
+pub fn looping_rule(rows: &[RuleRow]) -> Option<i64> {
+    let mut exits: HashMap<u32, Vec<(u32, i64)>> = HashMap::new();
+    for row in rows {
+        let changes = row.flags_out().filter(|flag| *flag != row.flag_in);
+        let changes = changes.map(|flag| (flag, row.rule_id));
+        exits.entry(row.flag_in).or_default().extend(changes);
+    }
+    // A depth-first search that uses up `exits`, without recursion: chains may be long.
+    let mut is_on_path: HashMap<u32, bool> = HashMap::new();
+    for row in rows {
+        let mut path = vec![row.flag_in];
+        while let Some(&flag) = path.last() {
+            let exit = exits.get_mut(&flag).and_then(Vec::pop);
+            is_on_path.insert(flag, exit.is_some());
+            match exit {
+                Some((next, rule)) if is_on_path.get(&next) == Some(&true) => return Some(rule),
+                Some((next, _)) => path.push(next),
+                None => drop(path.pop()),
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_are_drawn_by_weight() {
+        let flags = [(1, 3), (2, 0), (3, 1)].map(|(flag, weight)| WeightedFlag { flag, weight });
+        let count = |flag| {
+            let drawn = (0..4000).map(|seed| draw(&flags, seed, 0));
+            drawn.filter(|drawn| *drawn == Some(flag)).count()
+        };
+        assert!((2850..3150).contains(&count(1)));
+        assert_eq!((count(2), count(1) + count(3)), (0, 4000));
+        assert_eq!(draw(&flags[1..2], 7, 0), None);
+    }
+
+    #[test]
+    fn a_loop_is_found_where_a_chain_returns() {
+        let find = |steps: &[(u32, u32, bool)]| {
+            let rows = steps.iter().zip(1..).map(|(step, rule_id)| RuleRow {
+                rule_id,
+                flag_in: step.0,
+                flag_out: Some(step.1),
+                apply: step.2,
+                ..RuleRow::default()
+            });
+            looping_rule(&rows.collect::<Vec<_>>())
+        };
+        assert_eq!(find(&[(0, 1, false), (0, 2, false), (1, 2, false)]), None);
+        assert_eq!(find(&[(0, 0, false), (0, 1, false), (1, 0, true)]), None);
+        assert_eq!(
+            find(&[(0, 1, false), (1, 2, false), (2, 1, false)]),
+            Some(3)
+        );
+    }
+}

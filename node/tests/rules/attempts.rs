@@ -1,0 +1,181 @@
+//! `delay`, `retries` and `reconnect`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::client::{Client, FORMS, Form};
+use crate::lab::{Lab, eventually};
+
+/// The hostgroup behind the [`Cutter`].
+const CUT: u32 = 40;
+
+pub(crate) async fn check(lab: &Lab) {
+    lab.root("CREATE TABLE attempts (a INT)");
+    reads_run_again_and_writes_never(lab).await;
+    a_delayed_statement_has_not_run_and_can_be_cancelled(lab).await;
+}
+
+/// A way to the server on which connections break when an answer contains `cut me`.
+#[derive(Default)]
+struct Cutter {
+    /// How many more break.
+    left: AtomicU32,
+}
+
+impl Cutter {
+    async fn serve(self: Arc<Self>, listener: TcpListener, server: u16) {
+        while let Ok((near, _)) = listener.accept().await {
+            let far = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
+            tokio::spawn(Arc::clone(&self).relay(near, far));
+        }
+    }
+
+    async fn relay(self: Arc<Self>, mut near: TcpStream, mut far: TcpStream) {
+        let ((mut from_node, mut to_node), (mut from_server, mut to_server)) =
+            (near.split(), far.split());
+        let answers = async {
+            let mut buffer = vec![0; 64 << 10];
+            while let Ok(length @ 1..) = from_server.read(&mut buffer).await {
+                let answer = &buffer[..length];
+                if self.cuts(answer) || to_node.write_all(answer).await.is_err() {
+                    break;
+                }
+            }
+        };
+        tokio::select! {
+            _ = tokio::io::copy(&mut from_node, &mut to_server) => {}
+            () = answers => {}
+        }
+    }
+
+    fn cuts(&self, answer: &[u8]) -> bool {
+        let take = |left: u32| left.checked_sub(1);
+        answer.windows(6).any(|part| part == b"cut me")
+            && self
+                .left
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take)
+                .is_ok()
+    }
+}
+
+async fn reads_run_again_and_writes_never(lab: &Lab) {
+    let (cutter, listener) = (
+        Arc::new(Cutter::default()),
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    );
+    lab.add_server(CUT, listener.local_addr().unwrap().port())
+        .await;
+    let serving = tokio::spawn(Arc::clone(&cutter).serve(listener, lab.server.port()));
+    // The connections that break must not put the server out of service.
+    lab.set("shun_on_failures", "1000").await;
+    let warnings = lab
+        .rules(&[
+            &format!("destination_hostgroup = {CUT}"),
+            "match_digest = '^SELECT.* AS three', retries = 3",
+            "match_digest = 'AS none', retries = 0",
+            "match_digest = 'AS stays', retries = 3, reconnect = 0",
+            "match_digest = '^INSERT', retries = 3",
+        ])
+        .await;
+    for named in [
+        "4, column retries",
+        "4, column reconnect",
+        "5, column retries",
+    ] {
+        assert!(warnings.contains(named), "{warnings}");
+    }
+    assert_eq!(warnings.matches("rule_id").count(), 3, "{warnings}");
+    // The marker is in the rows, not in the text or the description.
+    let attempts = async |form, name: &str| {
+        cutter.left.store(100, Ordering::SeqCst);
+        let sql = format!("SELECT CONCAT('cut', ' me') AS {name}");
+        let lost = lab.client(2).await.run(form, &sql).await.unwrap_err();
+        assert_eq!(lost.code, lab.pick("2013", "08006"), "{lost:?}");
+        100 - cutter.left.swap(0, Ordering::SeqCst)
+    };
+    for form in FORMS {
+        for (name, expected) in [
+            ("usual", 2),
+            ("three", 4),
+            ("none", 1),
+            ("stays", 1),
+            ("hinted /* query_retries=2 */", 3),
+        ] {
+            assert_eq!(attempts(form, name).await, expected, "{form:?} {name}");
+        }
+        cutter.left.store(3, Ordering::SeqCst);
+        let sql = "SELECT CONCAT('cut', ' me') AS three";
+        assert_eq!(lab.client(2).await.values(form, sql).await, "cut me");
+    }
+    for (variable, value, expected, default) in [
+        ("query_retries_on_failure", "2", 3, "1"),
+        ("default_reconnect", "false", 1, "true"),
+    ] {
+        lab.set(variable, value).await;
+        assert_eq!(attempts(Form::Text, "usual").await, expected, "{variable}");
+        lab.set(variable, default).await;
+    }
+    a_write_runs_once(lab, &cutter).await;
+    lab.set("shun_on_failures", "5").await;
+    lab.load(
+        "SERVERS",
+        &[&format!(
+            "DELETE FROM {{p}}_servers WHERE hostgroup_id = {CUT}"
+        )],
+    )
+    .await;
+    serving.abort();
+}
+
+/// The marker comes back in the error about a value that is no number.
+async fn a_write_runs_once(lab: &Lab, cutter: &Cutter) {
+    let value = lab.pick("CONCAT('cut', ' me')", "CONCAT('cut', ' me')::int");
+    for form in FORMS {
+        cutter.left.store(100, Ordering::SeqCst);
+        let sql = format!("INSERT INTO attempts VALUES ({value})");
+        let lost = lab.client(2).await.run(form, &sql).await.unwrap_err();
+        assert_eq!(lost.code, lab.pick("2013", "08007"), "{lost:?}");
+        assert_eq!(cutter.left.swap(0, Ordering::SeqCst), 99, "{form:?}");
+    }
+}
+
+async fn a_delayed_statement_has_not_run_and_can_be_cancelled(lab: &Lab) {
+    lab.set("default_query_delay", "3600000").await;
+    lab.rules(&[
+        "match_digest = '^(SELECT|KILL)', delay = 0",
+        "match_digest = 'AS briefly', delay = 2",
+    ])
+    .await;
+    let mut other = lab.client(3).await;
+    for form in FORMS {
+        let mut client = lab.client(3).await;
+        assert_eq!(client.values(form, "SELECT 1 AS briefly").await, "1");
+        let (id, token) = match &client {
+            Client::Mysql(conn) => (conn.id(), None),
+            Client::Pgsql(client) => (0, Some(client.cancel_token())),
+        };
+        let insert = "INSERT INTO attempts VALUES (1)";
+        let statement = client.prepare(insert).await.unwrap();
+        let delayed = tokio::spawn(async move {
+            match form {
+                Form::Text => client.query(insert).await,
+                Form::Prepared => client.execute(&statement, &[]).await,
+            }
+        });
+        eventually("the cancel to meet the statement", async || {
+            match &token {
+                Some(token) => token.cancel_query(tokio_postgres::NoTls).await.unwrap(),
+                None => drop(other.query(&format!("KILL QUERY {id}")).await),
+            }
+            delayed.is_finished()
+        })
+        .await;
+        let cancelled = delayed.await.unwrap().unwrap_err();
+        assert_eq!(cancelled.code, lab.pick("1317", "57014"), "{cancelled:?}");
+    }
+    assert_eq!(lab.root("SELECT COUNT(*) FROM attempts"), "0");
+    lab.set("default_query_delay", "0").await;
+}
