@@ -350,7 +350,6 @@ fn random_rule(rule_id: i64, seed: &[u8; 12]) -> RuleRow {
             .then_some(u32::from(seed[n] / 4) % 3)
     };
     RuleRow {
-        actions: RuleActions::default(),
         read_consistency: None,
         rule_id,
         username: pick(0, &["app", "root"]),
