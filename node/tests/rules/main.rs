@@ -8,6 +8,7 @@
 )]
 
 mod attempts;
+mod cache;
 mod client;
 mod flags;
 mod hints;
@@ -36,6 +37,7 @@ async fn check_all(server: Server) {
     check!(rewrite);
     check!(flags);
     check!(hints);
+    check!(cache);
 }
 
 #[tokio::test]

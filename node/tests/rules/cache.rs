@@ -1,0 +1,219 @@
+//! The query cache. `dataplane/tests/marker` has random users, settings and a replica that lags.
+
+use crate::client::{Client, FORMS, Form};
+use crate::lab::{Lab, eventually};
+
+const READ: &str = "SELECT v FROM cached WHERE id = 1";
+const RULE: &str = "match_digest = '^SELECT .* FROM cached', cache_ttl = 3600000";
+
+pub(crate) async fn check(lab: &Lab) {
+    let mut direct = direct(lab).await;
+    for sql in [
+        "CREATE TABLE cached (id INT, v INT)",
+        "INSERT INTO cached VALUES (1, 0), (2, -1)",
+    ] {
+        direct.query(sql).await.unwrap();
+    }
+    assert_eq!(lab.rules(&[RULE]).await, "");
+    results_last_until_a_flush_or_an_own_write(lab).await;
+    what_is_not_a_plain_read_is_not_cached(lab).await;
+    equal_statements_run_once(lab).await;
+    results_are_bounded_in_size_and_time(lab).await;
+}
+
+async fn direct(lab: &Lab) -> Client {
+    let (address, account) = (("127.0.0.1", lab.server.port()), ("demo", "demo"));
+    let client = if lab.is_pgsql() {
+        Client::pgsql(address, account, "demo").await
+    } else {
+        Client::mysql(address, account, Some("demo")).await
+    };
+    client.unwrap()
+}
+
+/// Changes the row past the nodes, and returns its value.
+async fn change(lab: &Lab) -> String {
+    let mut client = direct(lab).await;
+    client
+        .query("UPDATE cached SET v = v + 1 WHERE id = 1")
+        .await
+        .unwrap();
+    client.values(Form::Text, READ).await
+}
+
+async fn figure(lab: &Lab, name: &str) -> u64 {
+    let sql = format!(
+        "SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = 'Query_Cache_{name}'"
+    );
+    lab.admin(1, &sql).await[0][0].parse().unwrap()
+}
+
+async fn results_last_until_a_flush_or_an_own_write(lab: &Lab) {
+    for form in FORMS {
+        let first = change(lab).await;
+        for node in 1..=3 {
+            assert_eq!(lab.client(node).await.values(form, READ).await, first);
+        }
+        let second = change(lab).await;
+        for node in 1..=3 {
+            assert_eq!(
+                lab.client(node).await.values(form, READ).await,
+                first,
+                "{form:?}"
+            );
+        }
+        lab.admin(2, "PROXYSQL FLUSH QUERY CACHE").await;
+        for node in 1..=3 {
+            assert_eq!(
+                lab.client(node).await.values(form, READ).await,
+                second,
+                "{form:?}"
+            );
+        }
+        let mut writer = lab.client(1).await;
+        writer
+            .query("UPDATE cached SET v = -v WHERE id = 1")
+            .await
+            .unwrap();
+        assert_eq!(
+            writer.values(form, READ).await,
+            format!("-{second}"),
+            "{form:?}"
+        );
+        writer
+            .query("UPDATE cached SET v = -v WHERE id = 1")
+            .await
+            .unwrap();
+        lab.admin(3, "PROXYSQL FLUSH {p} QUERY CACHE").await;
+    }
+    let (mut client, hits) = (lab.client(1).await, figure(lab, "count_GET_OK").await);
+    let statement = client
+        .prepare("SELECT id FROM cached WHERE id = ?")
+        .await
+        .unwrap();
+    for id in [1, 2, 1, 2] {
+        assert_eq!(
+            client.execute(&statement, &[id]).await.unwrap(),
+            [[id.to_string()]]
+        );
+    }
+    assert_eq!(figure(lab, "count_GET_OK").await, hits + 2);
+    assert!(lab.explain(READ).await.contains("cached for 3600000 ms"));
+    let metrics = lab
+        .admin(1, "SHOW PROMETHEUS METRICS")
+        .await
+        .concat()
+        .concat();
+    assert!(
+        metrics.contains("proxysql_query_cache_count_get_total{"),
+        "{metrics}"
+    );
+}
+
+async fn what_is_not_a_plain_read_is_not_cached(lab: &Lab) {
+    let pins = lab.pick("SET @mine = 1", "CREATE TEMPORARY TABLE mine ()");
+    let locking = format!("{READ} FOR UPDATE");
+    for (before, sql) in [("BEGIN", READ), (pins, READ), ("SELECT 1", &locking)] {
+        for form in FORMS {
+            lab.client(1).await.values(form, sql).await;
+            let mut client = lab.client(1).await;
+            client.query(before).await.unwrap();
+            let (lookups, newest) = (figure(lab, "count_GET").await, change(lab).await);
+            assert_eq!(client.values(form, sql).await, newest, "{before}; {sql}");
+            assert_eq!(figure(lab, "count_GET").await, lookups, "{before}; {sql}");
+        }
+    }
+    assert!(
+        lab.explain(&locking)
+            .await
+            .contains("it is not one plain read")
+    );
+
+    lab.root(lab.pick(
+        "CREATE TABLE taken (a INT); SET GLOBAL log_bin_trust_function_creators = 1",
+        "CREATE TABLE taken (a INT); GRANT ALL ON taken TO demo",
+    ));
+    let mut client = lab.client(1).await;
+    let function = lab.pick(
+        "CREATE FUNCTION take() RETURNS INT BEGIN INSERT INTO taken VALUES (1); RETURN 1; END",
+        "CREATE FUNCTION take() RETURNS INT LANGUAGE sql AS 'INSERT INTO taken VALUES (1) RETURNING a'",
+    );
+    client.query(function).await.unwrap();
+    for form in [FORMS, FORMS].concat() {
+        let takes = "SELECT take() FROM cached WHERE id = 1";
+        lab.client(1).await.values(form, takes).await;
+    }
+    assert_eq!(
+        lab.root("SELECT COUNT(*) FROM taken"),
+        "4",
+        "no write is lost"
+    );
+    client.query("DROP FUNCTION take").await.unwrap();
+}
+
+async fn equal_statements_run_once(lab: &Lab) {
+    lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
+    let (newest, mut blocker) = (change(lab).await, direct(lab).await);
+    let mut clients = Vec::new();
+    for _ in 0..4 {
+        clients.push(lab.client(1).await);
+    }
+    let lock = lab.pick("LOCK TABLES cached WRITE", "BEGIN; LOCK TABLE cached");
+    blocker.query(lock).await.unwrap();
+    let (lookups, misses) = (
+        figure(lab, "count_GET").await,
+        figure(lab, "count_GET_missed").await,
+    );
+    let mut readers = Vec::new();
+    for (mut client, count) in clients.into_iter().zip(1..) {
+        readers.push(tokio::spawn(async move { client.query(READ).await }));
+        eventually("its lookup", async || {
+            figure(lab, "count_GET").await == lookups + count
+        })
+        .await;
+    }
+    assert_eq!(figure(lab, "count_GET_missed").await, misses + 1);
+
+    // Only the first has a server connection.
+    let first = "SELECT SessionID FROM stats_{p}_processlist WHERE info LIKE '%FROM cached%' AND srv_host IS NOT NULL";
+    let kill = format!("KILL CONNECTION {}", lab.admin(1, first).await[0][0]);
+    lab.admin(1, &kill).await;
+    assert!(readers.remove(0).await.unwrap().is_err());
+    eventually("a successor", async || {
+        figure(lab, "count_GET_missed").await == misses + 2
+    })
+    .await;
+    blocker
+        .query(lab.pick("UNLOCK TABLES", "COMMIT"))
+        .await
+        .unwrap();
+    for reader in readers {
+        assert_eq!(reader.await.unwrap().unwrap(), [[newest.clone()]]);
+    }
+    assert_eq!(figure(lab, "count_GET_missed").await, misses + 2);
+}
+
+async fn results_are_bounded_in_size_and_time(lab: &Lab) {
+    lab.set("query_cache_size_MB", "1").await;
+    let mut client = lab.client(1).await;
+    for length in [400_000, 400_001, 400_002, 400_002, 2_000_000] {
+        let sql = format!("SELECT REPEAT('x', {length}) FROM cached WHERE id = 1");
+        assert_eq!(client.values(Form::Text, &sql).await.len(), length);
+    }
+    assert!((800_000..=1 << 20).contains(&figure(lab, "Memory_bytes").await));
+    assert_eq!(figure(lab, "Too_large").await, 1);
+    lab.set("query_cache_size_MB", "256").await;
+
+    lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
+    lab.rules(&["match_digest = 'FROM cached', cache_ttl = 50, cache_empty_result = 0"])
+        .await;
+    let stored = figure(lab, "count_SET").await;
+    client
+        .values(Form::Text, "SELECT v FROM cached WHERE id = 3")
+        .await;
+    client.values(Form::Text, READ).await;
+    assert_eq!(figure(lab, "count_SET").await, stored + 1);
+    eventually("its end", async || figure(lab, "Memory_bytes").await == 0).await;
+    let newest = change(lab).await;
+    assert_eq!(client.values(Form::Text, READ).await, newest);
+}
