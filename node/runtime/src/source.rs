@@ -6,6 +6,7 @@ use std::sync::Arc;
 use quorumsql_dataplane::config::{Protocol, User};
 use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
 use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_raft::tables::MCP_PROFILES;
 use quorumsql_topology::Domain;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
@@ -112,7 +113,8 @@ impl Committed {
         );
         let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?)
             .map_err(SourceError::Row)?;
-        let mcp = Mcp::read(&transaction, &variables)?;
+        let targets_index = indexes.get(MCP_PROFILES).copied().unwrap_or_default();
+        let mcp = Mcp::read(&transaction, &variables, targets_index)?;
         let (mcp, mcp_index) = if mcp == *self.mcp {
             (Arc::clone(&self.mcp), self.mcp_index)
         } else {

@@ -21,6 +21,7 @@ use quorumsql_ai::mcp::rules;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::ai;
 use quorumsql_raft::command::{TableRows, Validator};
+use quorumsql_raft::tables::MCP_PROFILES;
 use quorumsql_runtime::RowValidator;
 use quorumsql_runtime::mcp::{self, Mcp};
 use quorumsql_stats::mcp::McpStats;
@@ -76,7 +77,7 @@ pub(crate) fn load_warnings(
     if is_loaded("MCP VARIABLES") && !is_well {
         warnings.push(format!("this node does not serve MCP: {}", state.worker));
     }
-    if is_loaded("MCP PROFILES") {
+    if is_loaded(MCP_PROFILES) {
         let config = dataplane.config();
         let of_target = |one| targets::warning(one, &config, &state.targets);
         warnings.extend(mcp.targets.iter().filter_map(of_target));

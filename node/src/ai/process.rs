@@ -14,6 +14,8 @@ use crate::handover::channel::Channel;
 
 /// Longer lines of its log are split.
 const MAX_LINE_BYTES: u64 = 8 << 10;
+/// The variables of the node's environment that the worker gets.
+const INHERITED: [&str; 3] = ["LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR"];
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The end of a worker that has run for so long is no sign of a loop.
@@ -54,6 +56,7 @@ impl Process {
             .current_dir(directory)
             // The passwords of `env:NAME` are not for the worker.
             .env_clear()
+            .envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|one| name == one)))
             // Ctrl-C in the node's terminal is not for it either: it serves while the node drains.
             .process_group(0)
             .stdin(stdin)

@@ -169,6 +169,9 @@ impl Supervisor {
         if before.rules != mcp.rules {
             shared.statistics.mcp.state().counts.reset_rule_hits();
         }
+        if before.targets_index != mcp.targets_index {
+            self.versions.renew();
+        }
         let targets = self.resolve_targets();
         let state = if settings.is_enabled {
             if before.settings != *settings {

@@ -47,6 +47,11 @@ pub(super) struct Versions {
 }
 
 impl Versions {
+    /// Has every account checked again.
+    pub(super) fn renew(&mut self) {
+        self.known.clear();
+    }
+
     /// Resolves all targets. Blocks if passwords are in files.
     pub(super) fn resolve(
         &mut self,

@@ -21,6 +21,13 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const NEXT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "1");
 /// A statement that needs feature level 5.
 const OF_LEVEL_5: &str = "SET mysql-read_consistency = 'session'";
+/// Others, of the MCP server.
+const OF_MCP: [&str; 4] = [
+    "INSERT INTO mcp_users (name) VALUES ('ann')",
+    "LOAD MCP USERS TO RUNTIME",
+    "MCP TOKEN CREATE FOR 'ann'",
+    "SET mcp-enabled = true",
+];
 
 fn ctl(host: &str, arguments: &[&str]) -> Output {
     Command::new(binary())
@@ -107,6 +114,13 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
         assert_contents_of_level_4(&host, 0).await;
         let refused = admin(&host).await.query_drop(OF_LEVEL_5).await;
         assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
+        for sql in OF_MCP {
+            let refused = admin(&host).await.query_drop(sql).await;
+            let refusal = refused.expect_err(sql).to_string();
+            assert!(refusal.contains("upgrade finalize"), "{sql}: {refusal}");
+        }
+        let of_mcp = "SELECT count(*) FROM (SELECT 1 FROM stats_mcp_query_rules UNION SELECT 1 FROM mcp_user_tokens)";
+        assert_eq!(one(&mut admin(&host).await, of_mcp).await, "0");
         assert_eq!(layout(&state), before, "one can go back");
     });
     drop(node);
@@ -127,6 +141,7 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
         done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
         assert_eq!(one(&mut conn, rules).await, "first");
         done(&mut conn, &[OF_LEVEL_5]).await;
+        done(&mut conn, &OF_MCP).await;
     });
 }
 

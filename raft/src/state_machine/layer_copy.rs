@@ -11,7 +11,7 @@ use super::result::ApplyResult;
 use super::schema::{signed, unsigned};
 use super::{ApplyOutcome, StorageError, hash, row, transaction};
 use crate::command::{Layer, RejectionKind, Value};
-use crate::tables::{ModuleDescription, TableDescription};
+use crate::tables::{MCP_PROFILES, ModuleDescription, TableDescription};
 
 /// Warnings name at most this many rows each.
 const NAMED_ROWS: usize = 8;
@@ -40,8 +40,22 @@ pub(crate) fn apply(
     let mut report = CopyReport::default();
     match copy(context, op, &mut report)? {
         Some(refusal) => Ok(refusal),
-        None => finish(context, layer_of(op.to()), report),
+        None => {
+            if op.to() == pb::Layer::Runtime && report.modules == [MCP_PROFILES] {
+                renew(context, MCP_PROFILES)?;
+            }
+            finish(context, layer_of(op.to()), report)
+        }
     }
+}
+
+/// Has all nodes put a module in force anew, although its rows may be the same: what they check
+/// then, the privileges of an account, is outside the tables.
+fn renew(context: &mut Context<'_>, module: &str) -> rusqlite::Result<()> {
+    context.meta.runtime_index = context.index;
+    let sql = "UPDATE module_state SET runtime_index = ?2 WHERE module = ?1";
+    let index = super::schema::signed(context.index);
+    context.connection.execute(sql, (module, index)).map(drop)
 }
 
 /// Copies the rows and adds them to `report`, or returns the refusal.

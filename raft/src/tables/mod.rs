@@ -34,6 +34,9 @@ pub use variables::{
 /// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).
 const LEVEL: u32 = 5;
 
+/// The module of the MCP server's targets and their accounts.
+pub const MCP_PROFILES: &str = "MCP PROFILES";
+
 /// A group of tables, or of variables with one prefix, that moves between layers as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModuleDescription {
@@ -127,10 +130,7 @@ static MODULES: [ModuleDescription; 22] = [
     module("SCHEDULER", &["scheduler"]),
     module("RESTAPI", &["restapi_routes"]),
     module("COREDUMP", &["coredump_filters"]),
-    module(
-        "MCP PROFILES",
-        &["mcp_auth_profiles", "mcp_target_profiles"],
-    ),
+    module(MCP_PROFILES, &["mcp_auth_profiles", "mcp_target_profiles"]),
     module("MCP USERS", &["mcp_users"]),
     module("MCP QUERY RULES", &["mcp_query_rules"]),
     variables_module("MCP VARIABLES", "mcp-"),

@@ -35,6 +35,8 @@ pub struct Mcp {
     pub tokens: Vec<ai::Token>,
     /// All targets.
     pub targets: Vec<McpTarget>,
+    /// The log index of their last LOAD.
+    pub targets_index: u64,
     /// The active rules.
     pub rules: Vec<ai::Rule>,
 }
@@ -62,6 +64,7 @@ impl Mcp {
     pub(crate) fn read(
         connection: &Connection,
         variables: &VariableMap,
+        targets_index: u64,
     ) -> Result<Self, SourceError> {
         let tables = existing_tables(connection, &TABLES)?;
         if tables.is_empty() {
@@ -72,6 +75,7 @@ impl Mcp {
             users: rows::users(&tables).map_err(SourceError::Row)?,
             tokens: tokens(connection)?,
             targets: rows::targets(&tables).map_err(SourceError::Row)?,
+            targets_index,
             rules: rules(&tables).map_err(SourceError::Row)?,
         })
     }

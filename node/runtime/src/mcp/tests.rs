@@ -73,8 +73,8 @@ fn what_would_be_misread_refuses_the_load() {
 fn every_variable_is_read_by_its_name() {
     let settings = McpSettings::of(&VariableMap::default());
     let shown = format!("{settings:?}");
-    // A misspelt name would give 0. The enum's 0 is `digest`.
-    assert_eq!(shown.matches(": 0").count(), 1, "{shown}");
+    // A misspelt name would give 0.
+    assert!(!shown.contains(": 0"), "{shown}");
     assert!(settings.of_worker.use_ssl && settings.of_worker.legacy_enabled);
     assert!(!settings.is_enabled && settings.port.is_none());
 }

@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use mysql_async::{Conn, OptsBuilder};
+use quorumsql_harness::process::wait_for;
 use tokio::net::UnixStream;
 use tokio_postgres::{Client, NoTls};
 
-use crate::lab::{Lab, rows};
+use crate::lab::{Lab, NODES, PATIENCE, rows};
 
 pub(crate) fn check(lab: &mut Lab) {
     let mode = fs::metadata(lab.data_dir(1).join("ai"))
@@ -40,7 +41,28 @@ pub(crate) fn check(lab: &mut Lab) {
         );
         lab.admin(1, &undo);
     }
+    wait_for("the lock of a session that has ended", PATIENCE, || {
+        let locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'";
+        (lab.postgres.root("demo", locks).trim() == "0").then_some(())
+    });
     a_target_that_cannot_be_used_says_why(lab);
+    every_load_checks_the_accounts_on_every_node(lab);
+}
+
+fn every_load_checks_the_accounts_on_every_node(lab: &Lab) {
+    for (change, reason) in [
+        (
+            "GRANT DELETE ON demo.orders TO agent@'%'",
+            "account can write",
+        ),
+        ("REVOKE DELETE ON demo.orders FROM agent@'%'", ""),
+    ] {
+        let _quiet = lab.mariadb.root(change);
+        lab.admin(1, "LOAD MCP PROFILES TO RUNTIME WAIT ALL");
+        let state = "SELECT skip_reason FROM runtime_mcp_target_profiles WHERE target_id = 'my'";
+        lab.await_rows(3, state, &[&[reason]]);
+    }
+    NODES.into_iter().for_each(|node| lab.await_service(node));
 }
 
 async fn mysql(lab: &Lab, target: &str) -> mysql_async::Result<Conn> {

@@ -124,7 +124,7 @@ fn the_port_stays_open_through_a_restart(lab: &Lab) {
 
 fn off_means_off(lab: &Lab) {
     let refused = "SET mcp-use_ssl = false; LOAD MCP VARIABLES TO RUNTIME; \
-                   SET mcp-interfaces = '0.0.0.0:6071'; LOAD MCP VARIABLES TO RUNTIME; SHOW WARNINGS";
+                   SET mcp-interfaces = '192.0.2.1:6071'; LOAD MCP VARIABLES TO RUNTIME; SHOW WARNINGS";
     let warnings = wait_for("a quorum", PATIENCE, || lab.try_admin(1, refused).ok());
     assert!(warnings[0][2].contains("in clear"), "{warnings:?}");
     assert!(!lab.listens(1));

@@ -13,6 +13,10 @@ mysql_users:
   - {username: demo, default_hostgroup: 10}
   - username: ann
     password: hunter2
+mcp_auth_profiles:
+  - {auth_profile_id: reader, db_username: agent, db_password: hunter2}
+mcp_variables:
+  query_endpoint_auth: hunter2
 mysql_hostgroup_attributes:
   - {hostgroup_id: 30, multiplex: false}
 ";

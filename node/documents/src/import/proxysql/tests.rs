@@ -73,6 +73,24 @@ not supported: mysql_servers.future
 }
 
 #[test]
+fn mcp_rules_keep_their_meaning() {
+    let source = "mcp_query_rules: [{rule_id: 1, username: reader}]\n\
+                  mcp_target_profiles: [{target_id: t, protocol: mysql, hostgroup_id: 1, \
+                  auth_profile_id: p, effective: 1, skip_reason: none}]\n\
+                  mcp_variables: {threads: 4}";
+    let expected = r#"mcp_variables:
+  threads: 4
+mcp_query_rules:
+  - {rule_id: 1, db_username: "reader"}
+mcp_target_profiles:
+  - {target_id: "t", protocol: "mysql", hostgroup_id: 1, auth_profile_id: "p"}
+changed: mcp_query_rules
+"#;
+    let import = Import::from(yaml::parse(source).unwrap());
+    assert_eq!(migrate(import).summary(), expected);
+}
+
+#[test]
 fn what_the_monitor_did_is_not_taken_silently() {
     let memory =
         yaml::parse("s: [{hostgroup_id: 1, hostname: a}, {hostgroup_id: 1, hostname: b}]").unwrap();
