@@ -57,7 +57,7 @@ const EXPLORE_SCHEMA: &str = "\
 Describe the database named in the input below, so that other agents can answer questions from it.
 
 1. Call discovery_run_static, with the input's schema as schema_filter if there is one. While the \
-status is running, call it again with the run_id.
+status is running, call it again with the run_id. Pass that run_id to the catalog and llm tools.
 2. Call agent_run_start with your model's name and a budget such as {\"max_objects\": 400}. Pass its \
 agent_run_id to every llm tool that writes.
 3. Choose the central objects, at most 200: see catalog_list_objects with order_by rows_desc, and \

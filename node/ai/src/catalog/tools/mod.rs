@@ -113,7 +113,7 @@ pub const TOOLS: &[Tool] = &[
     },
     reader(
         "catalog.search",
-        "Find harvested tables, views and routines by words in their names, columns, comments and summaries. In all catalog and llm tools, run_id defaults to the newest harvest.",
+        "Find harvested tables, views and routines by words in their names, columns, comments and summaries. In all catalog and llm tools, run_id is a harvest (default: the newest), or a schema name for the newest harvest of that schema.",
         &[QUERY, LIMIT, OBJECT_TYPE, SCHEMA_NAME, RUN_ID],
         |call| Box::pin(read(call, search::objects)),
     ),

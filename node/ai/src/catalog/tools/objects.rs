@@ -123,8 +123,13 @@ pub(super) fn list(view: &View<'_>) -> Result<Output, Error> {
     objects.extend(room.fill(page)?);
     let (count, next) = (objects.len(), skipped.saturating_add(objects.len()));
     let token = (next < all.len()).then(|| format!("{prefix}{next}"));
-    let result =
-        json!({"run_id": run_id, "objects": objects, "total": all.len(), "next_page_token": token});
+    let result = json!({
+        "run_id": run_id,
+        "schema_filter": view.schema_filter(),
+        "objects": objects,
+        "total": all.len(),
+        "next_page_token": token,
+    });
     Ok(Output::data(compact(result)).rows(count, false))
 }
 

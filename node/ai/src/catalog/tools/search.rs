@@ -96,6 +96,7 @@ fn results(
     let count = results.len();
     let result = compact(json!({
         "run_id": view.run.as_ref().map(|run| run.run_id),
+        "schema_filter": view.schema_filter(),
         "results": results,
         "truncated": room.truncated.then_some(true),
     }));

@@ -44,50 +44,63 @@ pub(super) async fn read<T: Send + 'static>(
     replica.with(work).await
 }
 
-/// The run that a call names.
+/// The run that a call means.
 #[derive(Clone, Copy)]
 enum RunRef<'a> {
     Latest,
     Id(u64),
-    /// The newest that has this schema.
+    /// The newest run that has looked for this schema, which must have found it.
     Schema(&'a str),
+    /// The call names no run, but is about this schema. A later harvest of other schemas does not
+    /// hide it.
+    About(&'a str),
 }
 
 impl<'a> RunRef<'a> {
     fn of(arguments: &'a Arguments) -> Self {
-        // The resource of an object has `schema` instead.
-        match (arguments.text("run_id"), arguments.text("schema")) {
+        match (arguments.text("run_id"), id(arguments, "run_id")) {
             (Some("latest"), _) => Self::Latest,
             (Some(text), _) => text.parse().map_or(Self::Schema(text), Self::Id),
-            (None, Some(schema)) => Self::Schema(schema),
-            (None, None) => id(arguments, "run_id").map_or(Self::Latest, Self::Id),
+            (None, Some(id)) => Self::Id(id),
+            (None, None) => {
+                let of_key = || Some(arguments.text("object_key")?.split_once('.')?.0);
+                let named = arguments.text("schema").or(arguments.text("schema_name"));
+                named.or_else(of_key).map_or(Self::Latest, Self::About)
+            }
         }
     }
 }
 
+/// Finds the run among `harvests`, the newest first, and has it loaded.
 async fn choose_run(
     replica: &Replica,
     harvests: &[Committed],
     wanted: RunRef<'_>,
     target: &Target,
 ) -> Result<Option<u64>, ToolError> {
+    let mut latest = None;
     for harvest @ &Committed { run_id, .. } in harvests {
-        let fits = match wanted {
-            RunRef::Latest => replica.load(harvest).await?,
-            RunRef::Id(id) => id == run_id && replica.load(harvest).await?,
-            RunRef::Schema(schema) if !sql::is_schema_allowed(target, schema) => false,
-            RunRef::Schema(schema) => {
-                let schema = schema.to_owned();
-                let has_schema = move |store: &mut Store| store.has_schema(run_id, &schema);
-                replica.load(harvest).await? && replica.with(has_schema).await?
-            }
-        };
-        if fits {
+        if matches!(wanted, RunRef::Id(id) if id != run_id) || !replica.load(harvest).await? {
+            continue;
+        }
+        latest.get_or_insert(run_id);
+        let (RunRef::Schema(schema) | RunRef::About(schema)) = wanted else {
             return Ok(Some(run_id));
+        };
+        let name = schema.to_owned();
+        let look = move |store: &mut Store| {
+            let covers = store.run(run_id)?.is_some_and(|run| run.covers(&name));
+            Ok((covers, store.has_schema(run_id, &name)?))
+        };
+        match (replica.with(look).await?, wanted) {
+            ((false, _), _) => {}
+            ((true, _), RunRef::About(_)) => return Ok(Some(run_id)),
+            ((true, true), _) if sql::is_schema_allowed(target, schema) => return Ok(Some(run_id)),
+            ((true, _), _) => break,
         }
     }
     match wanted {
-        RunRef::Latest => Ok(None),
+        RunRef::Latest | RunRef::About(_) => Ok(latest),
         RunRef::Id(_) | RunRef::Schema(_) => Err(no_such_run()),
     }
 }
@@ -110,6 +123,12 @@ impl View<'_> {
             return Err(error.hint(hint).into());
         };
         Ok(run.run_id)
+    }
+
+    /// The globs of a run that has looked at some schemas only. A model must know that there are more.
+    pub(super) fn schema_filter(&self) -> Option<&[String]> {
+        let run = self.run.as_ref()?;
+        Some(&run.schema_filter[..]).filter(|globs| !globs.is_empty())
     }
 
     /// The lists of schemas may have changed since the harvest, so every read applies them.
