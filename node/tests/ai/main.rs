@@ -3,6 +3,7 @@
 //! Servers and nodes are started once, and the parts run one after another. A part leaves rules,
 //! variables and nodes as it has found them. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
 
+mod catalog;
 mod lab;
 mod node;
 
@@ -14,8 +15,13 @@ const PARTS: &[Part] = &[
     ("targets", node::targets::check),
     ("tokens", node::tokens::check),
     ("audit", node::audit::check),
-    // Last: it restarts nodes, and switches MCP off.
+    ("catalog", catalog::check),
+    // It restarts nodes, and switches MCP off.
     ("worker", node::worker::check),
+    // Not before "worker", which needs a node that was never killed.
+    ("feeds", catalog::faults::check),
+    // Last: it leaves another cluster.
+    ("restore", catalog::faults::restore),
 ];
 
 #[test]
