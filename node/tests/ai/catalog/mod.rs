@@ -155,7 +155,8 @@ fn all_nodes_find_the_same(ann: Agent<'_>, schema: &str) {
         (&object["summary"]["summary"], &object["summary"]["author"]),
         (&summary, &json!("ann"))
     );
-    assert_eq!(object["domains"], json!(["trade"]));
+    // The newest comes first; other parts may have made domains too.
+    assert_eq!(object["domains"][0], "trade");
     let sources = each(&object["relationships"], "source");
     assert!(
         sources.contains(&json!("declared")) && sources.contains(&json!("curated")),
