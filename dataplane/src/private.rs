@@ -5,7 +5,7 @@
 //! - runs in its target's hostgroup, whatever rules, hints or the routing guard say
 //!   (`pipeline/private.rs`);
 //! - shares no server connection with other clients, also not with those of the same account;
-//! - keeps its server connection, which is reset when the session ends;
+//! - on MySQL keeps its server connection, which is reset when the session ends;
 //! - can send one statement at a time, and cannot change its user.
 
 use std::collections::HashMap;
@@ -40,7 +40,11 @@ impl Target {
             name: self.username.clone(),
             password: self.password.clone(),
             additional_password: None,
-            sharing: UserSharing::Never,
+            sharing: match self.protocol {
+                Protocol::Mysql => UserSharing::Never,
+                // A kept connection is closed in the end, and each call would cost a new process.
+                Protocol::Pgsql => UserSharing::Verified,
+            },
             require_tls: false,
             default_hostgroup: self.hostgroup,
             default_schema: Some(self.default_schema.clone()),
