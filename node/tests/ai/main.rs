@@ -6,6 +6,7 @@
 mod catalog;
 mod lab;
 mod node;
+mod sql;
 
 use lab::Lab;
 
@@ -16,6 +17,7 @@ const PARTS: &[Part] = &[
     ("tokens", node::tokens::check),
     ("audit", node::audit::check),
     ("catalog", catalog::check),
+    ("sql", sql::check),
     // It restarts nodes, and switches MCP off.
     ("worker", node::worker::check),
     // Not before "worker", which needs a node that was never killed.

@@ -14,7 +14,7 @@ mod schema;
 mod tools;
 
 pub use account::Accounts;
-pub use connection::Connection;
+pub use connection::{Connection, Texts};
 pub use dialect::is_schema_allowed;
 pub use read_only::{Statement, StatementKind, check_read_only};
 pub use schema::{

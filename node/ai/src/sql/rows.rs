@@ -87,6 +87,8 @@ pub(super) struct RowSet {
     /// The columns in which bytes that are no UTF-8 were replaced.
     pub(super) lossy_columns: BTreeSet<usize>,
     pub(super) warnings: Vec<String>,
+    /// The number of parameters of a statement that was only described.
+    pub(super) parameters: u16,
 }
 
 /// Builds a [`RowSet`] value by value. It tells the reader how much of each value to keep, so that

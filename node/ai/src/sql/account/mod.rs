@@ -21,7 +21,7 @@ const CHECK_TIME: Duration = Duration::from_secs(30);
 const AFTER_PASS: Duration = Duration::from_secs(3600);
 
 /// First and longest pause after a check that did not pass.
-const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(30)];
+const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
 /// What a check has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,7 +70,8 @@ impl Accounts {
         }
     }
 
-    /// Waits for the verdict on `target`. One that could not be reached is tried again at once.
+    /// Waits for the verdict on `target`. One that has not passed is checked again at once: an
+    /// admin may have mended the account.
     ///
     /// # Errors
     /// Why the target cannot be used.
@@ -79,8 +80,8 @@ impl Accounts {
             let (mut verdicts, check_now) = self.subscribe(target)?;
             let known = verdicts.borrow_and_update().clone();
             match known {
-                Some(Verdict::CannotConnect(_)) => check_now.notify_one(),
-                Some(verdict) => return verdict.admit(target),
+                Some(Verdict::Usable(_)) => return Ok(()),
+                Some(_) => check_now.notify_one(),
                 None => {}
             }
             // Without a sender, the target has changed meanwhile and has a new entry.

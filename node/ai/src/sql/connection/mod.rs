@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorumsql_proto::ai::Target;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::failure::{Failure, shortened};
@@ -167,14 +168,34 @@ impl Connection {
             }
             Ok::<_, Failure>(result)
         };
-        match timeout_at(deadline, run).await {
-            Ok(result) => result.map_err(|failure| failure.into_error(self.limit)),
-            Err(_) => Err(ToolError::timeout(self.limit)),
-        }
+        let outcome = timeout_at(deadline, run).await;
+        self.conclude(outcome)
     }
 
-    /// Runs a statement of ours whose whole result is needed. Values are strings or null.
-    pub(super) async fn texts(
+    /// The columns and the number of parameters of a statement, which is not run.
+    pub(super) async fn describe(&mut self, sql: &str) -> Result<RowSet, ToolError> {
+        let deadline = self.deadline;
+        let run = async {
+            let mut collector = Collector::new(DESCRIPTION);
+            match self.idle_client(usize::MAX).await? {
+                Client::Mysql(client) => {
+                    let prepared = client.prepare(sql, Some(&mut collector)).await?;
+                    collector.result.parameters = prepared.parameters;
+                }
+                Client::Pgsql(client) => client.describe(sql, &mut collector).await?,
+            }
+            self.name_types(&mut collector.result).await?;
+            Ok(collector.result)
+        };
+        let outcome = timeout_at(deadline, run).await;
+        self.conclude(outcome)
+    }
+
+    /// Runs a statement whose whole result is needed. The text does not pass the read-only check.
+    ///
+    /// # Errors
+    /// The server's; `TIMEOUT`; `LIMIT_EXCEEDED` beyond 32 MiB.
+    pub async fn texts(
         &mut self,
         sql: &str,
         parameters: &[Value],
@@ -269,24 +290,37 @@ impl Connection {
     ) -> Result<(RowSet, bool), Failure> {
         // One row more than is wanted tells whether there were more.
         let rows = reading.max_rows.saturating_add(1);
-        let needs_settings = self.dialect() == Dialect::Mysql && self.select_limit != Some(rows);
-        let settings = needs_settings.then(|| self.mysql_settings(rows));
         let mut collector = Collector::new(reading);
         let mut has_warnings = false;
-        match &mut self.client {
-            Some(Client::Mysql(client)) if !client.is_busy => {
-                if let Some(settings) = settings {
-                    client.execute(&settings).await?;
-                    self.select_limit = Some(rows);
-                }
+        match self.idle_client(rows).await? {
+            Client::Mysql(client) => {
                 has_warnings = client.query(sql, parameters, &mut collector).await? > 0;
             }
-            Some(Client::Pgsql(client)) if !client.is_busy => {
-                client.query(sql, parameters, rows, &mut collector).await?;
-            }
-            _ => return Err(ToolError::internal("an earlier result is unread").into()),
+            Client::Pgsql(client) => client.query(sql, parameters, rows, &mut collector).await?,
         }
         Ok((collector.result, has_warnings))
+    }
+
+    /// The client, ready for a statement of which at most `rows` are wanted.
+    async fn idle_client(&mut self, rows: usize) -> Result<&mut Client, Failure> {
+        let needs_settings = self.dialect() == Dialect::Mysql && self.select_limit != Some(rows);
+        let settings = needs_settings.then(|| self.mysql_settings(rows));
+        let is_idle = !self.is_busy();
+        let client = self.client.as_mut().filter(|_| is_idle);
+        let client = client.ok_or_else(|| ToolError::internal("an earlier result is unread"))?;
+        if let (Client::Mysql(client), Some(settings)) = (&mut *client, settings) {
+            client.execute(&settings).await?;
+            self.select_limit = Some(rows);
+        }
+        Ok(client)
+    }
+
+    fn conclude(
+        &self,
+        outcome: Result<Result<RowSet, Failure>, Elapsed>,
+    ) -> Result<RowSet, ToolError> {
+        let result = outcome.map_err(|_| ToolError::timeout(self.limit))?;
+        result.map_err(|failure| failure.into_error(self.limit))
     }
 
     fn is_busy(&self) -> bool {
@@ -346,11 +380,13 @@ impl Drop for Connection {
 }
 
 /// A row of strings and nulls.
-pub(super) struct Texts(Vec<Value>);
+#[derive(Debug)]
+pub struct Texts(Vec<Value>);
 
 impl Texts {
     /// The value; empty for NULL.
-    pub(super) fn text(&self, at: usize) -> String {
+    #[must_use]
+    pub fn text(&self, at: usize) -> String {
         self.nullable(at).unwrap_or_default()
     }
 

@@ -117,6 +117,34 @@ impl Client {
         Ok(end.warnings)
     }
 
+    /// Prepares a statement, and gives its columns to `collector`.
+    pub(super) async fn prepare(
+        &mut self,
+        sql: &str,
+        mut collector: Option<&mut Collector>,
+    ) -> Result<PrepareOk, Failure> {
+        self.command(byte::STMT_PREPARE, sql.as_bytes()).await?;
+        let prepared = PrepareOk::decode(&self.packet().await?)?;
+        for _ in 0..prepared.parameters {
+            self.packet().await?;
+        }
+        // Each list of definitions that is not empty ends with an EOF packet.
+        if prepared.parameters > 0 {
+            self.packet().await?;
+        }
+        for _ in 0..prepared.columns {
+            let definition = self.packet().await?;
+            if let Some(collector) = &mut collector {
+                collector.add_field(decode_column(&definition)?.0)?;
+            }
+        }
+        if prepared.columns > 0 {
+            self.packet().await?;
+        }
+        self.is_busy = false;
+        Ok(prepared)
+    }
+
     /// Leaves. The data plane kills a statement whose client is gone.
     pub(super) async fn close(mut self) -> Result<(), Failure> {
         if !self.is_busy {
@@ -127,16 +155,8 @@ impl Client {
     }
 
     async fn send_prepared(&mut self, sql: &str, parameters: &[Value]) -> Result<(), Failure> {
-        self.command(byte::STMT_PREPARE, sql.as_bytes()).await?;
-        let prepared = PrepareOk::decode(&self.packet().await?)?;
-        for count in [prepared.parameters, prepared.columns] {
-            // Each list of definitions that is not empty ends with an EOF packet.
-            for _ in 0..usize::from(count) + usize::from(count > 0) {
-                self.packet().await?;
-            }
-        }
+        let prepared = self.prepare(sql, None).await?;
         if usize::from(prepared.parameters) != parameters.len() {
-            self.is_busy = false;
             let expected = format!("{} values, one for each ?", prepared.parameters);
             return Err(ToolError::argument("params", expected).into());
         }

@@ -92,6 +92,21 @@ impl Client {
         self.read_answer(collector).await
     }
 
+    /// Asks for a statement's parameters and columns, without running it.
+    pub(super) async fn describe(
+        &mut self,
+        sql: &str,
+        collector: &mut Collector,
+    ) -> Result<(), Failure> {
+        let mut out = Vec::new();
+        frontend::parse(&mut out, b"", sql.as_bytes(), &[]);
+        frontend::describe(&mut out, Target::Statement, b"");
+        frontend::sync(&mut out);
+        self.is_busy = true;
+        self.socket.send(&out).await?;
+        self.read_answer(collector).await
+    }
+
     /// Leaves. A statement goes on when its client is gone, so a running one is cancelled first.
     pub(super) async fn close(mut self) -> Result<(), Failure> {
         let mut out = Vec::new();
@@ -134,6 +149,10 @@ impl Client {
             let body = self.body(length).await?;
             match tag {
                 tag::ROW_DESCRIPTION => add_fields(&body, collector)?,
+                tag::PARAMETER_DESCRIPTION => {
+                    let count = body.first_chunk().copied().unwrap_or_default();
+                    collector.result.parameters = u16::from_be_bytes(count);
+                }
                 tag::ERROR => error = Some(server_error(body)),
                 tag::NOTICE if collector.result.warnings.len() < MAX_WARNINGS => {
                     let notice = shortened(&server_error(body).message);

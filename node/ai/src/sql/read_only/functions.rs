@@ -34,7 +34,7 @@ const PGSQL: &[&str] = &[
     "pg_export_snapshot", "pg_stat_reset*", "pg_stat_statements_reset", "txid_current",
     "pg_current_xact_id", "query_to_xml*", "table_to_xml*", "cursor_to_xml*", "database_to_xml*",
     "schema_to_xml*", "crosstab", "crosstab2", "crosstab3", "crosstab4", "connectby", "ts_stat",
-    "ts_rewrite", "plpgsql_check*",
+    "ts_rewrite", "xpath_table", "plpgsql_check*",
 ];
 
 /// The name of the function that the token at `at` calls, if `target` refuses it.

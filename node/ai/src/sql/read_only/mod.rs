@@ -206,6 +206,9 @@ fn check_structure(tokens: &Tokens<'_>) -> Result<(), ToolError> {
             LexemeKind::Symbol(b'\\') => {
                 return Err(unreadable(tokens, offset, "a backslash is outside quotes"));
             }
+            LexemeKind::Word if has_unclear_exponent(tokens, at) => {
+                return Err(unreadable(tokens, offset, "write an exponent as in 1.0e3"));
+            }
             LexemeKind::Quoted if tokens.text(at).starts_with(['u', 'U']) => {
                 return Err(unreadable(tokens, offset, "write the name without U&"));
             }
@@ -216,6 +219,19 @@ fn check_structure(tokens: &Tokens<'_>) -> Result<(), ToolError> {
         Some(offset) => Err(unreadable(tokens, offset, "a parenthesis is not closed")),
         None => Ok(()),
     }
+}
+
+/// Whether MySQL takes the word's first letter for the exponent of the number before it. It reads
+/// `1.e1FOR` as a number and FOR, and some versions skip `1.0e` altogether.
+fn has_unclear_exponent(tokens: &Tokens<'_>, at: usize) -> bool {
+    let has_point = tokens.follows_symbol(at, b'.');
+    let number = tokens.list.get(at.wrapping_sub(1 + usize::from(has_point)));
+    let touches_number = number.is_some_and(|number| {
+        number.kind == LexemeKind::Number
+            && number.span.end + usize::from(has_point) == tokens.offset(at)
+    });
+    let rest = tokens.text(at).strip_prefix(['e', 'E']);
+    touches_number && rest.is_some_and(|rest| !rest.starts_with(char::is_alphabetic))
 }
 
 fn statement_kind(tokens: &Tokens<'_>) -> Result<StatementKind, ToolError> {

@@ -70,7 +70,9 @@ pub(super) fn query(family: Family, part: Part) -> Option<Query> {
 /// The statement for foreign keys, filtered by their parent.
 pub(super) fn referrers(family: Family) -> Option<Query> {
     let (schema, table) = match family {
-        Family::Mysql | Family::Mariadb => ("t.REFERENCED_TABLE_SCHEMA", "t.REFERENCED_TABLE_NAME"),
+        Family::Mysql => ("t.REFERENCED_TABLE_SCHEMA", "t.REFERENCED_TABLE_NAME"),
+        // To find children in other schemas, MariaDB would open every table of the server.
+        Family::Mariadb => ("t.TABLE_SCHEMA", "t.REFERENCED_TABLE_NAME"),
         Family::Pgsql => ("pn.nspname", "p.relname"),
         Family::Sqlite => ("current_schema()", "k.\"table\""),
     };

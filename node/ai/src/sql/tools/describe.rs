@@ -17,6 +17,9 @@ use crate::sql::schema::{
 /// What DDL and relationships are made of.
 const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::ForeignKeys];
 
+/// With this, one item always fits into a page.
+const MAX_LISTED_COMMENT_BYTES: usize = 120;
+
 pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
     let mut connection = connect(call).await?;
     let schemas = schema::list_schemas(&mut connection).await?;
@@ -26,7 +29,7 @@ pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
             "default": (connection.current_schema() == Some(&schema.name)).then_some(true),
             "charset": schema.charset,
             "collation": schema.collation,
-            "comment": schema.comment,
+            "comment": brief(schema.comment.as_deref()),
         }))
     });
     Ok(page(call, "schemas", items.collect()))
@@ -48,7 +51,7 @@ pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
             "rows_est": table.rows_est,
             "data_bytes": table.data_bytes,
             "index_bytes": table.index_bytes,
-            "comment": table.comment,
+            "comment": brief(table.comment.as_deref()),
             "created": table.created,
             "updated": table.updated,
         }))
@@ -102,6 +105,12 @@ async fn describe_schema(call: &Call) -> Result<Output, ToolError> {
     let line = |table| table_ddl(connection.dialect(), &schema.name, table);
     let mut lines: Vec<_> = schema.tables.iter().map(line).collect();
     let count = count_within(lines.iter().map(|line| line.len() + 2), call.limits.bytes).max(1);
+    if let Some(first) = lines
+        .first_mut()
+        .filter(|line| line.len() > call.limits.bytes)
+    {
+        *first = format!("{} -- cut", cut(first, call.limits.bytes));
+    }
     let mut value = json!({"schema": schema.name});
     let is_cut = count < lines.len();
     if is_cut {
@@ -152,6 +161,17 @@ pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
         .filter(is_wanted)
         .map(|one| one.to_json());
     Ok(list(call, "relationships", found.collect()))
+}
+
+/// The beginning of a comment, for a list.
+fn brief(comment: Option<&str>) -> Option<&str> {
+    comment.map(|text| cut(text, MAX_LISTED_COMMENT_BYTES))
+}
+
+/// At most `max_bytes` of `text`.
+fn cut(text: &str, max_bytes: usize) -> &str {
+    let mut heads = (0..=max_bytes.min(text.len())).rev();
+    heads.find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 /// The columns of `table`. A flag that begins with `is_` is left out where it is false.

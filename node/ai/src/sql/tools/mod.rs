@@ -139,6 +139,13 @@ pub const TOOLS: &[Tool] = &[
         |call| Box::pin(run::explain_sql(call)),
     ),
     tool(
+        "prepare_query",
+        Scope::QuerySql,
+        "Checks a statement without running it, and gives its columns.",
+        &[SQL, SCHEMA],
+        |call| Box::pin(run::prepare_query(call)),
+    ),
+    tool(
         "sample_rows",
         Scope::QuerySql,
         "A few rows of a table (20).",

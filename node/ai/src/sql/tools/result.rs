@@ -17,11 +17,9 @@ pub(super) fn row_set(call: &Call, result: RowSet, format: &str) -> Result<Outpu
         let found = places.iter().filter_map(|at| names.get(*at));
         found.copied().collect()
     };
-    let columns = result.fields.iter();
-    let columns = columns.map(|field| json!({"name": field.name, "type": field.type_name}));
     let elapsed = (call.deadline - call.limits.time).elapsed();
     let mut value = compact(json!({
-        "columns": columns.collect::<Value>(),
+        "columns": columns(&result),
         "truncated_columns": named(&result.cut_columns),
         "lossy_columns": named(&result.lossy_columns),
         "warnings": result.warnings,
@@ -54,6 +52,14 @@ pub(super) fn row_set(call: &Call, result: RowSet, format: &str) -> Result<Outpu
     }
     let output = Output::data(value).rows(count, truncation.is_some());
     Ok(Output { text, ..output })
+}
+
+/// The name and type of each column.
+pub(super) fn columns(result: &RowSet) -> Value {
+    let fields = result.fields.iter();
+    fields
+        .map(|field| json!({"name": field.name, "type": field.type_name}))
+        .collect()
 }
 
 /// Drops the rows that exceed `max_bytes` once each repeats the names. Says whether all fit.

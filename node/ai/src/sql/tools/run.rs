@@ -1,9 +1,10 @@
 //! The tools that take a caller's SQL.
 
+use quorumsql_wire::sql::{Dialect, ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
 use serde_json::{Value, json};
 
 use super::connect;
-use super::result::{compact, row_set};
+use super::result::{columns, compact, row_set};
 use crate::mcp::{Call, ErrorCode, Output, ToolError};
 use crate::sql::connection::{Connection, Family};
 use crate::sql::plan::{self, PlanOptions};
@@ -67,8 +68,34 @@ pub(super) async fn explain_sql(call: &Call) -> Result<Output, ToolError> {
     })))
 }
 
+/// A statement that is refused, by us or by the server, is an answer here and no error.
+pub(super) async fn prepare_query(call: &Call) -> Result<Output, ToolError> {
+    let refused =
+        |error: ToolError| Output::data(json!({"ok": false, "reason": error.to_string()}));
+    let statement = match check_read_only(call.target()?, call.arguments.required_text("sql")?) {
+        Ok(statement) => statement,
+        Err(error) => return Ok(refused(error)),
+    };
+    let mut connection = connect(call).await?;
+    let described = match connection.describe(statement.text).await {
+        Err(error) if error.code == ErrorCode::BackendError => return Ok(refused(error)),
+        described => described?,
+    };
+    let (sql, mut facts) = (statement.text.as_bytes(), StatementFacts::new());
+    match connection.dialect() {
+        Dialect::Mysql => scan_mysql(sql, &ScanOptions::MYSQL, &mut facts),
+        Dialect::Pgsql => scan_pgsql(sql, &ScanOptions::PGSQL, &mut facts),
+    }
+    Ok(Output::data(json!({
+        "ok": true,
+        "parameters": described.parameters,
+        "columns": columns(&described),
+        "digest": format!("0x{:016X}", facts.digest),
+    })))
+}
+
 /// The call's limits, for at most `rows`.
-pub(super) fn reading(call: &Call, rows: usize) -> Reading {
+fn reading(call: &Call, rows: usize) -> Reading {
     Reading {
         max_rows: rows.min(call.limits.rows),
         max_bytes: call.limits.bytes,

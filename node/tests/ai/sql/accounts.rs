@@ -1,0 +1,59 @@
+//! A target is served only if its account cannot write, by whichever way.
+
+use quorumsql_harness::process::wait_for;
+use serde_json::json;
+
+use super::Servers;
+use crate::lab::PATIENCE;
+
+pub(super) fn check(servers: &Servers<'_>) {
+    let by_role = "CREATE ROLE writers; GRANT DELETE ON shop.sales TO writers; \
+        CREATE USER sly@'%' IDENTIFIED BY 'sly'; GRANT SELECT ON demo.* TO sly@'%'; \
+        GRANT writers TO sly@'%'; SET DEFAULT ROLE writers";
+    servers.root("my", &format!("{by_role} FOR sly@'%'"));
+    servers.root("my9", &format!("{by_role} TO sly@'%'"));
+    for target in ["my", "my9"] {
+        assert_writes(servers, target, "DELETE on `shop`.`sales`");
+    }
+    servers.root(
+        "pg",
+        "CREATE ROLE writers; GRANT UPDATE (city) ON shop.sales TO writers; \
+         CREATE ROLE sly LOGIN REPLICATION PASSWORD 'sly' IN ROLE writers",
+    );
+    assert_writes(servers, "pg", "UPDATE on shop.sales");
+    servers.root(
+        "pg",
+        "REVOKE writers FROM sly; GRANT pg_signal_backend TO sly",
+    );
+    assert_writes(servers, "pg", "membership in pg_signal_backend");
+    servers.root("pg", "REVOKE pg_signal_backend FROM sly");
+    await_service(servers, "sly");
+
+    // An account that is created late is found by the next call, without a LOAD.
+    servers.add_target("late", "my", "late", "comment = ''");
+    let error = servers.lab.sql(1, "late", "SELECT 1").unwrap_err();
+    assert!(
+        error.starts_with("BACKEND_UNAVAILABLE") && error.contains("Access denied"),
+        "{error}"
+    );
+    servers.root(
+        "my",
+        "CREATE USER late@'%' IDENTIFIED BY 'late'; GRANT SELECT ON demo.* TO late@'%'",
+    );
+    await_service(servers, "late");
+}
+
+/// A call may get the verdict of a check that began before the account was mended.
+fn await_service(servers: &Servers<'_>, target: &str) {
+    let rows = wait_for(target, PATIENCE, || {
+        servers.lab.sql(1, target, "SELECT 1").ok()
+    });
+    assert_eq!(rows, json!([[1]]));
+}
+
+fn assert_writes(servers: &Servers<'_>, like: &str, privilege: &str) {
+    // The changed description makes it a target that has not been checked.
+    servers.add_target("sly", like, "sly", &format!("description = '{privilege}'"));
+    let expected = format!("FORBIDDEN: target sly is not served: account can write ({privilege})");
+    assert_eq!(servers.lab.sql(1, "sly", "SELECT 1"), Err(expected));
+}

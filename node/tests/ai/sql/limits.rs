@@ -1,0 +1,133 @@
+//! Limits on rows, bytes, time and cost hold, and end the statement on the server.
+
+use std::fs;
+
+use quorumsql_harness::process::wait_for;
+use serde_json::{Value, json};
+
+use super::Servers;
+use crate::lab::PATIENCE;
+
+/// A million million rows.
+const ENDLESS: &str = "FROM sales w, sales x, sales y, sales z";
+
+pub(super) fn check(servers: &Servers<'_>, target: &str) {
+    rows_and_bytes(servers, target);
+    one_huge_value(servers, target);
+    time(servers, target);
+    limits_of_a_target(servers, target);
+}
+
+/// The number of rows, and why there are no more.
+fn extent(result: &Value) -> Value {
+    let rows = result["rows"].as_array().unwrap().len();
+    assert_eq!(result["row_count"], rows);
+    assert_eq!(result["truncated"], !result["truncated_reason"].is_null());
+    json!([rows, result["truncated_reason"]])
+}
+
+fn rows_and_bytes(servers: &Servers<'_>, target: &str) {
+    let run = |sql: &str, rows| extent(&servers.run(target, json!({"sql": sql, "max_rows": rows})));
+    assert_eq!(run("SELECT * FROM sales", 100_000), json!([200, "rows"]));
+    assert_eq!(run("SELECT * FROM buyers", 3), json!([3, null]));
+    assert_eq!(run("SELECT * FROM buyers LIMIT 3", 2), json!([2, "rows"]));
+    let many = format!("SELECT w.id {ENDLESS} LIMIT 1000000000000");
+    assert_eq!(run(&many, 5), json!([5, "rows"]));
+    let wide = format!("SELECT repeat('x', 8000) {ENDLESS}");
+    assert_eq!(run(&wide, 200), json!([12, "bytes"]));
+    await_running(servers, target, 0);
+}
+
+fn one_huge_value(servers: &Servers<'_>, target: &str) {
+    let worker = servers.lab.worker(1).unwrap();
+    let peak_kib = || -> u64 {
+        let status = fs::read_to_string(format!("/proc/{worker}/status")).unwrap();
+        let line = status
+            .lines()
+            .find(|line| line.starts_with("VmHWM"))
+            .unwrap();
+        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    // Beyond 16 MiB, MySQL sends a row in several packets. MariaDB makes no longer value.
+    let bytes = if target == "my" {
+        16_000_000
+    } else {
+        40_000_000
+    };
+    let value = format!("repeat(repeat('é', 1000), {})", bytes / 2000);
+    let before = peak_kib();
+    let result = servers.run(
+        target,
+        json!({"sql": format!("SELECT {value} AS long_text, 7")}),
+    );
+    assert_eq!(result["rows"], json!([["é".repeat(4096), 7]]));
+    assert_eq!(result["truncated_columns"], json!(["long_text"]));
+    assert!(result.get("lossy_columns").is_none());
+    assert!(peak_kib() - before < 8000, "the worker has held the value");
+}
+
+fn time(servers: &Servers<'_>, target: &str) {
+    let sql = format!("SELECT sum(w.id % 7 + x.id % 5 + y.id % 3 + z.id % 2) {ENDLESS}");
+    let brief = json!({"sql": sql, "timeout_sec": 0.2});
+    servers.assert_refused(target, "run_sql_readonly", brief, "TIMEOUT");
+    await_running(servers, target, 0);
+
+    // The server's own timer would let this one run for five minutes.
+    let lab = servers.lab;
+    lab.admin(
+        1,
+        "SET mcp-timeout_ms = 300000; LOAD MCP VARIABLES TO RUNTIME",
+    );
+    servers.add_target("patient", target, "agent", "timeout_ms = 300000");
+    let arguments = json!({"target_id": "patient", "schema": "shop", "sql": sql});
+    let call = json!({"name": "run_sql_readonly", "arguments": arguments});
+    let client = lab.send(1, &lab.ann, "tools/call", &call);
+    await_running(servers, target, 1);
+    drop(client);
+    await_running(servers, target, 0);
+    lab.admin(
+        1,
+        "SET mcp-timeout_ms = 30000; LOAD MCP VARIABLES TO RUNTIME",
+    );
+}
+
+fn limits_of_a_target(servers: &Servers<'_>, target: &str) {
+    let limits = "max_cost = 5000, allow_explain = 0, schemas_allow = 'sh*'";
+    servers.add_target("tight", target, "agent", limits);
+    assert_eq!(
+        servers.rows("tight", "SELECT count(*) FROM shop.buyers b"),
+        json!([[3]])
+    );
+    let other = if target == "pg" { "public" } else { "demo" };
+    for (tool, arguments, expected) in [
+        (
+            "run_sql_readonly",
+            json!({"sql": format!("SELECT sum(w.id) {ENDLESS}")}),
+            "COST_EXCEEDED",
+        ),
+        ("explain_sql", json!({"sql": "SELECT 1"}), "FORBIDDEN"),
+        (
+            "run_sql_readonly",
+            json!({"sql": format!("SELECT 1 FROM {other}.orders")}),
+            "FORBIDDEN",
+        ),
+        ("list_tables", json!({"schema": other}), "FORBIDDEN"),
+    ] {
+        servers.assert_refused("tight", tool, arguments, expected);
+    }
+}
+
+/// Waits until the server runs so many statements of calls.
+fn await_running(servers: &Servers<'_>, target: &str, count: u8) {
+    let sql = if target == "pg" {
+        "SELECT count(*) FROM pg_stat_activity \
+         WHERE usename = 'agent' AND state = 'active' AND query LIKE '%quorumsql:mcp:%'"
+    } else {
+        "SELECT count(*) FROM information_schema.processlist \
+         WHERE user = 'agent' AND info LIKE '%quorumsql:mcp:%'"
+    };
+    let what = format!("{count} running statements on {target}");
+    wait_for(&what, PATIENCE, || {
+        (servers.root(target, sql) == count.to_string()).then_some(())
+    });
+}
