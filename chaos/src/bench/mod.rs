@@ -1,6 +1,7 @@
 //! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. No test: nothing
 //! is judged here, and only a set-up that fails is an error.
 
+mod ai;
 pub(crate) mod clients;
 mod compare;
 mod consensus;
@@ -39,6 +40,8 @@ enum Part {
     FullPool,
     /// Idle clients, big results, rules that do not match.
     Memory,
+    /// The MCP server beside MCP Toolbox and DBHub: tokens, the time of a call, point selects under a flood. Needs --chinook.
+    Ai,
     /// Clusters of 1, 3 and 5 nodes: commits, LOAD until live, reads, leaders that end, idle nodes.
     Consensus,
     /// Many users, servers and rules: written, loaded, listed, put into snapshots, taken over by a learner.
@@ -74,6 +77,9 @@ pub(crate) struct BenchArgs {
     /// Another build of the node, which has its turns in the parts mysql, pgsql, full-pool and memory.
     #[arg(long, value_name = "BINARY")]
     against: Option<PathBuf>,
+    /// For the part ai: Chinook_PostgreSql.sql of the Chinook database, plain or compressed by gzip.
+    #[arg(long, value_name = "FILE")]
+    chinook: Option<PathBuf>,
 }
 
 /// How much is measured.
@@ -131,6 +137,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         Part::Pgsql,
         Part::FullPool,
         Part::Memory,
+        Part::Ai,
         Part::Consensus,
         Part::Snapshot,
         Part::Monitor,
@@ -159,6 +166,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),
+            Part::Ai => vec![agents(&runtime, args.chinook.as_deref(), extent.seconds)],
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
@@ -194,6 +202,15 @@ fn memory(
     }
     let rig = Rig::start(protocol, against)?;
     runtime.block_on(memory::run(&rig, seconds))
+}
+
+fn agents(runtime: &Runtime, chinook: Option<&Path>, seconds: u64) -> anyhow::Result<()> {
+    match chinook {
+        Some(script) if generator(Protocol::Pgsql) => return ai::run(runtime, script, seconds),
+        Some(_) => {}
+        None => println!("--chinook names no file: the part ai is left out"),
+    }
+    Ok(())
 }
 
 fn point_selects(
