@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::criterion::Criterion;
 use super::fast_routing::FastRoutes;
+use super::index::PatternIndex;
 use super::pattern::Pattern;
 use super::rewrite::Replacement;
 use super::{MAX_RESTARTS, Multiplex, RuleActions, RuleRow, WeightedFlag, warnings};
@@ -51,6 +52,7 @@ pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
     /// `None` = there are none.
     pub(super) fast_routes: Option<Arc<FastRoutes>>,
+    pub(super) index: Option<PatternIndex>,
     /// Tells sets apart for caches; 0 = the empty set.
     pub(super) stamp: u64,
     /// How often an evaluation may return to the first rule.
@@ -76,6 +78,8 @@ pub(super) struct Rule {
     pub(super) criteria: Vec<Criterion>,
     /// All of them are.
     pub(super) is_static: bool,
+    /// It is tried only where the index finds it.
+    pub(super) is_indexed: bool,
     /// It has a message, a replacement, `flag_outs` or `actions`.
     pub(super) is_rare: bool,
     pub(super) negate: bool,
@@ -111,6 +115,7 @@ impl RuleSet {
         let mut set = Self {
             rules: Vec::with_capacity(rows.len()),
             fast_routes: Some(Arc::clone(&options.fast_routes)).filter(|all| !all.is_empty()),
+            index: None,
             stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
             restarts: options.iterations.min(MAX_RESTARTS),
             is_linear: options.iterations == 0 && !has_entry,
@@ -127,7 +132,23 @@ impl RuleSet {
             set.rules.push(compile_row(row, &options, &mut warnings)?);
         }
         warnings.extend(of_rows);
+        set.make_index();
         Ok((set, warnings))
+    }
+
+    /// A rule with a static criterion stays out: that excludes it at no cost for each statement.
+    fn make_index(&mut self) {
+        let literals = self.rules.iter().zip(0..).filter_map(|(rule, position)| {
+            let is_free = !rule.negate && !rule.criteria.iter().any(Criterion::is_static);
+            Some((
+                position,
+                rule.match_pattern().filter(|_| is_free)?.literals(),
+            ))
+        });
+        self.index = PatternIndex::new(literals);
+        for position in self.index.iter().flat_map(PatternIndex::positions) {
+            self.rules[position as usize].is_indexed = true;
+        }
     }
 }
 
@@ -213,6 +234,7 @@ fn compile_row(
         id: RuleId(rule_id),
         flag_in: row.flag_in,
         is_static: criteria.iter().all(Criterion::is_static),
+        is_indexed: false,
         is_rare: has_message
             || replacement.is_some()
             || actions.is_some()

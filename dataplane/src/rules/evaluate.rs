@@ -151,30 +151,35 @@ impl RuleSet {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
 
-    /// Tries the `candidates`, whose static criteria hold.
+    /// Tries the `candidates`, whose static criteria hold, and the rules that the index finds.
     fn run(
         &self,
         input: &RuleInput<'_>,
         candidates: &Candidates,
         mut hit: impl FnMut(usize),
     ) -> RuleOutcome {
-        let mut walk = Walk::new(input);
-        let mut positions = candidates.positions.iter();
-        while let Some(position) = positions.next().map(|position| *position as usize) {
-            let Some(rule) = self.rules.get(position) else {
-                break;
-            };
+        let with_indexed = |sql: &[u8]| self.index.as_ref()?.merge(sql, &candidates.positions);
+        let (mut walk, mut merged, mut at) = (Walk::new(input), with_indexed(input.sql), 0);
+        while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
+            let rule = &self.rules[position as usize];
+            at += 1;
             if rule.flag_in != walk.outcome.flag
                 || !rule.is_static && !rule.matches(&walk.current(input), |of| !of.is_static())
             {
                 continue;
             }
-            hit(position);
-            match self.follow(rule, position, input, &mut walk) {
-                Next::Rule => {}
-                Next::Restart => positions = candidates.positions.iter(),
+            hit(position as usize);
+            let first_open = match self.follow(rule, position as usize, input, &mut walk) {
+                Next::Rule if rule.replacement.is_none() => continue,
+                Next::Rule => position + 1,
+                Next::Restart => 0,
                 Next::End => return walk.outcome,
+            };
+            if rule.replacement.is_some() {
+                merged = with_indexed(walk.current(input).sql);
             }
+            let positions = merged.as_deref().unwrap_or(&candidates.positions);
+            at = positions.partition_point(|other| *other < first_open);
         }
         let fast_route = match walk.outcome.flag {
             0 => candidates.fast_route,
@@ -227,7 +232,7 @@ impl RuleSet {
             if (flag_is_zero && rule.flag_in != 0) || !rule.matches(input, Criterion::is_static) {
                 continue;
             }
-            positions.push(position as u32);
+            positions.extend((!rule.is_indexed).then_some(position as u32));
             if flag_is_zero && rule.apply && rule.is_static {
                 break;
             }

@@ -3,7 +3,8 @@
 //! [`RuleSet::compile`] turns rows into matchers once per configuration; `RuleSet::evaluate` runs a statement through
 //! them. What is decided by the digest, the user, the schema and the listener alone is decided once per combination and
 //! remembered in the worker's `RuleCache` as the list of rules still to be tried; `client_addr`, `match_pattern` and
-//! flags are tried per statement. A text that is known remembers its last combination itself, so that nothing is hashed. Hit
+//! flags are tried per statement, many `match_pattern`s through an index.
+//! A text that is known remembers its last combination itself, so that nothing is hashed. Hit
 //! counters count as without the cache.
 
 mod actions;
@@ -14,6 +15,7 @@ mod evaluate;
 mod explain;
 mod fast_routing;
 mod flags;
+mod index;
 mod pattern;
 mod rewrite;
 mod warnings;

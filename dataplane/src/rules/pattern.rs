@@ -9,6 +9,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind};
 use tracing::warn;
 
 /// Steps after which a backtracking match is given up; such a rule does not match.
@@ -105,6 +107,18 @@ impl Pattern {
         }
     }
 
+    /// Texts that each of its matches contains, but for their case.
+    pub(super) fn literals(&self) -> Vec<Box<[u8]>> {
+        let mut literals = Vec::new();
+        let mut parser = ParserBuilder::new().unicode(false).utf8(false).build();
+        if let Self::Linear(regex) = self
+            && let Ok(tree) = parser.parse(regex.as_str())
+        {
+            collect_literals(&tree, &mut literals);
+        }
+        literals
+    }
+
     /// The number of its groups.
     pub(super) fn groups(&self) -> usize {
         match self {
@@ -158,6 +172,21 @@ impl Backtracking {
             }
         }
         true
+    }
+}
+
+/// The parser bounds the depth of `tree`.
+fn collect_literals(tree: &Hir, literals: &mut Vec<Box<[u8]>>) {
+    match tree.kind() {
+        HirKind::Literal(literal) => literals.push(literal.0.clone()),
+        HirKind::Capture(group) => collect_literals(&group.sub, literals),
+        HirKind::Repetition(repeated) if repeated.min > 0 => {
+            collect_literals(&repeated.sub, literals)
+        }
+        HirKind::Concat(parts) => parts
+            .iter()
+            .for_each(|part| collect_literals(part, literals)),
+        _ => {}
     }
 }
 

@@ -477,3 +477,61 @@ fn fast_routes_follow_the_rules_unless_one_applied() {
         );
     }
 }
+
+#[test]
+fn the_index_finds_every_rule_that_matches() {
+    let patterns = [
+        "^SELECT .* FROM (orders)$",
+        "FROM (?:orders|items) WHERE",
+        "(?i)Items",
+        "(?:never)?(?:order)+s",
+        "FROM archive",
+        "caf\u{e9}s",
+        r"\bWHERE\s+id\b",
+        r"(?x) ord ers",
+        "FROM (?!items)",
+    ];
+    let others = (0..200).map(|number| format!("FROM table_{number}$"));
+    let all = patterns.map(String::from).into_iter().chain(others);
+    let mut rows: Vec<_> = all
+        .zip(0..)
+        .map(|(pattern, rule_id)| RuleRow {
+            match_pattern: Some(pattern),
+            ..rule(rule_id)
+        })
+        .collect();
+    rows[0].replace_pattern = Some("SELECT 1 FROM archive".into());
+    rows[9].negate_match_pattern = true;
+    let rules = compile(rows);
+    for (sql, expected) in [
+        ("select a from ORDERS", vec![0, 4, 8, 9]),
+        ("DELETE FROM orders WHERE  id", vec![1, 3, 6, 7, 8, 9]),
+        ("ITEMS caf\u{e9}s", vec![2, 5, 9]),
+        ("SELECT 1 from TABLE_17", vec![8, 9, 26]),
+        ("x", vec![9]),
+    ] {
+        let (_, hits) = evaluate(&rules, &mut RuleCache::default(), &input(sql));
+        assert_eq!(hits, expected, "{sql}");
+    }
+    let index = rules.index.as_ref().unwrap();
+    assert!(index.positions().count() > 200);
+    assert_eq!(index.merge(b"UPDATE sbtest1 SET k = 1", &[]), None);
+}
+
+#[test]
+fn a_flag_leads_back_only_as_often_as_allowed() {
+    let step = |rule_id, flag_in, flag_out| RuleRow {
+        flag_in,
+        flag_out: Some(flag_out),
+        ..rule(rule_id)
+    };
+    for (iterations, hits, flag) in [(0, 1, 1), (1, 3, 1), (2, 3, 1), (u32::MAX, 101, 1)] {
+        let options = CompileOptions {
+            iterations,
+            ..CompileOptions::default()
+        };
+        let rules = RuleSet::compile(vec![step(1, 1, 0), step(2, 0, 1)], options);
+        let found = evaluate(&rules.unwrap().0, &mut RuleCache::default(), &input("x"));
+        assert_eq!((found.1.len(), found.0.flag), (hits, flag), "{iterations}");
+    }
+}

@@ -10,7 +10,7 @@ use quorumsql_dataplane::config::{
     Server, ServerAddress,
 };
 use quorumsql_dataplane::probe::ProbeAccount;
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::rules::{RuleActions, RuleRow};
 use quorumsql_dataplane::stats::SessionStats;
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::Status;
@@ -38,6 +38,16 @@ fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
         ..rule(1, "AS strong", READER)
     });
     setup.rules.push(rule(2, "^START TRANSACTION", READER));
+    for (rule_id, name, hostgroup) in [(3, "AS causal", READER), (4, "AS unrelated", 99)] {
+        setup.rules.push(RuleRow {
+            read_consistency: Some(ReadConsistency::Eventual),
+            actions: RuleActions {
+                gtid_from_hostgroup: Some(HostgroupId(WRITER)),
+                ..RuleActions::default()
+            },
+            ..rule(rule_id, name, hostgroup)
+        });
+    }
     let proxy = setup.start();
     let config = proxy.plane.config();
     let monitor = ProbeAccount {
@@ -93,6 +103,7 @@ fn to_its_client_the_proxy_is_one_server() {
         a_cursor_ties_nobody_to_a_replica(&proxy);
         a_transaction_ties_nobody_to_a_replica(&proxy).await;
         a_session_reads_its_own_writes(&proxy, replica).await;
+        rules_and_hints_ask_for_current_data(&proxy, replica).await;
         only_replicas_that_have_the_write_are_used(source, replica, slow).await;
         without_positions_time_decides(source, replica).await;
         positions_follow_a_switchover(&proxy, source, replica).await;
@@ -223,6 +234,31 @@ async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &MariaDb) {
         until_on(&mut other, "SELECT @@server_id AS strong", "2").await;
         assert_eq!(text(&mut client, COUNT).await, new);
     }
+}
+
+async fn rules_and_hints_ask_for_current_data(proxy: &Proxy, replica: &MariaDb) {
+    const CAUSAL: &str = "SELECT @@server_id AS causal";
+    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    let hinted = |hint: &str| format!("/* {hint} */ {SERVER}");
+    until_on(&mut other, &hinted("max_lag_ms=0"), "2").await;
+    let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+    run(&mut client, &["UPDATE t SET v = v + 1"]).await;
+    assert_eq!(text(&mut client, CAUSAL).await, "1");
+    assert_eq!(text(&mut client, &hinted("max_lag_ms=600000")).await, "1");
+    for (sql, server) in [
+        (CAUSAL.to_owned(), "2"),
+        ("SELECT @@server_id AS unrelated".into(), "1"),
+        (hinted("max_lag_ms=600000"), "2"),
+        (hinted("max_lag_ms=0"), "1"),
+        (hinted("min_epoch_ms=1"), "2"),
+        (hinted("min_epoch_ms=99999999999999"), "1"),
+        (hinted("min_gtid=0-1-99;max_lag_ms=600000"), "1"),
+    ] {
+        assert_eq!(text(&mut other, &sql).await, server, "{sql}");
+    }
+    let _started = replica.root("START SLAVE");
+    until_on(&mut client, CAUSAL, "2").await;
+    until_on(&mut other, &hinted("min_gtid=0-1-1"), "2").await;
 }
 
 /// The source is a reader, too.

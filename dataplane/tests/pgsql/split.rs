@@ -312,6 +312,25 @@ async fn reads_see_what_their_consistency_promises() {
     let ((plane, _watcher), (other_node, _others)) = (start(), start());
     a_session_reads_its_own_writes(&pair, &plane).await;
     a_strong_read_sees_every_write(&pair, &plane, &other_node).await;
+    hints_bound_the_lag(&pair, &plane).await;
+}
+
+async fn hints_bound_the_lag(pair: &Pair, plane: &Plane) {
+    let (reader, writer) = (login(plane, "loose").await, plane.client().await);
+    pair.pause();
+    writer.simple_query("DELETE FROM notes").await.unwrap();
+    for (hint, server) in [
+        ("max_lag_ms=600000", &pair.standby),
+        ("max_lag_ms=0", &pair.primary),
+        ("min_epoch_ms=1", &pair.standby),
+        ("min_epoch_ms=99999999999999", &pair.primary),
+    ] {
+        let sql = format!("/* {hint} */ {PORT}");
+        assert_eq!(one(&reader, &sql).await, server.port.to_string(), "{hint}");
+        let port: i32 = reader.query_one(&sql, &[]).await.unwrap().get(0);
+        assert_eq!(port, i32::from(server.port), "{hint}, prepared");
+    }
+    pair.resume();
 }
 
 async fn a_session_reads_its_own_writes(pair: &Pair, plane: &Plane) {

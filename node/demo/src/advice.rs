@@ -34,6 +34,9 @@ a rule loaded on node 1 is followed on every node:
         admin(&first_host),
         admin(&last_host),
     );
+    if args.mysql.is_empty() {
+        text.push_str(&super::rules::advice(&mysql, &admin(&last_host)));
+    }
     let ctl = format!(
         "{} ctl --endpoint {}",
         program.display(),
@@ -102,6 +105,7 @@ mod tests {
         }
         assert!(!text.lines().any(|line| line.trim() == "ready"));
         args.mysql.push(("db".into(), 3306));
-        assert!(!super::text(Path::new("/q"), &layout, &args).contains("SHUTDOWN"));
+        let text = super::text(Path::new("/q"), &layout, &args);
+        assert!(!text.contains("SHUTDOWN") && !text.contains("cache_ttl"));
     }
 }

@@ -11,6 +11,7 @@ mod layout;
 mod load;
 mod nodes;
 mod ready;
+mod rules;
 
 use std::path::PathBuf;
 use std::time::Duration;

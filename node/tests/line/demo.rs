@@ -55,6 +55,7 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
             "3"
         );
         a_rule_is_replicated(&demo).await;
+        the_advice_shows_a_rewritten_and_a_cached_statement(&demo);
         the_writer_is_followed(&demo).await;
         grpc_answers(&demo);
     });
@@ -98,6 +99,24 @@ async fn a_rule_is_replicated(demo: &Demo) {
         error.to_string().contains("ProxySQL Admin Error"),
         "{error}"
     );
+}
+
+fn the_advice_shows_a_rewritten_and_a_cached_statement(demo: &Demo) {
+    let advice = demo.process.output();
+    let lines = advice
+        .lines()
+        .skip_while(|line| !line.starts_with("a rewritten"));
+    let commands: Vec<_> = lines
+        .skip(1)
+        .take_while(|line| line.starts_with(' '))
+        .collect();
+    let output = quorumsql_harness::process::run(&["sh", "-ec", &commands.join("\n")]);
+    let lines: Vec<_> = output.lines().collect();
+    let [_, count, _, first, _, second, _, hits] = lines[..] else {
+        panic!("{output}");
+    };
+    assert_eq!((count, first), ("500", second));
+    assert_eq!(hits, "Query_Cache_count_GET_OK\t1");
 }
 
 /// The embedded writer becomes read-only and another server writable: every node's routing follows.

@@ -78,6 +78,7 @@ async fn reads_run_again_and_writes_never(lab: &Lab) {
             "match_digest = 'AS none', retries = 0",
             "match_digest = 'AS stays', retries = 3, reconnect = 0",
             "match_digest = '^INSERT', retries = 3",
+            "match_pattern = 'cot', replace_pattern = 'cut'",
         ])
         .await;
     for named in [
@@ -107,7 +108,7 @@ async fn reads_run_again_and_writes_never(lab: &Lab) {
             assert_eq!(attempts(form, name).await, expected, "{form:?} {name}");
         }
         cutter.left.store(3, Ordering::SeqCst);
-        let sql = "SELECT CONCAT('cut', ' me') AS three";
+        let sql = "SELECT CONCAT('cot', ' me') AS three";
         assert_eq!(lab.client(2).await.values(form, sql).await, "cut me");
     }
     for (variable, value, expected, default) in [
