@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::HostgroupId;
+use crate::pool::choice::ServerChoice;
 
 /// The attributes of all hostgroups of a protocol.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +41,8 @@ pub struct HostgroupAttributes {
     pub query_timeout: Option<Duration>,
     /// `handle_warnings` (MySQL): a connection is kept for SHOW WARNINGS.
     pub handle_warnings: bool,
+    /// `balance`, `zones` and `slow_start_ms`; `None` = servers are chosen by weight alone.
+    pub choice: Option<Arc<ServerChoice>>,
 }
 
 impl Default for HostgroupAttributes {
@@ -52,6 +55,7 @@ impl Default for HostgroupAttributes {
             connections_per_second: 1_000_000,
             query_timeout: None,
             handle_warnings: true,
+            choice: None,
         }
     }
 }

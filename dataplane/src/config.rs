@@ -16,6 +16,8 @@ pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
 pub use crate::cache::CacheSettings;
 pub use crate::consistency::ReadConsistency;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
+use crate::logs::LogSettings;
+pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
 use crate::probe::ProbeAccount;
 use crate::rules::RuleSet;
 pub use crate::sharing::UserSharing;
@@ -332,6 +334,8 @@ pub struct Variables {
     pub rule_iterations: u32,
     /// `long_query_time`: a statement that takes longer counts as slow.
     pub long_query_micros: u64,
+    /// `eventslog_*`, `auditlog_*` and `slowlog_*`; `None` = nothing is logged.
+    pub logs: Option<Arc<LogSettings>>,
     /// `query_digests`: statements are counted by digest.
     pub query_digests: bool,
     /// `query_digests_track_hostname`: one row per client address.
@@ -417,6 +421,7 @@ impl Default for Variables {
             reconnect: true,
             rule_iterations: 0,
             long_query_micros: 1_000_000,
+            logs: None,
             query_digests: true,
             query_digests_track_hostname: false,
             digest_options: ScanOptions::MYSQL,

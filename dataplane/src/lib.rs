@@ -33,6 +33,7 @@ pub mod fence;
 pub(crate) mod frontend;
 pub(crate) mod intern;
 pub mod logins;
+pub mod logs;
 mod notifiers;
 pub mod origin;
 pub(crate) mod pipeline;

@@ -44,6 +44,12 @@ pub(crate) enum CliCommand {
     Ctl(CtlArgs),
     /// Reads the bootstrap file and the environment and prints what a node would use.
     CheckConfig(ConfigArgs),
+    /// Prints query event logs that are in the binary format.
+    Eventslog {
+        /// Such as queries.00000001.
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
     /// Prints the version.
     Version,
     /// Started by a node: runs one statement of a stats account.

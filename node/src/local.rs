@@ -1,5 +1,6 @@
 //! What the admin interface shows of this node: implements `LocalTables` over `runtime`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorumsql_admin::local::LocalTables;
@@ -15,7 +16,7 @@ use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
 use rusqlite::types::Value as SqlValue;
 
-use crate::{ai, scheduler};
+use crate::{ai, logs, scheduler};
 
 /// Facts of this node for SQL.
 pub(crate) struct NodeFacts {
@@ -26,6 +27,7 @@ pub(crate) struct NodeFacts {
     pub(crate) certificates: Arc<Certificates>,
     /// `mysql-threads`, `mysql-interfaces` …: decided by the bootstrap file.
     pub(crate) variables: Vec<(String, String)>,
+    pub(crate) logs_dir: PathBuf,
 }
 
 impl LocalTables for NodeFacts {
@@ -46,6 +48,7 @@ impl LocalTables for NodeFacts {
 
     fn load_warnings(&self, modules: &[String]) -> Vec<String> {
         let mut warnings = self.health.runtime.load_warnings(modules);
+        warnings.extend(self.health.runtime.log_warnings(modules, &self.logs_dir));
         if modules.iter().any(|module| module == "SCHEDULER") {
             warnings.extend(scheduler::warnings(
                 &self.health.runtime.effective().committed.jobs,
@@ -110,6 +113,7 @@ impl LocalTables for NodeFacts {
     fn reopen_logs(&self) {
         self.telemetry.reopen();
         self.certificates.key_log().reopen();
+        tokio::runtime::Handle::current().block_on(logs::rotate(&self.operator.dataplane));
     }
 
     fn shut_down(&self) {

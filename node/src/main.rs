@@ -9,6 +9,7 @@ mod handover;
 mod interfaces;
 mod kill;
 mod local;
+mod logs;
 mod recovery;
 mod scheduler;
 mod service;
@@ -78,6 +79,7 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
             process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, BUILD))
         }
         CliCommand::CheckConfig(args) => process::control_runtime()?.block_on(check_config(&args)),
+        CliCommand::Eventslog { files } => logs::print(&files),
         CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),
         CliCommand::AiWorker(args) => ai::child::run(&args),
         CliCommand::GuardProgram => programs::guard(),

@@ -32,6 +32,7 @@ use crate::handover::{Predecessor, Sockets};
 use crate::interfaces::Interfaces;
 use crate::kill;
 use crate::local::NodeFacts;
+use crate::logs;
 use crate::scheduler;
 use crate::service::Service;
 use crate::shutdown::Signals;
@@ -125,6 +126,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         telemetry: telemetry.clone(),
         certificates: certificates.clone(),
         variables,
+        logs_dir: logs_dir(&config),
     };
     let admin = AdminServer::new(
         consensus.clone(),
@@ -220,6 +222,9 @@ fn start_dataplane(
     dataplane
         .keep_known_servers(known_servers(config))
         .context("the servers that this node knows")?;
+    dataplane.set_zone(config.node.zone.clone());
+    dataplane.write_logs_to(logs_dir(config));
+    logs::rotate_on_signal(dataplane.clone())?;
     dataplane.hide_users_with(certificates.secret()?);
     certificates.include_peers(consensus.clone());
     kill::connect(consensus, &dataplane);
@@ -269,6 +274,10 @@ fn report_panics() {
 /// Keys and certificates of the servers that get passwords from this node.
 pub(crate) fn known_servers(config: &NodeConfig) -> PathBuf {
     config.node.data_dir.join("known-servers")
+}
+
+fn logs_dir(config: &NodeConfig) -> PathBuf {
+    config.node.data_dir.join(&config.node.logs_dir)
 }
 
 /// What consensus needs of the bootstrap file.

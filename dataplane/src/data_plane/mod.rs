@@ -1,5 +1,6 @@
 //! The handle of the data plane: start, listen, swap, count, drain.
 
+mod logs;
 mod statistics;
 
 use std::fmt;
@@ -96,6 +97,11 @@ impl DataPlane {
         self.plane.shared.logins.secret.keep(secret);
     }
 
+    /// Names the node's zone, whose servers come first. The first call counts.
+    pub fn set_zone(&self, zone: String) {
+        let _ = self.plane.shared.rows.zone.set(zone);
+    }
+
     /// Listens on `address` (`ip:port`, port 0 = any free one; or `/path` of a Unix socket) and returns the address in use.
     pub fn listen(&self, protocol: Protocol, address: &str) -> io::Result<String> {
         self.listen_with(protocol, address, None)
@@ -170,6 +176,7 @@ impl DataPlane {
         shared.domains.follow(&state, &shared.rows);
         self.plane.shared.state.store(Arc::new(state));
         self.configure_names();
+        self.configure_logs();
         self.plane.shared.rows.wake_workers();
     }
 
@@ -400,6 +407,7 @@ impl DataPlane {
             // A panic of the thread has been reported by the panic hook.
             let _ = thread.join();
         }
+        self.finish_logs();
     }
 }
 

@@ -4,6 +4,7 @@
 //! server is touched.
 
 mod actions;
+mod logs;
 mod pins;
 mod steps;
 
@@ -51,7 +52,7 @@ pub struct ExplainQuery {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
     /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `default`, `answer`, `guard`,
-    /// `consistency`, `cache`, `delay`, `retries`, `pin`, `server`.
+    /// `consistency`, `cache`, `delay`, `retries`, `pin`, `server`, `log`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -100,7 +101,9 @@ pub(crate) fn explain(
         sql: question.sql.as_bytes(),
         scanned: None,
     };
-    let Plan { facts, action, .. } = pipeline::plan(&recorder, &state.config, &session, text);
+    let Plan {
+        facts, action, log, ..
+    } = pipeline::plan(&recorder, &state.config, &session, text);
     let mut steps = recorder.steps.take();
     match action {
         Action::Local(step) => steps.push(step),
@@ -127,6 +130,10 @@ pub(crate) fn explain(
             ));
         }
     }
+    steps.extend(logs::explain(
+        &state.config.side(question.protocol).variables,
+        log,
+    ));
     steps
 }
 

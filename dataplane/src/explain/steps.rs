@@ -6,7 +6,7 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
 
 use super::{ExplainQuery, ExplainStep};
 use crate::config::{
-    GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
+    Balance, GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
     ServerStatus, User,
 };
 use crate::pipeline::cache::CacheDecision;
@@ -188,8 +188,11 @@ pub(super) fn servers(
             let row = row_of(server);
             let status = row.map_or(server.status, |row| row.status);
             let connections = row.map_or(0, |row| row.used + row.free);
+            let choice = server.attributes.choice.as_deref();
+            let zone = choice.and_then(|choice| choice.zone_of(&server.address));
+            let zone = zone.map_or(String::new(), |zone| format!(", zone {zone}"));
             let detail = format!(
-                "{} {} weight {}, connections {connections} of {}, latency {} us",
+                "{} {} weight {}, connections {connections} of {}, latency {} us{zone}",
                 server.address,
                 status.as_str(),
                 server.weight,
@@ -202,6 +205,15 @@ pub(super) fn servers(
         .collect()
 }
 
+fn chosen_by(server: &Server) -> &'static str {
+    let choice = server.attributes.choice.as_deref();
+    match choice.map_or(Balance::Weight, |choice| choice.balance) {
+        Balance::Weight => "chosen by weight",
+        Balance::LeastConnections => "chosen by least connections",
+        Balance::Latency(_) => "chosen by latency",
+    }
+}
+
 fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, &'static str) {
     match status {
         ServerStatus::Online if server.weight == 0 => ("not eligible", "weight 0: never chosen"),
@@ -209,7 +221,7 @@ fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, 
             "eligible",
             "all connections are in use: the statement waits",
         ),
-        ServerStatus::Online => ("eligible", "chosen by weight"),
+        ServerStatus::Online => ("eligible", chosen_by(server)),
         ServerStatus::Lagging => ("not eligible", "replication lag"),
         ServerStatus::Shunned | ServerStatus::Unreachable => ("not eligible", "shunned"),
         ServerStatus::OfflineSoft | ServerStatus::OfflineHard => {

@@ -40,6 +40,9 @@ pub(crate) trait Session: Inspect + 'static {
 
     /// Carries out what [`Next::Dialogue`] was said for; the session knows what that was.
     fn dialogue(&mut self) -> impl Future<Output = Next>;
+
+    /// It has said [`Next::End`].
+    fn on_end(&self) {}
 }
 
 /// How a session goes on.
@@ -124,7 +127,7 @@ pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>) {
                 session.needs().entry.view.before_dialogue.set(summary);
                 Box::pin(session.dialogue()).await
             }
-            Next::End => return,
+            Next::End => return session.borrow().on_end(),
         };
     }
 }
@@ -152,7 +155,11 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
         reads_ahead,
         may_drain,
     } = needs;
-    let mut has_sent = flush(client, cx);
+    let mut has_sent = false;
+    if client.unsent() > 0 {
+        has_sent = flush(client, cx);
+        entry.log.note_client(!has_sent);
+    }
     let mut is_server_slow = false;
     if let Some((server, kept)) = server {
         has_sent |= flush(server.link(), cx);

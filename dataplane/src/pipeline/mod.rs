@@ -51,6 +51,8 @@ pub(crate) struct Plan<L> {
     pub(crate) rewritten: Option<Vec<u8>>,
     /// The flag at which the rules start for the session's next statement, if this one runs.
     pub(crate) next_flag: u32,
+    /// `log` of the rules.
+    pub(crate) log: Option<bool>,
 }
 
 /// What the session has to do.
@@ -200,11 +202,15 @@ pub(crate) fn plan<S: SessionFacts>(
         return Plan::unruled(facts, Action::Local(local), session.flag());
     }
     if session.is_private() {
-        let action = private::plan(context, config, session, sql, &facts);
-        return Plan::unruled(facts, action, 0);
+        let (action, log) = private::plan(context, config, session, sql, &facts);
+        return Plan {
+            log,
+            ..Plan::unruled(facts, action, 0)
+        };
     }
     let mut rules = rules::apply(context, side, session, sql, &facts);
     let next_flag = rules::follow_actions(&mut rules);
+    let log = rules.log();
     let mut rewritten = None;
     if rules.rewritten.is_some()
         && let Some((text, sent)) = rewrite::apply(context, side, session, is_prepared, &mut rules)
@@ -224,6 +230,7 @@ pub(crate) fn plan<S: SessionFacts>(
         facts,
         rewritten,
         next_flag,
+        log,
     }
 }
 
@@ -235,6 +242,7 @@ impl<L> Plan<L> {
             action,
             rewritten: None,
             next_flag,
+            log: None,
         }
     }
 }

@@ -11,6 +11,7 @@ use super::{Action, Context, Run, SessionFacts, rules};
 use crate::config::{GuardMode, Protocol, RuntimeConfig};
 use crate::rules::RuleOutcome;
 
+/// Returns `log` of the rules, too.
 #[cold]
 pub(super) fn plan<S: SessionFacts>(
     context: &impl Context,
@@ -18,14 +19,25 @@ pub(super) fn plan<S: SessionFacts>(
     session: &S,
     sql: &[u8],
     facts: &Rc<KnownStatement>,
-) -> Action<S::Local> {
+) -> (Action<S::Local>, Option<bool>) {
     let protocol = session.protocol();
     // MySQL's servers refuse them, because the session lacks the capability.
     if protocol == Protocol::Pgsql && facts.statements > 1 {
         let text = "an MCP target takes one statement at a time";
-        return Action::Refuse(RouteError::Rule(Arc::from(text)));
+        return (Action::Refuse(RouteError::Rule(Arc::from(text))), None);
     }
     let of_rules = rules::apply(context, config.side(protocol), session, sql, facts);
+    let log = of_rules.log();
+    (decide(config, session, sql, facts, of_rules), log)
+}
+
+fn decide<S: SessionFacts>(
+    config: &RuntimeConfig,
+    session: &S,
+    sql: &[u8],
+    facts: &KnownStatement,
+    of_rules: RuleOutcome,
+) -> Action<S::Local> {
     if let Some(text) = of_rules.error_msg {
         return Action::Refuse(RouteError::Rule(text));
     }

@@ -5,6 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorumsql_io::ticker::micros;
+
+use super::choice::{Contender, ServerChoice};
 use super::connection::{PooledConnection, ServerConnection};
 use super::error::{AcquireError, ConnectError, Fault};
 use super::failover::Avoid;
@@ -15,6 +18,7 @@ use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
 use super::{Dialect, Pool};
 use crate::config::{HostgroupId, Server, ServerStatus};
+use crate::logs::{Phase, SessionLog};
 
 /// Who wants a connection, and of what kind.
 pub struct ConnectionRequest<'a, D: Dialect> {
@@ -30,6 +34,8 @@ pub struct ConnectionRequest<'a, D: Dialect> {
     pub avoid: Option<Avoid>,
     /// The server must have what its writer had committed at this time; 0 = any will do.
     pub since: u64,
+    /// Where the wait is divided into queueing and connecting, for the slow log.
+    pub log: Option<&'a SessionLog>,
 }
 
 /// Most ticks between two attempts at a server that is coming up or full (one second); the first waits for one, each for one more than the last.
@@ -145,7 +151,9 @@ impl<D: Dialect> Pool<D> {
     ) -> Result<Box<ServerConnection<D>>, AcquireError> {
         let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
         let mut avoided = Vec::from_iter(request.avoid);
+        let enter = |phase| request.log.inspect(|log| log.enter(phase));
         loop {
+            enter(Phase::Queue);
             let config = self.worker.config();
             let side = config.side(D::PROTOCOL);
             match next
@@ -158,6 +166,7 @@ impl<D: Dialect> Pool<D> {
                     let is_warming = server.attributes.warming && avoided.is_empty();
                     let mut pause = 1;
                     if row.health.may_dial(Instant::now()) && self.passes_throttle(&server, cause) {
+                        enter(Phase::Connect);
                         let error = tokio::select! {
                             biased;
                             () = self.out_of_service(&row) => continue,
@@ -225,7 +234,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Chooses a server by weight and takes what it has; servers at their limit leave the choice to the others. Those that are `avoided`
+    /// Chooses a server and takes what it has; servers at their limit leave the choice to the others. Those that are `avoided`
     /// come last, and not before their time.
     fn offer(
         &self,
@@ -253,6 +262,9 @@ impl<D: Dialect> Pool<D> {
         {
             return Offer::Connection(own);
         }
+        let choice = candidates
+            .get(1)
+            .and_then(|second| second.server.attributes.choice.as_deref());
         let mut full: Vec<usize> = Vec::new();
         loop {
             let weight = |index: usize| {
@@ -273,8 +285,13 @@ impl<D: Dialect> Pool<D> {
             } else {
                 0
             };
-            let picked = pick(candidates.len(), others, random)
-                .or_else(|| pick(candidates.len(), weight, random));
+            let picked = match choice {
+                None => pick(candidates.len(), others, random)
+                    .or_else(|| pick(candidates.len(), weight, random)),
+                Some(choice) => self
+                    .choose(choice, candidates, &others, random)
+                    .or_else(|| self.choose(choice, candidates, &weight, random)),
+            };
             let Some(index) = picked else { break };
             // Only the first attempt of a statement warms the pool: if that fails, an idle connection will do.
             if candidates[index].server.attributes.warming
@@ -301,6 +318,30 @@ impl<D: Dialect> Pool<D> {
             .iter()
             .find(|candidate| is_open(candidate))
             .map_or(Offer::Nothing, |candidate| self.take(candidate, request))
+    }
+
+    /// Chooses among the candidates whose `weight` is not 0, as their hostgroup asks.
+    #[inline(never)]
+    fn choose(
+        &self,
+        choice: &ServerChoice,
+        candidates: &[Candidate],
+        weight: &dyn Fn(usize) -> u32,
+        random: u64,
+    ) -> Option<usize> {
+        let (now, zone) = (micros(), self.worker.rows.zone.get().map(String::as_str));
+        let contender = |(index, Candidate { server, row, .. }): (usize, &Candidate)| {
+            Some(Contender {
+                index,
+                weight: Some(weight(index)).filter(|weight| *weight > 0)?,
+                back_for: row.health.back_for(now),
+                is_near: zone.is_some() && choice.zone_of(&server.address) == zone,
+                busy: u64::from(row.slots.held()).saturating_sub(row.idle_connections()),
+                latency_us: server.latency_us,
+            })
+        };
+        let contenders = candidates.iter().enumerate().filter_map(contender);
+        choice.choose(contenders.collect(), random)
     }
 
     /// `connection_warming`: a slot, while this worker has fewer connections to the candidate than may be idle.

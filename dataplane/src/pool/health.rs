@@ -1,10 +1,11 @@
 //! A server that fails to connect too often within a second is dialled less and less often, and shunned if its hostgroup has another
 //! one.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_io::ticker::micros;
 
 use crate::config::Variables;
 
@@ -17,6 +18,8 @@ const LONGEST_BACKOFF: Duration = Duration::from_millis(900);
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     shunned: AtomicBool,
+    /// When the server last came into use, of [`micros`].
+    returned: AtomicU64,
     failures: Mutex<Failures>,
 }
 
@@ -93,7 +96,19 @@ impl Health {
 
     fn take_back(&self, failures: &mut Failures) {
         (failures.backoff, failures.next_attempt) = (Duration::ZERO, None);
-        self.shunned.store(false, Ordering::Relaxed);
+        if self.shunned.swap(false, Ordering::Relaxed) {
+            self.note_return();
+        }
+    }
+
+    /// The server comes into use: its slow start begins.
+    pub(super) fn note_return(&self) {
+        self.returned.store(micros(), Ordering::Relaxed);
+    }
+
+    /// The time from its last return until `now`, of [`micros`].
+    pub(super) fn back_for(&self, now: u64) -> Duration {
+        Duration::from_micros(now.saturating_sub(self.returned.load(Ordering::Relaxed)))
     }
 
     /// Remembers why an attempt failed.

@@ -11,7 +11,7 @@
 //!
 //! // per statement that has no pinned connection:
 //! let config = ctx.config();
-//! let acquire = pool.acquire(&config, ConnectionRequest { holder: session.holder(), key: &key, login: &login, hostgroup, avoid: None, since: 0 });
+//! let acquire = pool.acquire(&config, ConnectionRequest { holder: session.holder(), key: &key, login: &login, hostgroup, avoid: None, since: 0, log: None });
 //! let mut server = session.watch(&mut link, pin!(acquire)).await??;  // dropping the future gives its place up
 //! server.link().send(command).await?;                // derefs to D::Backend
 //! let answer = session.watch(&mut link, server.link().recv()).await??;
@@ -24,6 +24,7 @@
 //! connection changes its hostgroup. At a server's limit, connections go from worker to worker (`queue.rs`, `wait.rs`).
 
 mod acquire;
+pub(crate) mod choice;
 mod connection;
 mod error;
 mod failover;

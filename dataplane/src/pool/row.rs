@@ -198,6 +198,7 @@ impl ServerRow {
         if is_opened {
             // The monitor or an operator knows better than failures of the past.
             self.health.on_answer(Instant::now());
+            self.health.note_return();
         }
         is_opened
     }

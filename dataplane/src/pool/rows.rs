@@ -1,8 +1,8 @@
 //! All rows of a process: how they follow placements and time, and what they tell the rest of the node.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -51,6 +51,8 @@ pub struct ServerRows {
     /// By protocol: how often an operator has retired all connections.
     epochs: [AtomicU64; 2],
     pub(super) throttle: Mutex<Throttle>,
+    /// `[node] zone`.
+    pub(crate) zone: OnceLock<String>,
     pub(crate) fences: Arc<ArcSwap<Vec<Fence>>>,
     /// The alert that leaves a domain's writer hostgroup without a server.
     pub(crate) holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
@@ -67,6 +69,7 @@ impl ServerRows {
             drained: AtomicU64::new(0),
             epochs: Default::default(),
             throttle: Mutex::default(),
+            zone: OnceLock::new(),
             fences: Arc::default(),
             holds: Mutex::default(),
             suspects: broadcast::Sender::new(SUSPECTS),

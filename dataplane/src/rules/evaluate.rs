@@ -82,6 +82,11 @@ pub(super) enum Next {
 }
 
 impl RuleOutcome {
+    /// `log`.
+    pub(crate) fn log(&self) -> Option<bool> {
+        self.actions.as_ref()?.log
+    }
+
     /// The rules answer the statement themselves.
     pub(crate) fn is_answer(&self) -> bool {
         self.ok_msg.is_some() || self.error_msg.is_some()

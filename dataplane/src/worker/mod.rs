@@ -36,6 +36,7 @@ pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
 use crate::config::{HostgroupId, Protocol};
 use crate::intern::Interner;
+use crate::logs::LogBuffers;
 use crate::origin::Origin;
 use crate::pipeline::hints::IgnoredKeys;
 use crate::pipeline::scan::{KnownStatement, StatementCache};
@@ -60,6 +61,7 @@ pub struct WorkerContext {
     statements: [RefCell<StatementCache>; 2],
     rules: [RefCell<RuleCache>; 2],
     digests: [RefCell<Digests>; 2],
+    log_buffers: [RefCell<LogBuffers>; 2],
     origins: RefCell<Interner<Origin>>,
     /// Digests of which the log has what the routing guard has done: each worker tells it once.
     told_guarded: RefCell<HashSet<u64>>,
@@ -98,6 +100,7 @@ impl WorkerContext {
                 .map(|protocol| RefCell::new(StatementCache::new(protocol))),
             rules: Default::default(),
             digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
+            log_buffers: Default::default(),
             origins: RefCell::default(),
             told_guarded: RefCell::default(),
             ignored_hints: RefCell::default(),
@@ -157,6 +160,11 @@ impl WorkerContext {
     /// One protocol's statements by digest.
     pub(crate) fn digests(&self, protocol: Protocol) -> &RefCell<Digests> {
         &self.digests[protocol.index()]
+    }
+
+    /// One protocol's records that the logs' writers do not have yet.
+    pub(crate) fn log_buffers(&self, protocol: Protocol) -> &RefCell<LogBuffers> {
+        &self.log_buffers[protocol.index()]
     }
 
     /// The origin of what `user` asks by `link` in `schema` (PostgreSQL: database).

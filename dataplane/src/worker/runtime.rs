@@ -24,6 +24,7 @@ use crate::client_limits::ClientLimits;
 use crate::config::{Protocol, RuntimeState};
 use crate::consistency::{Domains, Refusals};
 use crate::logins::{Hashing, Logins};
+use crate::logs::Logs;
 use crate::notifiers::Notifiers;
 use crate::pipeline::hints::IgnoredKeys;
 use crate::pool::ServerRows;
@@ -65,6 +66,7 @@ pub(crate) struct SharedState {
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
     pub(crate) targets: Targets,
+    pub(crate) logs: Logs,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
     pub(crate) notifiers: Arc<Notifiers>,
@@ -167,6 +169,7 @@ impl SharedState {
             limits: ClientLimits::default(),
             logins: Arc::default(),
             targets: Targets::default(),
+            logs: Logs::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
             notifiers: Arc::default(),
@@ -264,7 +267,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                     // In a task, so that a panic ends the work and not the worker.
                     driver::spawn(async move { work(&ctx) });
                 }
-                None | Some(Message::Stop) => return,
+                None | Some(Message::Stop) => return ctx.flush_logs(u64::MAX),
             },
             // Counted by the clock that wakes: by any other, a tick may look like the one before it, and deadlines come early.
             passed = driver::next_tick() => ctx.on_tick(ctx.ticker().now() + passed),
@@ -300,6 +303,7 @@ impl WorkerContext {
     pub(crate) fn on_tick(&self, tick: u64) {
         self.ticker().advance_to(tick);
         self.keep_up();
+        self.flush_logs(tick);
         if let Some(spread) = self.shared.drain() {
             let since = self.draining_since.get().unwrap_or(tick);
             self.draining_since.set(Some(since));

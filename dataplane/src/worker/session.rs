@@ -15,6 +15,7 @@ use super::inspect::SessionView;
 use super::runtime::SessionPlace;
 use super::sessions::Sessions;
 use crate::config::Protocol;
+use crate::logs::SessionLog;
 use crate::origin::Origin;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::AcquireError;
@@ -90,6 +91,7 @@ pub struct SessionEntry {
     /// For process lists: the tick since which it runs a statement or is idle, and that statement (MySQL).
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
     pub(crate) view: SessionView,
+    pub(crate) log: SessionLog,
     /// Ends its statement for whoever has it (PostgreSQL).
     pub(crate) cancel_key: Cell<Option<[u8; 4]>>,
     /// It has come through a private listener.
@@ -108,6 +110,7 @@ impl SessionEntry {
             origin: RefCell::default(),
             activity: RefCell::new((ticker.now(), None)),
             view: SessionView::default(),
+            log: SessionLog::new(),
             cancel_key: Cell::new(None),
             is_private: Cell::new(false),
         }

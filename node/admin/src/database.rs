@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::FALLBACK_VERSION;
+use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::command::random_id;
 use quorumsql_runtime::validate_variables::credentials;
 use quorumsql_sql::{Account, Database, Face, Login, Parameters, SqlError};
@@ -107,6 +108,7 @@ impl Database for AdminDatabase {
     }
 
     fn refused(&self, login: &Login, message: &str) {
+        log_login(&self.context, login, Some(message));
         self.context.audit.record(
             AuditEvent::LoginRefused,
             &self.context.origin(login),
@@ -125,6 +127,7 @@ impl Database for AdminDatabase {
         self.context
             .audit
             .record(AuditEvent::Login, &self.context.origin(&login), "", "");
+        log_login(&self.context, &login, None);
         Ok(AdminSession::new(
             Arc::clone(&self.context),
             login,
@@ -132,6 +135,18 @@ impl Database for AdminDatabase {
             random_id().map_err(handler_error)?,
         ))
     }
+}
+
+/// Adds a login to the client audit log of its protocol.
+fn log_login(context: &Context, login: &Login, refusal: Option<&str>) {
+    let protocol = match login.face {
+        Face::Mysql => Protocol::Mysql,
+        Face::Pgsql => Protocol::Pgsql,
+    };
+    let (who, client) = ((login.connection_id, &*login.user), login.peer.to_string());
+    context
+        .dataplane
+        .audit_admin_login(protocol, who, client, refusal);
 }
 
 /// The lists in force, admin first; the monitor's user may read statistics.

@@ -15,8 +15,15 @@ use quorumsql_wire::sql::{
 };
 use serde::de::DeserializeOwned;
 
+use super::choice;
 use super::rows::{Row, each};
 use super::variables::Prefixed;
+
+const SETTINGS: &str = "hostgroup_settings";
+const DEFAULTS: &str = "servers_defaults";
+const OBJECT: &str = "must be a JSON object";
+
+type JsonObject = BTreeMap<String, serde_json::Value>;
 
 /// The rows of one table.
 pub(super) type AttributeRows = BTreeMap<HostgroupId, AttributeRow>;
@@ -61,15 +68,23 @@ pub(super) fn parse(
             ("default_query_timeout", 1_000..=1_728_000_000),
             ("handle_warnings", 0..=1),
             ("monitor_slave_lag_when_null", 0..=604_800),
+            ("slow_start_ms", 0..=3_600_000),
+            ("latency_window_us", 0..=10_000_000),
         ];
-        let [timeout, handle_warnings, lag_when_null] =
-            numbers(&row, "hostgroup_settings", keys, warnings)?;
+        let mut settings = json(&row, SETTINGS, OBJECT)?;
+        let [timeout, handle_warnings, lag_when_null, times @ ..] =
+            numbers(&row, SETTINGS, &mut settings, keys)?;
+        let choice =
+            choice::parse(&mut settings, times).map_err(|why| row.error(SETTINGS, &why))?;
+        warnings.extend(unknown_keys(&row, SETTINGS, &settings));
         let keys = [
             ("weight", 0..=10_000_000),
             ("max_connections", 0..=u32::MAX),
             ("use_ssl", 0..=1),
         ];
-        let [weight, max_connections, use_ssl] = numbers(&row, "servers_defaults", keys, warnings)?;
+        let mut defaults = json(&row, DEFAULTS, OBJECT)?;
+        let [weight, max_connections, use_ssl] = numbers(&row, DEFAULTS, &mut defaults, keys)?;
+        warnings.extend(unknown_keys(&row, DEFAULTS, &defaults));
         let attributes = AttributeRow {
             max_online_servers: row.number("max_num_online_servers")?,
             lag_when_null,
@@ -88,6 +103,7 @@ pub(super) fn parse(
                 warming: row.flag("connection_warming")?,
                 connections_per_second: row.number("throttle_connections_per_sec")?,
                 query_timeout: timeout.map(|millis| Duration::from_millis(millis.into())),
+                choice,
                 ..HostgroupAttributes::default()
             },
         };
@@ -130,7 +146,7 @@ pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Proto
             handle_warnings: row
                 .handle_warnings
                 .map_or(others.handle_warnings, |on| on == 1),
-            ..row.plain
+            ..row.plain.clone()
         }
     };
     Hostgroups {
@@ -226,15 +242,13 @@ fn ignored(
     Ok(ignored)
 }
 
-/// The values of these keys in a JSON object.
+/// Takes the values of these keys out of the JSON object of a column.
 fn numbers<const N: usize>(
     row: &Row<'_>,
     column: &str,
+    object: &mut JsonObject,
     keys: [(&str, RangeInclusive<u32>); N],
-    warnings: &mut Vec<String>,
 ) -> Result<[Option<u32>; N], String> {
-    let mut object: BTreeMap<String, serde_json::Value> =
-        json(row, column, "must be a JSON object")?;
     let mut numbers = [None; N];
     for ((key, range), number) in keys.into_iter().zip(&mut numbers) {
         let Some(value) = object.remove(key) else {
@@ -255,12 +269,12 @@ fn numbers<const N: usize>(
             ));
         }
     }
-    warnings.extend(
-        object
-            .keys()
-            .map(|key| row.error(column, &format!("key {key} is unknown and has no effect"))),
-    );
     Ok(numbers)
+}
+
+fn unknown_keys(row: &Row<'_>, column: &str, left: &JsonObject) -> Vec<String> {
+    let warning = |key| row.error(column, &format!("key {key} is unknown and has no effect"));
+    left.keys().map(warning).collect()
 }
 
 fn json<T: DeserializeOwned + Default>(

@@ -13,8 +13,10 @@
 
 mod attributes;
 mod build;
+mod choice;
 mod domains;
 mod jobs;
+mod logs;
 pub mod mcp;
 mod narrowing;
 mod overrides;
@@ -33,6 +35,7 @@ mod variables;
 mod warnings;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -346,6 +349,11 @@ impl Runtime {
     pub fn load_warnings(&self, modules: &[String]) -> Vec<String> {
         let effective = self.effective();
         warnings::after_load(&effective.committed, &effective.states, modules)
+    }
+
+    /// The same of the names of logs, whose files this node makes in `directory`.
+    pub fn log_warnings(&self, modules: &[String], directory: &Path) -> Vec<String> {
+        logs::warnings(&self.effective().committed.variables, modules, directory)
     }
 
     /// Why this node should not get traffic yet; `None` = it should.

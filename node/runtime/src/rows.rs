@@ -135,7 +135,7 @@ pub(crate) fn rules(
             if row.has(column)
                 && row
                     .optional_text(column)?
-                    .is_some_and(|text| crate::unbuilt::asks_for_action(column, &text))
+                    .is_some_and(|text| !text.is_empty())
             {
                 warnings.push(row.error(column, "is stored and has no effect in this version"));
             }

@@ -43,13 +43,7 @@ const COLUMNS: [(&str, &str); 4] = [
 const ISOLATION: &str = "default-transaction_isolation";
 
 /// Columns of `*_query_rules` that are kept but do nothing yet.
-pub(crate) const RULE_COLUMNS: [&str; 3] = ["mirror_flagOUT", "mirror_hostgroup", "log"];
-
-/// Whether `value` in one of [`RULE_COLUMNS`] asks for something, rather than turning it off.
-pub(crate) fn asks_for_action(column: &str, value: &str) -> bool {
-    let zero_is_off = column == "log";
-    !(value.is_empty() || (zero_is_off && value == "0"))
-}
+pub(crate) const RULE_COLUMNS: [&str; 2] = ["mirror_flagOUT", "mirror_hostgroup"];
 
 /// How LOAD treats the rows of a table whose feature is not built. The text says what is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

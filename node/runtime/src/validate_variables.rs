@@ -50,6 +50,9 @@ pub fn global_variables(table: &TableRows) -> Result<(), String> {
         ));
     }
     crate::mcp::check_variables(value).map_err(|(name, why)| refusal(name, &why))?;
+    if let Some((name, why)) = super::logs::refusal(value) {
+        return Err(refusal(&name, &why));
+    }
     let admin = value("admin-admin_credentials");
     for (name, list) in [
         ("admin-admin_credentials", admin),

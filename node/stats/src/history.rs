@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
+use crate::events::LITERAL_COLUMNS;
+
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 
@@ -194,6 +196,30 @@ impl HistoryBatch<'_> {
         ))
     }
 
+    /// Adds rows of `*_query_events`, and deletes the oldest beyond either limit.
+    pub(super) fn events(
+        &self,
+        table: &str,
+        rows: impl Iterator<Item = Vec<Value>>,
+        max_rows: usize,
+        max_bytes: usize,
+    ) -> rusqlite::Result<()> {
+        let mut rows = rows.peekable();
+        let marks = vec!["?"; rows.peek().map_or(0, Vec::len)].join(", ");
+        let mut insert = self
+            .file
+            .prepare(&format!("INSERT INTO {table} VALUES ({marks})"))?;
+        rows.try_for_each(|row| insert.execute(params_from_iter(row)).map(drop))?;
+        let lengths = LITERAL_COLUMNS.map(|column| format!("ifnull(octet_length({column}), 0)"));
+        self.file.execute_batch(&format!(
+            "DELETE FROM {table} WHERE id <= (SELECT max(id) FROM (
+                SELECT id, row_number() OVER newer AS place, sum({}) OVER newer AS bytes
+                FROM {table} WINDOW newer AS (ORDER BY id DESC)
+            ) WHERE place > {max_rows} OR bytes > {max_bytes})",
+            lengths.join(" + ")
+        ))
+    }
+
     /// Adds samples, which are kept for a week.
     pub(super) fn samples(&self, table: &str, rows: &[Vec<Value>]) -> rusqlite::Result<()> {
         self.expire(table, 7 * DAY)?;
@@ -255,6 +281,8 @@ impl HistoryBatch<'_> {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_dataplane::logs::QueryEvent;
+
     use super::*;
 
     fn history() -> (tempfile::TempDir, HistoryFile) {
@@ -334,6 +362,30 @@ mod tests {
         );
         assert_eq!(history.move_into(table, 2, 10, || vec![digest(8)]), Ok(2));
         assert_eq!(listed(&history, "count_star", table), "7,8");
+    }
+
+    #[test]
+    fn events_are_bounded_in_number_and_in_bytes() {
+        let (_directory, history) = history();
+        let table = "history_pgsql_query_events";
+        let add = |lengths: &[usize]| {
+            let rows = lengths.iter().map(|length| {
+                let text = vec![b'x'; *length];
+                crate::tables::event_row(
+                    None,
+                    &QueryEvent {
+                        text,
+                        ..QueryEvent::default()
+                    },
+                )
+            });
+            history
+                .write(0, |batch| batch.events(table, rows, 3, 100))
+                .unwrap();
+            listed(&history, "id", table)
+        };
+        assert_eq!(add(&[10, 10, 10, 10]), "2,3,4");
+        assert_eq!(add(&[85]), "4,5");
     }
 
     #[test]

@@ -10,6 +10,7 @@
 
 pub mod audit;
 pub mod checksums;
+pub mod events;
 pub mod figures;
 pub mod history;
 mod masking;
@@ -51,6 +52,8 @@ pub struct Statistics {
     control: Handle,
     /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
     pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
+    /// By protocol.
+    events: [events::DumpedEvents; 2],
     /// `stats.db`, with the tables of `stats_history`.
     pub history: HistoryFile,
     /// Writes core dumps and memory profiles.
@@ -81,6 +84,7 @@ impl Statistics {
             life,
             control,
             pools_at_reset: Default::default(),
+            events: Default::default(),
             history,
             dumps: Dumps::new(data_dir),
             audit: Audit::default(),

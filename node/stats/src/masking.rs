@@ -1,7 +1,8 @@
-//! Hides clients' values in the servers' error texts from stats accounts.
+//! Hides clients' values, in events and in the servers' error texts, from stats accounts.
 
 use rusqlite::types::Value;
 
+use crate::events::{LITERAL_COLUMNS, has_literals};
 use crate::tables::StatsTable;
 
 /// The quotation marks of the servers' translations.
@@ -19,6 +20,13 @@ impl StatsTable {
                 .position(|one| one.starts_with("args "));
             let arguments = rows.iter_mut().filter_map(|row| row.get_mut(at?));
             arguments.for_each(|value| *value = Value::Text(String::new()));
+        }
+        if has_literals(&self.name) {
+            for (at, column) in self.columns.split(" , ").enumerate() {
+                if LITERAL_COLUMNS.contains(&column.split(' ').next().unwrap_or_default()) {
+                    rows.iter_mut().for_each(|row| row[at] = Value::Null);
+                }
+            }
         }
         if !self.name.trim_end_matches("_reset").ends_with("sql_errors") {
             return;

@@ -8,6 +8,7 @@ use quorumsql_runtime::Runtime;
 use rusqlite::types::Value;
 use tokio::time::MissedTickBehavior;
 
+use super::events::DumpTarget;
 use super::figures::Figure;
 use super::history::HistoryBatch;
 use super::spelling::spell;
@@ -20,7 +21,7 @@ const MAX_DIGESTS: u32 = 50_000;
 type Sampling = fn(&Statistics) -> rusqlite::Result<()>;
 
 /// By the variable that has its interval in seconds; 0 = never.
-const SAMPLINGS: [(&str, Sampling); 6] = [
+const SAMPLINGS: [(&str, Sampling); 8] = [
     ("admin-stats_mysql_connections", |of| {
         of.history.write(now(), |batch| connections(of, batch))
     }),
@@ -29,6 +30,14 @@ const SAMPLINGS: [(&str, Sampling); 6] = [
         save_digests(of, Protocol::Mysql).map(drop)
     }),
     ("admin-stats_mysql_query_cache", query_cache),
+    ("mysql-eventslog_sync_buffer_to_disk", |of| {
+        of.dump_events(Protocol::Mysql, DumpTarget::Disk, 0)
+            .map(drop)
+    }),
+    ("pgsql-eventslog_sync_buffer_to_disk", |of| {
+        of.dump_events(Protocol::Pgsql, DumpTarget::Disk, 0)
+            .map(drop)
+    }),
     ("admin-stats_system_cpu", cpu),
     ("admin-stats_system_memory", memory),
 ];

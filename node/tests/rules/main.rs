@@ -13,6 +13,9 @@ mod client;
 mod flags;
 mod hints;
 mod lab;
+mod logs;
+mod relay;
+mod replicas;
 mod rewrite;
 
 use lab::{Lab, Server};
@@ -38,6 +41,8 @@ async fn check_all(server: Server) {
     check!(flags);
     check!(hints);
     check!(cache);
+    check!(logs);
+    check!(replicas);
 }
 
 #[tokio::test]

@@ -118,6 +118,7 @@ impl Session {
             hostgroup: HostgroupId(1),
             avoid: None,
             since: 0,
+            log: None,
         };
         let Ok(acquired) = session
             .watch(link, pin!(pool.acquire(&config, request)))

@@ -96,11 +96,12 @@ impl MysqlSession {
         let stats = self.ctx.stats(Protocol::Mysql);
         stats.bytes_sent.add(result.bytes.len() as u64);
         self.state.note_counts(None, Some(result.rows));
+        let rows = RowCounts {
+            affected: 0,
+            sent: result.rows,
+        };
+        self.session.log.with(|trace| trace.stop(rows));
         if let Some(started) = unit.started {
-            let rows = RowCounts {
-                affected: 0,
-                sent: result.rows,
-            };
             let (config, origin) = (&unit.config, &self.state.origin);
             self.ctx.count(
                 config,

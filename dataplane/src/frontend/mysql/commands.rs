@@ -12,6 +12,7 @@ use super::run::ServerCommand;
 use super::{MysqlSession, Task};
 use crate::config::{MAX_PACKET, Protocol};
 use crate::frontend::drive::{BACKLOG, Next};
+use crate::logs::AuditEvent;
 use crate::pool::PooledConnection;
 use crate::pool::snapshot::Snapshot;
 
@@ -106,7 +107,10 @@ impl MysqlSession {
                 };
                 self.run_without_rules(request, ServerCommand::FieldList, facts)
             }
-            Command::Quit => self.end(),
+            Command::Quit => {
+                self.audit(AuditEvent::Quit);
+                self.end()
+            }
             // A client that holds a lock pings to keep it, and to learn of its loss.
             Command::Ping if self.state.affinity.hard() => {
                 let facts = StatementFacts {

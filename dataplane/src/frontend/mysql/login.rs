@@ -13,13 +13,14 @@ use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
 use super::greeting::{ServerProfile, profile};
 use super::packet::CommandReader;
-use super::proof::{AuthOccasion, LoginWire};
+use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::reply::send_packets;
 use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
 use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
+use crate::logs::AuditEvent;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
 use crate::session::DefaultHostgroup;
@@ -66,6 +67,7 @@ impl ClientLogin {
             link: &mut self.link,
             sequence: 0,
             ctx: &self.ctx,
+            attempt: Attempt::new(&self.session, AuditEvent::ConnectRefused),
         };
         wire.write(|out| greeting.encode(out));
         read_proxy_header(wire.link, &self.ctx, Protocol::Mysql).await?;
@@ -82,6 +84,7 @@ impl ClientLogin {
         let Ok(mut response) = HandshakeResponse::decode(&payload) else {
             return wire.refuse(error_code::HANDSHAKE, "Bad handshake");
         };
+        wire.attempt.asks_for(response.user, response.schema);
         response.capabilities = response.capabilities & profile.capabilities;
         if response.charset == 0 {
             response.charset = profile.collation;
@@ -131,6 +134,7 @@ impl ClientLogin {
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });
+        client.audit(AuditEvent::Connect);
         Some(client)
     }
 
@@ -146,7 +150,9 @@ impl ClientLogin {
             link: &mut self.link,
             sequence,
             ctx: &self.ctx,
+            attempt: Attempt::new(&self.session, AuditEvent::ConnectRefused),
         };
+        wire.attempt.asks_for(response.user, response.schema);
         let shared = self.ctx.shared();
         let id = String::from_utf8_lossy(response.user);
         let target = match shared.targets.get(Protocol::Mysql, &id) {
@@ -191,6 +197,7 @@ impl ClientLogin {
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });
+        client.audit(AuditEvent::Connect);
         Some(client)
     }
 

@@ -18,6 +18,7 @@ mod greeting;
 mod inspect;
 mod internal;
 mod kill;
+mod log;
 mod login;
 mod lost;
 mod packet;
@@ -240,6 +241,10 @@ impl Session for MysqlSession {
         };
         self.go_on(next)
     }
+
+    fn on_end(&self) {
+        self.log_close();
+    }
 }
 
 impl MysqlSession {
@@ -257,6 +262,9 @@ impl MysqlSession {
     /// Runs the commands that have come until one has to wait, or there is none.
     fn go_on(&mut self, mut next: Next) -> Next {
         while next == Next::Wait && self.is_idle() {
+            if self.session.log.is_tracing() {
+                self.session.log.rest();
+            }
             match self.next_command() {
                 Some(after) => next = after,
                 None => {

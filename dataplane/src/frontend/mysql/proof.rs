@@ -14,7 +14,9 @@ use super::reply::send_packets;
 use crate::client_limits::Permit;
 use crate::config::{Protocol, User};
 use crate::logins::{Account, REFUSAL_TICKS};
+use crate::logs::AuditEvent;
 use crate::worker::WorkerContext;
+use crate::worker::session::SessionEntry;
 
 /// Which of the two dialogues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +31,32 @@ pub(super) struct LoginWire<'a> {
     /// Sequence id of the next packet.
     pub(super) sequence: u8,
     pub(super) ctx: &'a WorkerContext,
+    pub(super) attempt: Attempt<'a>,
+}
+
+/// Who tries to get in, for the audit log.
+pub(super) struct Attempt<'a> {
+    session: &'a SessionEntry,
+    /// The event for a refusal.
+    refused: AuditEvent,
+    /// User and schema, once the client has named them.
+    names: [String; 2],
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(session: &'a SessionEntry, refused: AuditEvent) -> Self {
+        let names = Default::default();
+        Self {
+            session,
+            refused,
+            names,
+        }
+    }
+
+    pub(super) fn asks_for(&mut self, user: &[u8], schema: Option<&[u8]>) {
+        self.names = [user, schema.unwrap_or_default()]
+            .map(|name| String::from_utf8_lossy(name).into_owned());
+    }
 }
 
 impl LoginWire<'_> {
@@ -66,6 +94,13 @@ impl LoginWire<'_> {
             .logins
             .refusals
             .log(&self.link.peer_addr().host(), text);
+        let Attempt {
+            session,
+            refused,
+            names: [user, schema],
+        } = &self.attempt;
+        self.ctx
+            .audit_as(session, self.link, *refused, [user, schema], text);
         self.write(|out| ErrPacket::new(code, text).encode(out));
         None
     }

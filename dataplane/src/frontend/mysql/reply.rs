@@ -15,6 +15,7 @@ use super::show::tls_status;
 use super::{MysqlSession, Task};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
+use crate::stats::digests::RowCounts;
 
 /// Longest text that may begin with a KILL: what stands behind each KILL is read anew.
 const MAX_KILL_TEXT: usize = 16 << 10;
@@ -105,11 +106,13 @@ impl MysqlSession {
     ) -> Next {
         self.ctx.stats(Protocol::Mysql).own_errors.add(1);
         let err = ErrPacket::new(code, message);
+        self.log_error(|| Some(err.clone()));
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
     }
 
     /// A payload as it is (a server's ERR).
     pub(super) fn send_payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
+        self.log_error(|| ErrPacket::decode(payload).ok());
         self.send(sequence, |packets| packets.payload(payload))
     }
 
@@ -132,6 +135,11 @@ impl MysqlSession {
     ) -> Next {
         let (capabilities, status) = (self.capabilities, self.status());
         self.state.note_counts(None, Some(rows.len() as u64));
+        let counts = RowCounts {
+            affected: 0,
+            sent: rows.len() as u64,
+        };
+        self.session.log.with(|trace| trace.stop(counts));
         self.send(sequence, |packets| {
             write_columns(columns, capabilities, status, packets);
             for row in rows {

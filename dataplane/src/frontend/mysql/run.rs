@@ -23,6 +23,7 @@ use crate::cache::CachedRead;
 use crate::config::{HostgroupId, Protocol};
 use crate::consistency;
 use crate::frontend::drive::Next;
+use crate::logs;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
@@ -234,6 +235,7 @@ impl MysqlSession {
             hostgroup,
             avoid: None,
             since: 0,
+            log: None,
         }
     }
 
@@ -302,6 +304,7 @@ impl MysqlSession {
                     Err(reason) => return self.on_no_connection(unit, reason),
                 },
             };
+            self.session.log.enter(logs::Phase::Connect);
             if unit.read.writer == Some(server.hostgroup()) {
                 unit.move_to_writer(server.hostgroup());
             }
@@ -343,6 +346,7 @@ impl MysqlSession {
             hostgroup: unit.hostgroup,
             avoid: unit.avoid,
             since: unit.read.since,
+            log: Some(&self.session.log),
         };
         let (pool, config) = (&self.pool, &unit.config);
         let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == unit.hostgroup);
@@ -459,6 +463,7 @@ impl MysqlSession {
         if let Some(read) = &mut unit.cache {
             read.on_sent(&unit.config.mysql, server.hostgroup(), server.row());
         }
+        self.session.log.with(|trace| trace.sent_to(server.row()));
         let sequence = unit.request.sequence;
         let mut answer_sequence = unit.request.server_sequence;
         match &unit.command {

@@ -14,6 +14,7 @@ use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
 use crate::config::{ConnectionSetup, Protocol};
 use crate::frontend::drive::Next;
+use crate::logs::AuditEvent;
 use crate::pool::PooledConnection;
 use crate::session::mysql::affinity::{Failed, StatementTraits};
 use crate::session::mysql::statements::ClientStatement;
@@ -78,6 +79,7 @@ impl MysqlSession {
             ..
         } = &mut *running;
         let changed = server.state.on_answer(scanner.answer());
+        self.log_answer(scanner.answer());
         let must_ask = needs_status_query(&server.state, unit.traits, scanner.answer())
             || unit.has_open_settings() && scanner.answer().error.is_none();
         if must_ask && !matches!(unit.command, ServerCommand::Prepare { .. }) {
@@ -185,6 +187,7 @@ impl MysqlSession {
                 .ctx
                 .origin_in(&self.state.origin, &self.state.settings.schema);
             self.session.set_origin(&self.state.origin);
+            self.audit(AuditEvent::InitDb);
         }
         if self.may_have_unlocked(&running.unit) && running.server.state.kills.is_empty() {
             return self.begin(Task::AskForLocks(running.server));
@@ -194,6 +197,7 @@ impl MysqlSession {
 
     /// A command is over: its time is counted, and its long data are used up.
     pub(super) fn end_unit(&mut self, unit: &PendingCommand, rows: RowCounts) {
+        self.session.log.with(|trace| trace.stop(rows));
         if let ServerCommand::Execute { id, .. } = unit.command {
             self.state.long_data.forget(id);
         }

@@ -80,12 +80,16 @@ impl MysqlSession {
             action,
             rewritten,
             next_flag,
+            log,
         } = self.plan(&config, &request, &command, scanned);
         if let Some(sql) = rewritten {
             request.set_text(&sql);
         }
         if command.runs() {
             self.state.flag = next_flag;
+        }
+        if variables.logs.is_some() {
+            self.log_statement(variables, (&request, &command), &facts, log);
         }
         self.session
             .activity

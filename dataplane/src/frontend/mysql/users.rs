@@ -12,11 +12,12 @@ use quorumsql_wire::mysql::{Command, error_code};
 use super::MysqlSession;
 use super::login::{first_schema, pool_key};
 use super::packet::Request;
-use super::proof::{AuthOccasion, LoginWire};
+use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::statement::use_facts;
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, User};
 use crate::frontend::drive::Next;
+use crate::logs::AuditEvent;
 use crate::pipeline::rules::destination_for;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::AcquireError;
@@ -69,10 +70,12 @@ impl MysqlSession {
             link: &mut self.link,
             sequence,
             ctx: &self.ctx,
+            attempt: Attempt::new(&self.session, AuditEvent::ChangeUserRefused),
         };
         let Ok(change) = ChangeUser::decode(body, self.capabilities) else {
             return wire.refuse(error_code::HANDSHAKE, "Bad handshake");
         };
+        wire.attempt.asks_for(change.user, change.schema);
         let config = self.ctx.config();
         let name = String::from_utf8_lossy(change.user).into_owned();
         let account = config.account(Protocol::Mysql, &name, &self.ctx.shared().logins.secret);
@@ -118,10 +121,12 @@ impl MysqlSession {
         if !is_same && !schema.is_empty() {
             let asked = Box::pin(self.refusal_of_schema(&config));
             if let Ok(Some(refusal)) = self.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
+                self.audit(AuditEvent::ChangeUserRefused);
                 let _told = self.send_payload(sequence, &refusal);
                 return None;
             }
         }
+        self.audit(AuditEvent::ChangeUser);
         Some(self.send_ok(sequence, ""))
     }
 

@@ -22,6 +22,7 @@ use crate::frontend::drive::BACKLOG;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::StatementText;
+use crate::stats::digests::RowCounts;
 use crate::worker::session::Interruption;
 
 /// A unit that may be answered from the cache.
@@ -221,8 +222,13 @@ impl PgsqlSession {
             }
         }
         self.write_to_client(&result.bytes);
+        let rows = RowCounts {
+            affected: 0,
+            sent: result.rows,
+        };
+        self.guard.log.with(|trace| trace.answer(rows));
         if let Some(mut timer) = timer(config, &cached.facts) {
-            timer.rows.sent = result.rows;
+            timer.rows = rows;
             self.count(config, &timer);
         }
         MessageStep::Pass(Passing {

@@ -43,6 +43,7 @@ impl PgsqlIdentity {
             hostgroup: unit.hostgroup,
             avoid: unit.avoid,
             since: unit.read.since,
+            log: Some(&session.log),
         }
     }
 }

@@ -13,6 +13,7 @@ use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forwa
 use super::reply::{has_reserved_name, reserved_name_error, timer};
 use super::statement::{SentAs, run_or_error};
 use super::{Exchange, PgsqlSession, Portal};
+use crate::logs::EventKind;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
@@ -138,6 +139,7 @@ impl PgsqlSession {
         };
         self.expect(PendingResponse {
             on_success,
+            is_logged: self.log_sent(EventKind::Prepare),
             ..PendingResponse::new(Expects::Parse)
         });
         // What it means is to be known where it is executed later: the client asks for that, or we do. An unnamed one that is bound at once is not.
@@ -219,6 +221,7 @@ impl PgsqlSession {
         self.state
             .portals
             .retain(|portal| *portal.name != *bind.portal);
+        let logged = self.log_bind(bind);
         let (Some(text), Some(server)) = (text, &mut self.server) else {
             return;
         };
@@ -247,6 +250,7 @@ impl PgsqlSession {
             text,
             changes,
             multiplex: server.unit.multiplex,
+            logged,
         });
     }
 
@@ -255,6 +259,7 @@ impl PgsqlSession {
             text,
             changes,
             multiplex,
+            logged,
             ..
         }) = self
             .state
@@ -264,6 +269,7 @@ impl PgsqlSession {
         else {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
+        let is_logged = self.log_execute(logged.as_deref());
         let config = self.config();
         let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
         let timer = timer(&config, &text.scanned);
@@ -274,6 +280,7 @@ impl PgsqlSession {
         server.conn.due.push(PendingResponse {
             timer,
             on_success,
+            is_logged,
             ..PendingResponse::new(Expects::Execute)
         });
         server.conn.begin_write(text.scanned.class);

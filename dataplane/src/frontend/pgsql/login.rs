@@ -23,6 +23,7 @@ use crate::config::{Protocol, User, UserSharing};
 use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
+use crate::logs::AuditEvent;
 use crate::pool::KeyParts;
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
@@ -70,7 +71,8 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
     let address = link.peer_addr().host();
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
-        match dialogue(&mut link, &session, &ctx).await {
+        let mut names = <[String; 2]>::default();
+        match dialogue(&mut link, &session, &ctx, &mut names).await {
             Ok(identity) => return Some(identity),
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
@@ -80,12 +82,18 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
                 ctx.stats(Protocol::Pgsql)
                     .denied_password
                     .add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
+                let (event, names) = (
+                    AuditEvent::ConnectRefused,
+                    names.each_ref().map(String::as_str),
+                );
+                ctx.audit_as(&session, &link, event, names, &fields.message);
                 link.send_bytes(&fields.to_bytes());
             }
         }
         None
     };
     let identity = login_with_timeout(&ctx, &session, &address, login).await??;
+    ctx.audit(&session, &link, AuditEvent::Connect, "");
     let state = SessionState {
         settings: identity.start.clone(),
         told_name: identity
@@ -115,15 +123,18 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
     }))
 }
 
+/// `names` gets the user and the database that the client asks for.
 async fn dialogue(
     link: &mut Link,
     session: &SessionGuard,
     ctx: &Rc<WorkerContext>,
+    names: &mut [String; 2],
 ) -> Result<Option<PgsqlIdentity>, Refused> {
     let Some((packet, tls)) = first_packets(link, ctx).await? else {
         return Ok(None);
     };
     let mut parameters = packet.parameters().map_err(|error| error.error_fields())?;
+    *names = [parameters.user.clone(), parameters.database.clone()];
     let mut out = Vec::with_capacity(1024);
     let (minor, tell) = packet.negotiate(&parameters);
     if tell {

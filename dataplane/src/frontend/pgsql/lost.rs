@@ -103,6 +103,9 @@ impl PgsqlSession {
             ),
         };
         let fields = fields.detail(cause);
+        if unfinished.is_some() {
+            self.guard.log.with(|trace| trace.lose(&(&fields).into()));
+        }
         self.lost = in_transaction.then(|| LostTransaction {
             error: Box::new(fields.clone()),
             is_told: unfinished.is_some(),

@@ -74,6 +74,9 @@ impl PgsqlSession {
         self.keep_or_release();
         self.release_config();
         self.flush();
+        if self.guard.log.is_tracing() {
+            self.log_rest();
+        }
         let is_quiet =
             |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
         self.input.needed = match step {
@@ -342,6 +345,7 @@ impl PgsqlSession {
     /// that transaction.
     #[cold]
     pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> MessageStep {
+        self.log_refusal(fields, header);
         let ends_unit = matches!(header.tag, b'Q' | b'F');
         let must_fail = |server: &AttachedServer| {
             server.conn.due.awaits_sync()

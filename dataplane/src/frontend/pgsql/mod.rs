@@ -17,6 +17,7 @@ mod failover;
 
 mod inspect;
 mod kill;
+mod log;
 mod login;
 mod lost;
 mod messages;
@@ -55,6 +56,7 @@ use crate::backend::pgsql::{Login, Pgsql};
 use crate::client_limits::Permit;
 use crate::config::Protocol;
 use crate::consistency::LastWrite;
+use crate::logs::Statement;
 use crate::notifiers::ListenStart;
 use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
@@ -293,6 +295,8 @@ struct Portal {
     changes: Option<Vec<SessionChange>>,
     /// What a rule says of its statement.
     multiplex: Option<Multiplex>,
+    /// Its statement as the logs get it.
+    logged: Option<Box<Statement>>,
 }
 
 /// How a session ends.
@@ -392,6 +396,7 @@ impl PgsqlSession {
 
     #[cold]
     fn end(&mut self, end: End) -> Next {
+        self.log_close(&end);
         // Within a message it would be read as a part of that.
         let is_within = self
             .server

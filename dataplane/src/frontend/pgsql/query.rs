@@ -19,6 +19,7 @@ use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error, timer};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
+use crate::logs::EventKind;
 use crate::pipeline::{Action, Plan, Text, attempts};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
@@ -66,6 +67,7 @@ impl PgsqlSession {
         self.expect(PendingResponse {
             on_success,
             timer,
+            is_logged: self.log_sent(EventKind::Query),
             ..PendingResponse::new(Expects::Query)
         });
         let Some(sql) = rewritten else {
@@ -87,6 +89,7 @@ impl PgsqlSession {
             action,
             rewritten,
             next_flag,
+            ..
         } = self.plan(config, Text { sql, scanned: None }, SentAs::Query);
         self.state.flags.next = next_flag;
         let run = match action {

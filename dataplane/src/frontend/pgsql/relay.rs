@@ -10,6 +10,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
 use super::failover::ends_ack_wait;
+use super::log::log_failure;
 use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
 use super::{End, Exchange, PgsqlSession, Phase};
@@ -232,6 +233,9 @@ impl PgsqlSession {
         if is_refused && server.repeats_on(RepeatOn::Refusal) {
             return Err(ReadOnly.into());
         }
+        self.guard
+            .log
+            .with(|trace| log_failure(trace, server.conn.row(), &failed, &fields));
         if !matches!(failed.expects, Expects::Query | Expects::Sync)
             && !server.conn.due.has_client_sync()
         {

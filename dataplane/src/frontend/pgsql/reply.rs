@@ -196,6 +196,9 @@ impl PgsqlSession {
     /// Counts a statement that was answered here.
     #[cold]
     pub(super) fn count_answered(&self, config: &Snapshot, facts: &Rc<KnownStatement>) {
+        self.guard
+            .log
+            .with(|trace| trace.answer(RowCounts::default()));
         if let Some(timer) = timer(config, facts) {
             self.count(config, &timer);
         }

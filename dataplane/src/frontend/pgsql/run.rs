@@ -16,6 +16,7 @@ use super::repeat::RepeatOn;
 use super::terminated::Terminated;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
+use crate::logs;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::Avoid;
@@ -227,6 +228,7 @@ impl PgsqlSession {
     /// Gives the connection the session's settings, and the names of those that it has had.
     #[cold]
     fn align(&mut self) {
+        self.guard.log.enter(logs::Phase::Connect);
         let Some(server) = &mut self.server else {
             return;
         };

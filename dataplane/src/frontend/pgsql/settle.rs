@@ -93,6 +93,9 @@ impl PgsqlSession {
 
     /// A response is complete, and no error.
     pub(super) fn on_success(&mut self, done: PendingResponse) {
+        if done.is_logged {
+            self.guard.log.with(|trace| trace.finish());
+        }
         if let Some(timer) = &done.timer {
             self.count(&self.config(), timer);
         }
@@ -380,6 +383,9 @@ impl PgsqlSession {
             return;
         };
         let rows = rows_of(tag);
+        if head.is_logged {
+            self.guard.log.with(|trace| trace.add_rows(rows));
+        }
         if let Some(timer) = &mut head.timer {
             timer.rows.affected += rows.affected;
             timer.rows.sent += rows.sent;

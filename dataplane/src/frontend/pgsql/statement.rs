@@ -75,7 +75,12 @@ impl PgsqlSession {
             session: self,
             sent_as,
         };
+        let (sql, variables) = (text.sql, config.variables(Protocol::Pgsql));
         let plan = pipeline::plan(&*self.ctx, config, &sender, text);
+        if variables.logs.is_some() || self.guard.log.is_tracing() {
+            let sql = plan.rewritten.as_deref().unwrap_or(sql);
+            self.log_plan(variables, sent_as, (sql, &plan.facts), plan.log);
+        }
         if !matches!(plan.action, Action::Local(LocalAnswer::ReservedName)) {
             self.ctx.stats(Protocol::Pgsql).queries.add(1);
         }

@@ -66,6 +66,7 @@ pub(super) async fn welcome(
                 hostgroup,
                 avoid: None,
                 since: 0,
+                log: None,
             };
             let mut server = session
                 .watch(link, pin!(pool.acquire(&config, request)))

@@ -193,6 +193,7 @@ impl User {
             hostgroup: HostgroupId(hostgroup),
             avoid: None,
             since: 0,
+            log: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_sql::lexer::Token;
+use quorumsql_stats::events::DumpTarget;
 use quorumsql_stats::members::KillScope;
 
 use super::{Command, ShowCommand, refused};
@@ -17,6 +18,8 @@ pub(crate) enum StatsCommand {
     PurgeDigests(Protocol, u64),
     /// `SAVE MYSQL DIGEST TO DISK`.
     SaveDigests(Protocol),
+    /// `DUMP [PGSQL] EVENTSLOG FROM BUFFER TO MEMORY | DISK | BOTH`.
+    DumpEvents(Protocol, DumpTarget),
     /// `PROXYSQL FLUSH [MYSQL | PGSQL] POOL`.
     FlushPools(&'static [Protocol]),
     /// `PROXYSQL FLUSH [MYSQL | PGSQL] QUERY CACHE`.
@@ -25,7 +28,10 @@ pub(crate) enum StatsCommand {
 
 /// `verb` is the first word in upper case; `None` = it is none of these commands.
 pub(super) fn parse(verb: &str, found: &[Token<'_>]) -> Option<Command> {
-    if !matches!(verb, "KILL" | "TRUNCATE" | "PURGE" | "SAVE" | "SHOW") {
+    if !matches!(
+        verb,
+        "KILL" | "TRUNCATE" | "PURGE" | "SAVE" | "DUMP" | "SHOW"
+    ) {
         return None;
     }
     let words: Vec<_> = found[1..]
@@ -48,6 +54,8 @@ pub(super) fn parse(verb: &str, found: &[Token<'_>]) -> Option<Command> {
         ("SAVE", ["PGSQL", "DIGEST", "TO", "DISK"]) => {
             Command::Stats(StatsCommand::SaveDigests(Protocol::Pgsql))
         }
+        ("DUMP", ["PGSQL", rest @ ..]) => dump_events(Protocol::Pgsql, rest),
+        ("DUMP", ["MYSQL", rest @ ..] | rest) => dump_events(Protocol::Mysql, rest),
         ("SHOW", ["PROCESSLIST"]) => select(
             "SELECT SessionID, user, db, hostgroup, command, time_ms, substr(info, 1, 100) info FROM stats_mysql_processlist",
         ),
@@ -70,6 +78,16 @@ fn kill(words: &[&str]) -> Option<Command> {
         _ => return None,
     };
     Some(Command::Stats(StatsCommand::Kill(id.parse().ok()?, scope)))
+}
+
+fn dump_events(protocol: Protocol, words: &[&str]) -> Command {
+    let target = match words.strip_prefix(&["EVENTSLOG", "FROM", "BUFFER", "TO"]) {
+        Some(["MEMORY"]) => DumpTarget::Memory,
+        Some(["DISK"]) => DumpTarget::Disk,
+        Some(["BOTH"]) => DumpTarget::Both,
+        _ => return refused("expected DUMP [PGSQL] EVENTSLOG FROM BUFFER TO MEMORY | DISK | BOTH"),
+    };
+    Command::Stats(StatsCommand::DumpEvents(protocol, target))
 }
 
 fn forget_digests(verb: &str, words: &[&str]) -> Command {

@@ -121,20 +121,6 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
                 "the commands of ProxySQL's test builds are not available",
             ));
         }
-        ["DUMP", "PGSQL" | "MYSQL", rest @ ..] | ["DUMP", rest @ ..] => match rest {
-            [
-                "EVENTSLOG",
-                "FROM",
-                "BUFFER",
-                "TO",
-                "MEMORY" | "DISK" | "BOTH",
-            ] => ToolCommand::Needless("this version has no event log"),
-            _ => {
-                return Some(refused(
-                    "expected DUMP [PGSQL] EVENTSLOG FROM BUFFER TO MEMORY | DISK | BOTH",
-                ));
-            }
-        },
         _ => return None,
     };
     Some(Command::Tool(command))

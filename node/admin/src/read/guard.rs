@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorumsql_sql::engine::EngineError;
+use quorumsql_stats::events::{LITERAL_COLUMNS, has_literals};
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
@@ -12,10 +13,11 @@ use super::opened::opened_tables;
 const READ_ONLY: &str = "attempt to write a readonly database";
 
 /// The authoriser of one statement.
-#[derive(Default)]
 pub(super) struct ReadGuard {
     /// Stored tables that do not exist for the statement.
     pub(super) hidden: Arc<Vec<String>>,
+    /// The columns of `*_query_events` with clients' values read as NULL.
+    pub(super) hides_literals: bool,
 }
 
 /// Names that a statement touched, noted while it was prepared.
@@ -23,6 +25,7 @@ pub(super) struct ReadGuard {
 struct Noted {
     tables: Vec<String>,
     denied: Option<String>,
+    hides_literals: bool,
 }
 
 impl ReadGuard {
@@ -50,6 +53,19 @@ impl ReadGuard {
                 return Err(EngineError::Sql(format!("no such table: {table}")));
             }
         }
+        // The authoriser does not hear of the columns of these joins.
+        let is_join =
+            |word: &str| word.eq_ignore_ascii_case("USING") || word.eq_ignore_ascii_case("NATURAL");
+        if self.hides_literals
+            && let Some(table) = noted.tables.iter().find(|table| has_literals(table))
+            && sql
+                .split(|sign: char| !sign.is_ascii_alphabetic())
+                .any(is_join)
+        {
+            return Err(EngineError::Sql(format!(
+                "this session may join {table} by ON only, not by USING or NATURAL"
+            )));
+        }
         Ok(noted.tables)
     }
 
@@ -67,7 +83,10 @@ impl ReadGuard {
         connection: &mut Connection,
         work: impl FnOnce(&Connection) -> Result<T, EngineError>,
     ) -> Result<(T, Noted), EngineError> {
-        let noted = Arc::new(Mutex::new(Noted::default()));
+        let noted = Arc::new(Mutex::new(Noted {
+            hides_literals: self.hides_literals,
+            ..Noted::default()
+        }));
         let (hidden, shared) = (Arc::clone(&self.hidden), Arc::clone(&noted));
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             shared.lock().judge(&context, &hidden)
@@ -98,10 +117,18 @@ impl Noted {
                 false
             }
         };
-        if is_allowed {
-            Authorization::Allow
-        } else {
-            Authorization::Deny
+        match context.action {
+            _ if !is_allowed => Authorization::Deny,
+            AuthAction::Read {
+                table_name,
+                column_name,
+            } if self.hides_literals
+                && has_literals(table_name)
+                && LITERAL_COLUMNS.contains(&column_name) =>
+            {
+                Authorization::Ignore
+            }
+            _ => Authorization::Allow,
         }
     }
 

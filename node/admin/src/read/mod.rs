@@ -105,7 +105,7 @@ fn execute_here(
     query: &Query,
     prepared: &PreparedRead,
 ) -> Result<Shown, EngineError> {
-    let guard = prepared.guard(connection)?;
+    let guard = prepared.guard(connection, query.secrets)?;
     let filled = catalog_gaps::fill(connection, &guard, query.face, &prepared.sql);
     let sql = filled.as_ref().unwrap_or(&prepared.sql);
     let touched = guard.check(connection, sql)?;
@@ -143,7 +143,7 @@ pub(crate) fn describe_query(
     let prepared = PreparedRead::new(context, connection, query)?;
     match query.audience {
         Audience::Admin => {
-            let guard = prepared.guard(connection)?;
+            let guard = prepared.guard(connection, query.secrets)?;
             let filled = catalog_gaps::fill(connection, &guard, query.face, &prepared.sql);
             let sql = filled.as_ref().unwrap_or(&prepared.sql);
             guard.run(connection, |connection| {
@@ -197,7 +197,7 @@ impl PreparedRead {
     }
 
     /// For an admin account: it hides the stored tables under whose name nothing is visible in `main`.
-    fn guard(&self, connection: &Connection) -> Result<ReadGuard, EngineError> {
+    fn guard(&self, connection: &Connection, secrets: Secrets) -> Result<ReadGuard, EngineError> {
         let mut statement = connection.prepare("SELECT lower(name) FROM main.sqlite_master")?;
         let mut names = statement
             .query_map([], |row| row.get::<_, String>(0))?
@@ -208,6 +208,7 @@ impl PreparedRead {
         names.retain(|name| !stored(name) && !self.made.iter().any(|table| table.name == *name));
         Ok(ReadGuard {
             hidden: Arc::new(names),
+            hides_literals: secrets != Secrets::Shown,
         })
     }
 }

@@ -207,7 +207,11 @@ fn answer(
         history,
     }: Job,
 ) -> anyhow::Result<()> {
-    let (mut connection, guard) = (Connection::open_in_memory()?, ReadGuard::default());
+    let mut connection = Connection::open_in_memory()?;
+    let guard = ReadGuard {
+        hidden: Default::default(),
+        hides_literals: true,
+    };
     // Temporary files would have no limit, and may share a disk with the Raft log.
     connection.pragma_update(None, "temp_store", "MEMORY")?;
     let query = Query {

@@ -4,6 +4,7 @@ mod audit;
 mod change_set;
 mod describe;
 mod documents;
+mod events;
 mod files;
 mod mcp;
 mod node;
@@ -127,12 +128,10 @@ impl AdminSession {
             } if MONITOR.iter().any(|log| log.name == table) => Err(handler_error(format!(
                 "{table} is written by the monitor only; old rows expire after *-monitor_history"
             ))),
-            // ProxySQL empties a copy that the next SELECT fills again.
             Command::Write {
                 target: Some((_, table)),
             } if deletes_statistics(sql, &table) => {
-                self.warn("nothing to do: statistics are collected when they are read; TRUNCATE or a _reset table empties them");
-                Ok(done(Done::default()))
+                self.delete_statistics(&table, sql, params).await.map(done)
             }
             Command::Write { target } => self.write(sql, params, target.as_ref()).await,
             Command::Copy(copy) => self.copy(copy).await,

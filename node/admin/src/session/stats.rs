@@ -23,6 +23,9 @@ impl AdminSession {
                 self.flush_query_caches(protocols).await;
                 ("FLUSH", 0)
             }
+            StatsCommand::DumpEvents(protocol, target) => {
+                ("DUMP", self.dump_events(protocol, target).await?)
+            }
             StatsCommand::ClearDigests(protocol) => {
                 self.context.dataplane.digests(protocol, true).await;
                 ("TRUNCATE", 0)

@@ -152,14 +152,10 @@ SELECT * FROM stats_pgsql_prepared_statements_info
 SELECT * FROM stats_mysql_query_events
 ----
 [id | thread_id | username | schemaname | start_time | end_time | query_digest | query | server | client | event_type | hid | extra_info | affected_rows | last_insert_id | rows_sent | client_stmt_id | gtid | errno | error]
-…
-warning: stats_mysql_query_events is always empty: this version has no event log
 
 SELECT * FROM stats_pgsql_query_events
 ----
 [id | thread_id | username | schemaname | start_time | end_time | query_digest | query | server | client | event_type | hid | extra_info | affected_rows | last_insert_id | rows_sent | client_stmt_id | gtid | errno | error]
-…
-warning: stats_pgsql_query_events is always empty: this version has no event log
 
 SELECT * FROM stats_mysql_query_rules
 ----
@@ -274,6 +270,14 @@ mysql_killed_backend_queries | 0
 mysql_killed_backend_connections | 0
 MySQL_Thread_Workers | 1
 mysql_listener_paused | false
+Eventslog_written | 0
+Eventslog_dropped | 0
+Auditlog_written | 0
+Auditlog_dropped | 0
+Slowlog_written | 0
+Slowlog_dropped | 0
+Eventslog_buffer_events | 0
+Eventslog_buffer_overwritten | 0
 Backend_query_forwarded | 0
 Routing_guard_redirected | 0
 Reads_on_writer_session | 0
@@ -343,6 +347,14 @@ backend_offline_during_query | 0
 hostgroup_locked_queries | 0
 PgSQL_Thread_Workers | 1
 pgsql_listener_paused | false
+Eventslog_written | 0
+Eventslog_dropped | 0
+Auditlog_written | 0
+Auditlog_dropped | 0
+Slowlog_written | 0
+Slowlog_dropped | 0
+Eventslog_buffer_events | 0
+Eventslog_buffer_overwritten | 0
 Backend_query_forwarded | 0
 Routing_guard_redirected | 0
 Reads_on_writer_session | 0
@@ -561,12 +573,12 @@ warning: nothing to do: this version blocks no hosts for failed logins
 DUMP EVENTSLOG FROM BUFFER TO MEMORY
 ----
 ok 0
-warning: nothing to do: this version has no event log
+warning: no events are collected: mysql-eventslog_buffer_history_size is 0
 
 dump pgsql  eventslog from buffer to both
 ----
 ok 0
-warning: nothing to do: this version has no event log
+warning: no events are collected: pgsql-eventslog_buffer_history_size is 0
 
 DUMP EVENTSLOG
 ----

@@ -154,7 +154,7 @@ ok 0: revision …
 warning: mysql_users (ann): frontend is 0, so the row has no effect: servers get the password of the client's login
 warning: mysql_ldap_mapping is stored…
 
-SET NODE 1 mysql-eventslog_filename = 'queries'
+SET NODE 1 mysql-ldap_user_variable = 'who'
 ----
 ok 1
-warning: stored, and without effect in this version: mysql-eventslog_filename
+warning: stored, and without effect in this version: mysql-ldap_user_variable

@@ -18,9 +18,11 @@ pub struct NodeSection {
     pub programs_dir: PathBuf,
     /// Where admin statements read and write configuration files; a relative path is below `data_dir`.
     pub import_dir: PathBuf,
+    /// Where the event, audit and slow logs are written; a relative path is below `data_dir`.
+    pub logs_dir: PathBuf,
     /// Workers of the data plane; 0 = one per core.
     pub threads: usize,
-    /// Free text for operators: rack, availability zone.
+    /// Rack or availability zone: servers that a hostgroup lists under this name come first.
     pub zone: String,
 }
 
@@ -168,6 +170,7 @@ impl Default for NodeSection {
             data_dir: "/var/lib/quorumsql".into(),
             programs_dir: PathBuf::new(),
             import_dir: "import".into(),
+            logs_dir: PathBuf::new(),
             threads: 0,
             zone: String::new(),
         }

@@ -1,6 +1,7 @@
 //! The rows of `stats_*_global`.
 
 use quorumsql_dataplane::cache::CacheStats;
+use quorumsql_dataplane::logs::LogStats;
 use quorumsql_dataplane::stats::inventory::WorkerGauges;
 use quorumsql_dataplane::stats::{CommandRow, PoolRow, SessionStats};
 
@@ -272,6 +273,44 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
         "{mysql|pgsql}_listener_paused",
         |of| Some(of.is_paused.into()),
     ),
+    (
+        "Eventslog_written",
+        "eventslog_records_total status=written",
+        |of| Some(of.logs.events.written),
+    ),
+    (
+        "Eventslog_dropped",
+        "eventslog_records_total status=dropped",
+        |of| Some(of.logs.events.dropped),
+    ),
+    (
+        "Auditlog_written",
+        "auditlog_records_total status=written",
+        |of| Some(of.logs.audit.written),
+    ),
+    (
+        "Auditlog_dropped",
+        "auditlog_records_total status=dropped",
+        |of| Some(of.logs.audit.dropped),
+    ),
+    (
+        "Slowlog_written",
+        "slowlog_records_total status=written",
+        |of| Some(of.logs.slow.written),
+    ),
+    (
+        "Slowlog_dropped",
+        "slowlog_records_total status=dropped",
+        |of| Some(of.logs.slow.dropped),
+    ),
+    ("Eventslog_buffer_events", "eventslog_buffer_events", |of| {
+        Some(of.logs.buffered)
+    }),
+    (
+        "Eventslog_buffer_overwritten",
+        "eventslog_buffer_overwritten_total",
+        |of| Some(of.logs.overwritten),
+    ),
     ("Backend_query_forwarded", "", |of| {
         Some(of.sessions.forwarded)
     }),
@@ -345,6 +384,7 @@ pub(super) struct ProtocolCounters {
     pub(super) cache: CacheStats,
     pub(super) pools: Vec<PoolRow>,
     pub(super) commands: Vec<CommandRow>,
+    pub(super) logs: LogStats,
     pub(super) gauges: Option<Vec<WorkerGauges>>,
     pub(super) workers: u64,
     pub(super) is_paused: bool,

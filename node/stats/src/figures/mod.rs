@@ -110,6 +110,7 @@ impl Statistics {
                 .filter(|row| row.protocol == protocol)
                 .collect(),
             commands: self.dataplane.commands(protocol),
+            logs: self.dataplane.log_stats(protocol),
             gauges,
             is_paused: self.life.stage() == Stage::Paused,
             workers: stats.workers.len() as u64,

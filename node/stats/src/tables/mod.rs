@@ -25,7 +25,7 @@ use super::history::{self, HistoryTable};
 use super::members::{MemberAnswer, StatsRequest};
 use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
-pub(super) use {servers::pool_rows, statements::digest_rows};
+pub(super) use {servers::pool_rows, statements::digest_rows, statements::event_row};
 
 type RowsResult = rusqlite::Result<Vec<Vec<Value>>>;
 

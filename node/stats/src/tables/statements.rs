@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::logs::QueryEvent;
 use quorumsql_dataplane::stats::{CommandRow, DigestRow};
 use rusqlite::types::Value;
 
@@ -46,7 +47,7 @@ pub(super) static TABLES: &[TableTemplate] = &[
     ),
     TableTemplate::new(
         "stats_{mysql|pgsql}_query_events",
-        |read| read.always_empty("this version has no event log"),
+        |read| Ok(read.of.event_rows(read.protocol)),
         EVENT_COLUMNS,
     ),
 ];
@@ -98,6 +99,38 @@ pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
         values
     };
     digests.into_iter().map(row).collect()
+}
+
+/// In the columns of `*_query_events`; without an `id`, SQLite gives one.
+pub(crate) fn event_row(id: Option<i64>, event: &QueryEvent) -> Vec<Value> {
+    let (server, error) = (event.server.as_ref(), event.error.as_ref());
+    // PostgreSQL has no error numbers, so its errors say their SQLSTATE.
+    let message = error.map(|error| match error.number {
+        0 => format!("{} {}", error.sqlstate, error.message),
+        _ => error.message.clone(),
+    });
+    row![
+        id,
+        event.session,
+        &*event.user,
+        &*event.schema,
+        event.start_time,
+        event.end_time,
+        hexadecimal(event.digest),
+        &*String::from_utf8_lossy(&event.text),
+        server.map(|(_, server)| &**server),
+        &*event.client,
+        event.kind as u8,
+        server.map_or(-1, |(hostgroup, _)| i64::from(hostgroup.0)),
+        event.parameters.as_deref(),
+        event.rows_affected.unwrap_or(0),
+        event.insert_id,
+        event.rows_sent,
+        event.statement_id.unwrap_or(0),
+        NULL,
+        error.map_or(0, |error| error.number.max(1)),
+        message,
+    ]
 }
 
 fn hexadecimal(digest: u64) -> String {

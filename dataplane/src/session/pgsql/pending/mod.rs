@@ -41,6 +41,8 @@ pub(crate) struct PendingResponse {
     pub(crate) audience: Audience,
     pub(crate) on_success: OnSuccess,
     pub(crate) timer: Option<StatementTimer>,
+    /// It ends the oldest execution of the session's trace.
+    pub(crate) is_logged: bool,
 }
 
 /// What a server sends in answer.
@@ -159,6 +161,7 @@ impl PendingResponse {
             audience: Audience::Client,
             on_success: OnSuccess::Nothing,
             timer: None,
+            is_logged: false,
         }
     }
 

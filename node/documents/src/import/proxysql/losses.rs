@@ -26,7 +26,7 @@ const TABLES: [(&str, &str); 4] = [
 ];
 
 /// The end of the table's name, a column, its values that ask for nothing, and what is lost.
-const COLUMNS: [(&str, &str, &[&str], &str); 5] = [
+const COLUMNS: [(&str, &str, &[&str], &str); 4] = [
     (
         "_query_rules",
         "mirror_hostgroup",
@@ -39,7 +39,6 @@ const COLUMNS: [(&str, &str, &[&str], &str); 5] = [
         &[],
         "statements are not mirrored",
     ),
-    ("_query_rules", "log", &["0"], "statements are not logged"),
     (
         "sql_users",
         "schema_locked",
@@ -64,14 +63,9 @@ const ATTRIBUTES: [(&str, &str); 2] = [
 ];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 17] = [
+const VARIABLES: [(&str, &str); 15] = [
     ("firewall_whitelist_enabled", "there is no firewall"),
     ("automatic_detect_sqli", "SQL injection is not detected"),
-    ("auditlog_filename", "logins are not written to this file"),
-    (
-        "eventslog_filename",
-        "statements are not written to this file",
-    ),
     (
         "client_host_error_counts",
         "addresses are not blocked after failed logins",

@@ -232,7 +232,7 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             r#"mysql_query_rules=({rule_id=7 active=false sticky_conn=1})"#,
             None,
         ),
-        ("mysql_query_rules=({rule_id=7 cache_ttl=100 log=0})", None),
+        ("mysql_query_rules=({rule_id=7 cache_ttl=100 log=1})", None),
         (
             "mysql_variables={firewall_whitelist_enabled=false have_compress=true}",
             None,

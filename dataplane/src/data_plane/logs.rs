@@ -1,0 +1,100 @@
+//! What the rest of the node asks of the logs.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use super::DataPlane;
+use crate::config::Protocol;
+use crate::logs::{AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent};
+
+/// Longest wait for workers and the disk, of an operator's command and at the end of the process.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+impl DataPlane {
+    /// Says where log files are made. The first call counts.
+    pub fn write_logs_to(&self, directory: PathBuf) {
+        let _ = self.plane.shared.logs.directory.set(directory);
+    }
+
+    /// Writes what workers have collected and closes the files, so that the next records begin new
+    /// ones. `false` = the disk has not taken everything in time.
+    pub async fn rotate_logs(&self) -> bool {
+        let rotate = async {
+            self.collect_logs().await;
+            let writers = self.plane.shared.logs.writers();
+            let closed: Vec<_> = writers.filter_map(|writer| writer.close_file()).collect();
+            let mut is_done = true;
+            for closed in closed {
+                is_done &= closed.await.is_ok();
+            }
+            is_done
+        };
+        tokio::time::timeout(PATIENCE, rotate).await == Ok(true)
+    }
+
+    /// Empties the ring of events, for `DUMP EVENTSLOG`. They are in the order of their ends.
+    pub async fn take_events(&self, protocol: Protocol) -> Vec<QueryEvent> {
+        // What a busy worker has stays for the next call.
+        let _ = tokio::time::timeout(PATIENCE, self.collect_logs()).await;
+        let mut events = self.plane.shared.logs.of(protocol).ring.lock().take();
+        events.sort_by_key(|event| event.end_time);
+        events
+    }
+
+    /// The counters of a protocol's logs.
+    #[must_use]
+    pub fn log_stats(&self, protocol: Protocol) -> LogStats {
+        self.plane.shared.logs.of(protocol).stats()
+    }
+
+    /// Adds a login on the admin port of `protocol` to that protocol's audit log.
+    pub fn audit_admin_login(
+        &self,
+        protocol: Protocol,
+        (session, user): (u32, &str),
+        client: String,
+        refusal: Option<&str>,
+    ) {
+        let config = self.config();
+        let settings = config.side(protocol).variables.logs.as_deref();
+        let Some(file) = settings.and_then(|settings| settings.file(LogKind::Audit)) else {
+            return;
+        };
+        let record = AuditRecord {
+            protocol,
+            event: match refusal {
+                None => AuditEvent::AdminConnect,
+                Some(_) => AuditEvent::AdminConnectRefused,
+            },
+            session,
+            user,
+            schema: "",
+            client,
+            link: None,
+            reason: refusal.unwrap_or_default(),
+        };
+        self.plane.shared.logs.audit(file, &record);
+    }
+
+    async fn collect_logs(&self) {
+        let shared = &self.plane.shared;
+        let mut answers = shared.ask(|ctx| ctx.flush_logs(u64::MAX)).await;
+        while answers.recv().await.is_some() {}
+    }
+
+    pub(super) fn configure_logs(&self) {
+        let config = self.config();
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let settings = config.side(protocol).variables.logs.as_deref();
+            self.plane.shared.logs.follow(protocol, settings);
+        }
+    }
+
+    /// Waits until what the workers have left is written.
+    pub(super) fn finish_logs(&self) {
+        let (logs, began) = (&self.plane.shared.logs, Instant::now());
+        while logs.writers().any(|writer| !writer.is_idle()) && began.elapsed() < PATIENCE {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+}

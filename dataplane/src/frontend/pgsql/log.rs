@@ -1,0 +1,164 @@
+//! What a PostgreSQL session tells the logs. Each Query, Parse and Execute that goes to a server
+//! opens an execution, and the response that is marked `is_logged` ends it.
+
+use std::rc::Rc;
+
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame::Header;
+use quorumsql_wire::pgsql::frontend::{Bind, Format};
+use quorumsql_wire::pgsql::sqlstate;
+
+use super::statement::SentAs;
+use super::{End, PgsqlSession, Phase};
+use crate::config::Variables;
+use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement, Trace};
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::ServerRow;
+use crate::session::pgsql::pending::{Audience, Expects, PendingResponse};
+
+impl From<&ErrorFields> for EventError {
+    fn from(fields: &ErrorFields) -> Self {
+        Self {
+            number: 0,
+            sqlstate: fields.code.clone(),
+            message: fields.message.clone(),
+        }
+    }
+}
+
+impl PgsqlSession {
+    /// A statement is planned. `rule` is the column `log` of its rules.
+    #[cold]
+    pub(super) fn log_plan(
+        &self,
+        variables: &Variables,
+        sent_as: SentAs,
+        text: (&[u8], &Rc<KnownStatement>),
+        rule: Option<bool>,
+    ) {
+        let kind = match sent_as {
+            SentAs::Query => EventKind::Query,
+            SentAs::Batch(..) => EventKind::Execute,
+        };
+        match Statement::new(&self.guard, variables, kind, text, rule) {
+            Some(statement) => self.guard.log.plan(&self.ctx, statement),
+            None => self.guard.log.rest(),
+        }
+    }
+
+    /// The planned statement goes to the server. Returns `is_logged` of its response.
+    #[inline]
+    pub(super) fn log_sent(&self, kind: EventKind) -> bool {
+        let mut is_logged = false;
+        self.guard.log.with(|trace| {
+            is_logged = trace.start_planned(kind);
+            if let Some(server) = self.server.as_ref().filter(|_| is_logged) {
+                trace.sent_to(server.conn.row());
+            }
+        });
+        is_logged
+    }
+
+    /// The planned statement with the values of a Bind, to be kept with its portal.
+    #[inline]
+    pub(super) fn log_bind(&self, bind: &Bind<'_>) -> Option<Box<Statement>> {
+        let mut bound = None;
+        self.guard.log.with(|trace| {
+            bound = trace.planned(EventKind::Execute).map(Box::new);
+            if let Some(statement) = &mut bound {
+                statement.bind(|| parameters(bind));
+            }
+        });
+        bound
+    }
+
+    /// A portal is executed, perhaps long after its Bind. Returns `is_logged` of its response.
+    #[inline]
+    pub(super) fn log_execute(&self, bound: Option<&Statement>) -> bool {
+        let (Some(statement), Some(server)) = (bound, &self.server) else {
+            return false;
+        };
+        if !self.guard.log.is_tracing() {
+            self.guard.log.plan(&self.ctx, statement.clone());
+        }
+        self.guard.log.with(|trace| {
+            trace.start(statement.clone());
+            trace.sent_to(server.conn.row());
+        });
+        true
+    }
+
+    /// The message at the front gets an error in place of a server.
+    pub(super) fn log_refusal(&self, fields: &ErrorFields, header: Header) {
+        let kind = (header.tag == b'P').then_some(EventKind::Prepare);
+        self.guard
+            .log
+            .with(|trace| trace.refuse(kind, fields.into()));
+    }
+
+    /// After each event: ends the trace if the session is idle.
+    #[cold]
+    pub(super) fn log_rest(&self) {
+        let due = self.server.as_ref().map(|server| &server.conn.due);
+        // A statement that waits for anything is still in the input.
+        let awaits_client = self.input.bytes.is_none() && due.is_none_or(|due| due.is_empty());
+        let is_in_batch = self.is_in_batch() || matches!(self.phase, Phase::Local(_));
+        if awaits_client && !is_in_batch {
+            return self.guard.log.rest();
+        }
+        self.guard.log.with(|trace| {
+            trace.log_answered();
+            if awaits_client {
+                trace.forget_wait();
+            }
+        });
+    }
+
+    #[cold]
+    pub(super) fn log_close(&self, end: &End) {
+        if self.has_said_goodbye() {
+            self.ctx
+                .audit(&self.guard, &self.link, AuditEvent::Quit, "");
+        }
+        let text = "the session has ended during the statement";
+        let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, text);
+        let (fields, reason) = match end {
+            End::Fatal(fields) => (fields, &*fields.message),
+            End::Quiet => (&unknown, ""),
+        };
+        self.ctx
+            .log_close(&self.guard, &self.link, || fields.into(), reason);
+    }
+}
+
+/// `server` has answered `failed` with an error.
+pub(super) fn log_failure(
+    trace: &mut Trace,
+    server: &ServerRow,
+    failed: &PendingResponse,
+    fields: &ErrorFields,
+) {
+    // The refusal was logged when it was made.
+    if let Audience::ClientRefused(_) = failed.audience {
+        return trace.take_back(false);
+    }
+    // A Bind whose Execute has not come yet, or the commit behind the last Execute.
+    let is_of_planned = matches!(failed.expects, Expects::Bind | Expects::Sync);
+    if is_of_planned && trace.oldest().is_none() && trace.start_planned(EventKind::Execute) {
+        trace.sent_to(server);
+    }
+    trace.fail(fields.into());
+}
+
+/// `None` also for a Bind so long that only its start is here.
+fn parameters(bind: &Bind<'_>) -> Option<String> {
+    let (arguments, mut parameters) = (bind.arguments().ok()?, Parameters::default());
+    for (index, value) in arguments.values.iter().enumerate() {
+        match (value, arguments.formats.of(index)) {
+            (None, _) => parameters.null(),
+            (Some(text), Some(Format::Text)) => parameters.text(text),
+            (Some(bytes), _) => parameters.binary(bytes),
+        }
+    }
+    parameters.finish()
+}

@@ -1,0 +1,159 @@
+//! A worker's records, until they are many or old enough to be handed over.
+
+use std::sync::Arc;
+
+use quorumsql_io::ticker::micros;
+use quorumsql_io::{Link, TICK};
+
+use super::audit::{AuditEvent, AuditRecord};
+use super::event::QueryEvent;
+use super::settings::{FileSettings, Format, LogKind, LogSettings};
+use super::writer::Batch;
+use super::{binary, json};
+use crate::config::Protocol;
+use crate::worker::WorkerContext;
+use crate::worker::session::SessionEntry;
+
+/// Bytes of events that a worker collects within a tick before it takes the ring's lock.
+const RING_BATCH_BYTES: usize = 256 << 10;
+
+/// What one worker has collected for one protocol.
+#[derive(Default)]
+pub(crate) struct LogBuffers {
+    /// By [`LogKind`], each with the tick at which it is due.
+    batches: [Option<(Batch, u64)>; 3],
+    for_ring: Vec<QueryEvent>,
+    ring_bytes: usize,
+}
+
+impl WorkerContext {
+    /// Adds an event to the event log and to the ring.
+    pub(super) fn log_event(&self, protocol: Protocol, to: &LogSettings, mut event: QueryEvent) {
+        if let Some(file) = to.file(LogKind::Events) {
+            self.append(protocol, LogKind::Events, file, |out| match file.format {
+                Format::Binary => binary::encode(&event, out),
+                Format::Json => json::encode(&event, protocol, to.extended, out),
+            });
+        }
+        if to.ring_events > 0 {
+            event.text.truncate(to.ring_text_bytes);
+            event.text.shrink_to_fit();
+            let buffers = &mut *self.log_buffers(protocol).borrow_mut();
+            buffers.ring_bytes += event.bytes();
+            buffers.for_ring.push(event);
+            if buffers.ring_bytes >= RING_BATCH_BYTES {
+                self.fill_ring(protocol, buffers);
+            }
+        }
+    }
+
+    /// Adds a statement to the slow log, unless that has had its share of this second.
+    pub(super) fn log_slow(
+        &self,
+        protocol: Protocol,
+        to: &LogSettings,
+        event: impl FnOnce() -> QueryEvent,
+    ) {
+        let (Some(file), logs) = (to.file(LogKind::Slow), self.shared().logs.of(protocol)) else {
+            return;
+        };
+        if logs.admits_slow(micros() / 1_000_000, to.slow_rate) {
+            self.append(protocol, LogKind::Slow, file, |out| {
+                json::encode(&event(), protocol, true, out);
+            });
+        } else {
+            logs.writer(LogKind::Slow).count_dropped(1);
+        }
+    }
+
+    /// Adds what a logged-in client has done to the audit log.
+    pub(crate) fn audit(
+        &self,
+        session: &SessionEntry,
+        link: &Link,
+        event: AuditEvent,
+        reason: &str,
+    ) {
+        if let Some(origin) = session.origin() {
+            let names = [&*origin.user, &*origin.schema];
+            self.audit_as(session, link, event, names, reason);
+        }
+    }
+
+    /// The same under the user and schema that a client has asked for.
+    pub(crate) fn audit_as(
+        &self,
+        session: &SessionEntry,
+        link: &Link,
+        event: AuditEvent,
+        [user, schema]: [&str; 2],
+        reason: &str,
+    ) {
+        let (config, protocol) = (self.config(), session.protocol());
+        let settings = config.variables(protocol).logs.as_deref();
+        let Some(file) = settings.and_then(|settings| settings.file(LogKind::Audit)) else {
+            return;
+        };
+        let record = AuditRecord {
+            protocol,
+            event,
+            session: session.id(),
+            user,
+            schema,
+            client: link.peer_addr().to_string(),
+            link: Some(link),
+            reason,
+        };
+        self.append(protocol, LogKind::Audit, file, |out| record.encode(out));
+    }
+
+    /// Hands over what is due at `tick`; `u64::MAX` = everything.
+    pub(crate) fn flush_logs(&self, tick: u64) {
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let buffers = &mut *self.log_buffers(protocol).borrow_mut();
+            for (kind, slot) in LogKind::ALL.into_iter().zip(&mut buffers.batches) {
+                self.hand_over(protocol, kind, slot.take_if(|(_, due)| *due <= tick));
+            }
+            if !buffers.for_ring.is_empty() {
+                self.fill_ring(protocol, buffers);
+            }
+        }
+    }
+
+    fn append(
+        &self,
+        protocol: Protocol,
+        kind: LogKind,
+        file: &Arc<FileSettings>,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let slot = &mut self.log_buffers(protocol).borrow_mut().batches[kind as usize];
+        let outdated = slot.take_if(|(batch, _)| !Arc::ptr_eq(&batch.file, file));
+        self.hand_over(protocol, kind, outdated);
+        let (batch, _) = slot.get_or_insert_with(|| {
+            let ticks = (file.flush_after.as_millis() / TICK.as_millis()) as u64;
+            (Batch::new(file), self.ticker().now() + ticks)
+        });
+        encode(&mut batch.bytes);
+        batch.records += 1;
+        if batch.bytes.len() >= file.flush_bytes || file.flush_after.is_zero() {
+            self.hand_over(protocol, kind, slot.take());
+        }
+    }
+
+    fn hand_over(&self, protocol: Protocol, kind: LogKind, batch: Option<(Batch, u64)>) {
+        if let Some((batch, _)) = batch {
+            let logs = &self.shared().logs;
+            logs.of(protocol).writer(kind).send(&logs.directory, batch);
+        }
+    }
+
+    fn fill_ring(&self, protocol: Protocol, buffers: &mut LogBuffers) {
+        let config = self.config();
+        let settings = config.variables(protocol).logs.as_deref();
+        let size = settings.map_or(0, |settings| settings.ring_events);
+        buffers.ring_bytes = 0;
+        let ring = &self.shared().logs.of(protocol).ring;
+        ring.lock().extend(buffers.for_ring.drain(..), size);
+    }
+}

@@ -1,0 +1,53 @@
+//! The newest events, in memory.
+
+use std::collections::VecDeque;
+
+use super::QueryEvent;
+
+/// Most bytes of events in one place, whatever number its variable allows.
+pub const MAX_EVENT_BYTES: usize = 64 << 20;
+
+/// Events from the oldest to the newest.
+#[derive(Debug, Default)]
+pub(crate) struct EventRing {
+    events: VecDeque<QueryEvent>,
+    bytes: usize,
+    overwritten: u64,
+}
+
+impl EventRing {
+    /// Adds events, and drops the oldest beyond `size` events or [`MAX_EVENT_BYTES`].
+    pub(crate) fn extend(&mut self, events: impl IntoIterator<Item = QueryEvent>, size: usize) {
+        for event in events {
+            self.bytes += event.bytes();
+            self.events.push_back(event);
+            self.trim(size);
+        }
+    }
+
+    pub(super) fn trim(&mut self, size: usize) {
+        while (self.events.len() > size || self.bytes > MAX_EVENT_BYTES)
+            && let Some(oldest) = self.events.pop_front()
+        {
+            self.bytes -= oldest.bytes();
+            self.overwritten += 1;
+        }
+        if size == 0 {
+            self.events = VecDeque::new();
+        }
+    }
+
+    /// Removes all events.
+    pub(crate) fn take(&mut self) -> Vec<QueryEvent> {
+        self.bytes = 0;
+        std::mem::take(&mut self.events).into()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.events.len()
+    }
+
+    pub(super) fn overwritten(&self) -> u64 {
+        self.overwritten
+    }
+}

@@ -1,0 +1,201 @@
+//! What is kept of a statement until it ends, and the records that are made of it.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_io::Endpoint;
+use quorumsql_wire::sql::StatementClass;
+
+use super::stopwatch::Reading;
+use crate::config::{HostgroupId, Protocol, Variables};
+use crate::logs::event::{EventError, EventKind, QueryEvent, unix_micros};
+use crate::logs::settings::{LogKind, LogSettings};
+use crate::origin::Origin;
+use crate::pipeline::scan::KnownStatement;
+use crate::stats::digests::RowCounts;
+use crate::worker::WorkerContext;
+use crate::worker::session::SessionEntry;
+
+/// Most bytes of a text that are logged.
+const MAX_TEXT: usize = 1 << 20;
+/// The same in a long pipeline, all of whose texts are kept at once.
+const MAX_PIPELINED_TEXT: usize = 64 << 10;
+
+/// A statement under the settings in force when it was planned.
+#[derive(Clone)]
+pub(crate) struct Statement {
+    kind: EventKind,
+    protocol: Protocol,
+    session: u32,
+    client: Endpoint,
+    origin: Arc<Origin>,
+    settings: Arc<LogSettings>,
+    /// `long_query_time` in microseconds.
+    slow_after: u64,
+    facts: Rc<KnownStatement>,
+    /// It goes to the event log.
+    is_selected: bool,
+    /// `None` = no log may have its literals.
+    text: Option<Rc<[u8]>>,
+    /// MySQL: the client's id of a prepared statement.
+    pub(crate) id: Option<u32>,
+    parameters: Option<Rc<str>>,
+}
+
+impl Statement {
+    /// `rule` is the column `log` of its rules. `None` = no log follows statements.
+    pub(crate) fn new(
+        session: &SessionEntry,
+        variables: &Variables,
+        kind: EventKind,
+        (sql, facts): (&[u8], &Rc<KnownStatement>),
+        rule: Option<bool>,
+    ) -> Option<Self> {
+        let settings = variables.logs.as_ref().filter(|logs| logs.traces())?;
+        let is_selected = settings.selects(rule);
+        let needs_text = is_selected || settings.slow_literals;
+        Some(Self {
+            kind,
+            protocol: session.protocol(),
+            session: session.id(),
+            client: session.view.client.get(),
+            origin: session.origin()?,
+            settings: Arc::clone(settings),
+            slow_after: variables.long_query_micros,
+            facts: Rc::clone(facts),
+            is_selected,
+            text: (needs_text && !may_have_password(facts.class, sql))
+                .then(|| sql[..sql.len().min(MAX_TEXT)].into()),
+            id: None,
+            parameters: None,
+        })
+    }
+
+    /// Whether any log may get it.
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.is_selected || self.settings.file(LogKind::Slow).is_some()
+    }
+
+    /// Notes the values of its parameters, if they are to be logged.
+    pub(crate) fn bind(&mut self, values: impl FnOnce() -> Option<String>) {
+        if self.settings.parameters && self.text.is_some() {
+            self.parameters = values().map(Rc::from);
+        }
+    }
+
+    pub(super) fn sent_as(&self, kind: EventKind) -> Self {
+        Self {
+            kind,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn shorten(&mut self) {
+        if let Some(start) = self.text.as_ref().and_then(|t| t.get(..MAX_PIPELINED_TEXT)) {
+            self.text = Some(start.into());
+        }
+    }
+}
+
+/// Whether a text may set the password of an account: `CREATE USER`, `SET PASSWORD`, `GRANT`,
+/// `ALTER ROLE`, `CHANGE MASTER`, `CREATE SUBSCRIPTION`, also inside `DO` or `PREPARE`.
+fn may_have_password(class: StatementClass, sql: &[u8]) -> bool {
+    use StatementClass::{LockingRead, Read, Write};
+    let has = |word: &[u8]| {
+        let mut parts = sql.windows(word.len());
+        parts.any(|part| part.eq_ignore_ascii_case(word))
+    };
+    !matches!(class, Read | LockingRead | Write) && (has(b"password") || has(b"identified"))
+}
+
+/// One run of a statement.
+pub(crate) struct Execution {
+    statement: Statement,
+    began: Reading,
+    /// `None` = it ends when it is logged.
+    pub(super) ended: Option<Reading>,
+    pub(super) server: Option<(HostgroupId, String)>,
+    rows: RowCounts,
+    pub(crate) insert_id: u64,
+    pub(crate) error: Option<EventError>,
+}
+
+impl Execution {
+    pub(super) fn new(statement: Statement, began: Reading) -> Self {
+        Self {
+            statement,
+            began,
+            ended: None,
+            server: None,
+            rows: RowCounts::default(),
+            insert_id: 0,
+            error: None,
+        }
+    }
+
+    pub(super) fn kind(&self) -> EventKind {
+        self.statement.kind
+    }
+
+    pub(super) fn add_rows(&mut self, rows: RowCounts) {
+        self.rows.affected += rows.affected;
+        self.rows.sent += rows.sent;
+    }
+
+    /// Gives it to the logs that want it.
+    pub(super) fn log(self, ctx: &WorkerContext, now: Reading, may_be_slow: bool) {
+        let statement = &self.statement;
+        let (protocol, settings) = (statement.protocol, &*statement.settings);
+        let duration = self.ended.unwrap_or(now).total() - self.began.total();
+        if may_be_slow && duration > statement.slow_after {
+            ctx.log_slow(protocol, settings, || {
+                self.event(now, settings.slow_literals)
+            });
+        }
+        // At random, because every tenth statement of a loop may always be the same one.
+        if statement.is_selected && ctx.random().is_multiple_of(settings.one_in.max(1)) {
+            ctx.log_event(protocol, settings, self.event(now, true));
+        }
+    }
+
+    /// Without literals it has the digest text, and neither parameters nor an error's message.
+    fn event(&self, now: Reading, with_literals: bool) -> QueryEvent {
+        let (statement, ended) = (&self.statement, self.ended.unwrap_or(now));
+        let text = statement.text.as_deref().filter(|_| with_literals);
+        let time_at = {
+            let start_of_watch = unix_micros().saturating_sub(now.total());
+            move |reading: Reading| start_of_watch + reading.total()
+        };
+        let mut error = self.error.clone();
+        if let (Some(error), None) = (&mut error, text) {
+            error.message.clear();
+        }
+        let parameters = statement.parameters.as_deref().filter(|_| with_literals);
+        QueryEvent {
+            kind: statement.kind,
+            session: statement.session,
+            user: statement.origin.user.to_string(),
+            schema: statement.origin.schema.to_string(),
+            client: statement.client.to_string(),
+            server: self.server.clone(),
+            start_time: time_at(self.began),
+            end_time: time_at(ended),
+            statement_id: statement.id,
+            rows_affected: self.reports_affected().then_some(self.rows.affected),
+            rows_sent: self.rows.sent,
+            insert_id: self.insert_id,
+            digest: statement.facts.digest,
+            text: text.unwrap_or(&statement.facts.digest_text).to_vec(),
+            parameters: parameters.map(String::from),
+            error,
+            times: ended.since(self.began),
+        }
+    }
+
+    fn reports_affected(&self) -> bool {
+        let class = self.statement.facts.class;
+        let reads = matches!(class, StatementClass::Read | StatementClass::LockingRead);
+        let has_run = self.error.is_none() && self.kind() != EventKind::Prepare;
+        self.rows.affected > 0 || has_run && !reads && self.rows.sent == 0
+    }
+}

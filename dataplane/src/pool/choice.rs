@@ -1,0 +1,208 @@
+//! The choice of a server where a hostgroup asks for more than weights. Pure.
+//!
+//! ```text
+//! usable servers ─► slow start ─► the node's zone ─► least connections or latency ─► by weight
+//! ```
+//! Each step keeps the best of what the one before has left, so it never leaves nothing.
+
+use std::time::Duration;
+
+use super::pick::pick;
+use crate::config::ServerAddress;
+
+/// [`Contender::warmth`] of a server that gets its full share.
+const WARM: u64 = 1024;
+
+/// `balance` of `hostgroup_settings`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Balance {
+    /// At random, in proportion to the weights.
+    #[default]
+    Weight,
+    /// The server with the fewest connections in use for its weight.
+    LeastConnections,
+    /// The servers whose pings are at most this much slower than the fastest.
+    Latency(Duration),
+}
+
+/// How one hostgroup chooses.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ServerChoice {
+    /// `balance`, with `latency_window_us`.
+    pub balance: Balance,
+    /// `slow_start_ms`: the time in which a server that returns gets its share back.
+    pub slow_start: Duration,
+    /// `zones`: each `host` or `host:port`, with its zone.
+    pub zones: Vec<ZoneMember>,
+}
+
+/// A server or a host in a zone.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ZoneMember {
+    /// The zone's name.
+    pub zone: String,
+    /// As `hostname` has it.
+    pub host: String,
+    /// `None` = all servers of the host.
+    pub port: Option<u16>,
+}
+
+/// A usable server at this moment.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Contender {
+    /// Its place among the hostgroup's servers.
+    pub(super) index: usize,
+    pub(super) weight: u32,
+    /// Time since it came back into use.
+    pub(super) back_for: Duration,
+    pub(super) is_near: bool,
+    /// This node's connections that are in use or being opened.
+    pub(super) busy: u64,
+    /// 0 = unknown.
+    pub(super) latency_us: u64,
+}
+
+impl Contender {
+    /// How much of its share it gets, up to [`WARM`].
+    fn warmth(&self, slow_start: Duration) -> u64 {
+        let part =
+            (self.back_for.as_micros() * u128::from(WARM)).checked_div(slow_start.as_micros());
+        part.map_or(WARM, |part| part.min(WARM.into()) as u64)
+    }
+}
+
+impl ServerChoice {
+    /// The zone of a server. An entry with its port wins over one for its host.
+    pub(crate) fn zone_of(&self, server: &ServerAddress) -> Option<&str> {
+        let find = |port| {
+            let mut members = self.zones.iter();
+            members.find(|member| member.port == port && *member.host == *server.host)
+        };
+        Some(&find(Some(server.port)).or_else(|| find(None))?.zone)
+    }
+
+    /// The index of one of `servers`. `random` is evenly distributed over all 64-bit numbers.
+    pub(super) fn choose(&self, mut servers: Vec<Contender>, random: u64) -> Option<usize> {
+        // A server that is a quarter warm takes part in a quarter of the choices. Where all are
+        // cold, as after a start, that keeps all or none of them.
+        let threshold = random % WARM;
+        prefer(&mut servers, |one| one.warmth(self.slow_start) > threshold);
+        prefer(&mut servers, |one| one.is_near);
+        match self.balance {
+            Balance::Weight => {}
+            Balance::LeastConnections => {
+                let load = |one: &Contender| (one.busy << 32) / u64::from(one.weight.max(1));
+                let least = servers.iter().map(load).min();
+                prefer(&mut servers, |one| Some(load(one)) == least);
+            }
+            Balance::Latency(window) => {
+                prefer(&mut servers, |one| one.latency_us > 0);
+                let fastest = servers.iter().map(|one| one.latency_us).min()?;
+                let limit = fastest + window.as_micros() as u64;
+                prefer(&mut servers, |one| one.latency_us <= limit);
+            }
+        }
+        let chosen = pick(servers.len(), |at| servers[at].weight, random / WARM)?;
+        Some(servers[chosen].index)
+    }
+}
+
+/// Keeps the servers that are `wanted`, if there are any.
+fn prefer(servers: &mut Vec<Contender>, wanted: impl Fn(&Contender) -> bool) {
+    if servers.iter().any(&wanted) {
+        servers.retain(wanted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Weight, seconds since its return, in the node's zone, busy connections, latency.
+    type Row = (u32, u64, bool, u64, u64);
+
+    /// Each server's share of all choices, in percent.
+    fn shares<const N: usize>(balance: Balance, rows: [Row; N]) -> [u64; N] {
+        let choice = ServerChoice {
+            balance,
+            slow_start: Duration::from_secs(8),
+            zones: Vec::new(),
+        };
+        let contender = |(index, (weight, seconds, is_near, busy, latency_us))| Contender {
+            index,
+            weight,
+            back_for: Duration::from_secs(seconds),
+            is_near,
+            busy,
+            latency_us,
+        };
+        let servers: Vec<_> = rows.into_iter().enumerate().map(contender).collect();
+        let (mut counts, rounds) = ([0; N], 4 * WARM);
+        for random in 0..rounds {
+            counts[choice.choose(servers.clone(), random).unwrap()] += 1;
+        }
+        counts.map(|count| count * 100 / rounds)
+    }
+
+    #[test]
+    fn each_step_keeps_the_best_and_weights_divide_the_rest() {
+        use Balance::{LeastConnections as Least, Weight};
+        let latency = Balance::Latency(Duration::from_micros(500));
+        let (far, near) = ((1, 9, false, 0, 0), (1, 9, true, 0, 0));
+        let cases: [(&str, Balance, [Row; 2], [u64; 2]); 14] = [
+            ("weights", Weight, [(3, 9, false, 7, 0), far], [75, 25]),
+            ("zone", Weight, [(3, 9, false, 0, 0), near], [0, 100]),
+            (
+                "zone before load",
+                Least,
+                [far, (1, 9, true, 5, 0)],
+                [0, 100],
+            ),
+            ("fewer", Least, [(1, 9, false, 1, 0), far], [0, 100]),
+            (
+                "for its weight",
+                Least,
+                [(3, 9, false, 5, 0), (1, 9, false, 2, 0)],
+                [100, 0],
+            ),
+            ("both idle", Least, [(3, 9, false, 0, 0), far], [75, 25]),
+            (
+                "faster",
+                latency,
+                [(1, 9, false, 0, 701), (1, 9, false, 0, 200)],
+                [0, 100],
+            ),
+            (
+                "in the window",
+                latency,
+                [(1, 9, false, 0, 700), (1, 9, false, 0, 200)],
+                [50, 50],
+            ),
+            (
+                "not measured",
+                latency,
+                [far, (1, 9, false, 0, 9000)],
+                [0, 100],
+            ),
+            ("just back", Weight, [(1, 0, false, 0, 0), far], [0, 100]),
+            ("half warm", Weight, [(1, 4, false, 0, 0), far], [25, 75]),
+            (
+                "cold and idle",
+                Least,
+                [(1, 2, false, 0, 0), (1, 9, false, 9, 0)],
+                [25, 75],
+            ),
+            ("cold and near", Weight, [(1, 2, true, 0, 0), far], [25, 75]),
+            (
+                "all cold",
+                Weight,
+                [(1, 2, true, 0, 0), (1, 2, false, 0, 0)],
+                [100, 0],
+            ),
+        ];
+        for (name, balance, rows, expected) in cases {
+            assert_eq!(shares(balance, rows), expected, "{name}");
+        }
+        assert_eq!(ServerChoice::default().choose(Vec::new(), 7), None);
+    }
+}

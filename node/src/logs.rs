@@ -1,0 +1,48 @@
+//! The process's part in the logs of statements and clients: their signal, and their reader.
+
+use std::fs::File;
+use std::io::{self, BufReader, BufWriter, Write as _};
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::logs::binary;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Begins new files. Like the node's own log, they are an operator's to move away afterwards.
+pub(crate) async fn rotate(dataplane: &DataPlane) {
+    if !dataplane.rotate_logs().await {
+        tracing::warn!("the disk is behind: event, audit or slow logs are still being written");
+    }
+}
+
+/// Does that at each SIGUSR1, for as long as the process runs.
+pub(crate) fn rotate_on_signal(dataplane: DataPlane) -> io::Result<()> {
+    let mut signals = signal(SignalKind::user_defined1())?;
+    tokio::spawn(async move {
+        while signals.recv().await.is_some() {
+            rotate(&dataplane).await;
+        }
+    });
+    Ok(())
+}
+
+/// `quorumsql eventslog`: prints binary event logs.
+pub(crate) fn print(files: &[PathBuf]) -> anyhow::Result<()> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    for path in files {
+        let mut print_file = || {
+            let mut file = BufReader::new(File::open(path)?);
+            while let Some(event) = binary::read(&mut file)? {
+                writeln!(out, "{}", binary::describe(&event))?;
+            }
+            out.flush()
+        };
+        match print_file() {
+            // `head` has seen enough.
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+            printed => printed.with_context(|| path.display().to_string())?,
+        }
+    }
+    Ok(())
+}

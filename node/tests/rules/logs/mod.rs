@@ -1,0 +1,89 @@
+//! The query event log with its tables, the slow log and the audit log. Clients use node 2.
+
+mod audit;
+mod events;
+mod slow;
+mod tables;
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+
+use crate::lab::Lab;
+
+const NODE: usize = 2;
+
+pub(crate) async fn check(lab: &Lab) {
+    lab.root("CREATE TABLE logged (a SERIAL PRIMARY KEY, b INT)");
+    names_stay_in_the_directory(lab).await;
+    events::check(lab).await;
+    tables::check(lab).await;
+    slow::check(lab).await;
+    audit::check(lab).await;
+}
+
+/// Sets variables, which are named without their protocol.
+async fn set(lab: &Lab, variables: &[(&str, &str)]) -> String {
+    let set = |(name, value): &(&str, &str)| format!("SET {{p}}-{name} = '{value}'");
+    let changes: Vec<_> = variables.iter().map(set).collect();
+    let changes: Vec<_> = changes.iter().map(String::as_str).collect();
+    lab.load("VARIABLES", &changes).await
+}
+
+/// The files of a log, once all records so far are in them.
+async fn files(lab: &Lab, name: &str) -> Vec<PathBuf> {
+    lab.admin(NODE, "PROXYSQL FLUSH LOGS").await;
+    let entries = std::fs::read_dir(lab.demo.node_dir(NODE).join("data")).unwrap();
+    let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.file_stem().is_some_and(|stem| stem == name));
+    files.sort();
+    files
+}
+
+/// Removes the files of a log, and returns their records.
+async fn take(lab: &Lab, name: &str) -> Vec<Value> {
+    let mut records = Vec::new();
+    for file in files(lab, name).await {
+        let text = std::fs::read_to_string(&file).unwrap();
+        records.extend(text.lines().map(|line| line.parse::<Value>().unwrap()));
+        std::fs::remove_file(file).unwrap();
+    }
+    records
+}
+
+/// The values of these keys, with `-` for those that are absent.
+fn summary(record: &Value, keys: &[&str]) -> String {
+    let text = |key: &&str| match &record[key] {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    keys.iter().map(text).collect::<Vec<_>>().join(" ")
+}
+
+async fn counter(lab: &Lab, name: &str) -> u64 {
+    let sql =
+        format!("SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = '{name}'");
+    lab.admin(NODE, &sql).await[0][0].parse().unwrap()
+}
+
+async fn names_stay_in_the_directory(lab: &Lab) {
+    for (names, reason) in [
+        (["../up", ""], "must not contain '..'"),
+        (["logs/", ""], "not a directory"),
+        (["same", "a/same"], "must differ from"),
+    ] {
+        let events = format!("SET {{p}}-eventslog_filename = '{}'", names[0]);
+        let audit = format!("SET {{p}}-auditlog_filename = '{}'", names[1]);
+        let refused = lab.try_load("VARIABLES", &[&events, &audit]).await;
+        assert!(refused.unwrap_err().message.contains(reason), "{names:?}");
+    }
+    let elsewhere = tempfile::tempdir().unwrap();
+    let path = elsewhere.path().join("moved").display().to_string();
+    let names = [("eventslog_filename", ""), ("auditlog_filename", &*path)];
+    assert!(set(lab, &names).await.contains("[node] logs_dir only"));
+    let _client = lab.client(NODE).await;
+    assert_eq!(set(lab, &[("auditlog_filename", "")]).await, "");
+    assert!(!take(lab, "moved").await.is_empty());
+    assert_eq!(std::fs::read_dir(elsewhere.path()).unwrap().count(), 0);
+}
