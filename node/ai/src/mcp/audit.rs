@@ -228,7 +228,7 @@ pub(super) fn describe_arguments(
 }
 
 /// The digest of `sql`, and its text without literals and comments.
-pub(super) fn sql_digest(sql: &str, protocol: ai::Protocol) -> (u64, String) {
+fn sql_digest(sql: &str, protocol: ai::Protocol) -> (u64, String) {
     let mut facts = StatementFacts::new();
     match protocol {
         ai::Protocol::Mysql => scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts),

@@ -39,11 +39,11 @@ const ALIASES: [(&str, &str); 25] = [
 /// Libraries are heard from `warn` on, openraft from `error` on: it warns ten times a second while
 /// a peer is away, which the raft crate says once, and its `debug` is a dozen lines an entry. Its
 /// `raft_inner` only repeats, as an error and at every shutdown, what the caller of a stopped Raft
-/// is told.
+/// is told. `rmcp` warns of every mistake of an MCP client, in the client's own words.
 pub(super) fn directives(level: &str) -> String {
     match level {
         "warn" | "info" | "debug" | "trace" => {
-            format!("warn,openraft=error,openraft::raft::raft_inner=off,quorumsql={level}")
+            format!("warn,openraft=error,openraft::raft::raft_inner=off,rmcp=off,quorumsql={level}")
         }
         given => given
             .split(',')

@@ -1,16 +1,9 @@
 //! Statistics, the cluster, failovers and EXPLAIN RULES.
 //!
-//! The values in other clients' statements and errors are shown only with
-//! `mcp-stats_enable_debug_tools`.
-
-use quorumsql_proto::ai;
-use serde_json::Value;
+//! The node keeps other clients' statements only as digests, so no tool here can show their values.
 
 use super::reader;
-use super::select::{
-    DB_TYPE, LIMIT, OFFSET, Select, Table, db_type, output, quoted, read, schema_column,
-};
-use crate::mcp::audit::sql_digest;
+use super::select::{DB_TYPE, LIMIT, OFFSET, Select, db_type, output, quoted, read, schema_column};
 use crate::mcp::{Arguments, Call, Kind, Output, Parameter, Prompt, Scope, Tool, ToolError};
 
 const USERNAME: Parameter = Parameter::optional("username", Kind::NAME);
@@ -221,22 +214,6 @@ fn incident_review(arguments: &Arguments) -> String {
     )
 }
 
-/// Replaces the column `query` by `digest_text`; with the debug tools, keeps both.
-fn hide_literals(call: &Call, table: &mut Table) {
-    let protocol = match db_type(call) {
-        "pgsql" => ai::Protocol::Pgsql,
-        _ => ai::Protocol::Mysql,
-    };
-    for row in &mut table.rows {
-        let sql = row.get("query").and_then(Value::as_str);
-        let digest_text = sql.map(|sql| sql_digest(sql, protocol).1);
-        row.insert("digest_text".into(), digest_text.into());
-        if !call.config.settings.stats_enable_debug_tools {
-            row.remove("query");
-        }
-    }
-}
-
 async fn status(call: &Call) -> Result<Output, ToolError> {
     let select = Select::new(
         call,
@@ -255,17 +232,16 @@ async fn processes(call: &Call) -> Result<Output, ToolError> {
     };
     let columns = format!(
         "node, SessionID AS session_id, user, \"{schema}\" AS db, cli_host AS client, hostgroup, \
-         srv_host || ':' || srv_port AS server, command, time_ms, info AS query"
+         srv_host || ':' || srv_port AS server, command, time_ms, info AS digest_text"
     );
     let select = Select::new(call, &columns, "stats_{}_processlist")
         .filter("username", "user = ?")
         .filter("hostgroup", "hostgroup = ?")
         .filter("min_time_ms", "time_ms >= ?")
         .at_most(call.config.settings.stats_show_processlist_max_rows);
-    let mut table = select
+    let table = select
         .read("ORDER BY info IS NULL, time_ms DESC, SessionID")
         .await?;
-    hide_literals(call, &mut table);
     Ok(table.output(call, "sessions"))
 }
 
@@ -370,12 +346,15 @@ async fn query_rules(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn prepared_statements(call: &Call) -> Result<Output, ToolError> {
-    let select = Select::new(call, "*", "stats_{}_prepared_statements_info")
+    let columns = format!(
+        "digest, query AS digest_text, username, \"{}\" AS schemaname, ref_count_client, ref_count_server",
+        schema_column(call)
+    );
+    let select = Select::new(call, &columns, "stats_{}_prepared_statements_info")
         .filter("username", "username = ?");
-    let mut table = select
-        .read("ORDER BY ref_count_client DESC, global_stmt_id")
+    let table = select
+        .read("ORDER BY ref_count_client DESC, digest")
         .await?;
-    hide_literals(call, &mut table);
     Ok(table.output(call, "statements"))
 }
 

@@ -203,7 +203,7 @@ pub const RESOURCES: &[Resource] = &[Resource {
     uri: "quorumsql://target/{target_id}/schema/{schema}",
     mime_type: "text/plain",
     tool: tool(
-        "schema",
+        "describe_table",
         Scope::QueryMeta,
         "A schema's tables and views as compact DDL.",
         &[SCHEMA],
