@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use quorumsql_ai::stdio::StdioArgs;
 use quorumsql_ctl::args::{CtlArgs, TokenArgs};
 use quorumsql_dataplane::tls::Fingerprint;
 use quorumsql_demo::DemoArgs;
@@ -42,6 +43,8 @@ pub(crate) enum CliCommand {
     ClientCertificate(ClientCertificateArgs),
     /// Asks a running node through gRPC.
     Ctl(CtlArgs),
+    /// Connects an MCP client that starts a program to a node's MCP server (docs/mcp.md).
+    McpStdio(StdioArgs),
     /// Reads the bootstrap file and the environment and prints what a node would use.
     CheckConfig(ConfigArgs),
     /// Prints query event logs that are in the binary format.

@@ -78,6 +78,13 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Ctl(args) => {
             process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, BUILD))
         }
+        CliCommand::McpStdio(args) => {
+            let runtime = process::control_runtime()?;
+            let relayed = runtime.block_on(quorumsql_ai::stdio::run(&args));
+            // A read of the input cannot be interrupted, and dropping the runtime would wait for it.
+            runtime.shutdown_background();
+            relayed
+        }
         CliCommand::CheckConfig(args) => process::control_runtime()?.block_on(check_config(&args)),
         CliCommand::Eventslog { files } => logs::print(&files),
         CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),

@@ -146,7 +146,8 @@ impl Demo {
         let net = own_net();
         remove_cuts(&net); // of a run that was killed
         let data = dir.path().join("d").display().to_string();
-        let mut argv = vec!["env".to_owned()];
+        // The checks of MCP targets would count in what tests count; `environment` can overrule this.
+        let mut argv = vec!["env".to_owned(), "QUORUMSQL_DEMO_NO_MCP=true".to_owned()];
         argv.extend(
             environment
                 .iter()

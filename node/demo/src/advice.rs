@@ -92,6 +92,7 @@ mod tests {
             mysql: vec![],
             pgsql: vec![],
             user: ("demo".into(), "demo".into()),
+            no_mcp: false,
         };
         let text = text(Path::new("/q"), &layout, &args);
         for expected in [

@@ -26,6 +26,9 @@ pub struct DemoArgs {
     /// User that clients and nodes log in with; must exist on real servers.
     #[arg(long, value_name = "NAME:PASSWORD", default_value = "demo:demo", value_parser = parse_user)]
     pub user: (String, String),
+    /// Leaves the MCP server off, as it is anyway in front of real servers.
+    #[arg(long, env = "QUORUMSQL_DEMO_NO_MCP")]
+    pub(crate) no_mcp: bool,
 }
 
 fn parse_node_count(text: &str) -> Result<u8, String> {

@@ -17,6 +17,7 @@ pub(super) const ADMIN_PGSQL: u16 = 6132;
 pub(super) const GRPC: u16 = 6034;
 pub(super) const PEER: u16 = 6035;
 pub(super) const HTTP: u16 = 6070;
+pub(super) const MCP: u16 = 6071;
 
 /// Where the nodes are.
 #[derive(Clone, Debug)]
@@ -126,7 +127,7 @@ impl Layout {
                 grpc: at(GRPC),
                 peer: at(PEER),
                 http: at(HTTP),
-                mcp: at(6071),
+                mcp: at(MCP),
                 allow_insecure: false,
             },
             cluster: ClusterSection {

@@ -9,6 +9,7 @@ mod args;
 mod embedded;
 mod layout;
 mod load;
+mod mcp;
 mod nodes;
 mod ready;
 mod rules;
@@ -81,6 +82,13 @@ async fn serve(
         .await
         .context("loading the demo's configuration through the admin port of node 1")?;
     ready::wait(layout, &args.user, nodes).await?;
+    // Nobody's own database is opened to agents unasked.
+    if args.mysql.is_empty() && args.pgsql.is_empty() && !args.no_mcp {
+        let token = mcp::enable(layout)
+            .await
+            .context("enabling the MCP server")?;
+        print!("{}", mcp::advice(nodes.program(), layout, &token));
+    }
     print!("{}", advice::text(nodes.program(), layout, args));
     println!("ready");
     loop {

@@ -45,7 +45,10 @@ pub(super) async fn load(
 }
 
 /// On a busy machine the nodes may elect a leader anew. A statement that is refused meanwhile has changed nothing, and is repeated.
-async fn execute(admin: &mut mysql_async::Conn, statement: &str) -> Result<(), mysql_async::Error> {
+pub(super) async fn execute(
+    admin: &mut mysql_async::Conn,
+    statement: &str,
+) -> Result<(), mysql_async::Error> {
     let deadline = Instant::now() + STEP;
     loop {
         match admin.query_drop(statement).await {

@@ -13,12 +13,14 @@ use super::support::{
 
 #[test]
 fn the_demo_serves_replicates_follows_its_writer_and_stops() {
-    let for_ctl = [
+    let environment = [
+        ("QUORUMSQL_DEMO_NO_MCP", "false"),
         ("QUORUMSQL_ENDPOINT", "127.0.0.1:1"),
         ("QUORUMSQL_ADMIN_USER", "other"),
         ("QUORUMSQL_ADMIN_PASSWORD", "other"),
     ];
-    let mut demo = Demo::start_with(3, &[], &for_ctl);
+    let mut demo = Demo::start_with(3, &[], &environment);
+    the_printed_mcp_settings_work(&demo);
     run(async {
         for node in 1..=3 {
             let mut client = mysql(&demo.host(node)).await;
@@ -64,6 +66,24 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
         Some(0),
         "Ctrl-C stops the demo with exit code 0"
     );
+}
+
+fn the_printed_mcp_settings_work(demo: &Demo) {
+    let log = std::fs::read_to_string(demo.node_dir(1).join("../../log")).expect("the output");
+    let line = |start: &str| {
+        let mut lines = log.lines().map(str::trim);
+        lines.find(|line| line.starts_with(start)).expect(start)
+    };
+    let settings: serde_json::Value = serde_json::from_str(line(r#"{"mcpServers""#)).expect("JSON");
+    let server = &settings["mcpServers"]["quorumsql"];
+    let arguments = server["args"].as_array().expect("a list").iter();
+    let arguments: String = arguments.map(|word| format!(" {word}")).collect();
+    let call = r#"{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"sample_rows","arguments":{"target_id":"shop_pg","table":"orders","limit":3}}}"#;
+    let bridge = format!("echo '{call}' | {}{arguments}", server["command"]);
+    for command in [line("curl -s --cacert"), &bridge] {
+        let answer = quorumsql_harness::process::run(&["env", "no_proxy=*", "sh", "-c", command]);
+        assert!(answer.contains(r#""row_count":3"#), "{command}: {answer}");
+    }
 }
 
 async fn a_rule_is_replicated(demo: &Demo) {

@@ -1,0 +1,95 @@
+//! The MCP server over the sample tables of the embedded database, and how to reach it.
+
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use mysql_async::prelude::Queryable as _;
+use serde_json::json;
+
+use super::layout::{self, Layout};
+use super::load;
+
+const CONFIGURATION: [&str; 10] = [
+    "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) VALUES ('agent', 'agent', 'agent', 'demo')",
+    "INSERT INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id, description) VALUES \
+     ('shop', 'mysql', 20, 'agent', 'Customers, products and orders'), \
+     ('shop_pg', 'pgsql', 20, 'agent', 'The same tables, by the protocol of PostgreSQL')",
+    "INSERT INTO mcp_users (name, targets, scopes) VALUES ('demo', '*', \
+     'query:meta query:sql catalog:write stats config:read config:propose admin:read cache:read')",
+    "UPDATE global_variables SET variable_value = 'true' WHERE variable_name = 'mcp-enabled'",
+    "LOAD MCP PROFILES TO RUNTIME",
+    "SAVE MCP PROFILES TO DISK",
+    "LOAD MCP USERS TO RUNTIME",
+    "SAVE MCP USERS TO DISK",
+    "LOAD MCP VARIABLES TO RUNTIME",
+    "SAVE MCP VARIABLES TO DISK",
+];
+
+/// The node that clients are sent to. The advice has node 1 killed.
+fn node(layout: &Layout) -> u8 {
+    *layout.nodes().end()
+}
+
+fn token_file(layout: &Layout) -> PathBuf {
+    layout.root.join("mcp-token")
+}
+
+/// Enables the server, and gives a token. The node answers each statement when its own server has
+/// the change, so the token works at once there.
+pub(super) async fn enable(layout: &Layout) -> anyhow::Result<String> {
+    let host = layout.host(node(layout));
+    let mut admin = load::connect(host, layout::ADMIN_MYSQL, ("admin", "admin")).await?;
+    for statement in CONFIGURATION {
+        load::execute(&mut admin, statement)
+            .await
+            .context(statement)?;
+    }
+    let created: Option<(String, String)> =
+        admin.query_first("MCP TOKEN CREATE FOR 'demo'").await?;
+    let (_, token) = created.context("MCP TOKEN CREATE gave no token")?;
+    admin.disconnect().await?;
+    let mut options = std::fs::File::options();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(token_file(layout))?;
+    writeln!(file, "{token}")?;
+    Ok(token)
+}
+
+/// What to paste into a shell, or into a client's settings.
+pub(super) fn advice(program: &Path, layout: &Layout, token: &str) -> String {
+    let url = format!("https://{}/mcp", layout.address(node(layout), layout::MCP));
+    let ca = layout
+        .directory(node(layout))
+        .join("data/tls/client-ca.pem");
+    let [program, ca, token_file] =
+        [program, &ca, &token_file(layout)].map(|path| path.display().to_string());
+    let args = [
+        "mcp-stdio",
+        "--url",
+        &url,
+        "--ca",
+        &ca,
+        "--token-file",
+        &token_file,
+    ];
+    let settings = json!({"mcpServers": {"quorumsql": {"command": program, "args": args}}});
+    let for_code = json!({"name": "quorumsql", "command": program, "args": args});
+    let call = r#"{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"run_sql_readonly","arguments":{"target_id":"shop","sql":"SELECT * FROM customers LIMIT 3"}}}"#;
+    format!(
+        "
+an AI agent reads the sample tables by MCP, at {url} with the token {token}
+  curl -s --cacert {ca} {url} -H 'Authorization: Bearer {token}' -H 'Content-Type: application/json' -d '{call}'
+add it to Claude Code or to VS Code, and ask \"Which customers of the shop order most?\":
+  claude mcp add quorumsql -- {program} {}
+  code --add-mcp '{for_code}'
+or put this into the settings of Claude Desktop, Cursor or another client:
+  {settings}
+",
+        args.join(" ")
+    )
+}
