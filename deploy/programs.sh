@@ -15,6 +15,7 @@ locate_programs() {
     export QUORUMSQL_CORPUS_JAVA="$programs/java:$programs/java/*"
     export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
     export QUORUMSQL_GRAPHILE_MODULES="$programs/graphile/node_modules"
+    export QUORUMSQL_MCP="$programs/mcp"
     export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
     # Patroni runs as `postgres`, which may not be able to enter the repository.
     export QUORUMSQL_PATRONI="${QUORUMSQL_PATRONI:-${TMPDIR:-/tmp}/quorumsql-patroni}"
@@ -117,6 +118,30 @@ install_django() {
     "$QUORUMSQL_PYTHON" -m pip -q install --no-compile django==5.2.20 || die "pip failed"
 }
 
+# The official MCP SDKs for Python, beside the other clients, and for TypeScript.
+install_mcp_sdks() {
+    if ! "$QUORUMSQL_PYTHON" -c 'import importlib.metadata as m; m.version("mcp")' 2>/dev/null; then
+        say "installing the MCP SDK for Python"
+        "$QUORUMSQL_PYTHON" -m pip -q install --no-compile mcp==2.4.1 || die "pip failed"
+    fi
+    local source=node/tests/ai/sdk own=$QUORUMSQL_MCP/sdk
+    [ -d "$own/node_modules" ] && cmp -s "$source/package-lock.json" "$own/package-lock.json" && return
+    say "installing the MCP SDK for TypeScript"
+    mkdir -p "$own"
+    cp "$source"/package*.json "$own/" || die "cannot write to $own"
+    (cd "$own" && npm ci --silent --no-audit --no-fund --ignore-scripts) || die "npm failed"
+}
+
+# The official conformance suite of MCP, for --long. It needs a newer Node.js than Debian 12 has.
+install_mcp_conformance() {
+    has_micromamba || die "--long needs micromamba, for Node.js 22"
+    conda_forge mcp/nodejs nodejs=22
+    [ -x "$QUORUMSQL_MCP/conformance/node_modules/.bin/conformance" ] && return
+    say "installing the conformance suite of MCP"
+    npm install --prefix "$QUORUMSQL_MCP/conformance" --silent --no-audit --no-fund --ignore-scripts \
+        @modelcontextprotocol/conformance@0.1.16 || die "npm failed"
+}
+
 # The applications of node/tests/corpus/applications/long.rs.
 install_long_applications() {
     dpkg -s mediawiki php-pgsql >/dev/null 2>&1 ||
@@ -173,8 +198,10 @@ install_test_programs() {
     go_clients
     node_clients
     java_clients
+    install_mcp_sdks
     if [ -n "${QUORUMSQL_LONG:-}" ]; then
         install_patroni
         install_long_applications
+        install_mcp_conformance
     fi
 }

@@ -6,6 +6,7 @@
 mod catalog;
 mod lab;
 mod node;
+mod server;
 mod sql;
 
 use lab::Lab;
@@ -18,6 +19,11 @@ const PARTS: &[Part] = &[
     ("audit", node::audit::check),
     ("catalog", catalog::check),
     ("sql", sql::check),
+    ("input", server::input::check),
+    ("calls", server::calls::check),
+    ("proxy_tools", server::proxy_tools::check),
+    ("sdks", server::sdks::check),
+    ("conformance", server::conformance::check),
     // It restarts nodes, and switches MCP off.
     ("worker", node::worker::check),
     // Not before "worker", which needs a node that was never killed.
