@@ -4,6 +4,7 @@
 
 mod accounts;
 mod connections;
+mod embedded;
 mod limits;
 mod read_only;
 mod schemas;
@@ -49,6 +50,7 @@ pub(crate) fn check(lab: &mut Lab) {
     }
     accounts::check(&servers);
     servers.stop();
+    embedded::check(lab);
 }
 
 impl<'a> Servers<'a> {
