@@ -74,6 +74,11 @@ fn differences(row: &RuleRow) -> impl Iterator<Item = (&'static str, &'static st
             "answers from the query cache are delayed too; ProxySQL sends them at once",
         ),
         (
+            actions.cache_timeout.is_some(),
+            "cache_timeout",
+            "it limits the wait for an equal statement; ProxySQL ignores the column",
+        ),
+        (
             row.replace_pattern.is_some() && row.negate_match_pattern,
             "replace_pattern",
             "nothing is replaced, because negate_match_pattern is 1",

@@ -304,7 +304,7 @@ impl Catalog {
         facts: &StatementFacts,
         calls: Judgement,
     ) -> Judgement {
-        if self.keeps.is_empty() && self.names_settings.is_none() {
+        if self.has_no_hidden_code() {
             return calls;
         }
         self.judge_objects(schema, runs_in(facts), &facts.qualifiers, calls)
@@ -313,10 +313,16 @@ impl Catalog {
     /// The same for what any statement of a PostgreSQL database runs, even one that is only planned.
     #[inline]
     pub(crate) fn judge_any(&self, calls: Judgement) -> Judgement {
-        if self.keeps.is_empty() && self.names_settings.is_none() {
+        if self.has_no_hidden_code() {
             return calls;
         }
         self.judge_objects("", Runs::Always, &[], calls)
+    }
+
+    /// Only routines that a text calls can leave state.
+    #[inline]
+    pub(super) fn has_no_hidden_code(&self) -> bool {
+        self.keeps.is_empty() && self.names_settings.is_none()
     }
 
     fn judge_objects(

@@ -85,6 +85,14 @@ impl Lookup {
         }
         last.clone()
     }
+
+    /// Whether, in the database that was viewed last, only routines that a text calls can leave state.
+    #[inline]
+    pub(crate) fn has_no_hidden_code(&self) -> bool {
+        let last = self.last.borrow();
+        last.as_ref()
+            .is_some_and(|view| view.catalog().has_no_hidden_code())
+    }
 }
 
 impl View {

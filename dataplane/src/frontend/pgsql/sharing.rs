@@ -88,6 +88,12 @@ impl PgsqlSession {
         hostgroup: HostgroupId,
         facts: &StatementFacts,
     ) -> Judgement {
+        // Its unit has been judged by this database.
+        if !facts.effects.contains(Effects::CALLS_UNKNOWN)
+            && self.identity.sharing.has_no_hidden_code()
+        {
+            return Judgement::default();
+        }
         self.identity
             .view(&self.ctx, config, hostgroup)
             .map_or_else(Judgement::default, |view| {

@@ -53,8 +53,14 @@ impl SettingNames {
         self.find(name).is_ok()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_within(&self, others: &Self) -> bool {
+        self.0.is_empty() || self.are_all_in(others)
+    }
+
+    /// Out of line, because most sessions have no names.
+    #[inline(never)]
+    fn are_all_in(&self, others: &Self) -> bool {
         self.iter().all(|name| others.has(name))
     }
 
