@@ -15,6 +15,7 @@ use quorumsql_wire::sql::ScanOptions;
 pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
 pub use crate::cache::CacheSettings;
 pub use crate::consistency::ReadConsistency;
+use crate::firewall::Whitelist;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 use crate::logs::LogSettings;
 pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
@@ -70,6 +71,8 @@ pub struct ProtocolConfig {
     pub users: HashMap<String, Arc<User>>,
     /// Active rules, compiled.
     pub rules: Arc<RuleSet>,
+    /// The firewall's rows. They count only if [`Variables::firewall_enabled`].
+    pub firewall: Arc<Whitelist>,
     /// The writer and reader hostgroups of each domain: replication pairs, Galera clusters, replication groups.
     pub pairs: Vec<ReplicationPair>,
     /// Attributes by hostgroup.
@@ -316,6 +319,16 @@ pub struct Variables {
     pub default_collation_connection: String,
     /// `routing_guard`.
     pub routing_guard: GuardMode,
+    /// `firewall_whitelist_enabled`.
+    pub firewall_enabled: bool,
+    /// `firewall_whitelist_errormsg`.
+    pub firewall_message: String,
+    /// `mirror_max_concurrency`.
+    pub mirror_max_concurrency: usize,
+    /// `mirror_max_queue_length`.
+    pub mirror_max_queue_length: usize,
+    /// `mirror_compare`.
+    pub mirror_compare: bool,
     /// `read_consistency`.
     pub read_consistency: ReadConsistency,
     /// `query_cache_*`.
@@ -412,6 +425,11 @@ impl Default for Variables {
             default_charset: "utf8mb4".into(),
             default_collation_connection: String::new(),
             routing_guard: GuardMode::Redirect,
+            firewall_enabled: false,
+            firewall_message: "Firewall blocked this query".into(),
+            mirror_max_concurrency: 16,
+            mirror_max_queue_length: 32_000,
+            mirror_compare: false,
             read_consistency: ReadConsistency::Eventual,
             cache: CacheSettings::default(),
             hint_order: HintOrder::AfterRules,

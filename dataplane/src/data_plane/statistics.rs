@@ -10,6 +10,8 @@ use super::DataPlane;
 use crate::backend::mysql::Mysql;
 use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
+use crate::firewall::{self, Entry, UnlistedRow};
+use crate::mirror::{self, MirrorKey, MirrorRow};
 use crate::stats::digests::merge;
 use crate::stats::errors::ServerErrors;
 use crate::stats::inventory::{
@@ -42,6 +44,27 @@ impl DataPlane {
             Some((ctx.digests(protocol).borrow_mut().take_until(until), until))
         };
         merge(&self.gather(purge).await).len()
+    }
+
+    /// The statements that the firewall does not list; `take` empties them.
+    pub async fn unlisted(&self, protocol: Protocol, take: bool) -> BTreeMap<Entry, UnlistedRow> {
+        let list =
+            move |ctx: &Rc<WorkerContext>| ctx.unlisted(protocol).borrow_mut().rows.list(take);
+        firewall::merge(self.gather(list).await)
+    }
+
+    /// The firewall's entries for all that this node has let through, with their digest texts.
+    pub async fn learned_entries(&self, protocol: Protocol) -> BTreeMap<Entry, String> {
+        let digests = self.digests(protocol, false).await;
+        let unlisted = self.unlisted(protocol, false).await;
+        firewall::learn(self.config().side(protocol), &digests, unlisted)
+    }
+
+    /// What has come of mirrored copies; `take` empties it.
+    pub async fn mirrored(&self, protocol: Protocol, take: bool) -> BTreeMap<MirrorKey, MirrorRow> {
+        let list =
+            move |ctx: &Rc<WorkerContext>| ctx.mirrored(protocol).borrow_mut().rows.list(take);
+        mirror::merge(self.gather(list).await)
     }
 
     /// Memory of the digests.

@@ -4,7 +4,9 @@
 //! server is touched.
 
 mod actions;
+mod firewall;
 mod logs;
+mod mirror;
 mod pins;
 mod steps;
 
@@ -18,6 +20,7 @@ use crate::config::{
     RuntimeState, User,
 };
 use crate::consistency::{ReaderChoice, Refusals};
+use crate::firewall::Verdict;
 use crate::origin::Origin;
 use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::hints::HintResult;
@@ -51,8 +54,8 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `default`, `answer`, `guard`,
-    /// `consistency`, `cache`, `delay`, `retries`, `pin`, `server`, `log`.
+    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`, `answer`, `guard`,
+    /// `consistency`, `cache`, `delay`, `retries`, `mirror`, `pin`, `server`, `log`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -120,6 +123,7 @@ pub(crate) fn explain(
         Action::Run(run) => {
             let side = state.config.side(question.protocol);
             steps.extend(actions::attempts(&run, &side.variables));
+            steps.extend(run.mirror.as_deref().map(mirror::step));
             let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
             steps.extend(pins);
             steps.extend(servers(
@@ -261,6 +265,12 @@ impl Context for Recorder<'_> {
     fn on_rewrite(&self, sql: &[u8], facts: &KnownStatement) {
         let steps = [actions::rewritten(sql), parsed(facts)];
         self.steps.borrow_mut().extend(steps);
+    }
+
+    fn on_firewall(&self, _protocol: Protocol, origin: &Origin, verdict: &Verdict<'_>) {
+        self.steps
+            .borrow_mut()
+            .push(firewall::step(origin, verdict));
     }
 
     fn refusals(&self, _protocol: Protocol) -> &Refusals {

@@ -55,6 +55,7 @@ pub(super) fn rule(
 pub(super) fn refused(refusal: &RouteError) -> ExplainStep {
     let (kind, detail) = match refusal {
         RouteError::Rule(_) => ("answer", "error_msg of a rule"),
+        RouteError::Firewall(_) => ("answer", "the firewall"),
         RouteError::Guard { reason, .. } => ("guard", *reason),
         RouteError::ReadOnlyTransaction | RouteError::Locked { .. } => ("guard", ""),
     };

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! plan(configuration, session, text):
-//!     scan ─► rules ─► hints ─► rewrite ─► route ─► reader ─► cache ─► Plan
+//!     scan ─► rules ─► hints ─► rewrite ─► firewall ─► route ─► reader ─► cache ─► mirror ─► Plan
 //! ```
 //! Each step is a file here, and [`plan`] alone knows their order. It is synchronous, reads one
 //! configuration and changes nothing in the session, which carries the plan out afterwards. A step
@@ -11,7 +11,9 @@
 
 pub(crate) mod attempts;
 pub(crate) mod cache;
+pub(crate) mod firewall;
 pub(crate) mod hints;
+pub(crate) mod mirror;
 mod private;
 pub(crate) mod reader;
 pub(crate) mod rewrite;
@@ -28,9 +30,11 @@ use quorumsql_wire::sql::{Encoding, ScanOptions};
 use crate::cache::CachePolicy;
 use crate::config::{Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig};
 use crate::consistency::{ReaderChoice, Refusals};
+use crate::firewall::Verdict;
 use crate::origin::Origin;
 use crate::rules::{Multiplex, RuleActions, RuleInput, RuleOutcome};
 use hints::HintResult;
+use mirror::MirrorPlan;
 use reader::{ReadRoute, ReaderFacts};
 use route::{Destination, Route, RouteError, RouteInput};
 use scan::{KnownStatement, StatementCache};
@@ -71,6 +75,8 @@ pub(crate) enum Action<L> {
 pub(crate) struct Run {
     pub(crate) destination: Destination,
     pub(crate) read: ReadRoute,
+    /// Its copy for another hostgroup.
+    pub(crate) mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the rules.
     pub(crate) multiplex: Option<Multiplex>,
     /// `timeout` of the rules, in milliseconds.
@@ -157,6 +163,9 @@ pub(crate) trait Context {
     /// Observes the text that the rules have made of a statement, and its scan.
     fn on_rewrite(&self, _sql: &[u8], _facts: &KnownStatement) {}
 
+    /// Observes what the firewall has found of a statement.
+    fn on_firewall(&self, _protocol: Protocol, _origin: &Origin, _verdict: &Verdict<'_>) {}
+
     /// What readers have refused.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
 
@@ -234,6 +243,14 @@ pub(crate) fn plan<S: SessionFacts>(
     }
 }
 
+impl<L> Action<L> {
+    /// Whether the firewall refuses the statement. It is not counted among the digests then, from
+    /// which the whitelist is learned.
+    pub(crate) fn is_blocked(&self) -> bool {
+        matches!(self, Self::Refuse(RouteError::Firewall(_)))
+    }
+}
+
 impl<L> Plan<L> {
     /// One in which rules route nothing.
     fn unruled(facts: Rc<KnownStatement>, action: Action<L>, next_flag: u32) -> Self {
@@ -259,6 +276,9 @@ fn decide<S: SessionFacts>(
 ) -> Action<S::Local> {
     let protocol = session.protocol();
     let side = config.side(protocol);
+    if let Err(refusal) = firewall::apply(context, side, session, sql, facts, &rules) {
+        return Action::Refuse(refusal);
+    }
     if let Some(local) = session.answer_after_rules(sql, facts, &rules)
         && !rules.is_answer()
     {
@@ -281,6 +301,16 @@ fn decide<S: SessionFacts>(
                 let decision = cache::apply(side, session, &input, facts, (actions, read))?;
                 context.on_cache(&decision);
                 decision.ok().map(Box::new)
+            }),
+            mirror: rules.actions.as_ref().and_then(|_| {
+                mirror::apply(
+                    context,
+                    side,
+                    session,
+                    (sql, facts),
+                    &input,
+                    destination.hostgroup,
+                )
             }),
             multiplex: rules.multiplex,
             timeout: rules.timeout,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::reader::ReadRoute;
 use super::route::{self, Route, RouteError, RouteInput};
 use super::scan::KnownStatement;
-use super::{Action, Context, Run, SessionFacts, rules};
+use super::{Action, Context, Run, SessionFacts, firewall, rules};
 use crate::config::{GuardMode, Protocol, RuntimeConfig};
 use crate::rules::RuleOutcome;
 
@@ -28,10 +28,11 @@ pub(super) fn plan<S: SessionFacts>(
     }
     let of_rules = rules::apply(context, config.side(protocol), session, sql, facts);
     let log = of_rules.log();
-    (decide(config, session, sql, facts, of_rules), log)
+    (decide(context, config, session, sql, facts, of_rules), log)
 }
 
 fn decide<S: SessionFacts>(
+    context: &impl Context,
     config: &RuntimeConfig,
     session: &S,
     sql: &[u8],
@@ -40,6 +41,14 @@ fn decide<S: SessionFacts>(
 ) -> Action<S::Local> {
     if let Some(text) = of_rules.error_msg {
         return Action::Refuse(RouteError::Rule(text));
+    }
+    let flag = RuleOutcome {
+        flag: of_rules.flag,
+        ..RuleOutcome::default()
+    };
+    let side = config.side(session.protocol());
+    if let Err(refusal) = firewall::apply(context, side, session, sql, facts, &flag) {
+        return Action::Refuse(refusal);
     }
     let no_rules = RuleOutcome::default();
     if let Some(local) = session.answer_after_rules(sql, facts, &no_rules) {
@@ -55,6 +64,7 @@ fn decide<S: SessionFacts>(
         Route::Server(destination) => Action::Run(Run {
             destination,
             read: ReadRoute::default(),
+            mirror: None,
             multiplex: None,
             timeout: of_rules.timeout,
             actions: None,

@@ -79,6 +79,8 @@ pub(crate) struct Destination {
 pub(crate) enum RouteError {
     /// A rule's `error_msg`.
     Rule(Arc<str>),
+    /// The firewall does not list it; the text is `firewall_whitelist_errormsg`.
+    Firewall(Arc<str>),
     /// It writes, in a transaction that has begun on a reader.
     ReadOnlyTransaction,
     /// State of the session is on a connection of one pair, and the statement is for another hostgroup.
@@ -96,7 +98,7 @@ pub(crate) enum RouteError {
 impl fmt::Display for RouteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Rule(text) => f.write_str(text),
+            Self::Rule(text) | Self::Firewall(text) => f.write_str(text),
             Self::ReadOnlyTransaction => {
                 f.write_str("Cannot execute statement in a READ ONLY transaction.")
             }

@@ -117,7 +117,7 @@ impl ServerRows {
     }
 
     /// Grows with each [`Self::retire_connections`].
-    pub(super) fn epoch(&self, protocol: Protocol) -> u64 {
+    pub(crate) fn epoch(&self, protocol: Protocol) -> u64 {
         self.epochs[protocol.index()].load(Ordering::Relaxed)
     }
 

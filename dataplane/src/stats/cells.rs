@@ -111,6 +111,24 @@ session_counters! {
     cache_bytes_in,
     /// Bytes of the results that the cache has answered with.
     cache_bytes_out,
+    /// Statements that the firewall does not list, and has let through.
+    firewall_detected,
+    /// Statements that it has refused.
+    firewall_blocked,
+    /// Mirrored copies that run now.
+    mirror_running,
+    /// Those that wait.
+    mirror_queued,
+    /// Copies that a server has answered.
+    mirror_answered,
+    /// Copies that got no answer.
+    mirror_failed,
+    /// Copies for which the queue had no room.
+    mirror_dropped,
+    /// Statements that could not be copied.
+    mirror_skipped,
+    /// Copies whose answer differed from the original's.
+    mirror_mismatches,
     /// Bytes from clients.
     bytes_recv,
     /// Bytes to clients.

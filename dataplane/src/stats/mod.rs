@@ -6,6 +6,7 @@ pub(crate) mod digests;
 pub(crate) mod errors;
 mod histogram;
 pub mod inventory;
+pub(crate) mod recent;
 
 pub use cells::{Counter, ProtocolCells, RowCells, SessionStats, WorkerCells};
 pub use commands::CommandRow;

@@ -35,8 +35,10 @@ pub(crate) use planning::Preview;
 pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
 use crate::config::{HostgroupId, Protocol};
+use crate::firewall::Unlisted;
 use crate::intern::Interner;
 use crate::logs::LogBuffers;
+use crate::mirror::Report;
 use crate::origin::Origin;
 use crate::pipeline::hints::IgnoredKeys;
 use crate::pipeline::scan::{KnownStatement, StatementCache};
@@ -62,6 +64,8 @@ pub struct WorkerContext {
     rules: [RefCell<RuleCache>; 2],
     digests: [RefCell<Digests>; 2],
     log_buffers: [RefCell<LogBuffers>; 2],
+    unlisted: [RefCell<Unlisted>; 2],
+    mirrored: [RefCell<Report>; 2],
     origins: RefCell<Interner<Origin>>,
     /// Digests of which the log has what the routing guard has done: each worker tells it once.
     told_guarded: RefCell<HashSet<u64>>,
@@ -101,6 +105,8 @@ impl WorkerContext {
             rules: Default::default(),
             digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
             log_buffers: Default::default(),
+            unlisted: [0; 2].map(|_| RefCell::new(Unlisted::new(shared.seats.len()))),
+            mirrored: [0; 2].map(|_| RefCell::new(Report::new(shared.seats.len()))),
             origins: RefCell::default(),
             told_guarded: RefCell::default(),
             ignored_hints: RefCell::default(),
@@ -165,6 +171,16 @@ impl WorkerContext {
     /// One protocol's records that the logs' writers do not have yet.
     pub(crate) fn log_buffers(&self, protocol: Protocol) -> &RefCell<LogBuffers> {
         &self.log_buffers[protocol.index()]
+    }
+
+    /// Those that the firewall does not list.
+    pub(crate) fn unlisted(&self, protocol: Protocol) -> &RefCell<Unlisted> {
+        &self.unlisted[protocol.index()]
+    }
+
+    /// What has come of its mirrored copies.
+    pub(crate) fn mirrored(&self, protocol: Protocol) -> &RefCell<Report> {
+        &self.mirrored[protocol.index()]
     }
 
     /// The origin of what `user` asks by `link` in `schema` (PostgreSQL: database).

@@ -7,6 +7,8 @@ use quorumsql_wire::sql::StatementFacts;
 use super::WorkerContext;
 use crate::config::{HintOrder, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair};
 use crate::consistency::{self, ReaderChoice, Refusals};
+use crate::firewall::{Mode, Verdict};
+use crate::origin::Origin;
 use crate::pipeline::Context;
 use crate::pipeline::hints::{self, HintResult};
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput};
@@ -44,6 +46,16 @@ impl Context for WorkerContext {
                 &self.shared.ignored_hints,
             );
         }
+    }
+
+    fn on_firewall(&self, protocol: Protocol, origin: &Origin, verdict: &Verdict<'_>) {
+        let stats = self.stats(protocol);
+        match verdict.mode {
+            Mode::Detecting if !verdict.is_listed => stats.firewall_detected.add(1),
+            Mode::Protecting if !verdict.is_listed => stats.firewall_blocked.add(1),
+            _ => return,
+        }
+        self.unlisted(protocol).borrow_mut().note(origin, verdict);
     }
 
     #[inline]

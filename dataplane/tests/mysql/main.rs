@@ -3,6 +3,7 @@
 
 mod accounts;
 mod failures;
+mod firewall;
 mod isolation;
 mod protocol;
 mod raw;

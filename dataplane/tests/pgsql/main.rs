@@ -8,6 +8,7 @@ mod custom;
 mod digests;
 mod extended;
 mod fake;
+mod firewall;
 mod full_pool;
 mod hostile;
 mod isolation;

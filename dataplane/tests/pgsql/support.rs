@@ -7,6 +7,7 @@ use quorumsql_dataplane::config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
     Server, ServerAddress, ServerStatus, User, UserSharing, Variables,
 };
+use quorumsql_dataplane::firewall::Whitelist;
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
@@ -22,6 +23,7 @@ pub(crate) const READER: HostgroupId = HostgroupId(20);
 pub(crate) struct Setup {
     pub(crate) servers: Vec<(HostgroupId, u16, u32)>,
     pub(crate) rules: Vec<RuleRow>,
+    pub(crate) firewall: Arc<Whitelist>,
     pub(crate) users: Vec<User>,
     pub(crate) variables: Option<Variables>,
     pub(crate) monitor: Option<ProbeAccount>,
@@ -85,6 +87,7 @@ impl Setup {
         let pgsql = ProtocolConfig {
             users,
             rules: Arc::new(rules),
+            firewall: self.firewall,
             pairs: vec![ReplicationPair {
                 writer: WRITER,
                 reader: READER,

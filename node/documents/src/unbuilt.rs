@@ -55,8 +55,8 @@ mod tests {
             ("mysql-have_compress", "FALSE", false),
             ("mysql-have_compress", "0", false),
             ("mysql-query_cache_size_MB", "0", false),
-            ("mysql-firewall_whitelist_enabled", "0", false),
-            ("mysql-firewall_whitelist_enabled", "1", true),
+            ("mysql-automatic_detect_sqli", "0", false),
+            ("mysql-automatic_detect_sqli", "1", true),
             ("mysql-max_connections", "5", false),
         ] {
             let variable = Schema::newest().variable(name).unwrap();

@@ -103,6 +103,7 @@ fn side(
             side,
             (variables.regex_backtracking, variables.rule_iterations),
         )?,
+        firewall: Arc::clone(&side.firewall),
         pairs: side
             .servers
             .domains

@@ -15,6 +15,7 @@ mod attributes;
 mod build;
 mod choice;
 mod domains;
+mod firewall;
 mod jobs;
 mod logs;
 pub mod mcp;

@@ -117,7 +117,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
     Ok(users.into_iter().flatten().collect())
 }
 
-/// Parses `mysql_query_rules`, `pgsql_query_rules`: the active rows, and a warning for each column without effect.
+/// Parses `mysql_query_rules`, `pgsql_query_rules`: the active rows, and their warnings.
 pub(crate) fn rules(
     table: &TableRows,
     protocol: Protocol,
@@ -130,15 +130,6 @@ pub(crate) fn rules(
     let rules = each(table, |row| {
         if !row.flag("active")? {
             return Ok(None);
-        }
-        for column in crate::unbuilt::RULE_COLUMNS {
-            if row.has(column)
-                && row
-                    .optional_text(column)?
-                    .is_some_and(|text| !text.is_empty())
-            {
-                warnings.push(row.error(column, "is stored and has no effect in this version"));
-            }
         }
         let attributes = attributes_of(&row)?;
         let unknown = rule_attributes::warning(&attributes);
@@ -315,7 +306,7 @@ fn status(row: &Row<'_>) -> Result<ServerStatus, String> {
     }
 }
 
-fn parse_digest(text: &str) -> Option<u64> {
+pub(super) fn parse_digest(text: &str) -> Option<u64> {
     let digits = text
         .strip_prefix("0x")
         .or_else(|| text.strip_prefix("0X"))?;

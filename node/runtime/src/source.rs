@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::{Protocol, User};
+use quorumsql_dataplane::firewall::Whitelist;
 use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
 use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_raft::tables::MCP_PROFILES;
@@ -36,6 +37,7 @@ pub struct Side {
     pub users: Arc<HashMap<String, Arc<User>>>,
     pub rules: Arc<Vec<RuleRow>>,
     pub(crate) fast_routes: Arc<FastRoutes>,
+    pub(crate) firewall: Arc<Whitelist>,
 }
 
 /// Module `… SERVERS`.
@@ -210,6 +212,12 @@ impl Side {
             let routes =
                 existing_tables(connection, &[&format!("{name}_query_rules_fast_routing")])?;
             side.fast_routes = Arc::new(rows::fast_routes(&routes).map_err(SourceError::Row)?);
+        }
+        if changed(&module("FIREWALL")) {
+            let names = ["users", "rules"].map(|end| format!("{name}_firewall_whitelist_{end}"));
+            let tables = existing_tables(connection, &[&names[0], &names[1]])?;
+            let (whitelist, _) = super::firewall::parse(&tables).map_err(SourceError::Row)?;
+            side.firewall = Arc::new(whitelist);
         }
         Ok(side)
     }

@@ -4,10 +4,14 @@
 use quorumsql_raft::command::{TableRows, Value};
 
 /// A part of the table's name, and what is missing.
-const HARMLESS: [(&str, &str); 4] = [
+const HARMLESS: [(&str, &str); 5] = [
     (
         "_aws_aurora_",
         "Aurora instances are not discovered; use mysql_replication_hostgroups with check_type innodb_read_only",
+    ),
+    (
+        "_sqli_fingerprints",
+        "SQL injection is not detected by fingerprints",
     ),
     ("_ldap_mapping", "there are no LDAP logins"),
     ("restapi_routes", "REST routes are not served"),
@@ -16,16 +20,10 @@ const HARMLESS: [(&str, &str); 4] = [
         "only PROXYSQL COREDUMP writes core files",
     ),
 ];
-const PROTECTING: [(&str, &str); 2] = [
-    (
-        "_firewall_",
-        "there is no firewall; query rules with error_msg can block statements",
-    ),
-    (
-        "_servers_ssl_params",
-        "TLS is set for all servers together, by mysql-ssl_p2s_* and pgsql-ssl_p2s_*",
-    ),
-];
+const PROTECTING: [(&str, &str); 1] = [(
+    "_servers_ssl_params",
+    "TLS is set for all servers together, by mysql-ssl_p2s_* and pgsql-ssl_p2s_*",
+)];
 
 /// Columns of users and servers that are 0 unless they ask for something, and what happens instead.
 const COLUMNS: [(&str, &str); 4] = [
@@ -41,9 +39,6 @@ const COLUMNS: [(&str, &str); 4] = [
     ),
 ];
 const ISOLATION: &str = "default-transaction_isolation";
-
-/// Columns of `*_query_rules` that are kept but do nothing yet.
-pub(crate) const RULE_COLUMNS: [&str; 2] = ["mirror_flagOUT", "mirror_hostgroup"];
 
 /// How LOAD treats the rows of a table whose feature is not built. The text says what is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -68,9 +63,8 @@ pub fn table(name: &str) -> Option<UnbuiltTable> {
 
 /// Whether a column of a table that is in force has no effect.
 #[must_use]
-pub fn is_unbuilt_column(table: &str, column: &str) -> bool {
+pub fn is_unbuilt_column(column: &str) -> bool {
     COLUMNS.iter().any(|(name, _)| *name == column)
-        || (table.ends_with("_query_rules") && RULE_COLUMNS.contains(&column))
 }
 
 /// The warning or the refusal for a LOAD of these rows.

@@ -49,6 +49,9 @@ impl Validator for RowValidator {
                     warnings.extend(check_users(table)?);
                     rows::check_read_consistency(table)?;
                 }
+                Some("firewall_whitelist_rules") => {
+                    warnings.extend(super::firewall::parse(tables)?.1)
+                }
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
                     rows::check_read_consistency(table)?;

@@ -203,6 +203,11 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             Some("off") => GuardMode::Off,
             _ => GuardMode::Redirect,
         },
+        firewall_enabled: from.flag("firewall_whitelist_enabled", d.firewall_enabled),
+        firewall_message: text("firewall_whitelist_errormsg", d.firewall_message),
+        mirror_max_concurrency: from.number("mirror_max_concurrency", d.mirror_max_concurrency),
+        mirror_max_queue_length: from.number("mirror_max_queue_length", d.mirror_max_queue_length),
+        mirror_compare: from.flag("mirror_compare", d.mirror_compare),
         read_consistency: from
             .text("read_consistency")
             .and_then(|level| level.parse().ok())

@@ -51,6 +51,9 @@ pub(super) fn after_load(
             });
         }
     }
+    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+        warnings.extend(super::firewall::warning(committed, protocol, loaded));
+    }
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));
     }

@@ -12,6 +12,7 @@ pub mod audit;
 pub mod checksums;
 pub mod events;
 pub mod figures;
+pub mod firewall;
 pub mod history;
 mod masking;
 pub mod mcp;

@@ -44,6 +44,9 @@ pub(super) enum StatsRequest {
     Checksums,
     /// Answered by an [`Excerpt`] of [`AuditRecord`]s.
     Audit,
+    /// Answered by an [`Excerpt`] of [`crate::firewall::LearnedRule`]s.
+    MysqlStatements,
+    PgsqlStatements,
     /// Answered by whether the node has the session.
     Kill(u32, KillScope),
     /// Answered by `()` when the idle connections are closed.
@@ -145,6 +148,12 @@ impl Statistics {
                     serde_json::to_string(&modules.map_err(serde_json::Error::custom)?)
                 }
                 StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
+                StatsRequest::MysqlStatements => serde_json::to_string(
+                    &self.own_learned_rules(Protocol::Mysql).await.cut(max_bytes),
+                ),
+                StatsRequest::PgsqlStatements => serde_json::to_string(
+                    &self.own_learned_rules(Protocol::Pgsql).await.cut(max_bytes),
+                ),
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
                 StatsRequest::FlushMysqlQueryCache => self.flush_own_cache(Protocol::Mysql).await,
                 StatsRequest::FlushPgsqlQueryCache => self.flush_own_cache(Protocol::Pgsql).await,

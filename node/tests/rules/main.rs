@@ -10,10 +10,12 @@
 mod attempts;
 mod cache;
 mod client;
+mod firewall;
 mod flags;
 mod hints;
 mod lab;
 mod logs;
+mod mirror;
 mod relay;
 mod replicas;
 mod rewrite;
@@ -43,6 +45,8 @@ async fn check_all(server: Server) {
     check!(cache);
     check!(logs);
     check!(replicas);
+    check!(firewall);
+    check!(mirror);
 }
 
 #[tokio::test]

@@ -150,7 +150,6 @@ pub async fn next_tick() -> u64 {
 }
 
 /// Runs other tasks before it goes on.
-#[cfg(test)]
 pub async fn yield_now() {
     let mut yielded = false;
     std::future::poll_fn(|cx| {

@@ -13,6 +13,8 @@ use super::{MysqlSession, Task};
 use crate::config::{MAX_PACKET, Protocol};
 use crate::frontend::drive::{BACKLOG, Next};
 use crate::logs::AuditEvent;
+use crate::pipeline::firewall::judge_command;
+use crate::pipeline::route::RouteError;
 use crate::pool::PooledConnection;
 use crate::pool::snapshot::Snapshot;
 
@@ -100,7 +102,10 @@ impl MysqlSession {
             }
             Command::ResetStatement(id) => self.reset_statement(request, id),
             Command::Fetch { statement, .. } => self.fetch(request, statement),
-            Command::FieldList { .. } => {
+            Command::FieldList { table, .. } => {
+                if let Err(refusal) = self.pass_firewall(&config, &[b"COM_FIELD_LIST ", table]) {
+                    return self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string());
+                }
                 let facts = StatementFacts {
                     class: StatementClass::Neutral,
                     ..StatementFacts::new()
@@ -137,17 +142,29 @@ impl MysqlSession {
             }
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
             Command::ChangeUser(_) => self.begin(Task::ChangeUser(request)),
-            Command::ProcessKill(id) => self.begin(Task::Kill {
-                id,
-                query_only: false,
-                sequence,
-                rest: None,
-            }),
+            Command::ProcessKill(id) => match self.pass_firewall(&config, &[b"COM_PROCESS_KILL"]) {
+                Ok(()) => self.begin(Task::Kill {
+                    id,
+                    query_only: false,
+                    sequence,
+                    rest: None,
+                }),
+                Err(refusal) => {
+                    self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string())
+                }
+            },
             Command::SetOption(_) | Command::Other(_) => {
                 self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
                 self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command")
             }
         }
+    }
+
+    /// Asks the firewall about a command that has no SQL text, by the parts of its name.
+    #[cold]
+    fn pass_firewall(&self, config: &Snapshot, name: &[&[u8]]) -> Result<(), RouteError> {
+        let (side, origin) = (&config.mysql, &self.state.origin);
+        judge_command(&*self.ctx, Protocol::Mysql, side, origin, &name.concat())
     }
 
     /// COM_STATISTICS, of this worker.

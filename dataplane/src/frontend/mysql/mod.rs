@@ -21,6 +21,7 @@ mod kill;
 mod log;
 mod login;
 mod lost;
+mod mirror;
 mod packet;
 mod proof;
 mod reader;

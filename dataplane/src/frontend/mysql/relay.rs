@@ -62,6 +62,9 @@ impl MysqlSession {
                 .copy_of(&chunk[scanned.forward..scanned.end])
         });
         chunk.truncate(scanned.forward);
+        if let Some(mirrored) = &mut running.unit.mirrored {
+            mirrored.on_bytes(&chunk);
+        }
         if let Some(read) = &mut running.unit.cache {
             read.record(&self.ctx, &chunk);
         }

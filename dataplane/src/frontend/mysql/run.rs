@@ -12,6 +12,7 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges};
 
 use super::execute::{prepare_again, send_execute};
 use super::lost::{LOST, LossCause};
+use super::mirror::Mirrored;
 use super::packet::Request;
 use super::relay::RunningCommand;
 use super::{MysqlSession, Phase, Task};
@@ -64,6 +65,8 @@ pub(super) struct PendingCommand {
     /// The server that has failed it.
     pub(super) avoid: Option<pool::Avoid>,
     pub(super) read: ReadRoute,
+    /// What is kept of its answer, if it is to be copied.
+    pub(super) mirrored: Option<Box<Mirrored>>,
     /// Its way through the query cache.
     pub(super) cache: Option<Box<CachedRead>>,
 }
@@ -464,6 +467,9 @@ impl MysqlSession {
             read.on_sent(&unit.config.mysql, server.hostgroup(), server.row());
         }
         self.session.log.with(|trace| trace.sent_to(server.row()));
+        if let Some(mirrored) = &mut unit.mirrored {
+            mirrored.start_clock();
+        }
         let sequence = unit.request.sequence;
         let mut answer_sequence = unit.request.server_sequence;
         match &unit.command {

@@ -78,6 +78,9 @@ impl MysqlSession {
             scanner,
             ..
         } = &mut *running;
+        if unit.mirrored.is_some() {
+            self.end_mirror(unit, scanner.answer());
+        }
         let changed = server.state.on_answer(scanner.answer());
         self.log_answer(scanner.answer());
         let must_ask = needs_status_query(&server.state, unit.traits, scanner.answer())

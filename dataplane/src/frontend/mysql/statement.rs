@@ -101,8 +101,9 @@ impl MysqlSession {
                 run
             }
             action => {
+                let is_counted = command.runs() && !action.is_blocked();
                 let next = self.answer(action, &facts, &request, &command);
-                if command.runs() {
+                if is_counted {
                     self.count_answered(&config, &facts, started);
                 }
                 return next;
@@ -130,10 +131,14 @@ impl MysqlSession {
             repeats: 0,
             avoid: None,
             read: run.read,
+            mirrored: None,
             cache: None,
         };
         if let Some(policy) = run.cache {
             unit.cache = self.cached_read(&unit, *policy);
+        }
+        if let Some(plan) = run.mirror {
+            self.begin_mirror(&mut unit, plan);
         }
         if run.read.may_write {
             unit.assume_write();
@@ -289,6 +294,7 @@ impl MysqlSession {
             repeats: 0,
             avoid: None,
             read: ReadRoute::default(),
+            mirrored: None,
             cache: None,
         })
     }
@@ -471,7 +477,9 @@ fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine:
 
 fn error_of(refusal: &RouteError) -> ErrorCode {
     match refusal {
-        RouteError::Rule(_) | RouteError::Guard { .. } => error_code::NOT_ALLOWED,
+        RouteError::Rule(_) | RouteError::Firewall(_) | RouteError::Guard { .. } => {
+            error_code::NOT_ALLOWED
+        }
         RouteError::ReadOnlyTransaction => error_code::READ_ONLY_TRANSACTION,
         RouteError::Locked { .. } => error_code::LOCKED,
     }

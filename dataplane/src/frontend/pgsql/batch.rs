@@ -123,6 +123,7 @@ impl PgsqlSession {
         }
         let run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
         unit.follow(&run, &first.scanned);
+        unit.mirror = run.mirror;
         unit.begins = first.scanned.begins();
         unit.sets_context = [&first]
             .into_iter()

@@ -90,6 +90,7 @@ impl PgsqlSession {
             tickets: Default::default(),
             unread: Default::default(),
             is_doubtful: false,
+            has_mirrored: false,
             listens: None,
             transaction: TransactionChanges::default(),
         }));

@@ -1,5 +1,6 @@
 //! Messages of a batch that go to a server. Statements have our names there, not the client's.
 
+use std::cell::Cell;
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
@@ -14,6 +15,7 @@ use super::reply::{has_reserved_name, reserved_name_error, timer};
 use super::statement::{SentAs, run_or_error};
 use super::{Exchange, PgsqlSession, Portal};
 use crate::logs::EventKind;
+use crate::pipeline::Run;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
@@ -186,6 +188,9 @@ impl PgsqlSession {
     ) -> Handled {
         let (there, text) = self.find_on_server(config, bind.statement, header)?;
         self.note_portal(text, &bind);
+        if self.wants_copy() {
+            self.capture_bind(&bind, input.len() >= header.size());
+        }
         self.server
             .iter_mut()
             .for_each(|server| server.unit.has_bound = true);
@@ -251,6 +256,7 @@ impl PgsqlSession {
             changes,
             multiplex: server.unit.multiplex,
             logged,
+            mirrored: Cell::default(),
         });
     }
 
@@ -260,6 +266,7 @@ impl PgsqlSession {
             changes,
             multiplex,
             logged,
+            mirrored,
             ..
         }) = self
             .state
@@ -269,9 +276,10 @@ impl PgsqlSession {
         else {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
+        let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
+        let mirrored = mirrored.take();
         let is_logged = self.log_execute(logged.as_deref());
         let config = self.config();
-        let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
         let timer = timer(&config, &text.scanned);
         let on_success = self.text_effects(&config, &text.scanned, changes, multiplex);
         let Some(server) = &mut self.server else {
@@ -281,6 +289,7 @@ impl PgsqlSession {
             timer,
             on_success,
             is_logged,
+            mirrored,
             ..PendingResponse::new(Expects::Execute)
         });
         server.conn.begin_write(text.scanned.class);
@@ -331,9 +340,12 @@ impl PgsqlSession {
             !server.unit.only_prepares,
         );
         let action = self.plan_prepared(config, text, sent_as, runs);
-        let multiplex = run_or_error(action, facts)?.multiplex;
+        let Run {
+            multiplex, mirror, ..
+        } = run_or_error(action, facts)?;
         if let Some(server) = &mut self.server {
             server.unit.multiplex = multiplex;
+            server.unit.mirror = mirror;
             server.pins.follow_rule(multiplex);
         }
         Ok(())

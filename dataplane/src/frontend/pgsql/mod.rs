@@ -21,6 +21,7 @@ mod log;
 mod login;
 mod lost;
 mod messages;
+mod mirror;
 mod notifications;
 mod prepared;
 mod query;
@@ -39,7 +40,7 @@ mod unread;
 mod welcome;
 mod worker;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -57,6 +58,7 @@ use crate::client_limits::Permit;
 use crate::config::Protocol;
 use crate::consistency::LastWrite;
 use crate::logs::Statement;
+use crate::mirror::Capture;
 use crate::notifiers::ListenStart;
 use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
@@ -227,6 +229,8 @@ struct AttachedServer {
     unread: Unread,
     /// Pins may be over since the server was asked last.
     is_doubtful: bool,
+    /// A statement on it was to be copied, so a response may have a capture.
+    has_mirrored: bool,
     listens: Option<ListenStart>,
     transaction: TransactionChanges,
 }
@@ -297,6 +301,8 @@ struct Portal {
     multiplex: Option<Multiplex>,
     /// Its statement as the logs get it.
     logged: Option<Box<Statement>>,
+    /// The copy of its statement, until it is executed.
+    mirrored: Cell<Option<Box<Capture>>>,
 }
 
 /// How a session ends.

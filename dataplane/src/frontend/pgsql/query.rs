@@ -19,7 +19,9 @@ use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error, timer};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
+use crate::config::Protocol;
 use crate::logs::EventKind;
+use crate::pipeline::firewall::judge_command;
 use crate::pipeline::{Action, Plan, Text, attempts};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
@@ -54,6 +56,10 @@ impl PgsqlSession {
             .server
             .as_ref()
             .and_then(|server| server.unit.multiplex);
+        let mirrored = self
+            .wants_copy()
+            .then(|| self.capture_query(&text, sql))
+            .flatten();
         let on_success = self.text_effects(config, &text, None, multiplex);
         let timer = timer(config, &text);
         self.server
@@ -68,6 +74,7 @@ impl PgsqlSession {
             on_success,
             timer,
             is_logged: self.log_sent(EventKind::Query),
+            mirrored,
             ..PendingResponse::new(Expects::Query)
         });
         let Some(sql) = rewritten else {
@@ -106,8 +113,11 @@ impl PgsqlSession {
                 return Break(self.answer_here(config, &facts, Some(&notice), &tag, header));
             }
             action => {
-                let run = run_or_error(action, &facts)
-                    .inspect_err(|_| self.count_answered(config, &facts));
+                let is_counted = !action.is_blocked();
+                let run = run_or_error(action, &facts);
+                if run.is_err() && is_counted {
+                    self.count_answered(config, &facts);
+                }
                 self.or_refuse(run, header)?
             }
         };
@@ -125,6 +135,7 @@ impl PgsqlSession {
         (unit.begins, unit.sets_context) = (facts.begins(), facts.sets_context());
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
         unit.follow(&run, &facts);
+        unit.mirror = run.mirror;
         unit.actions = run.actions;
         self.place_set(&mut unit, &facts);
         unit.note_text(&facts);
@@ -180,6 +191,14 @@ impl PgsqlSession {
             return Break(MessageStep::More(HEADER_LENGTH + 4));
         };
         self.run(config, header, |session| {
+            let name = format!("FunctionCall {}", u32::from_be_bytes(*number));
+            let (ctx, origin) = (&*session.ctx, &session.identity.origin);
+            let allowed =
+                judge_command(ctx, Protocol::Pgsql, &config.pgsql, origin, name.as_bytes())
+                    .map_err(|why| {
+                        ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, why.to_string())
+                    });
+            session.or_refuse(allowed, header)?;
             Continue(session.unknown_unit(config))
         })?;
         if let Some(server) = self

@@ -44,6 +44,9 @@ impl PgsqlSession {
                     MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size },
                 ) => (tag, body, size),
                 Ok(MessagePart::Rest { size }) => {
+                    if server.has_mirrored {
+                        server.tally_for_mirror(None, &chunk[at..at + size]);
+                    }
                     if server.hides_rest {
                         edited.extend_from_slice(&chunk[done..at]);
                         done = at + size;
@@ -54,6 +57,9 @@ impl PgsqlSession {
                 Ok(MessagePart::Need) => break None,
                 Err(error) => break Some(error.into()),
             };
+            if server.has_mirrored {
+                server.tally_for_mirror(Some(message), body);
+            }
             match self.on_server_message(message, body, &chunk[at..at + size]) {
                 Ok(None) => {}
                 Ok(Some(text)) => {
@@ -293,6 +299,9 @@ impl PgsqlSession {
         self.fail_exchange();
         if let Some(timer) = &failed.timer {
             self.count(&config, timer);
+        }
+        if let Some(capture) = failed.mirrored {
+            self.end_mirror(*capture);
         }
         self.undo_settings();
         // Of a very long one only the start is here.

@@ -17,6 +17,7 @@ use super::terminated::Terminated;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
 use crate::logs;
+use crate::pipeline::mirror::MirrorPlan;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::Avoid;
@@ -48,6 +49,8 @@ pub(super) struct Unit {
     pub(super) ends: bool,
     /// A rule says that the statement that was sent last does not pin (`multiplex=2`) or that the session is to be pinned (`multiplex=0`).
     pub(super) multiplex: Option<Multiplex>,
+    /// The copy that the rules want of that statement.
+    pub(super) mirror: Option<Rc<MirrorPlan>>,
     /// Id of the statement whose rules were evaluated; 0 = none.
     pub(super) evaluated: u64,
     /// The text of a Query.

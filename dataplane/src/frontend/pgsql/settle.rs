@@ -99,6 +99,9 @@ impl PgsqlSession {
         if let Some(timer) = &done.timer {
             self.count(&self.config(), timer);
         }
+        if let Some(capture) = done.mirrored {
+            self.end_mirror(*capture);
+        }
         let Some(server) = &mut self.server else {
             return;
         };
@@ -520,7 +523,7 @@ impl PgsqlSession {
 }
 
 /// Affected and returned rows of a CommandComplete: `SELECT 5`, `INSERT 0 1`, `COPY 3`.
-fn rows_of(tag: &[u8]) -> RowCounts {
+pub(super) fn rows_of(tag: &[u8]) -> RowCounts {
     let tag = tag.strip_suffix(b"\0").unwrap_or(tag);
     let digits = tag
         .rsplit(|byte| !byte.is_ascii_digit())

@@ -247,7 +247,7 @@ pub(super) fn run_or_error(
 #[cold]
 fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
     let code = match refusal {
-        RouteError::Rule(_) => sqlstate::INSUFFICIENT_PRIVILEGE,
+        RouteError::Rule(_) | RouteError::Firewall(_) => sqlstate::INSUFFICIENT_PRIVILEGE,
         RouteError::Guard { .. } => sqlstate::READ_ONLY_SQL_TRANSACTION,
         RouteError::Locked { .. } => sqlstate::INVALID_TRANSACTION_STATE,
         RouteError::ReadOnlyTransaction => {

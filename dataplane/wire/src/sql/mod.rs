@@ -24,6 +24,7 @@ mod output;
 mod pgsql;
 mod skeleton;
 mod spooky;
+mod strict;
 mod token;
 
 #[cfg(test)]
@@ -49,6 +50,7 @@ pub use pgsql::{
 };
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
+pub use strict::strict_digest;
 
 /// How digests are made and strings are read; the `*-query_digests_*` variables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -103,6 +105,8 @@ impl ScanOptions {
 pub struct StatementFacts {
     /// Normalised text: literals are `?`, blanks and comments folded.
     pub digest_text: Vec<u8>,
+    /// That has reached `max_query_length`, and may lack the end of the statement.
+    pub is_cut: bool,
     /// SpookyHash of its first `max_digest_length` bytes.
     pub digest: u64,
     /// Class of all statements together.

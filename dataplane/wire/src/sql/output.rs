@@ -134,9 +134,10 @@ impl<'a> Output<'a> {
         }
     }
 
-    /// The later passes.
-    pub(crate) fn finish(mut self) {
+    /// The later passes. Returns whether the buffer has filled up.
+    pub(crate) fn finish(mut self) -> bool {
         self.collapse();
         trim_end(self.text);
+        self.full
     }
 }

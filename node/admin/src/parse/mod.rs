@@ -6,6 +6,7 @@ mod config;
 mod explain;
 mod failover;
 mod files;
+mod firewall;
 mod layers;
 mod mcp;
 mod node;
@@ -59,6 +60,8 @@ pub(crate) enum Command {
     ShowConfig(ShowConfig),
     /// `ROLLBACK CONFIG`: the revision, and the LOAD that brings it back.
     RollbackConfig(u64, CopyCommand),
+    /// `LEARN … FIREWALL`, for one user or for all.
+    LearnFirewall(Protocol, Option<String>),
     /// EXPLAIN RULES.
     ExplainRules(Box<ExplainCommand>),
     /// FAILOVER and SHOW FAILOVER.
@@ -133,6 +136,7 @@ pub(crate) fn parse(sql: &str) -> Command {
             target: write_target(&found),
         },
         "LOAD" | "SAVE" => layers::parse(&mut cursor),
+        "LEARN" => firewall::parse(&mut cursor),
         "SET" => set::parse(&mut cursor),
         "RESET" | "DISCARD" | "DEALLOCATE" | "LOCK" | "UNLOCK" => Command::Ignored,
         "MCP" => mcp::parse(&mut cursor),

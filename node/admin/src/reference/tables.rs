@@ -114,7 +114,7 @@ fn configuration_table(schema: &Schema, table: &TableDescription) -> String {
             None => "`NULL`".into(),
         };
         let mut notes = String::new();
-        if unbuilt::is_unbuilt_column(name, &column.name) {
+        if unbuilt::is_unbuilt_column(&column.name) {
             notes += " Not built.";
         }
         if description.since > table.since {

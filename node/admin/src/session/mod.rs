@@ -6,6 +6,7 @@ mod describe;
 mod documents;
 mod events;
 mod files;
+mod firewall;
 mod mcp;
 mod node;
 mod partial;
@@ -143,6 +144,9 @@ impl AdminSession {
                 self.show_config(command).await.map(StatementResult::Rows)
             }
             Command::RollbackConfig(revision, load) => self.roll_back_config(revision, load).await,
+            Command::LearnFirewall(protocol, user) => {
+                self.learn_firewall(protocol, user, sql).await.map(done)
+            }
             Command::Node(command) => self.act_on_node(command).await,
             Command::ExplainRules(command) => {
                 let variables = self.context.variables().await?;

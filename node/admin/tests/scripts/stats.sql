@@ -23,9 +23,13 @@ stats_mysql_connection_pool
 stats_mysql_connection_pool_reset
 stats_mysql_errors
 stats_mysql_errors_reset
+stats_mysql_firewall
+stats_mysql_firewall_reset
 stats_mysql_free_connections
 stats_mysql_global
 stats_mysql_gtid_executed
+stats_mysql_mirror
+stats_mysql_mirror_reset
 stats_mysql_pins
 stats_mysql_prepared_statements_info
 stats_mysql_processlist
@@ -42,8 +46,12 @@ stats_pgsql_connection_pool
 stats_pgsql_connection_pool_reset
 stats_pgsql_errors
 stats_pgsql_errors_reset
+stats_pgsql_firewall
+stats_pgsql_firewall_reset
 stats_pgsql_free_connections
 stats_pgsql_global
+stats_pgsql_mirror
+stats_pgsql_mirror_reset
 stats_pgsql_pins
 stats_pgsql_prepared_statements_info
 stats_pgsql_processlist
@@ -294,6 +302,15 @@ Query_Cache_bytes_OUT | 0
 Query_Cache_Purged | 0
 Query_Cache_Shared | 0
 Query_Cache_Too_large | 0
+Firewall_detected | 0
+Firewall_blocked | 0
+Mirror_concurrency | 0
+Mirror_queue_length | 0
+Mirror_answered | 0
+Mirror_failed | 0
+Mirror_dropped | 0
+Mirror_skipped | 0
+Mirror_mismatches | 0
 Sessions_pinned | 0
 MySQL_Monitor_connect_check_OK | 0
 MySQL_Monitor_connect_check_ERR | 0
@@ -371,6 +388,15 @@ Query_Cache_bytes_OUT | 0
 Query_Cache_Purged | 0
 Query_Cache_Shared | 0
 Query_Cache_Too_large | 0
+Firewall_detected | 0
+Firewall_blocked | 0
+Mirror_concurrency | 0
+Mirror_queue_length | 0
+Mirror_answered | 0
+Mirror_failed | 0
+Mirror_dropped | 0
+Mirror_skipped | 0
+Mirror_mismatches | 0
 Sessions_pinned | 0
 PgSQL_Monitor_connect_check_OK | 0
 PgSQL_Monitor_connect_check_ERR | 0

@@ -373,6 +373,45 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
         "query_cache_too_large_total",
         |of| Some(of.sessions.cache_too_large),
     ),
+    (
+        "Firewall_detected",
+        "firewall_queries_total status=detected",
+        |of| Some(of.sessions.firewall_detected),
+    ),
+    (
+        "Firewall_blocked",
+        "firewall_queries_total status=blocked",
+        |of| Some(of.sessions.firewall_blocked),
+    ),
+    ("Mirror_concurrency", "mirror_concurrency", |of| {
+        Some(of.sessions.mirror_running)
+    }),
+    ("Mirror_queue_length", "mirror_queue_lengths", |of| {
+        Some(of.sessions.mirror_queued)
+    }),
+    (
+        "Mirror_answered",
+        "mirror_queries_total status=answered",
+        |of| Some(of.sessions.mirror_answered),
+    ),
+    (
+        "Mirror_failed",
+        "mirror_queries_total status=failed",
+        |of| Some(of.sessions.mirror_failed),
+    ),
+    (
+        "Mirror_dropped",
+        "mirror_queries_total status=dropped",
+        |of| Some(of.sessions.mirror_dropped),
+    ),
+    (
+        "Mirror_skipped",
+        "mirror_queries_total status=skipped",
+        |of| Some(of.sessions.mirror_skipped),
+    ),
+    ("Mirror_mismatches", "mirror_mismatches_total", |of| {
+        Some(of.sessions.mirror_mismatches)
+    }),
     ("Sessions_pinned", "sessions_pinned_total", |of| {
         Some(of.sessions.pins)
     }),

@@ -7,7 +7,9 @@ macro_rules! row {
 
 mod cluster;
 mod counters;
+mod firewall;
 mod mcp;
+mod mirror;
 mod monitor;
 mod servers;
 mod sessions;
@@ -96,6 +98,8 @@ pub static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
     let all = [
         counters::TABLES,
         cluster::TABLES,
+        firewall::TABLES,
+        mirror::TABLES,
         mcp::TABLES,
         servers::TABLES,
         sessions::TABLES,

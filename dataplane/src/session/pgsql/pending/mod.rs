@@ -16,6 +16,7 @@ use quorumsql_wire::sql::SessionChange;
 use super::pins::PinSet;
 use super::prepared::PreparedStatement;
 use super::settings::{Settings, changes_literals};
+use crate::mirror::Capture;
 use crate::pipeline::scan::KnownStatement;
 use crate::stats::digests::RowCounts;
 
@@ -43,6 +44,8 @@ pub(crate) struct PendingResponse {
     pub(crate) timer: Option<StatementTimer>,
     /// It ends the oldest execution of the session's trace.
     pub(crate) is_logged: bool,
+    /// What is kept of the answer, if its statement is to be copied.
+    pub(crate) mirrored: Option<Box<Capture>>,
 }
 
 /// What a server sends in answer.
@@ -162,6 +165,7 @@ impl PendingResponse {
             on_success: OnSuccess::Nothing,
             timer: None,
             is_logged: false,
+            mirrored: None,
         }
     }
 

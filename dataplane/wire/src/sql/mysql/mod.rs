@@ -23,7 +23,7 @@ use super::{ScanOptions, StatementFacts};
 /// Fills `scan` from the text of a COM_QUERY or COM_STMT_PREPARE.
 pub fn scan_mysql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
     scan.clear();
-    digest::normalize(sql, options, &mut scan.digest_text);
+    scan.is_cut = digest::normalize(sql, options, &mut scan.digest_text);
     classify::classify(sql, options, scan);
     scan.finish(options);
     scan.command = command::read(sql, options, scan).map(Box::new);

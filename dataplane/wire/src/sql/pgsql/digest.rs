@@ -5,8 +5,8 @@ use crate::sql::ScanOptions;
 use crate::sql::bytes::{self, DIGIT, SPACE};
 use crate::sql::output::Output;
 
-/// Fills `text` with the digest text of `sql`.
-pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) {
+/// Fills `text` with the digest text of `sql`. Returns whether that was cut.
+pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) -> bool {
     let mut pass = Pass {
         sql,
         at: 0,
@@ -18,7 +18,7 @@ pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) {
     while pass.at < sql.len() && !pass.out.is_full() {
         pass.step();
     }
-    pass.out.finish();
+    pass.out.finish()
 }
 
 struct Pass<'a> {

@@ -25,7 +25,7 @@ use super::{ScanOptions, StatementClass, StatementFacts};
 /// Fills `scan` from the text of a Query or Parse message.
 pub fn scan_pgsql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
     scan.clear();
-    digest::normalize(sql, options, &mut scan.digest_text);
+    scan.is_cut = digest::normalize(sql, options, &mut scan.digest_text);
     classify::classify(sql, options.backslash_escapes, scan);
     if scan.statements == 1 && scan.class == StatementClass::Write {
         scan.effects |= kill::effect(sql, options.backslash_escapes).unwrap_or_default();

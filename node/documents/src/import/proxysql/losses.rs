@@ -9,11 +9,7 @@ use crate::import::{Finding, Import};
 use crate::{Row, unbuilt};
 
 /// A part of the table's name, and what is lost.
-const TABLES: [(&str, &str); 4] = [
-    (
-        "_firewall_",
-        "there is no firewall; skip the table if you can do without it",
-    ),
+const TABLES: [(&str, &str); 3] = [
     (
         "_servers_ssl_params",
         "TLS is set for all servers together; skip the table if that will do",
@@ -26,19 +22,7 @@ const TABLES: [(&str, &str); 4] = [
 ];
 
 /// The end of the table's name, a column, its values that ask for nothing, and what is lost.
-const COLUMNS: [(&str, &str, &[&str], &str); 4] = [
-    (
-        "_query_rules",
-        "mirror_hostgroup",
-        &[],
-        "statements are not mirrored",
-    ),
-    (
-        "_query_rules",
-        "mirror_flagOUT",
-        &[],
-        "statements are not mirrored",
-    ),
+const COLUMNS: [(&str, &str, &[&str], &str); 2] = [
     (
         "sql_users",
         "schema_locked",
@@ -63,8 +47,7 @@ const ATTRIBUTES: [(&str, &str); 2] = [
 ];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 15] = [
-    ("firewall_whitelist_enabled", "there is no firewall"),
+const VARIABLES: [(&str, &str); 14] = [
     ("automatic_detect_sqli", "SQL injection is not detected"),
     (
         "client_host_error_counts",

@@ -208,10 +208,7 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             "mysql_query_rules=({rule_id=7 sticky_conn=1})",
             Some("sticky_conn of rule 7"),
         ),
-        (
-            "mysql_query_rules=({rule_id=7 mirror_hostgroup=0})",
-            Some("not mirrored"),
-        ),
+        ("mysql_query_rules=({rule_id=7 mirror_hostgroup=0})", None),
         (
             r#"mysql_users=({username="ann" schema_locked=true})"#,
             Some("schema_locked of user ann"),
@@ -221,8 +218,8 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             Some("isolation level"),
         ),
         (
-            "mysql_variables={firewall_whitelist_enabled=true}",
-            Some("no firewall"),
+            "mysql_variables={automatic_detect_sqli=true}",
+            Some("injection is not detected"),
         ),
         (
             "mysql_variables={\nwait_timeout=\"soon\"}",
@@ -234,7 +231,7 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
         ),
         ("mysql_query_rules=({rule_id=7 cache_ttl=100 log=1})", None),
         (
-            "mysql_variables={firewall_whitelist_enabled=false have_compress=true}",
+            "mysql_variables={firewall_whitelist_enabled=true automatic_detect_sqli=false have_compress=true}",
             None,
         ),
     ] {

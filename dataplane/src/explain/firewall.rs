@@ -1,0 +1,25 @@
+//! The firewall's step.
+
+use super::ExplainStep;
+use crate::firewall::{Mode, Verdict};
+use crate::origin::Origin;
+
+pub(super) fn step(origin: &Origin, verdict: &Verdict<'_>) -> ExplainStep {
+    let account = format!(
+        "user '{}', client_address '{}' is {}",
+        origin.user,
+        verdict.client_address,
+        verdict.mode.as_str()
+    );
+    let (result, effect) = match verdict.mode {
+        Mode::Off => return ExplainStep::new("firewall", "skipped", account, ""),
+        _ if verdict.is_listed => ("matched", "listed"),
+        Mode::Detecting => ("not matched", "not listed: it runs, and is counted"),
+        Mode::Protecting => ("not matched", "not listed"),
+    };
+    let detail = format!(
+        "{account}; schema '{}', flagIN {}, digest 0x{:016X}",
+        origin.schema, verdict.flag, verdict.digest
+    );
+    ExplainStep::new("firewall", result, detail, effect)
+}

@@ -1,0 +1,21 @@
+//! The step of mirroring.
+
+use super::ExplainStep;
+use crate::pipeline::mirror::MirrorPlan;
+
+pub(super) fn step(plan: &MirrorPlan) -> ExplainStep {
+    let copy = format!("a copy for hostgroup {}", plan.hostgroup.0);
+    if let Some(reason) = plan.skipped {
+        return ExplainStep::new("mirror", "skipped", format!("{copy}: {reason}"), "");
+    }
+    let detail = match &plan.rewritten {
+        Some((sql, _)) => format!("{copy}: {}", String::from_utf8_lossy(sql)),
+        None => copy,
+    };
+    let effect = if plan.compares {
+        "its answer is compared with the original's"
+    } else {
+        "its answer is discarded"
+    };
+    ExplainStep::new("mirror", "applied", detail, effect)
+}

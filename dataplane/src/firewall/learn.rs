@@ -1,0 +1,60 @@
+//! The entries that would let through what this node has let through so far.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Entry, UnlistedRow};
+use crate::config::ProtocolConfig;
+use crate::origin::{Origin, OriginCache};
+use crate::rules::{RuleCache, RuleInput};
+use crate::stats::DigestRow;
+
+/// Entries with their digest texts. What was only ever blocked is not among them.
+pub(crate) fn learn(
+    side: &ProtocolConfig,
+    digests: &[DigestRow],
+    unlisted: BTreeMap<Entry, UnlistedRow>,
+) -> BTreeMap<Entry, String> {
+    let mut cache = RuleCache::default();
+    let of_digests = digests.iter().filter_map(|row| {
+        let text = String::from_utf8_lossy(&row.text).into_owned();
+        Some((entry_of(side, row, &mut cache)?, text))
+    });
+    let detected = unlisted.into_iter().filter(|(_, row)| row.detected > 0);
+    of_digests
+        .chain(detected.map(|(entry, row)| (entry, row.text)))
+        .collect()
+}
+
+/// `None` for the row of merged digests, for one that stands for the start of a text only, and for
+/// what a rule answers.
+fn entry_of(side: &ProtocolConfig, row: &DigestRow, cache: &mut RuleCache) -> Option<Entry> {
+    if row.user.is_empty() || row.text.len() >= side.variables.digest_options.max_digest_length {
+        return None;
+    }
+    let origin = Arc::new(Origin {
+        user: row.user.as_str().into(),
+        schema: row.schema.as_str().into(),
+        client_addr: row.client.as_str().into(),
+        ..Origin::default()
+    });
+    // Digests do not record the flag, so the rules are asked what they make of the digest text.
+    let input = RuleInput {
+        origin: &origin,
+        digest: row.digest,
+        digest_text: &row.text,
+        sql: &row.text,
+        flag: 0,
+        seed: 0,
+    };
+    let rules = side
+        .rules
+        .evaluate(&input, &OriginCache::default(), cache, |_| {});
+    (row.hostgroup.is_some() || !rules.is_answer()).then(|| Entry {
+        user: row.user.clone(),
+        client_address: side.firewall.account(&row.user, &row.client).0.into(),
+        schema: row.schema.clone(),
+        flag: rules.flag,
+        digest: row.digest,
+    })
+}

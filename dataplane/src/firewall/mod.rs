@@ -1,0 +1,210 @@
+//! The firewall: which digests each user may run in each schema.
+//!
+//! [`Whitelist`] is the configuration, `pipeline/firewall.rs` the step that asks it, `unlisted`
+//! what a worker remembers of statements that it does not list, and `learn` the way from this
+//! node's traffic to new entries.
+
+mod learn;
+mod unlisted;
+
+use std::collections::{HashMap, HashSet};
+use std::str::FromStr;
+
+pub(crate) use learn::learn;
+pub use unlisted::UnlistedRow;
+pub(crate) use unlisted::{Unlisted, merge};
+
+/// What becomes of a user's statements that are not listed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mode {
+    /// They are not looked at.
+    Off,
+    /// They run, and are counted.
+    Detecting,
+    /// They are refused.
+    Protecting,
+}
+
+impl Mode {
+    /// As the column `mode` has it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "OFF",
+            Self::Detecting => "DETECTING",
+            Self::Protecting => "PROTECTING",
+        }
+    }
+}
+
+impl FromStr for Mode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        [Self::Off, Self::Detecting, Self::Protecting]
+            .into_iter()
+            .find(|mode| mode.as_str() == text)
+            .ok_or_else(|| "must be OFF, DETECTING or PROTECTING".into())
+    }
+}
+
+/// An active row of `*_firewall_whitelist_users`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UserMode {
+    /// `username`.
+    pub user: String,
+    /// `client_address`; empty = those that have no row of their own.
+    pub client_address: String,
+    /// `mode`.
+    pub mode: Mode,
+}
+
+/// The key of a row of `*_firewall_whitelist_rules`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Entry {
+    /// `username`.
+    pub user: String,
+    /// That of the [`UserMode`] to which it belongs.
+    pub client_address: String,
+    /// `schemaname` or `database`.
+    pub schema: String,
+    /// `flagIN`: the flag at which the query rules have ended.
+    pub flag: u32,
+    /// `digest`.
+    pub digest: u64,
+}
+
+/// The active rows of one protocol, by user and address.
+#[derive(Debug, Default)]
+pub struct Whitelist(HashMap<String, HashMap<String, Account>>);
+
+/// A user, from one address or from any.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    /// `None` = it has entries, but no row that names a mode.
+    mode: Option<Mode>,
+    /// Flags and digests by schema.
+    listed: HashMap<String, HashSet<(u32, u64)>>,
+}
+
+/// What the firewall has found of a statement.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Verdict<'a> {
+    pub(crate) mode: Mode,
+    /// Address, flag and digest of the [`Entry`] that lists it, or would.
+    pub(crate) client_address: &'a str,
+    pub(crate) flag: u32,
+    pub(crate) digest: u64,
+    pub(crate) is_listed: bool,
+    /// Its digest text.
+    pub(crate) text: &'a [u8],
+}
+
+impl Whitelist {
+    /// The texts are warnings of entries that can never apply.
+    #[must_use]
+    pub fn new(users: Vec<UserMode>, entries: Vec<Entry>) -> (Self, Vec<String>) {
+        let (mut list, mut warnings) = (Self::default(), Vec::new());
+        for row in users {
+            let accounts = list.0.entry(row.user).or_default();
+            accounts.entry(row.client_address).or_default().mode = Some(row.mode);
+        }
+        for entry in entries {
+            let (user, address) = (&entry.user, &entry.client_address);
+            let accounts = list.0.entry(user.clone()).or_default();
+            if !address.is_empty() && !accounts.contains_key(address) {
+                warnings.push(format!(
+                    "the rules of '{user}' with client_address '{address}' have no effect: \
+                     the user has no active row with that address"
+                ));
+            }
+            let listed = &mut accounts.entry(entry.client_address).or_default().listed;
+            let digests = listed.entry(entry.schema).or_default();
+            digests.insert((entry.flag, entry.digest));
+        }
+        (list, warnings)
+    }
+
+    /// Whether it has no row at all.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a row names a mode for the user, from some address.
+    #[must_use]
+    pub fn has_mode(&self, user: &str) -> bool {
+        let accounts = self.0.get(user);
+        accounts.is_some_and(|all| all.values().any(|account| account.mode.is_some()))
+    }
+
+    /// The `client_address` of the rows that apply to a client, and what they say.
+    pub(crate) fn account<'a>(&self, user: &str, client: &'a str) -> (&'a str, Option<&Account>) {
+        let Some(accounts) = self.0.get(user) else {
+            return ("", None);
+        };
+        match accounts.get(client).filter(|own| own.mode.is_some()) {
+            Some(own) => (client, Some(own)),
+            None => ("", accounts.get("")),
+        }
+    }
+}
+
+impl Account {
+    /// A user without a row is protected, so that a forgotten one is no way in.
+    pub(crate) fn mode(account: Option<&Self>) -> Mode {
+        account
+            .and_then(|account| account.mode)
+            .unwrap_or(Mode::Protecting)
+    }
+
+    pub(crate) fn lists(&self, schema: &str, flag: u32, digest: u64) -> bool {
+        let digests = self.listed.get(schema);
+        digests.is_some_and(|digests| digests.contains(&(flag, digest)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_row_of_the_address_comes_first_and_has_its_own_entries() {
+        let user = |address: &str, mode| UserMode {
+            user: "ann".into(),
+            client_address: address.into(),
+            mode,
+        };
+        let entry = |user: &str, address: &str, digest| Entry {
+            user: user.into(),
+            client_address: address.into(),
+            schema: "shop".into(),
+            flag: 0,
+            digest,
+        };
+        let (list, warnings) = Whitelist::new(
+            vec![user("", Mode::Detecting), user("a", Mode::Off)],
+            vec![
+                entry("ann", "", 1),
+                entry("ann", "a", 2),
+                entry("ann", "b", 3),
+                entry("bob", "", 4),
+            ],
+        );
+        assert!(matches!(&warnings[..], [one] if one.contains("'ann' with client_address 'b'")));
+        for (user, client, expected) in [
+            ("ann", "a", ("a", Mode::Off, Some(2))),
+            ("ann", "b", ("", Mode::Detecting, Some(1))),
+            ("bob", "a", ("", Mode::Protecting, Some(4))),
+            ("eve", "a", ("", Mode::Protecting, None)),
+        ] {
+            let (address, account) = list.account(user, client);
+            let lists = |schema, flag, digest| {
+                account.is_some_and(|account| account.lists(schema, flag, digest))
+            };
+            let listed = (1..5).rfind(|digest| lists("shop", 0, *digest));
+            assert_eq!((address, Account::mode(account), listed), expected);
+            assert!(!(1..5).any(|digest| lists("other", 0, digest) || lists("shop", 1, digest)));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The statements that the whitelist lacks: `stats_*_firewall` and the log.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry::{Occupied, Vacant};
+
+use super::{Entry, Mode, Verdict};
+use crate::origin::Origin;
+use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
+
+/// Most lines that a worker logs in a second; clients can invent digests without end.
+const LINES_PER_SECOND: u32 = 10;
+
+/// How often a statement has come that is not listed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct UnlistedRow {
+    /// Its digest text.
+    pub text: String,
+    /// Times that it was let through.
+    pub detected: u64,
+    /// Times that it was refused.
+    pub blocked: u64,
+    /// Unix time.
+    pub first_seen: u64,
+    /// Unix time.
+    pub last_seen: u64,
+    /// Address of the client that has sent it last.
+    pub last_client: Box<str>,
+}
+
+/// Those of one worker and protocol.
+#[derive(Debug)]
+pub(crate) struct Unlisted {
+    pub(crate) rows: RecentRows<Entry, UnlistedRow>,
+    /// A second, and the lines that were logged in it.
+    logged: (u64, u32),
+}
+
+impl Unlisted {
+    /// The share of one of `workers`.
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            rows: RecentRows::new(workers),
+            logged: (0, 0),
+        }
+    }
+
+    /// Counts a statement, and logs it when it is first detected and first blocked.
+    pub(crate) fn note(&mut self, origin: &Origin, verdict: &Verdict<'_>) {
+        let now = unix_seconds();
+        let entry = Entry {
+            user: origin.user.to_string(),
+            client_address: verdict.client_address.into(),
+            schema: origin.schema.to_string(),
+            flag: verdict.flag,
+            digest: verdict.digest,
+        };
+        let row = self.rows.row(entry, || UnlistedRow {
+            text: excerpt(verdict.text),
+            detected: 0,
+            blocked: 0,
+            first_seen: now,
+            last_seen: now,
+            last_client: Box::default(),
+        });
+        row.last_seen = now;
+        row.last_client.clone_from(&origin.client_addr);
+        let (count, what) = match verdict.mode {
+            Mode::Protecting => (&mut row.blocked, "blocked"),
+            Mode::Detecting | Mode::Off => (&mut row.detected, "detected unknown"),
+        };
+        *count += 1;
+        if self.logged.0 != now {
+            self.logged = (now, 0);
+        }
+        if *count == 1 && self.logged.1 < LINES_PER_SECOND {
+            self.logged.1 += 1;
+            tracing::warn!(
+                schema = &*origin.schema,
+                digest_text = format!("{:.200}", row.text),
+                "Firewall {what} query with digest 0x{:016X} from user {}@{}",
+                verdict.digest,
+                origin.user,
+                origin.client_addr
+            );
+        }
+    }
+}
+
+/// The rows of several workers as one table.
+pub(crate) fn merge(rows: Vec<(Entry, UnlistedRow)>) -> BTreeMap<Entry, UnlistedRow> {
+    let mut sums = BTreeMap::new();
+    for (entry, row) in rows {
+        let sum = match sums.entry(entry) {
+            Vacant(place) => {
+                place.insert(row);
+                continue;
+            }
+            Occupied(sum) => sum.into_mut(),
+        };
+        sum.detected += row.detected;
+        sum.blocked += row.blocked;
+        sum.first_seen = sum.first_seen.min(row.first_seen);
+        if row.last_seen > sum.last_seen {
+            (sum.last_seen, sum.last_client) = (row.last_seen, row.last_client);
+        }
+    }
+    sums
+}

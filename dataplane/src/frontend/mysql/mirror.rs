@@ -1,0 +1,346 @@
+//! Mirroring: what a session hands over of a statement, and how its copy is sent.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_io::driver;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
+use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner, ServerResponse};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
+
+use super::MysqlSession;
+use super::execute::put_execute;
+use super::run::{PendingCommand, ServerCommand};
+use crate::backend::mysql::align::AlignError;
+use crate::backend::mysql::call::BrokenBackend;
+use crate::backend::mysql::settings::Settings;
+use crate::backend::mysql::{Backend, Mysql};
+use crate::config::{Protocol, Server};
+use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
+use crate::pipeline::mirror::MirrorPlan;
+use crate::pool::Dialect as _;
+use crate::stats::digests::RowCounts;
+use crate::worker::WorkerContext;
+
+/// Where COM_STMT_EXECUTE has the id of its statement, and the flags that ask for a cursor.
+const STATEMENT_ID: std::ops::Range<usize> = 1..5;
+const CURSOR_FLAGS: usize = 5;
+
+/// A statement that is running, and will be copied.
+pub(super) struct Mirrored {
+    capture: Capture,
+    rows: RowFinder,
+}
+
+/// The copy of a statement.
+struct MysqlCopy {
+    settings: Settings,
+    /// The payload of its COM_STMT_PREPARE, if it is a prepared statement.
+    prepare: Option<Vec<u8>>,
+    /// That of its COM_QUERY or COM_STMT_EXECUTE.
+    command: Vec<u8>,
+}
+
+impl Mirrored {
+    pub(super) fn start_clock(&mut self) {
+        self.capture.tally.start_clock();
+    }
+
+    /// More of the answer, as the client gets it.
+    #[cold]
+    pub(super) fn on_bytes(&mut self, bytes: &[u8]) {
+        self.rows.feed(bytes, &mut self.capture.tally);
+    }
+}
+
+impl MysqlSession {
+    /// Begins to follow a command of which the rules want a copy.
+    #[cold]
+    pub(super) fn begin_mirror(&self, unit: &mut PendingCommand, plan: Rc<MirrorPlan>) {
+        let (payload, state) = (unit.request.payload(), &self.state);
+        let (has_long_data, has_cursor) = match unit.command {
+            ServerCommand::Query => (false, false),
+            ServerCommand::Execute { id, .. } => (
+                state.long_data.of(id).next().is_some(),
+                payload.get(CURSOR_FLAGS) != Some(&0),
+            ),
+            _ => return,
+        };
+        // Without the session's temporary table, the copy would mean the real one of that name.
+        let cannot = state.affinity.state || has_long_data || payload.len() > MAX_STATEMENT;
+        let capture = Capture::begin(&self.ctx, Protocol::Mysql, plan, &unit.facts, cannot);
+        unit.mirrored = capture.map(|mut capture| {
+            if has_cursor {
+                capture.tally.forgo_comparison();
+            }
+            Box::new(Mirrored {
+                capture: *capture,
+                rows: RowFinder::new(self.capabilities),
+            })
+        });
+    }
+
+    /// The client has its answer: the copy may run.
+    #[cold]
+    pub(super) fn end_mirror(&self, unit: &mut PendingCommand, answer: &ServerResponse) {
+        let Some(Mirrored { mut capture, .. }) = unit.mirrored.take().map(|boxed| *boxed) else {
+            return;
+        };
+        note_answer(&mut capture.tally, answer);
+        let copy = self.copy_of(unit, &capture.plan);
+        let client = Client {
+            origin: Arc::clone(&self.state.origin),
+            key: self.key.clone(),
+            login: self.server_login.clone(),
+        };
+        capture.submit(&self.ctx, client, copy);
+    }
+
+    fn copy_of(&self, unit: &PendingCommand, plan: &MirrorPlan) -> MysqlCopy {
+        let mut copy = MysqlCopy {
+            settings: Settings {
+                autocommit: true,
+                ..self.state.settings.clone()
+            },
+            prepare: None,
+            command: Vec::new(),
+        };
+        let payload = unit.request.payload();
+        if let ServerCommand::Execute { id, types_follow } = unit.command
+            && let Some(statement) = self.state.statements.get(id)
+        {
+            let text = &statement.bound.text;
+            copy.settings.schema = text.schema.to_string();
+            copy.prepare = Some([&[byte::STMT_PREPARE], plan.sql_or(&text.sql)].concat());
+            put_execute(payload, 0, statement, types_follow, &mut copy.command);
+            copy.command[CURSOR_FLAGS] = 0;
+        } else {
+            copy.command = [&[byte::QUERY], plan.sql_or(&payload[1..])].concat();
+        }
+        copy
+    }
+}
+
+fn note_answer(tally: &mut Tally, answer: &ServerResponse) {
+    tally.rows = RowCounts {
+        affected: answer.rows_affected,
+        sent: answer.rows,
+    };
+    if let Some(error) = &answer.error {
+        tally.note_error(&error.code, &error.message);
+    }
+}
+
+impl Request for MysqlCopy {
+    type Dialect = Mysql;
+
+    fn bytes(&self) -> usize {
+        self.command.len() + self.prepare.as_ref().map_or(0, Vec::len)
+    }
+
+    fn suits(&self, server: &Backend) -> bool {
+        server.state.settings.can_become(&self.settings)
+    }
+
+    async fn run(&self, server: &mut Backend, tally: &mut Tally) -> Result<(), String> {
+        match self.send(server, tally).await {
+            Ok(()) => Ok(()),
+            Err(AlignError::Broken(error)) => Err(error.to_string()),
+            Err(AlignError::Refused(payload)) => {
+                let error = ErrPacket::decode(&payload).map_err(|error| error.to_string())?;
+                tally.note_error(&error.code, &error.message);
+                Ok(())
+            }
+        }
+    }
+
+    async fn stop(ctx: &Rc<WorkerContext>, client: &Client<Self>, at: &Server, on: &Backend) {
+        if let Ok(mut killer) = Mysql::connect(ctx, at, &client.key, &client.login).await {
+            let _ended_or_gone = killer.run(&format!("KILL {}", on.state.thread_id)).await;
+            killer.link.send_bytes(Mysql::goodbye());
+        }
+    }
+}
+
+impl MysqlCopy {
+    async fn send(&self, server: &mut Backend, tally: &mut Tally) -> Result<(), AlignError> {
+        server.align(&self.settings, false).await?;
+        let Some(prepare) = &self.prepare else {
+            return Ok(read_answer(server, &self.command, tally).await?);
+        };
+        let answer = server.call(ResponseKind::Prepare, prepare).await?;
+        let prepared = answer.map_err(AlignError::Refused)?.prepared;
+        let id = prepared.map_or(0, |prepared| prepared.statement);
+        let mut execute = self.command.clone();
+        execute[STATEMENT_ID].copy_from_slice(&id.to_le_bytes());
+        read_answer(server, &execute, tally).await?;
+        server.close_statements([id]);
+        Ok(())
+    }
+}
+
+/// Sends a command, and reads an answer of any size without keeping it.
+async fn read_answer(
+    server: &mut Backend,
+    command: &[u8],
+    tally: &mut Tally,
+) -> Result<(), BrokenBackend> {
+    let capabilities = server.state.capabilities;
+    let mut scanner = ResponseScanner::new(ResponseKind::Results, capabilities, capabilities);
+    let (mut rows, mut bytes) = (RowFinder::new(capabilities), Vec::new());
+    PacketWriter::new(&mut bytes, 0).payload(command);
+    tally.start_clock();
+    server.send(&bytes);
+    server.link.send_bytes(&[]).await?;
+    bytes.clear();
+    loop {
+        let chunk = server.link.recv().await?;
+        if chunk.is_empty() {
+            return Err(BrokenBackend::Closed);
+        }
+        bytes.extend_from_slice(&chunk);
+        drop(chunk);
+        let scanned = scanner.scan(&mut bytes)?;
+        rows.feed(&bytes[..scanned.forward], tally);
+        bytes.truncate(scanned.end);
+        bytes.drain(..scanned.forward);
+        if scanner.is_done() {
+            break;
+        }
+        driver::yield_now().await;
+    }
+    if !bytes.is_empty() {
+        return Err(WireError::Malformed("bytes after the end of an answer").into());
+    }
+    server.state.due -= 1;
+    server.state.on_answer(scanner.answer());
+    note_answer(tally, scanner.answer());
+    Ok(())
+}
+
+/// Tells the rows of an answer from its other packets. The scanner has checked it already.
+struct RowFinder {
+    has_eof_behind_columns: bool,
+    place: Place,
+    /// The header of the next packet and up to three bytes of it, while they are not all there.
+    start: Vec<u8>,
+    /// Bytes of the present packet that are still to come.
+    left: usize,
+    /// The next packet is the rest of this one.
+    continues: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    BeforeResult,
+    /// So many packets come before the rows.
+    BeforeRows(usize),
+    Rows,
+}
+
+impl RowFinder {
+    const FULL_PACKET: usize = 0xff_ffff;
+
+    fn new(capabilities: Capabilities) -> Self {
+        Self {
+            has_eof_behind_columns: !capabilities.contains(Capabilities::DEPRECATE_EOF),
+            place: Place::BeforeResult,
+            start: Vec::new(),
+            left: 0,
+            continues: false,
+        }
+    }
+
+    fn feed(&mut self, mut bytes: &[u8], tally: &mut Tally) {
+        while tally.compares()
+            && let [first, rest @ ..] = bytes
+        {
+            if self.left > 0 {
+                let (part, rest) = bytes.split_at(self.left.min(bytes.len()));
+                tally.add_bytes(part);
+                (self.left, bytes) = (self.left - part.len(), rest);
+                continue;
+            }
+            self.start.push(*first);
+            bytes = rest;
+            if let Some(Header { length, .. }) = Header::read(&self.start)
+                && self.start.len() == HEADER_LEN + length.min(3)
+            {
+                if !std::mem::replace(&mut self.continues, length == Self::FULL_PACKET) {
+                    tally.begin_message(self.advance());
+                }
+                tally.add_bytes(&self.start[HEADER_LEN..]);
+                self.left = length - length.min(3);
+                self.start.clear();
+            }
+        }
+    }
+
+    /// Takes the packet whose start is there. Returns whether it is a row.
+    fn advance(&mut self) -> bool {
+        let eof = usize::from(self.has_eof_behind_columns);
+        let before = self.place;
+        self.place = match (before, &self.start[HEADER_LEN..]) {
+            (Place::BeforeResult, [] | [0x00 | 0xff, ..]) => Place::BeforeResult,
+            (Place::BeforeResult, &[0xfc, low, high]) => {
+                Place::BeforeRows(usize::from(u16::from_le_bytes([low, high])) + eof)
+            }
+            (Place::BeforeResult, [columns, ..]) => Place::BeforeRows(usize::from(*columns) + eof),
+            (Place::BeforeRows(0 | 1), _) => Place::Rows,
+            (Place::BeforeRows(left), _) => Place::BeforeRows(left - 1),
+            (Place::Rows, [0xfe | 0xff, ..]) if !self.continues => Place::BeforeResult,
+            (Place::Rows, _) => Place::Rows,
+        };
+        matches!((before, self.place), (Place::Rows, Place::Rows))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn checksum(capabilities: Capabilities, packets: &[&[u8]], piece: usize) -> Option<u64> {
+        let mut bytes = Vec::new();
+        let mut writer = PacketWriter::new(&mut bytes, 1);
+        for payload in packets {
+            writer.payload(payload);
+        }
+        let (mut rows, mut tally) = (RowFinder::new(capabilities), Tally::new(true));
+        for part in bytes.chunks(piece) {
+            rows.feed(part, &mut tally);
+        }
+        tally.finish().checksum
+    }
+
+    #[test]
+    fn only_rows_count_however_the_answer_is_framed_and_cut() {
+        let long = vec![0xfe; RowFinder::FULL_PACKET + 2];
+        let (eof, ok): (&[u8], &[u8]) = (b"\xfe\0\0\x02\0", b"\0\0\0\x02\0\0\0");
+        for row in [&b"\x01a"[..], b"\0", &long] {
+            let mut rows = Tally::new(true);
+            for bytes in [row, b"\x05other"] {
+                rows.begin_message(true);
+                rows.add_bytes(bytes);
+            }
+            let expected = rows.finish().checksum;
+            let old = [b"\x01", &b"def"[..], eof, row, b"\x05other", eof];
+            let new = [
+                ok,
+                b"\x02",
+                b"d",
+                b"e",
+                row,
+                eof,
+                b"\x01",
+                b"f",
+                b"\x05other",
+                eof,
+            ];
+            for piece in [row.len().div_ceil(4), 1 << 16] {
+                assert_eq!(checksum(Capabilities(0), &old, piece), expected);
+                assert_eq!(checksum(Capabilities::DEPRECATE_EOF, &new, piece), expected);
+            }
+        }
+    }
+}

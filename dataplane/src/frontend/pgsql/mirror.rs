@@ -1,0 +1,233 @@
+//! Mirroring: what a session hands over of a statement, and how its copy is sent.
+//!
+//! A capture goes with the response of its Query or Execute. So a statement that is skipped behind
+//! an error, or that fails before it runs, is not copied, and one that runs again is copied once.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_io::driver;
+use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frontend::{self, Bind};
+use quorumsql_wire::pgsql::scanner::MessagePart;
+
+use super::settle::rows_of;
+use super::{AttachedServer, PgsqlSession};
+use crate::backend::pgsql::{BackendError, PgBackend, Pgsql, ends_connection, send_cancel};
+use crate::config::{Protocol, Server};
+use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
+use crate::pipeline::scan::KnownStatement;
+use crate::session::pgsql::pins::Pin;
+use crate::session::pgsql::settings::Settings;
+use crate::worker::WorkerContext;
+
+/// The copy of a statement.
+struct PgsqlCopy {
+    settings: Settings,
+    /// A Query, or a batch with its Sync.
+    messages: Vec<u8>,
+}
+
+impl AttachedServer {
+    /// Whether a statement may mean something else without what the session has on its connection.
+    /// A copy that lacks a temporary table would mean the real one of that name.
+    fn has_own_state(&self) -> bool {
+        let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
+        pins.into_iter().any(|pin| self.pins.has(pin)) || !self.transaction.local.is_empty()
+    }
+
+    /// The start of a message of the server, or with `None` more of it.
+    #[cold]
+    pub(super) fn tally_for_mirror(&mut self, message: Option<u8>, body: &[u8]) {
+        let head = self.conn.due.head_mut();
+        if let Some(capture) = head.and_then(|head| head.mirrored.as_mut()) {
+            match message {
+                Some(message) => note_message(&mut capture.tally, message, body),
+                None => capture.tally.add_bytes(body),
+            }
+        }
+    }
+}
+
+impl PgsqlSession {
+    /// Whether the rules want a copy of the unit's latest statement.
+    #[inline]
+    pub(super) fn wants_copy(&self) -> bool {
+        let server = self.server.as_ref();
+        server.is_some_and(|server| server.unit.mirror.is_some())
+    }
+
+    /// Begins to follow that statement.
+    fn capture(&mut self, facts: &Rc<KnownStatement>, is_whole: bool) -> Option<Box<Capture>> {
+        let server = self.server.as_mut()?;
+        let plan = server.unit.mirror.clone()?;
+        // A table that is dropped at COMMIT pins nothing.
+        let may_have_table = server.transaction.has_ddl;
+        let cannot = !is_whole || may_have_table || server.conn.status == TransactionStatus::Failed;
+        server.has_mirrored = true;
+        Capture::begin(&self.ctx, Protocol::Pgsql, plan, facts, cannot)
+    }
+
+    /// A Query is sent.
+    #[cold]
+    pub(super) fn capture_query(
+        &mut self,
+        facts: &Rc<KnownStatement>,
+        written: &[u8],
+    ) -> Option<Box<Capture>> {
+        let mut capture = self.capture(facts, true)?;
+        let rewritten = self.server.as_ref()?.unit.rewritten.as_ref();
+        let sent = rewritten.map_or(written, |sql| sql);
+        frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
+        Some(capture)
+    }
+
+    /// A Bind is sent, whose portal has been noted. `is_whole` = all its values are there.
+    #[cold]
+    pub(super) fn capture_bind(&mut self, bind: &Bind<'_>, is_whole: bool) {
+        let last = self.state.portals.last();
+        let Some(portal) = last.filter(|portal| *portal.name == *bind.portal) else {
+            return;
+        };
+        let text = Rc::clone(&portal.text);
+        let is_whole = is_whole && bind.rest.len() <= MAX_STATEMENT;
+        let Some(mut capture) = self.capture(&text.scanned, is_whole) else {
+            return;
+        };
+        let out = &mut capture.messages;
+        frontend::parse(out, b"", capture.plan.sql_or(&text.sql), &text.types);
+        frontend::bind(out, b"", b"", bind.rest);
+        frontend::execute(out, b"", 0);
+        frontend::sync(out);
+        if let Some(portal) = self.state.portals.last() {
+            portal.mirrored.set(Some(capture));
+        }
+    }
+
+    /// The statement has been answered: the copy may run. Only now is it known what the statements
+    /// before it in its batch have done to the session.
+    #[cold]
+    pub(super) fn end_mirror(&self, mut capture: Capture) {
+        if self
+            .server
+            .as_deref()
+            .is_none_or(AttachedServer::has_own_state)
+        {
+            return self.ctx.stats(Protocol::Pgsql).mirror_skipped.add(1);
+        }
+        let copy = PgsqlCopy {
+            settings: self.state.settings.clone(),
+            messages: std::mem::take(&mut capture.messages),
+        };
+        let client = Client {
+            origin: Arc::clone(&self.identity.origin),
+            key: self.identity.key.clone(),
+            login: self.identity.login.clone(),
+        };
+        capture.submit(&self.ctx, client, copy);
+    }
+}
+
+fn note_message(tally: &mut Tally, message: u8, body: &[u8]) {
+    tally.begin_message(matches!(message, tag::DATA_ROW | tag::COPY_DATA));
+    tally.add_bytes(body);
+    match message {
+        tag::COMMAND_COMPLETE => {
+            let rows = rows_of(body);
+            tally.rows.affected += rows.affected;
+            tally.rows.sent += rows.sent;
+        }
+        tag::ERROR => {
+            if let Ok(fields) = ErrorFields::decode(body) {
+                tally.note_error(&fields.code, &fields.message);
+            }
+        }
+        tag::PORTAL_SUSPENDED => tally.forgo_comparison(),
+        _ => {}
+    }
+}
+
+impl Request for PgsqlCopy {
+    type Dialect = Pgsql;
+
+    fn bytes(&self) -> usize {
+        self.messages.capacity()
+    }
+
+    async fn run(&self, server: &mut Box<PgBackend>, tally: &mut Tally) -> Result<(), String> {
+        let outcome = match server.align(&self.settings).await {
+            Ok(()) => read_answer(server, &self.messages, tally).await,
+            refused => refused,
+        };
+        match outcome {
+            Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => {
+                tally.note_error(&fields.code, &fields.message);
+                Ok(())
+            }
+            outcome => outcome.map_err(|error| error.to_string()),
+        }
+    }
+
+    async fn stop(ctx: &Rc<WorkerContext>, _: &Client<Self>, _: &Server, on: &Box<PgBackend>) {
+        if let Some(key) = on.state.key.clone() {
+            let _sent_or_failed = send_cancel(ctx, key, std::future::ready(true)).await;
+        }
+    }
+}
+
+/// Sends messages, and reads an answer of any size without keeping it.
+async fn read_answer(
+    server: &mut PgBackend,
+    messages: &[u8],
+    tally: &mut Tally,
+) -> Result<(), BackendError> {
+    tally.start_clock();
+    server.link.send_bytes(messages).await?;
+    let mut bytes = Vec::new();
+    loop {
+        let chunk = server.link.recv().await?;
+        if chunk.is_empty() {
+            return Err(BackendError::Closed);
+        }
+        bytes.extend_from_slice(&chunk);
+        drop(chunk);
+        let Some(used) = read_messages(server, &bytes, tally)? else {
+            return Ok(());
+        };
+        bytes.drain(..used);
+        driver::yield_now().await;
+    }
+}
+
+/// Returns how many of the bytes it has used; `None` = the answer is over.
+fn read_messages(
+    server: &mut PgBackend,
+    bytes: &[u8],
+    tally: &mut Tally,
+) -> Result<Option<usize>, BackendError> {
+    let mut at = 0;
+    loop {
+        let (message, body, size) = match server.scanner.next(&bytes[at..])? {
+            MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size } => {
+                (tag, body, size)
+            }
+            MessagePart::Rest { size } => {
+                tally.add_bytes(&bytes[at..at + size]);
+                at += size;
+                continue;
+            }
+            MessagePart::Need => return Ok(Some(at)),
+        };
+        at += size;
+        note_message(tally, message, body);
+        match message {
+            tag::READY if at == bytes.len() => {
+                server.status = TransactionStatus::decode(body)?;
+                return Ok(None);
+            }
+            tag::READY | tag::COPY_IN => return Err(BackendError::Unexpected(message)),
+            _ => {}
+        }
+    }
+}

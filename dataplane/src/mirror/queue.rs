@@ -1,0 +1,158 @@
+//! One worker's copies: those that wait, and the tasks that run them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use quorumsql_io::driver;
+use quorumsql_io::ticker::micros;
+use quorumsql_wire::sql::StatementClass;
+
+use super::connections::Connections;
+use super::{Answer, Job, Request, Tally};
+use crate::backend::STOP_LIMIT;
+use crate::pool::Dialect;
+use crate::worker::WorkerContext;
+
+/// Most memory of a node's waiting copies, per protocol.
+const MAX_BYTES: usize = 64 << 20;
+
+pub(super) struct Queue<R: Request> {
+    waiting: RefCell<VecDeque<Box<Job<R>>>>,
+    bytes: Cell<usize>,
+    /// Tasks, each of which runs one copy at a time.
+    running: Cell<usize>,
+    connections: Rc<Connections<R>>,
+}
+
+/// A worker's part of a limit of the node. The parts add up to it.
+fn share(limit: usize, worker: usize, workers: usize) -> usize {
+    limit / workers + usize::from(worker < limit % workers)
+}
+
+fn own_share(ctx: &WorkerContext, limit: usize) -> usize {
+    share(limit, ctx.index, ctx.shared().seats.len())
+}
+
+impl<R: Request> Queue<R> {
+    pub(super) fn of(ctx: &Rc<WorkerContext>) -> Rc<Self> {
+        ctx.extension(|_| {
+            Rc::new(Self {
+                waiting: RefCell::default(),
+                bytes: Cell::new(0),
+                running: Cell::new(0),
+                connections: Rc::new(Connections::new()),
+            })
+        })
+    }
+
+    fn concurrency(ctx: &WorkerContext) -> usize {
+        let config = ctx.config();
+        let variables = config.variables(R::Dialect::PROTOCOL);
+        own_share(ctx, variables.mirror_max_concurrency).max(1)
+    }
+
+    /// Starts a copy, or queues it, or drops it.
+    pub(super) fn push(self: Rc<Self>, ctx: &Rc<WorkerContext>, job: Job<R>) {
+        let (config, stats) = (ctx.config(), ctx.stats(R::Dialect::PROTOCOL));
+        let length = config
+            .variables(R::Dialect::PROTOCOL)
+            .mirror_max_queue_length;
+        let bytes = self.bytes.get() + job.bytes();
+        let has_room = self.waiting.borrow().len() < own_share(ctx, length)
+            && bytes <= own_share(ctx, MAX_BYTES);
+        let may_start = self.running.get() < Self::concurrency(ctx);
+        if !has_room && !may_start {
+            return stats.mirror_dropped.add(1);
+        }
+        self.waiting.borrow_mut().push_back(Box::new(job));
+        self.bytes.set(bytes);
+        stats.mirror_queued.add(1);
+        if may_start && let Some(first) = self.pop(ctx) {
+            self.running.set(self.running.get() + 1);
+            stats.mirror_running.add(1);
+            driver::spawn(self.work(Rc::clone(ctx), first));
+        }
+    }
+
+    fn pop(&self, ctx: &WorkerContext) -> Option<Box<Job<R>>> {
+        let job = self.waiting.borrow_mut().pop_front()?;
+        self.bytes.set(self.bytes.get() - job.bytes());
+        ctx.stats(R::Dialect::PROTOCOL).mirror_queued.sub(1);
+        Some(job)
+    }
+
+    /// Runs copies until none waits, or there are more tasks than there may be.
+    async fn work(self: Rc<Self>, ctx: Rc<WorkerContext>, first: Box<Job<R>>) {
+        let mut next = Some(first);
+        while let Some(job) = next {
+            // Sessions that are ready come first, also if every copy fails without a wait.
+            driver::yield_now().await;
+            let outcome = self.run(&ctx, &job).await;
+            let protocol = R::Dialect::PROTOCOL;
+            let mut report = ctx.mirrored(protocol).borrow_mut();
+            report.add(ctx.stats(protocol), &job, &outcome);
+            let is_wanted = self.running.get() <= Self::concurrency(&ctx);
+            next = is_wanted.then(|| self.pop(&ctx)).flatten();
+        }
+        self.running.set(self.running.get() - 1);
+        ctx.stats(R::Dialect::PROTOCOL).mirror_running.sub(1);
+    }
+
+    /// The copy's answer, or why it has none.
+    async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, String> {
+        let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
+        let spare = Self::concurrency(ctx).saturating_sub(self.running.get());
+        let mut connection = self.connections.take(ctx, job, spare).await?;
+        if let Some(refusal) = ctx.fenced(protocol, plan.hostgroup, plan.may_write) {
+            self.connections.put(ctx, connection);
+            return Err(refusal);
+        }
+        let limit = ctx
+            .config()
+            .side(protocol)
+            .query_timeout(plan.timeout, plan.hostgroup);
+        let (mut tally, started) = (Tally::new(job.original.checksum.is_some()), micros());
+        ctx.row_cells(&connection.row).queries.add(1);
+        let running = Box::pin(job.request.run(&mut connection.backend, &mut tally));
+        let Ok(outcome) = ctx.ticker().guard(limit, running).await else {
+            let stop = R::stop(ctx, &job.client, &connection.server, &connection.backend);
+            let _closed_anyway = ctx.ticker().guard(STOP_LIMIT, Box::pin(stop)).await;
+            return Err(format!("no answer within {} ms", limit.as_millis()));
+        };
+        outcome.map_err(|error| format!("{}: {error}", connection.server.address))?;
+        let answer = tally.finish();
+        let facts = plan.facts_or(&job.facts);
+        // A procedure or a block may have set anything, which the next copy must not find.
+        if !matches!(facts.class, StatementClass::Call | StatementClass::Other) {
+            self.connections.put(ctx, connection);
+        }
+        let config = ctx.config();
+        if config.variables(protocol).query_digests {
+            let (origin, hostgroup) = (&job.client.origin, Some(plan.hostgroup));
+            ctx.count(
+                &config,
+                protocol,
+                origin,
+                hostgroup,
+                facts,
+                started,
+                answer.rows,
+            );
+        }
+        Ok(answer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_of_the_workers_add_up_to_the_limit() {
+        for (limit, workers) in [(0, 4), (1, 4), (16, 3), (32_000, 7)] {
+            let shares = (0..workers).map(|worker| share(limit, worker, workers));
+            assert_eq!(shares.sum::<usize>(), limit);
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! What has come of copies, by digest: `stats_*_mirror`.
+
+use std::collections::BTreeMap;
+
+use super::{Answer, Job, Request};
+use crate::config::HostgroupId;
+use crate::stats::ProtocolCells;
+use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
+
+/// Seconds between two lines of a worker about copies that get no answer.
+const LOG_INTERVAL: u64 = 60;
+
+/// By what copies are told apart.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct MirrorKey {
+    /// Where the copies went.
+    pub hostgroup: HostgroupId,
+    /// Schema; PostgreSQL: database.
+    pub schema: Box<str>,
+    /// User.
+    pub user: Box<str>,
+    /// Digest of the original.
+    pub digest: u64,
+}
+
+/// The copies of one digest.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct MirrorRow {
+    /// Digest text of the original.
+    pub text: String,
+    /// Copies that got an answer.
+    pub answered: u64,
+    /// Those whose answer was an error.
+    pub errors: u64,
+    /// Copies that got none.
+    pub failed: u64,
+    /// Answers that were compared with their original's.
+    pub compared: u64,
+    /// Those that differed in their error; else in their number of rows; else in the rows.
+    pub mismatches: [u64; 3],
+    /// Microseconds of the originals and of the copies, over the copies that were answered.
+    pub sum_time: [u64; 2],
+    /// The longest of each.
+    pub max_time: [u64; 2],
+    /// Unix time and text of the last difference, error or failure.
+    pub last_problem: Option<(u64, String)>,
+}
+
+/// Those of one worker and protocol.
+#[derive(Debug)]
+pub(crate) struct Report {
+    pub(crate) rows: RecentRows<MirrorKey, MirrorRow>,
+    /// Unix time.
+    last_logged: u64,
+}
+
+/// In what two answers differ. The numbers are places in [`MirrorRow::mismatches`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Difference {
+    Error = 0,
+    Rows = 1,
+    Checksum = 2,
+}
+
+/// Messages of errors change between versions, so only their codes count.
+fn difference(original: &Answer, copy: &Answer) -> Option<Difference> {
+    match (&original.error, &copy.error) {
+        (Some((one, _)), Some((other, _))) if one == other => None,
+        (None, None) if original.rows != copy.rows => Some(Difference::Rows),
+        (None, None) => (original.checksum != copy.checksum).then_some(Difference::Checksum),
+        _ => Some(Difference::Error),
+    }
+}
+
+fn describe(answer: &Answer) -> String {
+    let Answer { rows, checksum, .. } = answer;
+    match (&answer.error, checksum) {
+        (Some((code, message)), _) => format!("error {code}: {message}"),
+        (None, Some(sum)) if rows.sent > 0 => format!("{} rows, checksum {sum:016X}", rows.sent),
+        (None, _) => format!("{} rows, {} affected", rows.sent, rows.affected),
+    }
+}
+
+impl MirrorRow {
+    /// Returns whether the two answers differ.
+    fn add_answers(&mut self, original: &Answer, copy: &Answer) -> bool {
+        self.answered += 1;
+        self.errors += u64::from(copy.error.is_some());
+        for (at, micros) in [original.micros, copy.micros].into_iter().enumerate() {
+            self.sum_time[at] += micros;
+            self.max_time[at] = self.max_time[at].max(micros);
+        }
+        let is_compared = original.checksum.is_some();
+        self.compared += u64::from(is_compared);
+        let difference = difference(original, copy).filter(|_| is_compared);
+        if let Some(difference) = difference {
+            self.mismatches[difference as usize] += 1;
+        }
+        if difference.is_some() || copy.error.is_some() && original.error.is_none() {
+            let text = format!("original: {}; copy: {}", describe(original), describe(copy));
+            self.last_problem = Some((unix_seconds(), text));
+        }
+        difference.is_some()
+    }
+}
+
+impl Report {
+    /// The share of one of `workers`.
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            rows: RecentRows::new(workers),
+            last_logged: 0,
+        }
+    }
+
+    pub(super) fn add<R: Request>(
+        &mut self,
+        stats: &ProtocolCells,
+        job: &Job<R>,
+        outcome: &Result<Answer, String>,
+    ) {
+        let (origin, hostgroup) = (&job.client.origin, job.plan.hostgroup);
+        let key = MirrorKey {
+            hostgroup,
+            schema: origin.schema.clone(),
+            user: origin.user.clone(),
+            digest: job.facts.digest,
+        };
+        let row = self.rows.row(key, || MirrorRow {
+            text: excerpt(&job.facts.digest_text),
+            ..MirrorRow::default()
+        });
+        let cause = match outcome {
+            Ok(copy) => {
+                let differs = row.add_answers(&job.original, copy);
+                stats.mirror_mismatches.add(differs.into());
+                return stats.mirror_answered.add(1);
+            }
+            Err(cause) => cause,
+        };
+        let now = unix_seconds();
+        stats.mirror_failed.add(1);
+        row.failed += 1;
+        row.last_problem = Some((now, excerpt(cause.as_bytes())));
+        if now.abs_diff(self.last_logged) >= LOG_INTERVAL {
+            self.last_logged = now;
+            tracing::warn!(
+                "a copy for mirror hostgroup {} failed: {cause}",
+                hostgroup.0
+            );
+        }
+    }
+}
+
+/// The rows of several workers as one table.
+pub(crate) fn merge(rows: Vec<(MirrorKey, MirrorRow)>) -> BTreeMap<MirrorKey, MirrorRow> {
+    let mut sums = BTreeMap::<_, MirrorRow>::new();
+    for (key, row) in rows {
+        let sum = sums.entry(key).or_default();
+        sum.text = row.text;
+        sum.answered += row.answered;
+        sum.errors += row.errors;
+        sum.failed += row.failed;
+        sum.compared += row.compared;
+        for (sum, count) in sum.mismatches.iter_mut().zip(row.mismatches) {
+            *sum += count;
+        }
+        for at in 0..2 {
+            sum.sum_time[at] += row.sum_time[at];
+            sum.max_time[at] = sum.max_time[at].max(row.max_time[at]);
+        }
+        sum.last_problem = sum.last_problem.take().max(row.last_problem);
+    }
+    sums
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stats::digests::RowCounts;
+
+    #[test]
+    fn the_first_difference_counts() {
+        let rows = |sent, checksum| Answer {
+            rows: RowCounts { sent, affected: 0 },
+            checksum: Some(checksum),
+            ..Answer::default()
+        };
+        let error = |code: &str, message: &str| Answer {
+            error: Some((code.into(), message.into())),
+            ..rows(0, 0)
+        };
+        for (original, copy, expected) in [
+            (rows(1, 7), rows(1, 7), None),
+            (rows(1, 7), rows(1, 8), Some(Difference::Checksum)),
+            (rows(1, 7), rows(2, 8), Some(Difference::Rows)),
+            (rows(0, 0), error("1", "a"), Some(Difference::Error)),
+            (error("1", "a"), rows(0, 0), Some(Difference::Error)),
+            (error("1", "a"), error("2", "a"), Some(Difference::Error)),
+            (error("1", "a"), error("1", "b"), None),
+        ] {
+            assert_eq!(difference(&original, &copy), expected);
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The firewall step: whether the whitelist has the text that is sent.
+//!
+//! A text of several statements is listed as a whole or not at all. A prepared statement is judged
+//! when it is prepared and at each execution. Of the commands that are no statements, those that
+//! read or change something on a server come to [`judge_command`]. The others go on with a
+//! statement that was judged (fetch, close), concern only their own session (ping, reset, a
+//! DEALLOCATE that no server sees), or choose the schema, as a login does.
+
+use quorumsql_wire::sql::{
+    Dialect, StatementClass, StatementFacts, Transaction, spooky_hash64, strict_digest,
+};
+
+use super::route::RouteError;
+use super::{Context, SessionFacts};
+use crate::config::{Protocol, ProtocolConfig};
+use crate::firewall::{Account, Mode, Verdict};
+use crate::origin::Origin;
+use crate::rules::RuleOutcome;
+
+/// Judges a statement, unless a rule answers it.
+#[inline]
+pub(super) fn apply(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    sql: &[u8],
+    facts: &StatementFacts,
+    rules: &RuleOutcome,
+) -> Result<(), RouteError> {
+    if !side.variables.firewall_enabled || rules.is_answer() || is_always_allowed(facts) {
+        return Ok(());
+    }
+    let protocol = session.protocol();
+    let digest = || {
+        let mut options = side.variables.digest_options;
+        let sql = session.text_mode(sql, &mut options).plain(sql);
+        let dialect = match protocol {
+            Protocol::Mysql => Dialect::Mysql,
+            Protocol::Pgsql => Dialect::Pgsql,
+        };
+        strict_digest(&sql, dialect, &options, facts)
+    };
+    let (origin, text) = (session.origin(), &facts.digest_text);
+    judge(context, protocol, side, origin, rules.flag, text, digest)
+}
+
+/// Judges a command of the protocol that has no SQL text. `name` stands in for its digest text.
+#[cold]
+pub(crate) fn judge_command(
+    context: &impl Context,
+    protocol: Protocol,
+    side: &ProtocolConfig,
+    origin: &Origin,
+    name: &[u8],
+) -> Result<(), RouteError> {
+    if !side.variables.firewall_enabled {
+        return Ok(());
+    }
+    let digest = || spooky_hash64(name);
+    judge(context, protocol, side, origin, 0, name, digest)
+}
+
+/// An empty text is how drivers ping, and without ROLLBACK a client could not leave a transaction
+/// in which a statement was blocked.
+fn is_always_allowed(facts: &StatementFacts) -> bool {
+    let rollback = StatementClass::Transaction(Transaction::Rollback);
+    facts.effects.is_empty() && (facts.statements == 0 || facts.class == rollback)
+}
+
+#[inline(never)]
+fn judge(
+    context: &impl Context,
+    protocol: Protocol,
+    side: &ProtocolConfig,
+    origin: &Origin,
+    flag: u32,
+    text: &[u8],
+    digest: impl FnOnce() -> u64,
+) -> Result<(), RouteError> {
+    let (client_address, account) = side.firewall.account(&origin.user, &origin.client_addr);
+    let mode = Account::mode(account);
+    let digest = if mode == Mode::Off { 0 } else { digest() };
+    let verdict = Verdict {
+        mode,
+        client_address,
+        flag,
+        digest,
+        is_listed: account.is_some_and(|account| account.lists(&origin.schema, flag, digest)),
+        text,
+    };
+    context.on_firewall(protocol, origin, &verdict);
+    if mode == Mode::Protecting && !verdict.is_listed {
+        let message = side.variables.firewall_message.as_str();
+        return Err(RouteError::Firewall(message.into()));
+    }
+    Ok(())
+}

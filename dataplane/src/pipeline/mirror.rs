@@ -1,0 +1,168 @@
+//! The mirror step: where a copy of the statement goes, with which text, or why none may run.
+
+use std::rc::Rc;
+
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+
+use super::route::RouteInput;
+use super::scan::{KnownStatement, scan};
+use super::{Context, SessionFacts, rules};
+use crate::config::{GuardMode, HostgroupId, ProtocolConfig};
+use crate::fence;
+use crate::mirror::MAX_STATEMENT;
+use crate::rules::{RuleInput, RuleOutcome};
+
+/// Effects of statements that change their session, or mean something only in it. A copy has none.
+const OF_SESSION: Effects = Effects::PINS
+    .without(Effects::NEXTVAL)
+    .with(Effects::SHOW_WARNINGS)
+    .with(Effects::READS_CLIENT)
+    .with(Effects::KILLS)
+    .with(Effects::CANCELS)
+    .with(Effects::DISCARD_ALL)
+    .with(Effects::UNLOCK_TABLES);
+
+/// The copy of a statement.
+#[derive(Debug)]
+pub(crate) struct MirrorPlan {
+    pub(crate) hostgroup: HostgroupId,
+    /// Its text and the scan of that, if the rules behind `mirror_flagOUT` have rewritten it.
+    pub(crate) rewritten: Option<(Vec<u8>, Rc<KnownStatement>)>,
+    /// `timeout` of its rules.
+    pub(crate) timeout: Option<u32>,
+    pub(crate) may_write: bool,
+    /// Its answer is compared with the original's.
+    pub(crate) compares: bool,
+    /// Why it does not run.
+    pub(crate) skipped: Option<&'static str>,
+}
+
+impl MirrorPlan {
+    /// The copy's text, given the original's.
+    pub(crate) fn sql_or<'a>(&'a self, original: &'a [u8]) -> &'a [u8] {
+        self.rewritten.as_ref().map_or(original, |(sql, _)| sql)
+    }
+
+    /// The same of its scan.
+    pub(crate) fn facts_or<'a>(&'a self, original: &'a KnownStatement) -> &'a KnownStatement {
+        self.rewritten.as_ref().map_or(original, |(_, facts)| facts)
+    }
+}
+
+/// Plans the copy of a statement that runs on `destination`, if its rules ask for one.
+#[cold]
+pub(super) fn apply(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    (sql, facts): (&[u8], &KnownStatement),
+    route: &RouteInput<'_>,
+    destination: HostgroupId,
+) -> Option<Rc<MirrorPlan>> {
+    let (protocol, actions) = (session.protocol(), route.rules.actions.as_ref()?);
+    let mut own = match actions.mirror_flag_out {
+        Some(flag) => {
+            let input = RuleInput {
+                flag,
+                ..rules::input(session.origin(), sql, facts)
+            };
+            context.evaluate(protocol, side, &input, facts)
+        }
+        None => actions.mirror_hostgroup.map(|_| RuleOutcome::default())?,
+    };
+    let rewritten = own.rewritten.take().map(|text| {
+        let facts = scan(context, protocol, side, &text.sql, |options| {
+            session.text_mode(&text.sql, options)
+        });
+        (text.sql, facts)
+    });
+    let hostgroup = own.destination.or(actions.mirror_hostgroup);
+    let mut plan = MirrorPlan {
+        hostgroup: hostgroup.unwrap_or(route.default_hostgroup),
+        rewritten,
+        timeout: own.timeout.or(route.rules.timeout),
+        may_write: false,
+        compares: side.variables.mirror_compare,
+        skipped: None,
+    };
+    let copied = plan.facts_or(facts);
+    let (stands_alone, may_write) = (stands_alone(facts) && stands_alone(copied), writes(copied));
+    plan.may_write = may_write;
+    plan.skipped = if own.is_answer() {
+        Some("a rule answers the copy")
+    } else if !stands_alone {
+        Some("the statement concerns its own session")
+    } else if plan.sql_or(sql).len() > MAX_STATEMENT {
+        Some("the statement is longer than 1 MiB")
+    } else {
+        guard(side, &plan, destination)
+    };
+    Some(Rc::new(plan))
+}
+
+/// Whether a statement does the same on any connection that has its session's settings.
+fn stands_alone(facts: &StatementFacts) -> bool {
+    use StatementClass::{Call, Ddl, LockingRead, Neutral, Other, Read, Write};
+    let is_about_data = matches!(facts.class, Read | LockingRead | Write | Ddl | Call | Other)
+        || facts.class == Neutral && facts.statements == 1 && facts.verb() == "SHOW";
+    is_about_data && !facts.begins_or_sets && !facts.ends && !facts.effects.intersects(OF_SESSION)
+}
+
+fn writes(facts: &StatementFacts) -> bool {
+    let class = match facts.class {
+        StatementClass::LockingRead => StatementClass::Read,
+        class => class,
+    };
+    fence::may_write(class, facts.effects, false)
+}
+
+/// Why the routing guard keeps a copy from its hostgroup.
+fn guard(side: &ProtocolConfig, plan: &MirrorPlan, original: HostgroupId) -> Option<&'static str> {
+    if !plan.may_write || side.variables.routing_guard == GuardMode::Off {
+        None
+    } else if side.writer_of(plan.hostgroup) != plan.hostgroup {
+        Some("it may write, and the hostgroup is a reader")
+    } else {
+        let is_twice = plan.hostgroup == side.writer_of(original) && plan.rewritten.is_none();
+        is_twice.then_some("it may write, and would run twice on the same data")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::{ScanOptions, scan_mysql, scan_pgsql};
+
+    use super::*;
+
+    #[test]
+    fn only_what_needs_no_session_is_copied() {
+        // For MySQL and PostgreSQL: `r` = copied as a read, `w` = as a write, `-` = not.
+        for (sql, expected) in [
+            ("SELECT a FROM t", "rr"),
+            ("SELECT a FROM t FOR UPDATE", "rr"),
+            ("SHOW tables", "rr"),
+            ("SELECT f(1)", "ww"),
+            ("INSERT INTO t VALUES (1); DELETE FROM u", "ww"),
+            ("DROP TABLE t", "ww"),
+            ("CALL p()", "ww"),
+            ("BEGIN", "--"),
+            ("DELETE FROM t; COMMIT", "--"),
+            ("SET a = 1; SELECT 1", "--"),
+            ("CREATE TEMPORARY TABLE t (a int)", "--"),
+            ("PREPARE s AS SELECT 1", "--"),
+            ("SELECT GET_LOCK('a', 1), pg_advisory_lock(1)", "--"),
+            ("SELECT LAST_INSERT_ID(), lastval()", "--"),
+            ("", "--"),
+        ] {
+            let (mut mysql, mut pgsql) = (StatementFacts::new(), StatementFacts::new());
+            scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut mysql);
+            scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut pgsql);
+            let kinds = [mysql, pgsql].map(|facts| match (stands_alone(&facts), writes(&facts)) {
+                (false, _) => '-',
+                (true, false) => 'r',
+                (true, true) => 'w',
+            });
+            assert_eq!(String::from_iter(kinds), expected, "{sql}");
+        }
+    }
+}

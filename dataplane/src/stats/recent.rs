@@ -1,0 +1,81 @@
+//! A table of statistics whose keys come from clients, and which therefore forgets.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::time::SystemTime;
+
+/// Most rows of a node's table.
+const MAX_ROWS: usize = 10_000;
+/// Most bytes of a text in a row.
+const MAX_TEXT: usize = 2048;
+
+/// One worker's rows. When it is full, the tenth that was used longest ago goes.
+#[derive(Debug)]
+pub(crate) struct RecentRows<K, V> {
+    /// Each with the number of its last use.
+    rows: HashMap<K, (u64, V)>,
+    uses: u64,
+    limit: usize,
+}
+
+impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
+    /// The share of one of `workers`.
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            rows: HashMap::new(),
+            uses: 0,
+            limit: (MAX_ROWS / workers.max(1)).max(1),
+        }
+    }
+
+    /// The row of `key`, made at its first use.
+    pub(crate) fn row(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
+        if self.rows.len() >= self.limit && !self.rows.contains_key(&key) {
+            let mut uses: Vec<_> = self.rows.values().map(|(used, _)| *used).collect();
+            let last = *uses.select_nth_unstable(self.limit / 10).1;
+            self.rows.retain(|_, (used, _)| *used > last);
+        }
+        self.uses += 1;
+        let (used, row) = self.rows.entry(key).or_insert_with(|| (0, make()));
+        *used = self.uses;
+        row
+    }
+
+    /// All rows; `take` empties the table.
+    pub(crate) fn list(&mut self, take: bool) -> Vec<(K, V)> {
+        let copy = |(key, (_, row)): (&K, &(u64, V))| (key.clone(), row.clone());
+        let rows = self.rows.iter().map(copy).collect();
+        if take {
+            self.rows = HashMap::new();
+        }
+        rows
+    }
+}
+
+/// A client's or a server's text, as a row keeps it.
+pub(crate) fn excerpt(text: &[u8]) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
+}
+
+pub(crate) fn unix_seconds() -> u64 {
+    SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |time| time.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_is_bounded_and_keeps_what_is_used() {
+        let mut table = RecentRows::new(100);
+        for key in 1..1000 {
+            *table.row(0, || 0) += 1;
+            table.row(key, || 0);
+        }
+        let rows = table.list(true);
+        assert!(rows.len() <= 100 && rows.contains(&(0, 999)) && rows.contains(&(999, 0)));
+        assert_eq!(table.list(false), []);
+    }
+}

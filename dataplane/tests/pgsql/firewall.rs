@@ -1,0 +1,90 @@
+//! The firewall and the messages that pass the rules by. `node/tests/rules` has the statements.
+
+use std::sync::Arc;
+
+use quorumsql_dataplane::config::Variables;
+use quorumsql_dataplane::firewall::{Entry, Whitelist};
+use quorumsql_harness::servers::Postgres;
+use quorumsql_wire::pgsql::{frame, frontend};
+use quorumsql_wire::sql::spooky_hash64;
+
+use crate::bytes::Raw;
+use crate::support::Setup;
+
+fn bind_and_execute(out: &mut Vec<u8>, name: &[u8]) {
+    frontend::bind(out, b"", name, &[0; 6]);
+    frontend::execute(out, b"", 0);
+}
+
+fn run(out: &mut Vec<u8>, sql: &[u8]) {
+    frontend::parse(out, b"", sql, b"");
+    bind_and_execute(out, b"");
+}
+
+/// A call of the function with this number, with the arguments 1 and 2.
+fn call(out: &mut Vec<u8>, number: u32) {
+    frame::encode(out, b'F', |out| {
+        out.extend_from_slice(&number.to_be_bytes());
+        out.extend_from_slice(b"\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0");
+    });
+}
+
+#[tokio::test]
+async fn no_message_runs_what_is_not_listed() {
+    let server = Postgres::start(&[]);
+    let _created = server.root("demo", "CREATE TABLE t (i int); GRANT ALL ON t TO demo");
+    let entry = |text: &str| Entry {
+        user: "demo".into(),
+        client_address: String::new(),
+        schema: "demo".into(),
+        flag: 0,
+        digest: spooky_hash64(text.as_bytes()),
+    };
+    let entries = ["INSERT INTO t VALUES (?)", "FunctionCall 177"].map(entry);
+    let mut setup = Setup::writer(&server, 1);
+    setup.firewall = Arc::new(Whitelist::new(Vec::new(), entries.into()).0);
+    setup.variables = Some(Variables {
+        firewall_enabled: true,
+        ..Variables::default()
+    });
+    let plane = setup.start();
+    let mut raw = Raw::login(&plane).await;
+    type Messages = fn(&mut Vec<u8>);
+    let cases: [(&str, Messages, &str); 6] = [
+        ("a function", |out| call(out, 181), "EZI"),
+        ("a ping", |out| frontend::query(out, b"-- ping"), "IZI"),
+        (
+            "what is prepared without a server",
+            |out| {
+                frontend::parse(out, b"b", b"BEGIN", b"");
+                bind_and_execute(out, b"b");
+                frontend::sync(out);
+            },
+            "1EZI",
+        ),
+        (
+            "the second statement of a batch",
+            |out| {
+                run(out, b"INSERT INTO t VALUES (1)");
+                run(out, b"DROP TABLE t");
+                frontend::sync(out);
+            },
+            "12CEZI",
+        ),
+        (
+            "a Query that ends a batch",
+            |out| {
+                run(out, b"INSERT INTO t VALUES (2)");
+                frontend::query(out, b"DROP TABLE t");
+            },
+            "12CEZI",
+        ),
+        // Last, because it pins the session.
+        ("a listed function", |out| call(out, 177), "VZI"),
+    ];
+    for (what, messages, answer) in cases {
+        raw.send(messages).await;
+        assert_eq!(raw.tags().await, answer, "{what}");
+    }
+    assert_eq!(server.root("demo", "SELECT i FROM t"), "");
+}

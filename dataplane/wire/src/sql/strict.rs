@@ -1,0 +1,266 @@
+//! A digest that a firewall can rely on.
+//!
+//! The ordinary digest covers only the start of a long text, takes the code in `DO '…'` for a
+//! value, and for MySQL follows ProxySQL's reading of quotes and comments, which is not always the
+//! server's. Two texts that do different things can so have one digest. Such texts get another
+//! hash here; all others keep their digest.
+
+use super::bytes::{self, DIGIT, HIGH, SPACE, WORD};
+use super::token::Token;
+use super::{
+    Dialect, Effects, ScanOptions, StatementClass, StatementFacts, mysql, pgsql, spooky_hash64,
+};
+
+/// What tells a text from those that do something else.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Identity {
+    DigestText,
+    /// Its tokens as the server reads them, without the values.
+    Tokens,
+    /// Every byte.
+    Text,
+}
+
+/// A hash that `sql` shares only with texts that differ from it in values, blanks and comments.
+/// `facts` are its scan under `options`.
+#[must_use]
+pub fn strict_digest(
+    sql: &[u8],
+    dialect: Dialect,
+    options: &ScanOptions,
+    facts: &StatementFacts,
+) -> u64 {
+    let identity = match dialect {
+        _ if facts.effects.contains(Effects::AMBIGUOUS) => Identity::Text,
+        Dialect::Mysql => mysql_identity(sql, options, facts),
+        Dialect::Pgsql => pgsql_identity(sql, options, facts),
+    };
+    match identity {
+        Identity::DigestText if !facts.is_cut => spooky_hash64(&facts.digest_text),
+        Identity::DigestText | Identity::Tokens => spooky_hash64(&tokens(sql, dialect, options)),
+        Identity::Text => spooky_hash64(sql),
+    }
+}
+
+fn mysql_identity(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> Identity {
+    let mut lexer = mysql::lexer::Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
+    let (mut end, mut is_plain) = (0, true);
+    loop {
+        let (token, span) = (lexer.next(), lexer.span());
+        is_plain &= is_plain_gap(sql, end, span.start);
+        end = span.end;
+        is_plain &= match token {
+            Token::End => break,
+            Token::Word(..) | Token::Number(_) => true,
+            Token::String(_) => {
+                bytes::quoted_end(sql, span.start, true).is_some_and(|(_, behind)| behind == end)
+            }
+            Token::Symbol(_) if span.len() == 1 => true,
+            _ => is_plain_name(&sql[span]),
+        };
+    }
+    let has_code = Effects::PREPARE_TEXT | Effects::EXECUTE_TEXT;
+    if lexer.is_ambiguous() || lexer.sets_variables() || facts.effects.intersects(has_code) {
+        Identity::Text
+    } else if is_plain {
+        Identity::DigestText
+    } else {
+        Identity::Tokens
+    }
+}
+
+/// Whether the digest, too, finds nothing but blanks and comments between two of MySQL's tokens.
+fn is_plain_gap(sql: &[u8], mut at: usize, end: usize) -> bool {
+    let sql = &sql[..end];
+    loop {
+        at = bytes::skip(sql, at, SPACE);
+        let is_line_comment = match sql[at..] {
+            [] => return true,
+            [b'/', b'*', b'!', ..] | [b'/', b'*', b'M', b'!', ..] => return false,
+            [b'/', b'*', ..] => false,
+            [b'#', ..] => true,
+            [b'-', b'-', next, ..] if bytes::is(next, SPACE) && !sql[..at].ends_with(b"-") => true,
+            _ => return false,
+        };
+        if !is_line_comment {
+            at = bytes::comment_end(sql, at + 2).0;
+            continue;
+        }
+        // For the digest a carriage return ends the comment.
+        let line_end = bytes::find(sql, at, b'\n');
+        if sql[at..line_end].trim_ascii_end().contains(&b'\r') {
+            return false;
+        }
+        at = line_end;
+    }
+}
+
+/// Whether the digest, which knows no quoted names, finds no value or comment in this one.
+fn is_plain_name(name: &[u8]) -> bool {
+    let is_value = |pair: &[u8]| !bytes::is(pair[0], WORD) && bytes::is(pair[1], DIGIT);
+    name.iter()
+        .all(|byte| bytes::is(*byte, WORD | HIGH) || b"`@. -".contains(byte))
+        && !name.windows(2).any(|pair| pair == b"--" || is_value(pair))
+}
+
+/// PostgreSQL's digest reads as the server does, but some statements have code in a string.
+fn pgsql_identity(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> Identity {
+    if matches!(facts.class, StatementClass::Read | StatementClass::Write) {
+        return Identity::DigestText;
+    }
+    let mut lexer = pgsql::lexer::Lexer::new(sql, options.backslash_escapes);
+    let mut is_first = true;
+    loop {
+        let token = lexer.next();
+        let is =
+            |name: &[u8]| matches!(token, Token::Word(_, word) if word.eq_ignore_ascii_case(name));
+        if is_first && is(b"do") || is(b"function") || is(b"procedure") || is(b"program") {
+            return Identity::Text;
+        }
+        if token == Token::End {
+            return Identity::DigestText;
+        }
+        is_first = token == Token::Symbol(b';');
+    }
+}
+
+/// Each token behind its length; a value is an empty one.
+fn tokens(sql: &[u8], dialect: Dialect, options: &ScanOptions) -> Vec<u8> {
+    let mut out = Vec::new();
+    let mut put = |text: &[u8]| {
+        out.extend_from_slice(&(text.len() as u32).to_le_bytes());
+        out.extend_from_slice(text);
+    };
+    let backslash = options.backslash_escapes;
+    let mut mysql = mysql::lexer::Lexer::new(sql, backslash, options.ansi_quotes);
+    let mut pgsql = pgsql::lexer::Lexer::new(sql, backslash);
+    loop {
+        let (token, span) = match dialect {
+            Dialect::Mysql => (mysql.next(), mysql.span()),
+            Dialect::Pgsql => pgsql.next_with_span(),
+        };
+        match token {
+            Token::End => return out,
+            Token::String(_) | Token::Number(_) => put(b""),
+            _ => put(&sql[span]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql::{scan_mysql, scan_pgsql};
+
+    const ANSI: ScanOptions = ScanOptions {
+        ansi_quotes: true,
+        backslash_escapes: false,
+        ..ScanOptions::MYSQL
+    };
+    const MYSQL: (Dialect, ScanOptions) = (Dialect::Mysql, ScanOptions::MYSQL);
+    const PGSQL: (Dialect, ScanOptions) = (Dialect::Pgsql, ScanOptions::PGSQL);
+
+    /// The ordinary digest and the strict one.
+    fn digests((dialect, options): (Dialect, ScanOptions), sql: &str) -> (u64, u64) {
+        let mut facts = StatementFacts::new();
+        match dialect {
+            Dialect::Mysql => scan_mysql(sql.as_bytes(), &options, &mut facts),
+            Dialect::Pgsql => scan_pgsql(sql.as_bytes(), &options, &mut facts),
+        }
+        let strict = strict_digest(sql.as_bytes(), dialect, &options, &facts);
+        (facts.digest, strict)
+    }
+
+    #[test]
+    fn ordinary_texts_keep_their_digest() {
+        let list = format!("SELECT a FROM t WHERE b IN ({}1)", "1, ".repeat(50_000));
+        for (how, sql) in [
+            (
+                MYSQL,
+                "SELECT `a`, @b, @@c FROM `my-db`.t1 WHERE d = 'it\\'s' AND e = \"x\"",
+            ),
+            (
+                MYSQL,
+                "/* app */ SELECT /*+ NO_ICP(t) */ a -- why\r\n FROM t # end",
+            ),
+            (MYSQL, "BEGIN; UPDATE t SET a = a - 1; COMMIT"),
+            (MYSQL, &list),
+            (
+                PGSQL,
+                "INSERT INTO \"t'\" VALUES ($1, $$a$$) ON CONFLICT DO NOTHING -- end",
+            ),
+            (
+                PGSQL,
+                "BEGIN; INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING; COMMIT",
+            ),
+            (PGSQL, &list),
+        ] {
+            let (digest, strict) = digests(how, sql);
+            assert_eq!(strict, digest, "{sql:.100}");
+        }
+    }
+
+    #[test]
+    fn texts_that_do_different_things_are_told_apart() {
+        let long = |columns: usize, end: &str| format!("SELECT {}b{end}", "a, ".repeat(columns));
+        let (listed, other) = (long(2000, ""), long(2000, "; DELETE FROM t"));
+        let (cut, other_cut) = (long(40_000, ""), long(40_000, "; DELETE FROM t"));
+        let ansi = (Dialect::Mysql, ANSI);
+        let filtered = "SELECT a FROM t WHERE b = 1";
+        for (how, listed, other) in [
+            (MYSQL, &*listed, &*other),
+            (PGSQL, &listed, &other),
+            (MYSQL, &cut, &other_cut),
+            (PGSQL, &cut, &other_cut),
+            (MYSQL, filtered, "SELECT a FROM t -- \rWHERE b = 1"),
+            (
+                MYSQL,
+                "SELECT a FROM t LIMIT x",
+                "SELECT a FROM t /*!99999 LIMIT x*/",
+            ),
+            (
+                MYSQL,
+                filtered,
+                "SELECT /*+ SET_VAR(sql_mode='') */ a FROM t WHERE b = 1",
+            ),
+            (
+                MYSQL,
+                "SELECT `1` FROM t",
+                "SELECT `'` FROM u UNION SELECT `'` FROM t",
+            ),
+            (MYSQL, "SELECT a FROM `1`", "SELECT a FROM `2`"),
+            (
+                MYSQL,
+                "PREPARE s FROM 'SELECT 1'",
+                "PREPARE s FROM 'DELETE FROM t'",
+            ),
+            (
+                MYSQL,
+                "EXECUTE IMMEDIATE 'DO 1'",
+                "EXECUTE IMMEDIATE 'DELETE FROM t'",
+            ),
+            (ansi, "SELECT 'a'", "SELECT 'a\\'; DELETE FROM t; -- '"),
+            (ansi, "SELECT a FROM \"t\"", "SELECT a FROM \"u\""),
+            (PGSQL, "DO 'BEGIN END'", "DO 'BEGIN DELETE FROM t; END'"),
+            (
+                PGSQL,
+                "SELECT 1; DO 'BEGIN END'",
+                "SELECT 1; DO 'BEGIN DELETE FROM t; END'",
+            ),
+            (PGSQL, "COPY t TO PROGRAM 'a'", "COPY t TO PROGRAM 'b'"),
+        ] {
+            let (one, two) = (digests(how, listed), digests(how, other));
+            assert_eq!(one.0, two.0, "one digest: {other:.100}");
+            assert!(two.1 != one.1 && two.1 != one.0, "{other:.100}");
+        }
+    }
+
+    #[test]
+    fn values_do_not_count_where_the_tokens_do() {
+        let ansi = (Dialect::Mysql, ANSI);
+        assert_eq!(
+            digests(ansi, "SELECT \"a\" FROM t WHERE b = 1 AND c = 'x\\'").1,
+            digests(ansi, "SELECT \"a\"  FROM t WHERE b = 22 AND c = 'y'").1
+        );
+    }
+}

@@ -1,0 +1,257 @@
+//! Mirroring: what is copied and where, the comparison of answers, and copies that never end.
+
+use crate::client::{Client, FORMS, Form};
+use crate::lab::{HOME, Lab, OTHER, eventually};
+
+/// A hostgroup without servers.
+const EMPTY: u32 = 77;
+
+pub(crate) async fn check(lab: &Lab) {
+    lab.rules(&[]).await;
+    let mut client = lab.client(1).await;
+    for sql in [
+        "CREATE TABLE copied (a bigint)",
+        "CREATE TABLE shadow (a bigint)",
+        "CREATE TABLE before_t (a int, b text)",
+        "CREATE TABLE after_t (a int, b text)",
+        "INSERT INTO before_t VALUES (1, 'x'), (1, 'y'), (2, 'x'), (3, 'x')",
+        "INSERT INTO after_t VALUES (1, 'y'), (1, 'x'), (2, 'z'), (3, 'x'), (3, 'x')",
+    ] {
+        client.query(sql).await.unwrap();
+    }
+    statements_are_copied_with_their_values(lab).await;
+    what_needs_its_session_or_would_write_twice_is_skipped(lab).await;
+    lab.set("mirror_compare", "true").await;
+    answers_are_compared(lab).await;
+    copies_have_the_settings_and_connections_of_their_own(lab).await;
+    lab.set("mirror_compare", "false").await;
+    copies_that_hang_are_dropped_and_harm_nobody(lab).await;
+    lab.rules(&[]).await;
+}
+
+async fn counter(lab: &Lab, name: &str) -> u64 {
+    let sql = format!(
+        "SELECT Variable_Value FROM stats_{{p}}_global WHERE Variable_Name = 'Mirror_{name}'"
+    );
+    lab.admin(2, &sql).await[0][0].parse().unwrap()
+}
+
+/// Waits until the copies of what `client` has sent are over, and takes columns of their report.
+async fn report(lab: &Lab, client: &mut Client, columns: &str) -> Vec<String> {
+    // A copy is queued behind its original's answer, but before the session's next statement.
+    client.query("SELECT 0").await.unwrap();
+    eventually("the copies", async || {
+        counter(lab, "concurrency").await == 0
+    })
+    .await;
+    let sql = format!("SELECT {columns} FROM stats_{{p}}_mirror_reset ORDER BY digest_text");
+    let rows = lab.admin(2, &sql).await;
+    rows.iter().map(|row| row.join(" ")).collect()
+}
+
+async fn statements_are_copied_with_their_values(lab: &Lab) {
+    lab.rules(&[
+        "match_digest = '^INSERT INTO copied', mirror_flagOUT = 9, apply = 1",
+        "flagIN = 9, match_pattern = '[(]13[)]', OK_msg = 'no copy', apply = 1",
+        &format!(
+            "flagIN = 9, match_pattern = 'copied', replace_pattern = 'shadow', \
+             destination_hostgroup = {OTHER}, apply = 1"
+        ),
+    ])
+    .await;
+    let mut client = lab.client(2).await;
+    let insert = client
+        .prepare("INSERT INTO copied VALUES (?)")
+        .await
+        .unwrap();
+    for value in [1, 2] {
+        client.execute(&insert, &[value]).await.unwrap();
+    }
+    for (form, value) in [(Form::Text, 3), (Form::Prepared, 4), (Form::Text, 13)] {
+        let sql = format!("INSERT INTO copied VALUES ({value})");
+        client.values(form, &sql).await;
+    }
+    let sums = "min(hostgroup), sum(answered), sum(errors), sum(failed), sum(compared)";
+    assert_eq!(report(lab, &mut client, sums).await, ["30 4 0 0 0"]);
+    assert_eq!(lab.root("SELECT sum(a) FROM copied"), "23");
+    assert_eq!(lab.root("SELECT sum(a) FROM shadow"), "10");
+    assert_eq!(lab.hostgroups_of(2, "INTO shadow").await, [OTHER]);
+    let explained = lab.explain("INSERT INTO copied VALUES (5)").await;
+    let step = "a copy for hostgroup 30: INSERT INTO shadow VALUES (5)|its answer is discarded";
+    assert!(explained.contains(step), "{explained}");
+}
+
+async fn what_needs_its_session_or_would_write_twice_is_skipped(lab: &Lab) {
+    lab.rules(&[
+        &format!("match_digest = '^UPDATE', mirror_hostgroup = {HOME}, apply = 1"),
+        &format!("match_digest = '^(BEGIN|COMMIT|CREATE|DELETE)', mirror_hostgroup = {OTHER}"),
+    ])
+    .await;
+    let (mut client, skipped) = (lab.client(2).await, counter(lab, "skipped").await);
+    for form in FORMS {
+        client.values(form, "UPDATE shadow SET a = a + 1").await;
+    }
+    assert!(
+        lab.explain("UPDATE shadow SET a = 0")
+            .await
+            .contains("would run twice")
+    );
+    client.query("DELETE FROM no_such_table").await.unwrap_err();
+    let dropped = lab.pick("", " ON COMMIT DROP");
+    for end in [dropped, ""] {
+        let create = format!("CREATE TEMPORARY TABLE shadow (a int){end}");
+        for sql in ["BEGIN", &create, "DELETE FROM shadow", "COMMIT"] {
+            client.query(sql).await.unwrap();
+        }
+        client = lab.client(2).await;
+    }
+    // PostgreSQL's table that goes with its transaction is made, and dropped, by a copy too.
+    let answered = report(lab, &mut client, "answered").await.len() as u64;
+    assert_eq!(answered, lab.pick(0, 1));
+    assert_eq!(counter(lab, "skipped").await - skipped + answered, 11);
+    assert_eq!(lab.root("SELECT sum(a) FROM shadow"), "18");
+}
+
+async fn answers_are_compared(lab: &Lab) {
+    lab.rules(&[
+        &format!("match_digest = 'before_t', mirror_flagOUT = 9, mirror_hostgroup = {OTHER}"),
+        "flagIN = 9, match_pattern = 'before_t AS gone', replace_pattern = 'gone', apply = 1",
+        "flagIN = 9, match_pattern = 'before_t', replace_pattern = 'after_t', apply = 1",
+    ])
+    .await;
+    let (mut client, before) = (lab.client(2).await, counter(lab, "mismatches").await);
+    for form in FORMS {
+        for sql in [
+            "SELECT b AS a_same, repeat(b, 300000) FROM before_t WHERE a = 1",
+            "SELECT b AS b_value FROM before_t WHERE a = 2",
+            "SELECT b AS c_count FROM before_t WHERE a = 3",
+            "SELECT b AS d_error FROM before_t AS gone",
+        ] {
+            client.values(form, sql).await;
+        }
+        let fails = "SELECT e.a, (SELECT b FROM before_t) FROM shadow e";
+        client.run(form, fails).await.unwrap_err();
+    }
+    let problem = "SELECT last_problem FROM stats_{p}_mirror WHERE digest_text LIKE '%c_count%'";
+    eventually("the difference in words", async || {
+        let text = lab.admin(2, problem).await.concat().concat();
+        text.starts_with("original: 1 rows") && text.contains("copy: 2 rows")
+    })
+    .await;
+    let columns = "compared, error_mismatches, row_mismatches, checksum_mismatches, errors, \
+                   sum_time_original > 0 AND sum_time_copy > 0";
+    assert_eq!(
+        report(lab, &mut client, columns).await,
+        [
+            "2 0 0 0 0 1",
+            "2 0 0 2 0 1",
+            "2 0 2 0 0 1",
+            "2 2 0 0 2 1",
+            "2 0 0 0 2 1"
+        ]
+    );
+    assert_eq!(counter(lab, "mismatches").await - before, 6);
+}
+
+async fn copies_have_the_settings_and_connections_of_their_own(lab: &Lab) {
+    let rule = format!("match_digest = 'AS (zone|id)', mirror_hostgroup = {HOME}");
+    lab.rules(&[&rule]).await;
+    let (mut east, mut plain) = (lab.client(2).await, lab.client(2).await);
+    let set = lab.pick("SET time_zone = '+09:00'", "SET TIME ZONE 'Asia/Tokyo'");
+    east.query(set).await.unwrap();
+    let zone = lab.pick(
+        "SELECT FROM_UNIXTIME(86400) AS zone",
+        "SELECT to_timestamp(86400)::text AS zone",
+    );
+    for form in FORMS {
+        assert_ne!(
+            east.values(form, zone).await,
+            plain.values(form, zone).await
+        );
+    }
+    let columns = "compared, row_mismatches + checksum_mismatches";
+    assert_eq!(report(lab, &mut plain, columns).await, ["4 0"]);
+    // Were a connection of the pool used, it would be the one that the original has just left.
+    let id = lab.pick(
+        "SELECT id AS id FROM information_schema.processlist WHERE info LIKE 'SELECT id AS%'",
+        "SELECT pid AS id FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pid%'",
+    );
+    for _ in 0..3 {
+        plain.values(Form::Text, id).await;
+        assert_eq!(report(lab, &mut plain, columns).await, ["1 1"]);
+    }
+}
+
+async fn copies_that_hang_are_dropped_and_harm_nobody(lab: &Lab) {
+    let sleep = lab.pick("SLEEP(1000)", "pg_sleep(1000)");
+    let rules = |timeout: u32| {
+        [
+            format!("match_digest = 'AS nowhere', mirror_hostgroup = {EMPTY}, apply = 1"),
+            "match_digest = 'AS hangs', mirror_flagOUT = 9, apply = 1".into(),
+            format!(
+                "flagIN = 9, match_pattern = '1', replace_pattern = '{sleep}', timeout = {timeout}"
+            ),
+        ]
+    };
+    let mut client = lab.client(2).await;
+    lab.rules(&rules(200).each_ref().map(String::as_str)).await;
+    for sql in ["SELECT 1 AS hangs", "SELECT 1 AS nowhere"] {
+        assert_eq!(client.values(Form::Text, sql).await, "1");
+    }
+    assert_eq!(
+        report(lab, &mut client, "failed, last_problem").await,
+        [
+            "1 no answer within 200 ms",
+            "1 no server of hostgroup 77 is ONLINE"
+        ]
+    );
+    let sleepers = lab.pick(
+        "SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT SLEEP(1000)%'",
+        "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep(1000)%'",
+    );
+    eventually("the end of the copy", async || {
+        lab.root(sleepers).is_empty()
+    })
+    .await;
+
+    lab.rules(&rules(0).each_ref().map(String::as_str)).await;
+    let limits = |running: u32, waiting: u32| {
+        [
+            format!("SET {{p}}-mirror_max_concurrency = {running}"),
+            format!("SET {{p}}-mirror_max_queue_length = {waiting}"),
+        ]
+    };
+    lab.load("VARIABLES", &limits(1, 0).each_ref().map(String::as_str))
+        .await;
+    for form in FORMS.repeat(10) {
+        assert_eq!(client.values(form, "SELECT 1 AS hangs").await, "1");
+    }
+    client.query("SELECT 0").await.unwrap();
+    assert_eq!(counter(lab, "concurrency").await, 1);
+    assert_eq!(counter(lab, "dropped").await, 19);
+    lab.load(
+        "VARIABLES",
+        &limits(1, 32_000).each_ref().map(String::as_str),
+    )
+    .await;
+    client.query("SELECT 1 AS nowhere").await.unwrap();
+    client.query("SELECT 0").await.unwrap();
+    assert_eq!(counter(lab, "queue_length").await, 1);
+
+    eventually("the copy to run", async || !lab.root(sleepers).is_empty()).await;
+    let id = lab.root(sleepers);
+    lab.root(&lab.pick(
+        format!("KILL {id}"),
+        format!("SELECT pg_terminate_backend({id})"),
+    ));
+    assert_eq!(
+        report(lab, &mut client, "answered + failed").await,
+        ["1", "1"]
+    );
+    assert_eq!(counter(lab, "queue_length").await, 0);
+    lab.load(
+        "VARIABLES",
+        &limits(16, 32_000).each_ref().map(String::as_str),
+    )
+    .await;
+}
