@@ -191,7 +191,7 @@ fn measure(
     for prepared in [false, true] {
         // A call is compared with the server's own.
         let is_wanted = |way: &&Way| match query {
-            Query::PointSelect => way.prepared || !prepared,
+            Query::PointSelect | Query::FewRows => way.prepared || !prepared,
             Query::Call => [DIRECT, BEFORE, NODE].contains(&way.name),
             Query::Constant => [DIRECT, NODE].contains(&way.name),
         };

@@ -11,10 +11,14 @@ use tempfile::{NamedTempFile, TempDir};
 use super::report::{percentile, weighted_percentile};
 use super::rig::{Protocol, Way};
 
+const TABLE_SIZE: &str = "--table-size=10000";
+
 /// What the clients do over and over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Query {
     PointSelect,
+    /// Point selects of so few rows that a cache soon has them all.
+    FewRows,
     /// `SELECT f(5)`, a user's function (PostgreSQL).
     Call,
     /// `SELECT 6`: the same answer without the call (PostgreSQL).
@@ -46,8 +50,8 @@ impl Load {
     /// How the tables call the kind of statement.
     pub(crate) fn kind(&self) -> &'static str {
         match (self.query, self.prepared) {
-            (Query::PointSelect, false) => "text",
-            (Query::PointSelect, true) => "prepared",
+            (Query::PointSelect | Query::FewRows, false) => "text",
+            (Query::PointSelect | Query::FewRows, true) => "prepared",
             (Query::Call, false) => "text, f(5)",
             (Query::Call, true) => "prepared, f(5)",
             (Query::Constant, false) => "text, SELECT 6",
@@ -87,10 +91,23 @@ impl Load {
                     "--events={}",
                     if self.seconds == 0 { self.clients } else { 0 }
                 );
+                let rows = if self.query == Query::FewRows {
+                    "--table-size=100"
+                } else {
+                    TABLE_SIZE
+                };
                 let text = sysbench(
                     &way.host,
                     way.port,
-                    &[&options, &threads, &time, &events, "--histogram", "run"],
+                    &[
+                        &options,
+                        &threads,
+                        &time,
+                        &events,
+                        rows,
+                        "--histogram",
+                        "run",
+                    ],
                 )?;
                 parse_sysbench(&text)
                     .with_context(|| format!("sysbench printed no figures:\n{text}"))
@@ -110,10 +127,12 @@ impl Load {
         let script = dir.path().join("query.sql").display().to_string();
         fs::write(
             &script,
-            if self.query == Query::Call {
-                "SELECT f(5);\n"
-            } else {
-                "SELECT 6;\n"
+            match self.query {
+                Query::Call => "SELECT f(5);\n",
+                Query::FewRows => {
+                    "\\set aid random(1, 400)\nSELECT abalance FROM pgbench_accounts WHERE aid = :aid;\n"
+                }
+                Query::PointSelect | Query::Constant => "SELECT 6;\n",
             },
         )?;
         let query = if self.query == Query::PointSelect {
@@ -152,7 +171,7 @@ pub(crate) fn prepare(protocol: Protocol, way: &Way) -> anyhow::Result<()> {
     const FUNCTION: &str =
         "CREATE FUNCTION f(a int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN a + 1; END'\n";
     if protocol == Protocol::Mysql {
-        sysbench(&way.host, way.port, &["prepare"])?;
+        sysbench(&way.host, way.port, &[TABLE_SIZE, "prepare"])?;
         return Ok(());
     }
     pgbench(way, &["-i", "-q", "demo"])?;
@@ -187,7 +206,7 @@ fn sysbench(host: &str, port: u16, options: &[&str]) -> anyhow::Result<String> {
     ]);
     output(
         command
-            .args(["--tables=4", "--table-size=10000", "--rand-type=uniform"])
+            .args(["--tables=4", "--rand-type=uniform"])
             .args(options),
     )
 }

@@ -14,6 +14,7 @@ mod monitor;
 mod promotion;
 mod report;
 pub(crate) mod rig;
+mod rules;
 mod snapshot;
 mod usage;
 
@@ -38,6 +39,8 @@ enum Part {
     Pgsql,
     /// PostgreSQL point selects of 128 clients on 40 connections: through PgBouncer, through one node.
     FullPool,
+    /// Point selects with the query cache, with 10,000 rules and a million fast routes, and with mirroring to a silent server.
+    Rules,
     /// Idle clients, big results, rules that do not match.
     Memory,
     /// The MCP server beside MCP Toolbox and DBHub: tokens, the time of a call, point selects under a flood. Needs --chinook.
@@ -68,6 +71,9 @@ pub(crate) struct BenchArgs {
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
+    /// Fast routes in the part rules, which has a hundredth as many rules.
+    #[arg(long, default_value_t = 1_000_000)]
+    routes: usize,
     /// Changes of each kind of writer.
     #[arg(long, default_value_t = 50)]
     failovers: usize,
@@ -136,6 +142,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         Part::Mysql,
         Part::Pgsql,
         Part::FullPool,
+        Part::Rules,
         Part::Memory,
         Part::Ai,
         Part::Consensus,
@@ -163,6 +170,11 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             )],
             Part::FullPool if !generator(Protocol::Pgsql) => Vec::new(),
             Part::FullPool => vec![runtime.block_on(full_pool::run(against, extent.seconds))],
+            Part::Rules => [Protocol::Mysql, Protocol::Pgsql]
+                .into_iter()
+                .filter(|protocol| generator(*protocol))
+                .map(|protocol| runtime.block_on(rules::run(protocol, extent.seconds, args.routes)))
+                .collect(),
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),
