@@ -92,6 +92,17 @@ pub(super) fn check(lab: &mut Lab) {
         );
         let ddl = call("describe_table", json!({}))["ddl"].to_string();
         assert!(ddl.contains("PRIMARY KEY(order_id, product_id)"), "{ddl}");
+
+        let mut run = call("discovery.run_static", json!({}));
+        while run["status"] == "running" {
+            run = call("discovery.run_static", json!({"run_id": run["run_id"]}));
+        }
+        assert_eq!(run["counts"]["foreign_keys"], 3, "{run}");
+        let found = call("catalog.search", json!({"query": "country"}));
+        assert_eq!(
+            found["results"][0]["object_key"],
+            format!("{schema}.customers")
+        );
     }
     lab.demo = cluster;
 }
