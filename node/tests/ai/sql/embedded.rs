@@ -7,7 +7,8 @@ use super::each;
 use crate::lab::Lab;
 
 pub(super) fn check(lab: &mut Lab) {
-    let cluster = std::mem::replace(&mut lab.demo, Demo::start(1, &[]));
+    let demo = Demo::start_with(1, &[], &[("QUORUMSQL_DEMO_NO_MCP", "false")]);
+    let cluster = std::mem::replace(&mut lab.demo, demo);
     let token = lab.token("demo");
     for target in ["shop", "shop_pg"] {
         let call = |tool, mut arguments: Value| {
