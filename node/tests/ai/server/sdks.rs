@@ -73,7 +73,7 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("list_variables", r#"{"filter": "mcp-enab"}"#, r#""value":"true""#),
     ("get_status", r#"{}"#, "revision"),
     ("config_get_table", r#"{"table": "pgsql_query_rules"}"#, "^SELECT"),
-    ("config_diff", r#"{"module": "mcp_users", "against": "disk"}"#, "ann"),
+    ("config_diff", r#"{"module": "mcp_users", "against": "disk"}"#, r#""diff":["#),
     ("config_history", r#"{"limit": 3}"#, "LOAD"),
     ("config_propose", r#"{"statements": "UPDATE mysql_servers SET weight = 7"}"#, "LOAD MYSQL SERVERS"),
     ("set_config", r#"{"name": "mcp-timeout_ms", "value": 9000}"#, "9000"),
