@@ -2,6 +2,10 @@
 //!
 //! Servers and nodes are started once, and the parts run one after another. A part leaves rules,
 //! variables and nodes as it has found them. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 mod catalog;
 mod lab;
@@ -42,7 +46,9 @@ fn agents_query_through_three_nodes() {
     };
     let mut lab = Lab::start();
     for (name, check) in PARTS.iter().filter(|(name, _)| is_wanted(*name)) {
+        let started = std::time::Instant::now();
         println!("part {name}");
         check(&mut lab);
+        println!("part {name} took {:.1?}", started.elapsed());
     }
 }
