@@ -7,9 +7,7 @@
 
 use super::bytes::{self, DIGIT, HIGH, SPACE, WORD};
 use super::token::Token;
-use super::{
-    Dialect, Effects, ScanOptions, StatementClass, StatementFacts, mysql, pgsql, spooky_hash64,
-};
+use super::{Dialect, Effects, ScanOptions, StatementFacts, mysql, pgsql, spooky_hash64};
 
 /// What tells a text from those that do something else.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,7 +31,7 @@ pub fn strict_digest(
     let identity = match dialect {
         _ if facts.effects.contains(Effects::AMBIGUOUS) => Identity::Text,
         Dialect::Mysql => mysql_identity(sql, options, facts),
-        Dialect::Pgsql => pgsql_identity(sql, options, facts),
+        Dialect::Pgsql => pgsql_identity(sql, options),
     };
     match identity {
         Identity::DigestText if !facts.is_cut => spooky_hash64(&facts.digest_text),
@@ -104,23 +102,23 @@ fn is_plain_name(name: &[u8]) -> bool {
 }
 
 /// PostgreSQL's digest reads as the server does, but some statements have code in a string.
-fn pgsql_identity(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> Identity {
-    if matches!(facts.class, StatementClass::Read | StatementClass::Write) {
-        return Identity::DigestText;
-    }
+fn pgsql_identity(sql: &[u8], options: &ScanOptions) -> Identity {
     let mut lexer = pgsql::lexer::Lexer::new(sql, options.backslash_escapes);
-    let mut is_first = true;
+    let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+    let mut first_word = None;
     loop {
-        let token = lexer.next();
-        let is =
-            |name: &[u8]| matches!(token, Token::Word(_, word) if word.eq_ignore_ascii_case(name));
-        if is_first && is(b"do") || is(b"function") || is(b"procedure") || is(b"program") {
-            return Identity::Text;
+        match lexer.next() {
+            Token::End => return Identity::DigestText,
+            Token::Symbol(b';') => first_word = None,
+            Token::Word(_, word) => {
+                let verb = *first_word.get_or_insert(word);
+                let defines = is(verb, "create") && (is(word, "function") || is(word, "procedure"));
+                if defines || is(verb, "do") || is(verb, "copy") && is(word, "program") {
+                    return Identity::Text;
+                }
+            }
+            _ => {}
         }
-        if token == Token::End {
-            return Identity::DigestText;
-        }
-        is_first = token == Token::Symbol(b';');
     }
 }
 
@@ -193,6 +191,7 @@ mod tests {
                 PGSQL,
                 "BEGIN; INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING; COMMIT",
             ),
+            (PGSQL, "SELECT program, function FROM t WHERE a = 1"),
             (PGSQL, &list),
         ] {
             let (digest, strict) = digests(how, sql);
