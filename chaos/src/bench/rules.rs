@@ -117,6 +117,9 @@ fn lists(protocol: Protocol, routes: usize) -> Case {
         )
     };
     let mut setup = vec![
+        // The time for a change grows with its text, and these texts are short.
+        "SET admin-write_timeout_ms = 60000".into(),
+        "LOAD ADMIN VARIABLES TO RUNTIME".into(),
         "UPDATE {p}_query_rules SET rule_id = rule_id + 1000000, apply = 0".into(),
         insert(
             "query_rules (rule_id, active, match_digest, destination_hostgroup, apply)",

@@ -82,7 +82,7 @@ struct Job<R: Request> {
 
 impl Capture {
     /// Begins to follow a statement that is about to run. `None` = it is not copied, because of its
-    /// plan or because the session `cannot` have it copied.
+    /// plan, a full queue, or because the session `cannot` have it copied.
     #[cold]
     pub(crate) fn begin(
         ctx: &WorkerContext,
@@ -93,6 +93,11 @@ impl Capture {
     ) -> Option<Box<Self>> {
         if cannot || plan.skipped.is_some() {
             ctx.stats(protocol).mirror_skipped.add(1);
+            return None;
+        }
+        // While a mirror hangs, statements do not pay for copies that would be dropped.
+        if queue::is_full(ctx, protocol) {
+            ctx.stats(protocol).mirror_dropped.add(1);
             return None;
         }
         Some(Box::new(Self {

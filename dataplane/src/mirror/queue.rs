@@ -11,6 +11,7 @@ use quorumsql_wire::sql::StatementClass;
 use super::connections::Connections;
 use super::{Answer, Job, Request, Tally};
 use crate::backend::STOP_LIMIT;
+use crate::config::Protocol;
 use crate::pool::Dialect;
 use crate::worker::WorkerContext;
 
@@ -34,6 +35,18 @@ fn own_share(ctx: &WorkerContext, limit: usize) -> usize {
     share(limit, ctx.index, ctx.shared().seats.len())
 }
 
+fn concurrency(ctx: &WorkerContext, protocol: Protocol) -> usize {
+    own_share(ctx, ctx.config().variables(protocol).mirror_max_concurrency).max(1)
+}
+
+/// Whether a copy could neither start nor wait now.
+pub(super) fn is_full(ctx: &WorkerContext, protocol: Protocol) -> bool {
+    let length = ctx.config().variables(protocol).mirror_max_queue_length;
+    let stats = ctx.stats(protocol);
+    stats.mirror_queued.get() >= own_share(ctx, length) as u64
+        && stats.mirror_running.get() >= concurrency(ctx, protocol) as u64
+}
+
 impl<R: Request> Queue<R> {
     pub(super) fn of(ctx: &Rc<WorkerContext>) -> Rc<Self> {
         ctx.extension(|_| {
@@ -47,9 +60,7 @@ impl<R: Request> Queue<R> {
     }
 
     fn concurrency(ctx: &WorkerContext) -> usize {
-        let config = ctx.config();
-        let variables = config.variables(R::Dialect::PROTOCOL);
-        own_share(ctx, variables.mirror_max_concurrency).max(1)
+        concurrency(ctx, R::Dialect::PROTOCOL)
     }
 
     /// Starts a copy, or queues it, or drops it.
