@@ -141,8 +141,13 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
         .iter()
         .map(|block| block.script("admin"))
         .collect();
+    // MCP costs each demo three processes, and adds revisions.
+    let shows_mcp = ["MCP", "revision"]
+        .iter()
+        .any(|word| page.text.contains(word));
+    let start = format!("export QUORUMSQL_DEMO_NO_MCP={}\n{START_DEMO}", !shows_mcp);
     Workspace::new()
-        .run(&unshare, &format!("{START_DEMO}\n{blocks}"))
+        .run(&unshare, &format!("{start}\n{blocks}"))
         .map_err(|output| format!("{}: {output}", page.name))
 }
 
