@@ -6,7 +6,7 @@
 //! A copy is queued when its original has been answered, so nothing of the original waits for it.
 //! Copies run on connections of their own, which never enter a pool: they take no client's place,
 //! shun no server, and cannot carry state to a client. Each session kind says how its copies are
-//! sent, as a [`Request`].
+//! sent, as a `Request`.
 
 mod answer;
 mod connections;
