@@ -129,23 +129,13 @@ pub(crate) fn point_selects(rig: &Rig, clients: &[usize], seconds: u64) -> anyho
         format!(
             "### {name} point selects: the node in relation to the others (CPU a query and p99: below 1 is better; q/s: above 1)"
         ),
-        &["statements", "clients", "to", "CPU", "q/s", "p50", "p99"],
+        &[&["statements", "clients"], COMPARED].concat(),
     );
     let mut figures = Table::new(
         format!(
             "### {name} point selects: figures (CPU: seconds of the process in between for a million queries)"
         ),
-        &[
-            "statements",
-            "clients",
-            "way",
-            "q/s",
-            "p50 ms",
-            "p99 ms",
-            "CPU",
-            "user",
-            "system",
-        ],
+        &[&["statements", "clients"], ROW].concat(),
     );
     let mut changes = Table::new(
         format!(
@@ -224,6 +214,10 @@ fn measure(
     }
     Ok(())
 }
+
+/// The headings of what [`compared`] and [`row`] give.
+pub(crate) const COMPARED: &[&str] = &["to", "CPU", "q/s", "p50", "p99"];
+pub(crate) const ROW: &[&str] = &["way", "q/s", "p50 ms", "p99 ms", "CPU", "user", "system"];
 
 /// The node's cell divided by each other one.
 pub(crate) fn compared(cells: &[Cell]) -> Vec<Vec<String>> {

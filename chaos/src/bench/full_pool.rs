@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::servers::PgBouncer;
 
 use super::clients::{admin, execute};
-use super::compare::{compared, interleaved, row};
+use super::compare::{COMPARED, ROW, compared, interleaved, row};
 use super::load::{Load, Query};
 use super::report::Table;
 use super::rig::{PGBOUNCER, Protocol, Rig, Way};
@@ -32,21 +32,11 @@ pub(crate) async fn run(against: Option<&Path>, seconds: u64) -> anyhow::Result<
         format!("### PostgreSQL point selects, {CLIENTS} clients on {CONNECTIONS} connections");
     let mut ratios = Table::new(
         format!("{about}: the node in relation to the others"),
-        &["statements", "to", "CPU", "q/s", "p50", "p99"],
+        &[&["statements"], COMPARED].concat(),
     );
     let mut figures = Table::new(
         format!("{about}: figures (opened: server connections since the node's start)"),
-        &[
-            "statements",
-            "way",
-            "q/s",
-            "p50 ms",
-            "p99 ms",
-            "CPU",
-            "user",
-            "system",
-            "opened",
-        ],
+        &[&["statements"], ROW, &["opened"]].concat(),
     );
     for prepared in [false, true] {
         let ways = peer.iter().chain(rig.nodes());

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
 
 use super::clients::{admin, execute};
-use super::compare::{compared, interleaved, row};
+use super::compare::{COMPARED, ROW, compared, interleaved, row};
 use super::load::{Load, Query};
 use super::report::Table;
 use super::rig::{DIRECT, NODE, Protocol, Rig, Way};
@@ -42,21 +42,11 @@ pub(crate) async fn run(protocol: Protocol, seconds: u64, routes: usize) -> anyh
     let mut tables = [
         Table::new(
             format!("{about}: a node with rules in relation to the others"),
-            &["rules", "statements", "to", "CPU", "q/s", "p50", "p99"],
+            &[&["rules", "statements"], COMPARED].concat(),
         ),
         Table::new(
             format!("{about}: figures"),
-            &[
-                "rules",
-                "statements",
-                "way",
-                "q/s",
-                "p50 ms",
-                "p99 ms",
-                "CPU",
-                "user",
-                "system",
-            ],
+            &[&["rules", "statements"], ROW].concat(),
         ),
     ];
     let cases = [

@@ -111,21 +111,21 @@ impl CachedRead {
         }
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
-        matches!(self.state, State::Waiting(_))
-    }
-
     /// Others may wait for its answer, so a client that does not read must not hold it up.
     pub(crate) fn is_recording(&self) -> bool {
         matches!(self.state, State::Recording { .. })
     }
 
-    /// Waits until the equal statement has ended, or the patience is over.
-    pub(crate) async fn wait(&mut self, ctx: &WorkerContext) {
-        if let State::Waiting(flight) = &mut self.state {
-            let left = Duration::from_micros(self.deadline.saturating_sub(micros()).max(1));
-            let _is_late = ctx.ticker().guard(left, pin!(flight.changed())).await;
-        }
+    /// If it waits for an equal statement: the end of that, or of the patience.
+    pub(crate) fn wait(&self, ctx: &WorkerContext) -> Option<impl Future<Output = ()> + use<>> {
+        let State::Waiting(flight) = &self.state else {
+            return None;
+        };
+        let (mut flight, ticker) = (flight.clone(), ctx.ticker().clone());
+        let left = Duration::from_micros(self.deadline.saturating_sub(micros()).max(1));
+        Some(async move {
+            let _is_late = ticker.guard(left, pin!(flight.changed())).await;
+        })
     }
 
     /// The statement is sent, perhaps not for the first time, to this server of `hostgroup`.

@@ -227,7 +227,7 @@ pub(crate) async fn acquire_for<D: Dialect>(
 /// [`Pool::acquire`] for a statement with this route. The connection is the writer's if no reader
 /// catches up in time, if those that have go out of service, or if one refuses the login: a new
 /// database or account may not have arrived there yet.
-pub(crate) async fn acquire<D: Dialect>(
+async fn acquire<D: Dialect>(
     ctx: &WorkerContext,
     pool: &Rc<Pool<D>>,
     config: &Snapshot,

@@ -115,7 +115,8 @@ pub(super) fn unix_micros() -> u64 {
 }
 
 /// `YYYY-MM-DD HH:MM:SS.uuuuuu` in UTC.
-pub(super) fn timestamp(micros: u64) -> String {
+#[must_use]
+pub fn timestamp(micros: u64) -> String {
     let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);
     // Years begin in March here, so that the leap day is the last. 400 years have 146,097 days,
     // and 1970 began on day 719,468 after the first of March of the year 0.

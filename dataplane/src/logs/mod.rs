@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 
 pub(crate) use audit::{AuditEvent, AuditRecord};
 pub(crate) use buffers::LogBuffers;
-pub use event::{EventError, EventKind, QueryEvent, Times};
+pub use event::{EventError, EventKind, QueryEvent, Times, timestamp};
 pub(crate) use parameters::Parameters;
 pub use ring::MAX_EVENT_BYTES;
 pub use settings::{FileSettings, Format, LogKind, LogSettings, file_name};

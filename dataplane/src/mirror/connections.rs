@@ -9,7 +9,7 @@ use quorumsql_io::{IdleCheck, driver};
 
 use super::{Backend, Job, Request};
 use crate::config::{HostgroupId, Server};
-use crate::pool::snapshot::Candidate;
+use crate::pool::pick::pick;
 use crate::pool::{ConnectError, Dialect, LastWord, PoolKey, ServerRow};
 use crate::worker::WorkerContext;
 
@@ -139,17 +139,16 @@ fn choose<R: Request>(
     hostgroup: HostgroupId,
 ) -> Result<(Arc<Server>, Arc<ServerRow>), String> {
     let candidates = ctx.candidates();
-    let all = candidates.of(R::Dialect::PROTOCOL, hostgroup).iter();
-    let mut open = all.filter(|candidate| candidate.takes_work());
-    let weight = |candidate: &Candidate| u64::from(candidate.server.weight);
-    let mut point = ctx.random() % open.clone().map(weight).sum::<u64>().max(1);
-    let chosen = open.find(|candidate| {
-        let is_here = point < weight(candidate);
-        point = point.saturating_sub(weight(candidate));
-        is_here
-    });
-    chosen
-        .map(|chosen| (Arc::clone(&chosen.server), Arc::clone(&chosen.row)))
+    let all = candidates.of(R::Dialect::PROTOCOL, hostgroup);
+    let weight = |at: usize| {
+        if all[at].takes_work() {
+            all[at].server.weight
+        } else {
+            0
+        }
+    };
+    pick(all.len(), weight, ctx.random())
+        .map(|at| (Arc::clone(&all[at].server), Arc::clone(&all[at].row)))
         .ok_or_else(|| format!("no server of hostgroup {} is ONLINE", hostgroup.0))
 }
 

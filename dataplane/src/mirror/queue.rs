@@ -21,8 +21,6 @@ const MAX_BYTES: usize = 64 << 20;
 pub(super) struct Queue<R: Request> {
     waiting: RefCell<VecDeque<Box<Job<R>>>>,
     bytes: Cell<usize>,
-    /// Tasks, each of which runs one copy at a time.
-    running: Cell<usize>,
     connections: Rc<Connections<R>>,
 }
 
@@ -39,12 +37,17 @@ fn concurrency(ctx: &WorkerContext, protocol: Protocol) -> usize {
     own_share(ctx, ctx.config().variables(protocol).mirror_max_concurrency).max(1)
 }
 
+/// This worker's tasks that run copies.
+fn running(ctx: &WorkerContext, protocol: Protocol) -> usize {
+    ctx.stats(protocol).mirror_running.get() as usize
+}
+
 /// Whether a copy could neither start nor wait now.
 pub(super) fn is_full(ctx: &WorkerContext, protocol: Protocol) -> bool {
     let length = ctx.config().variables(protocol).mirror_max_queue_length;
     let stats = ctx.stats(protocol);
     stats.mirror_queued.get() >= own_share(ctx, length) as u64
-        && stats.mirror_running.get() >= concurrency(ctx, protocol) as u64
+        && running(ctx, protocol) >= concurrency(ctx, protocol)
 }
 
 impl<R: Request> Queue<R> {
@@ -53,14 +56,9 @@ impl<R: Request> Queue<R> {
             Rc::new(Self {
                 waiting: RefCell::default(),
                 bytes: Cell::new(0),
-                running: Cell::new(0),
                 connections: Rc::new(Connections::new()),
             })
         })
-    }
-
-    fn concurrency(ctx: &WorkerContext) -> usize {
-        concurrency(ctx, R::Dialect::PROTOCOL)
     }
 
     /// Starts a copy, or queues it, or drops it.
@@ -72,7 +70,7 @@ impl<R: Request> Queue<R> {
         let bytes = self.bytes.get() + job.bytes();
         let has_room = self.waiting.borrow().len() < own_share(ctx, length)
             && bytes <= own_share(ctx, MAX_BYTES);
-        let may_start = self.running.get() < Self::concurrency(ctx);
+        let may_start = running(ctx, R::Dialect::PROTOCOL) < concurrency(ctx, R::Dialect::PROTOCOL);
         if !has_room && !may_start {
             return stats.mirror_dropped.add(1);
         }
@@ -80,7 +78,6 @@ impl<R: Request> Queue<R> {
         self.bytes.set(bytes);
         stats.mirror_queued.add(1);
         if may_start && let Some(first) = self.pop(ctx) {
-            self.running.set(self.running.get() + 1);
             stats.mirror_running.add(1);
             driver::spawn(self.work(Rc::clone(ctx), first));
         }
@@ -103,17 +100,16 @@ impl<R: Request> Queue<R> {
             let protocol = R::Dialect::PROTOCOL;
             let mut report = ctx.mirrored(protocol).borrow_mut();
             report.add(ctx.stats(protocol), &job, &outcome);
-            let is_wanted = self.running.get() <= Self::concurrency(&ctx);
+            let is_wanted = running(&ctx, protocol) <= concurrency(&ctx, protocol);
             next = is_wanted.then(|| self.pop(&ctx)).flatten();
         }
-        self.running.set(self.running.get() - 1);
         ctx.stats(R::Dialect::PROTOCOL).mirror_running.sub(1);
     }
 
     /// The copy's answer, or why it has none.
     async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, String> {
         let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
-        let spare = Self::concurrency(ctx).saturating_sub(self.running.get());
+        let spare = concurrency(ctx, protocol).saturating_sub(running(ctx, protocol));
         let mut connection = self.connections.take(ctx, job, spare).await?;
         if let Some(refusal) = ctx.fenced(protocol, plan.hostgroup, plan.may_write) {
             self.connections.put(ctx, connection);
@@ -125,8 +121,8 @@ impl<R: Request> Queue<R> {
             .query_timeout(plan.timeout, plan.hostgroup);
         let (mut tally, started) = (Tally::new(job.original.checksum.is_some()), micros());
         ctx.row_cells(&connection.row).queries.add(1);
-        let running = Box::pin(job.request.run(&mut connection.backend, &mut tally));
-        let Ok(outcome) = ctx.ticker().guard(limit, running).await else {
+        let answering = Box::pin(job.request.run(&mut connection.backend, &mut tally));
+        let Ok(outcome) = ctx.ticker().guard(limit, answering).await else {
             let stop = R::stop(ctx, &job.client, &connection.server, &connection.backend);
             let _closed_anyway = ctx.ticker().guard(STOP_LIMIT, Box::pin(stop)).await;
             return Err(format!("no answer within {} ms", limit.as_millis()));

@@ -42,15 +42,15 @@ fn decide<S: SessionFacts>(
     if let Some(text) = of_rules.error_msg {
         return Action::Refuse(RouteError::Rule(text));
     }
-    let flag = RuleOutcome {
+    let no_rules = RuleOutcome {
         flag: of_rules.flag,
         ..RuleOutcome::default()
     };
     let side = config.side(session.protocol());
-    if let Err(refusal) = firewall::apply(context, side, session, sql, facts, &flag) {
+    if let Err(refusal) = firewall::apply(context, side, session, sql, facts, &no_rules) {
         return Action::Refuse(refusal);
     }
-    let no_rules = RuleOutcome::default();
+
     if let Some(local) = session.answer_after_rules(sql, facts, &no_rules) {
         return Action::Local(local);
     }

@@ -33,7 +33,7 @@ mod health;
 mod idle;
 mod key;
 mod open;
-mod pick;
+pub(crate) mod pick;
 mod queue;
 mod reserved;
 mod resources;

@@ -9,7 +9,7 @@ pub(super) fn is_candidate(server: &Server) -> bool {
 
 /// Chooses among the indexes for which `weight` is not 0, each with the probability weight / sum of weights.
 /// `random` should be evenly distributed over all 64-bit numbers.
-pub(super) fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> Option<usize> {
+pub(crate) fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> Option<usize> {
     if count == 1 {
         return (weight(0) > 0).then_some(0);
     }

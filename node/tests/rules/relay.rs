@@ -40,6 +40,7 @@ async fn relay(mut near: TcpStream, mut far: TcpStream) {
     let answers = async {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = from_server.read(&mut buffer).await {
+            // The latency is this relay's job; nothing waits here for a condition.
             tokio::time::sleep(LATENCY).await;
             if to_node.write_all(&buffer[..length]).await.is_err() {
                 break;

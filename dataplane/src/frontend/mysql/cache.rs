@@ -1,7 +1,6 @@
 //! The query cache in a MySQL session: the key of a statement, and which answers may be shared.
 
 use std::pin::pin;
-use std::rc::Rc;
 
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -76,16 +75,11 @@ impl MysqlSession {
     }
 
     /// Waits for an equal statement of another session.
-    pub(super) async fn await_result(&mut self, mut unit: PendingCommand) -> Next {
-        let ctx = Rc::clone(&self.ctx);
-        let Some(read) = &mut unit.cache else {
+    pub(super) async fn await_result(&mut self, unit: PendingCommand) -> Next {
+        let Some(wait) = unit.cache.as_ref().and_then(|read| read.wait(&self.ctx)) else {
             return self.dispatch(unit);
         };
-        let waited = self
-            .session
-            .watch(&mut self.link, pin!(read.wait(&ctx)))
-            .await;
-        match waited {
+        match self.session.watch(&mut self.link, pin!(wait)).await {
             Ok(()) => self.run_cached(unit),
             Err(interruption) => self.on_interrupted_wait(unit, interruption),
         }

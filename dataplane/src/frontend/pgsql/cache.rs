@@ -4,7 +4,6 @@
 //! whole. The session has no connection then, so it is neither pinned nor in a transaction.
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::tag;
@@ -15,7 +14,7 @@ use quorumsql_wire::sql::Effects;
 use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
 use super::run::Unit;
-use super::{End, PgsqlSession, Phase};
+use super::{PgsqlSession, Phase};
 use crate::cache::{CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult};
 use crate::config::Protocol;
 use crate::frontend::drive::BACKLOG;
@@ -23,7 +22,6 @@ use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
-use crate::worker::session::Interruption;
 
 /// A unit that may be answered from the cache.
 #[derive(Debug)]
@@ -180,30 +178,6 @@ impl PgsqlSession {
                 Break(MessageStep::Dialogue)
             }
             CacheStep::Run => Continue(unit),
-        }
-    }
-
-    /// The unit at the front waits for an equal one of another session.
-    pub(super) async fn await_result(&mut self) -> Result<(), End> {
-        let has_said_goodbye = self.has_said_goodbye();
-        let Phase::Waiting(unit) = &mut self.phase else {
-            return Ok(());
-        };
-        let Some(cached) = &mut unit.cache else {
-            return Ok(());
-        };
-        if has_said_goodbye {
-            cached.read.wait(&self.ctx).await;
-            return Ok(());
-        }
-        let waited = self
-            .guard
-            .watch(&mut self.link, pin!(cached.read.wait(&self.ctx)))
-            .await;
-        match waited {
-            Ok(()) => Ok(()),
-            Err(Interruption::ClientGone) => Err(End::Quiet),
-            Err(Interruption::Signal(signal)) => self.on_signal(signal),
         }
     }
 

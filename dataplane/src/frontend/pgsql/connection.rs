@@ -110,12 +110,12 @@ impl PgsqlSession {
             if let Some(view) = unit.catalog.clone() {
                 return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
             }
-            if unit
+            if let Some(wait) = unit
                 .cache
                 .as_ref()
-                .is_some_and(|cached| cached.read.is_waiting())
+                .and_then(|cached| cached.read.wait(&self.ctx))
             {
-                return self.await_result().await;
+                return self.wait_for(wait).await;
             }
         }
         if let Some(server) = &mut self.server {
@@ -161,7 +161,7 @@ impl PgsqlSession {
         Ok(())
     }
 
-    /// The unit at the front waits for its delay, or for the catalog by which it is judged.
+    /// The unit at the front waits for its delay, the catalog by which it is judged, or an equal unit.
     async fn wait_for(&mut self, ready: impl Future<Output = ()>) -> Result<(), End> {
         let ready = pin!(ready);
         if self.has_said_goodbye() {

@@ -48,7 +48,7 @@ pub(super) fn now_us() -> u64 {
 }
 
 /// The start of `text`, of at most `max` bytes.
-pub(super) fn cut(text: &str, max: usize) -> &str {
+pub(crate) fn cut(text: &str, max: usize) -> &str {
     let end = (0..=max.min(text.len())).rfind(|&at| text.is_char_boundary(at));
     &text[..end.unwrap_or(0)]
 }

@@ -22,7 +22,11 @@ mod tool;
 mod tools;
 mod user;
 
-pub(crate) use self::{admission::Admission, audit::Audit, http::listener};
+pub(crate) use self::{
+    admission::Admission,
+    audit::{Audit, cut},
+    http::listener,
+};
 pub use arguments::Arguments;
 pub use call::{Call, Limits};
 pub use config::Config;

@@ -76,21 +76,9 @@ pub(crate) fn phase_name(phase: Phase) -> &'static str {
     }
 }
 
-/// RFC 3339, in UTC. The date is computed as in Hinnant's `civil_from_days`.
+/// RFC 3339, in UTC.
 pub(crate) fn time(micros: u64) -> String {
-    let (seconds, micros) = (micros / 1_000_000, micros % 1_000_000);
-    let days = seconds / 86_400 + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let (day, month) = (
-        of_year - (153 * from_march + 2) / 5 + 1,
-        (from_march + 2) % 12 + 1,
-    );
-    let year = era * 400 + year + u64::from(month <= 2);
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+    quorumsql_dataplane::logs::timestamp(micros).replace(' ', "T") + "Z"
 }
 
 /// Empty texts are left out.

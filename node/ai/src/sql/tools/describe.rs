@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::connect;
 use super::result::{compact, count_within, list, page};
 use super::subject::{Subject, find, open_schema};
-use crate::mcp::{Call, Output, ToolError};
+use crate::mcp::{Call, Output, ToolError, cut};
 use crate::sql::dialect::any_glob;
 use crate::sql::read_only::too_much;
 use crate::sql::rows::json_bytes;
@@ -166,12 +166,6 @@ pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
 /// The beginning of a comment, for a list.
 fn brief(comment: Option<&str>) -> Option<&str> {
     comment.map(|text| cut(text, MAX_LISTED_COMMENT_BYTES))
-}
-
-/// At most `max_bytes` of `text`.
-fn cut(text: &str, max_bytes: usize) -> &str {
-    let mut heads = (0..=max_bytes.min(text.len())).rev();
-    heads.find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 /// The columns of `table`. A flag that begins with `is_` is left out where it is false.
