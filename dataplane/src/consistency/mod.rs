@@ -204,7 +204,7 @@ fn count_on_writer(ctx: &WorkerContext, protocol: Protocol, is_strong: bool) {
     }
 }
 
-/// [`acquire`] for a statement that may need a connection that `is_new`. That takes the place of
+/// `acquire` for a statement that may need a connection that `is_new`. That takes the place of
 /// the one that the pool gives, so that no client can make the pool grow.
 pub(crate) async fn acquire_for<D: Dialect>(
     ctx: &WorkerContext,

@@ -1,0 +1,1 @@
+//! Classes, routes, limits and breakers on three nodes in front of real servers.
