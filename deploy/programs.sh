@@ -3,6 +3,8 @@
 # installers of those that conda-forge has. Without micromamba they take longer ways.
 
 programs=$PWD/target/deploy
+# The newest servers are outside target/, which their accounts may be unable to read.
+newer_servers=${TMPDIR:-/tmp}/quorumsql-newer
 
 # Tells the tests where an earlier run has installed their programs. Installs nothing.
 locate_programs() {
@@ -16,6 +18,9 @@ locate_programs() {
     export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
     export QUORUMSQL_GRAPHILE_MODULES="$programs/graphile/node_modules"
     export QUORUMSQL_MCP="$programs/mcp"
+    export QUORUMSQL_NEWER_MARIADB_ROOT="$newer_servers/mariadb"
+    export QUORUMSQL_PGVECTOR=/usr/lib/postgresql/15/bin
+    if has_micromamba; then QUORUMSQL_PGVECTOR="$newer_servers/postgres/bin"; fi
     export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
     # Patroni runs as `postgres`, which may not be able to enter the repository.
     export QUORUMSQL_PATRONI="${QUORUMSQL_PATRONI:-${TMPDIR:-/tmp}/quorumsql-patroni}"
@@ -85,13 +90,29 @@ install_newer_psql() {
     done
 }
 
-# The newest servers, for --long. They are outside target/, which their accounts may be unable to read.
-newer_servers=${TMPDIR:-/tmp}/quorumsql-newer
-
-install_newer_servers() {
-    has_micromamba || die "--long needs micromamba, for PostgreSQL 18"
+install_newer_postgres() {
     mkdir -p "$newer_servers"
-    programs=$newer_servers conda_forge postgres postgresql=18.6
+    programs=$newer_servers conda_forge postgres postgresql=18.6 pgvector=0.8.1
+}
+
+# Debian 12 has no pgvector. Without micromamba, the source in Debian 13 is built for PostgreSQL 15.
+install_pgvector() {
+    if has_micromamba; then install_newer_postgres; return; fi
+    [ -e /usr/share/postgresql/15/extension/vector.control ] && return
+    packages postgresql-server-dev-15 make
+    say "building pgvector"
+    local root=$newer_servers/mariadb source=$newer_servers/pgvector
+    sed -n 's/^deb /deb-src /p' "$root/etc/apt/sources.list" >"$root/etc/apt/sources.list.d/source.list"
+    chroot "$root" sh -c 'cd /tmp && apt-get -qq update && apt-get -qq source --download-only pgvector' ||
+        die "Debian 13 has no source of pgvector"
+    mkdir -p "$source"
+    tar -xf "$root"/tmp/pgvector_*.orig.tar.* -C "$source" --strip-components=1 || die "cannot unpack pgvector"
+    make -s -C "$source" install with_llvm=no PG_CONFIG=/usr/lib/postgresql/15/bin/pg_config ||
+        die "pgvector does not build"
+}
+
+install_newer_mariadb() {
+    mkdir -p "$newer_servers"
     [ -e "$newer_servers/mariadb/installed" ] && return
     packages debootstrap
     say "installing MariaDB 11.8 from Debian 13 into $newer_servers/mariadb"
@@ -189,6 +210,8 @@ install_test_programs() {
     install_nextest
     install_mysql9
     install_newer_psql
+    install_newer_mariadb
+    install_pgvector
     install_grpcurl
     toxiproxy
     python_clients

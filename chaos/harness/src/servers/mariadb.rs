@@ -30,21 +30,39 @@ impl MariaDb {
     /// When it does not start: MariaDB is not installed.
     #[must_use]
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
+        Self::start_from(other_root().as_deref(), server_id, extra)
+    }
+
+    /// As [`Self::start`], with MariaDB 11.8, which has vectors.
+    #[must_use]
+    pub fn start_newer(server_id: u32, extra: &[&str]) -> Self {
+        let root = env::var("QUORUMSQL_NEWER_MARIADB_ROOT");
+        let root = root.expect("deploy/test installs MariaDB 11.8");
+        Self::start_from(Some(&root), server_id, extra)
+    }
+
+    fn start_from(root: Option<&str>, server_id: u32, extra: &[&str]) -> Self {
         let dir = directory("mariadb");
         copy_data(
             &temp_dir(),
-            format!("{}{PROGRAM}", other_root().unwrap_or_default()).as_ref(),
+            format!("{}{PROGRAM}", root.unwrap_or_default()).as_ref(),
             &[MYSQL_ACCOUNTS],
             &dir.path().join("data"),
-            Self::initialise,
+            || Self::initialise(root),
         );
-        Self::boot(dir, server_id, extra)
+        Self::boot(root, dir, server_id, extra)
     }
 
     /// Starts a writable server (id 1) and read-only replicas of it (ids from 2). Each can become the source of the others, and
     /// each is writable after a restart.
     #[must_use]
     pub fn replicated<const N: usize>() -> [Self; N] {
+        Self::replicated_by(Self::start)
+    }
+
+    /// As [`Self::replicated`], with servers that `start` makes.
+    #[must_use]
+    pub fn replicated_by<const N: usize>(start: fn(u32, &[&str]) -> Self) -> [Self; N] {
         let options = [
             "--log-bin=binlog",
             "--relay-log=relay",
@@ -52,8 +70,7 @@ impl MariaDb {
             "--binlog-format=ROW",
             "--innodb-flush-log-at-trx-commit=2",
         ];
-        let servers: [Self; N] =
-            std::array::from_fn(|index| Self::start(index as u32 + 1, &options));
+        let servers: [Self; N] = std::array::from_fn(|index| start(index as u32 + 1, &options));
         for server in &servers {
             server.grant_for_failover();
         }
@@ -112,33 +129,33 @@ impl MariaDb {
     }
 
     /// A directory with the data of a server that has accounts and databases.
-    fn initialise() -> TempDir {
+    fn initialise(root: Option<&str>) -> TempDir {
         let dir = directory("mariadb");
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "mysql:mysql", &base]);
-        match other_root() {
+        match root {
             None => install(&[], "mysql", &base),
             Some(root) => {
                 let inside = TempDir::new_in(format!("{root}/tmp")).expect("a temporary directory");
                 let made = inside.path().display().to_string();
-                install(&["chroot", &root], "root", &made[root.len()..]);
+                install(&["chroot", root], "root", &made[root.len()..]);
                 let _moved = run(&["mv", &format!("{made}/data"), &base]);
                 let _chown = run(&["chown", "-R", "mysql:mysql", &base]);
             }
         }
-        let mut server = Self::boot(dir, 1, &[]);
+        let mut server = Self::boot(root, dir, 1, &[]);
         let _accounts = server.root(MYSQL_ACCOUNTS);
         server.process.stop();
         server.dir
     }
 
     /// Starts a server on the data in `dir`.
-    fn boot(dir: TempDir, server_id: u32, extra: &[&str]) -> Self {
+    fn boot(root: Option<&str>, dir: TempDir, server_id: u32, extra: &[&str]) -> Self {
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "mysql:mysql", &base]);
         let port = free_port();
         // Servers that start clean their temporary directory, and would delete each other's files in a common one.
-        let mut argv = command();
+        let mut argv = command(root);
         argv.extend(words(&["--user=mysql", "--bind-address=127.0.0.1"]));
         argv.extend([
             format!("--datadir={base}/data"),
@@ -221,8 +238,8 @@ fn other_root() -> Option<String> {
 
 /// The server with its first options. That of another root runs with that root's libraries, but in
 /// no chroot, so the paths that tests give it are valid.
-fn command() -> Vec<String> {
-    let Some(root) = other_root() else {
+fn command(root: Option<&str>) -> Vec<String> {
+    let Some(root) = root else {
         return words(&[PROGRAM, "--no-defaults"]);
     };
     let libraries = format!("{root}/usr/lib/{ARCH}-linux-gnu");

@@ -20,6 +20,8 @@ pub struct Postgres {
     pub port: u16,
     /// The server process.
     pub process: Process,
+    /// The directory of its programs.
+    programs: String,
     argv: Vec<String>,
     dir: TempDir,
 }
@@ -31,32 +33,40 @@ impl Postgres {
     /// When it does not start: PostgreSQL is not installed.
     #[must_use]
     pub fn start(extra: &[&str]) -> Self {
+        Self::start_from(&default_programs(), extra)
+    }
+
+    /// As [`Self::start`], with a server that can `CREATE EXTENSION vector`.
+    #[must_use]
+    pub fn start_with_pgvector(extra: &[&str]) -> Self {
+        let programs = env::var("QUORUMSQL_PGVECTOR").expect("deploy/test installs pgvector");
+        Self::start_from(&programs, extra)
+    }
+
+    fn start_from(programs: &str, extra: &[&str]) -> Self {
         let dir = directory("postgres");
-        let (server, data) = (program("postgres"), dir.path().join("data"));
-        copy_data(
-            &temp_dir(),
-            server.as_ref(),
-            &[ACCOUNTS],
-            &data,
-            Self::initialise,
-        );
-        Self::boot(dir, extra)
+        let (server, data) = (format!("{programs}/postgres"), dir.path().join("data"));
+        copy_data(&temp_dir(), server.as_ref(), &[ACCOUNTS], &data, || {
+            Self::initialise(programs)
+        });
+        Self::boot(programs, dir, extra)
     }
 
     /// Starts a server with a system identifier of its own; those of [`Self::start`] are copies of one.
     #[must_use]
     pub fn start_unrelated() -> Self {
-        Self::boot(Self::initialise(), &[])
+        let programs = default_programs();
+        Self::boot(&programs, Self::initialise(&programs), &[])
     }
 
     /// A directory with the data of a server that has accounts and databases.
-    fn initialise() -> TempDir {
+    fn initialise(programs: &str) -> TempDir {
         let dir = directory("postgres");
         let base = dir.path().display().to_string();
         let password = format!("{base}/password");
         fs::write(&password, "postgres\n").expect("the directory is ours");
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
-        let (data, initdb) = (format!("{base}/data"), program("initdb"));
+        let (data, initdb) = (format!("{base}/data"), format!("{programs}/initdb"));
         let pwfile = format!("--pwfile={password}");
         let as_postgres = ["runuser", "-u", "postgres", "--", &initdb, "-D", &data];
         let options = [
@@ -69,7 +79,7 @@ impl Postgres {
             "--no-sync",
         ];
         let _init = run(&[&as_postgres[..], &options].concat());
-        let mut server = Self::boot(dir, &[]);
+        let mut server = Self::boot(programs, dir, &[]);
         let _accounts = server.root("postgres", ACCOUNTS);
         let _demo = server.root("postgres", "CREATE DATABASE demo OWNER demo");
         let _sbtest = server.root("postgres", "CREATE DATABASE sbtest OWNER demo");
@@ -78,11 +88,11 @@ impl Postgres {
     }
 
     /// Starts a server on the data in `dir`.
-    fn boot(dir: TempDir, extra: &[&str]) -> Self {
+    fn boot(programs: &str, dir: TempDir, extra: &[&str]) -> Self {
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "postgres:postgres", &base]);
         let port = free_port();
-        let mut argv = vec![program("postgres")];
+        let mut argv = vec![format!("{programs}/postgres")];
         argv.extend(words(&[
             "-D",
             &format!("{base}/data"),
@@ -104,6 +114,7 @@ impl Postgres {
         let mut server = Self {
             port,
             process,
+            programs: programs.to_owned(),
             argv,
             dir,
         };
@@ -120,7 +131,7 @@ impl Postgres {
         let dir = directory("standby");
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
-        let (data, backup) = (format!("{base}/data"), program("pg_basebackup"));
+        let (data, backup) = (format!("{base}/data"), self.program("pg_basebackup"));
         let source = self.conninfo();
         let _copied = run(&[
             "runuser",
@@ -156,6 +167,7 @@ impl Postgres {
         let mut server = Self {
             port,
             process,
+            programs: self.programs.clone(),
             argv,
             dir,
         };
@@ -173,7 +185,7 @@ impl Postgres {
     /// Ends a standby's recovery; returns when it takes writes.
     pub fn promote(&self) {
         let (control, data) = (
-            program("pg_ctl"),
+            self.program("pg_ctl"),
             self.dir.path().join("data").display().to_string(),
         );
         let _promoted = run(&[
@@ -318,13 +330,17 @@ impl Postgres {
         pids
     }
 
+    fn program(&self, name: &str) -> String {
+        format!("{}/{name}", self.programs)
+    }
+
     fn wait_ready(&mut self) {
         let (address, socket, port) = (
             self.address(),
             self.dir.path().display().to_string(),
             self.port.to_string(),
         );
-        let ready = program("pg_isready");
+        let ready = self.program("pg_isready");
         let answers = || {
             std::process::Command::new(&ready)
                 .args(["-q", "-h", &socket, "-p", &port])
@@ -336,12 +352,8 @@ impl Postgres {
     }
 }
 
-fn program(name: &str) -> String {
-    let directory = env::var("QUORUMSQL_POSTGRES");
-    format!(
-        "{}/{name}",
-        directory.as_deref().unwrap_or("/usr/lib/postgresql/15/bin")
-    )
+fn default_programs() -> String {
+    env::var("QUORUMSQL_POSTGRES").unwrap_or_else(|_| "/usr/lib/postgresql/15/bin".to_owned())
 }
 
 /// At SIGTERM it would wait for its clients to leave.
