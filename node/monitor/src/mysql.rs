@@ -122,7 +122,6 @@ impl Replication {
         ))
     }
 
-    /// Without an answer, all of the position counts as acknowledged.
     async fn read_semi_sync(
         &mut self,
         server: &mut Querier<'_>,
@@ -134,6 +133,8 @@ impl Replication {
             && let Ok(status) = ProbeRow::first(&pivot(status.rows))
         {
             self.semi_sync.on_status(facts, status);
+        } else {
+            self.semi_sync.on_silence(facts);
         }
     }
 

@@ -39,6 +39,15 @@ impl SemiSync {
         }
         (facts.commits_wait, facts.acknowledged) = (true, self.acknowledged.clone());
     }
+
+    /// Completes `facts` in doubt when [`STATEMENT`] got no answer, as when the writer dies in the
+    /// middle of a probe. Commits that were seen waiting still wait. Of a position that was never
+    /// judged, all counts as acknowledged.
+    pub(super) fn on_silence(&self, facts: &mut MysqlFacts) {
+        if (self.previous.as_ref()).is_some_and(|(position, _)| *position == facts.position) {
+            (facts.commits_wait, facts.acknowledged) = (true, self.acknowledged.clone());
+        }
+    }
 }
 
 #[cfg(test)]
@@ -70,5 +79,26 @@ mod tests {
                 (waiting > 0, &expected.map(position))
             );
         }
+    }
+
+    #[test]
+    fn a_writer_that_dies_during_a_probe_acknowledges_no_waiting_commit() {
+        let mut semi_sync = SemiSync::default();
+        let at = |sequence: u64| MysqlFacts {
+            position: Some(Position::GtidList(format!("0-1-{sequence}"))),
+            ..MysqlFacts::default()
+        };
+        for (sequence, waiting) in [(14, 0), (16, 1)] {
+            let status = scripted(&format!(
+                "Rpl_semi_sync_master_wait_sessions={waiting} Rpl_semi_sync_master_yes_tx=14"
+            ));
+            semi_sync.on_status(&mut at(sequence), ProbeRow::first(&status).unwrap());
+        }
+        let (mut same, mut later) = (at(16), at(17));
+        semi_sync.on_silence(&mut same);
+        semi_sync.on_silence(&mut later);
+        assert!(same.commits_wait);
+        assert_eq!(same.acknowledged, at(14).position);
+        assert_eq!(later, at(17));
     }
 }
