@@ -39,12 +39,26 @@ impl ServerVersion {
 
     /// Major, minor and patch.
     pub(crate) fn numbers(&self) -> Vec<u32> {
-        let text = self.text.strip_prefix(MARIADB_PREFIX).unwrap_or(&self.text);
-        text.split(|sign: char| !sign.is_ascii_digit())
-            .take(3)
-            .map_while(|number| number.parse().ok())
-            .collect()
+        numbers(&self.text)
     }
+}
+
+fn numbers(version: &str) -> Vec<u32> {
+    let text = version.strip_prefix(MARIADB_PREFIX).unwrap_or(version);
+    text.split(|sign: char| !sign.is_ascii_digit())
+        .take(3)
+        .map_while(|number| number.parse().ok())
+        .collect()
+}
+
+/// Whether a server knows MySQL 8's collations. MariaDB got them with 11.4.5 and 11.7.2.
+pub(crate) fn has_0900_collations(version: &str) -> bool {
+    !is_mariadb(version)
+        || match numbers(version)[..] {
+            [11, 4, patch] => patch >= 5,
+            [major, minor, patch] => (major, minor, patch) >= (11, 7, 2),
+            _ => false,
+        }
 }
 
 /// Whether a version is one of MariaDB.

@@ -20,6 +20,7 @@ use super::{
     Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
 };
 use crate::config::{Protocol, Server};
+use crate::logins::versions::has_0900_collations;
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
 use crate::tls::{Fingerprint, TlsError};
 
@@ -65,7 +66,7 @@ pub(crate) async fn log_in(
     target.logins.versions.note(target.address, &greeting);
     let capabilities = negotiate(&greeting, client)?;
     let product = Product::of(&greeting.server_version);
-    let charset = handshake_id(login.charset, product);
+    let charset = handshake_id(login.charset, has_0900_collations(&greeting.server_version));
     let request = SslRequest {
         capabilities: capabilities.with(Capabilities::SSL),
         max_packet: MAX_PACKET,

@@ -106,7 +106,7 @@ impl Backend {
             charset,
             names: names
                 .or(read.names)
-                .unwrap_or_else(|| names_of_id(handshake_id(charset, product))),
+                .unwrap_or_else(|| names_of_id(handshake_id(charset, product == Product::Mysql))),
             fixed: read.fixed,
             is_lost_by_reset: is_galera || read.has_init_connect,
             hides_resource_group: product == Product::Mariadb,

@@ -178,12 +178,12 @@ pub(crate) fn sql_mode(told: &[u8]) -> Option<String> {
     (is_plain && !mode.split(',').any(|mode| mode == "ORACLE")).then(|| format!("'{mode}'"))
 }
 
-/// MariaDB does not know MySQL 8's collations and would fall back to its own default character set: it gets the same character set with a
-/// collation that it knows.
-pub(super) fn handshake_id(id: u8, product: Product) -> u8 {
-    let is_unknown =
+/// A server without MySQL 8's collations would fall back to its own default character set. It gets
+/// the same character set with a collation that it knows.
+pub(super) fn handshake_id(id: u8, has_0900: bool) -> u8 {
+    let is_0900 =
         charset::collation(u16::from(id)).is_some_and(|(_, name)| name.contains("_0900_"));
-    if is_unknown && product == Product::Mariadb {
+    if is_0900 && !has_0900 {
         charset::UTF8MB4_GENERAL_CI
     } else {
         id
@@ -193,6 +193,7 @@ pub(super) fn handshake_id(id: u8, product: Product) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::logins::versions::has_0900_collations;
 
     fn after(variables: &[(&'static str, &str)]) -> Settings {
         let variables = variables
@@ -273,13 +274,24 @@ mod tests {
             Settings::of_reset(28, false).encoding("ü".as_bytes()),
             Encoding::of_mysql("gbk")
         );
-        assert_eq!(
-            (
-                handshake_id(255, Product::Mariadb),
-                handshake_id(255, Product::Mysql)
-            ),
-            (45, 255)
-        );
+    }
+
+    #[test]
+    fn a_login_keeps_a_collation_of_mysql_8_where_the_server_has_it() {
+        for (version, id) in [
+            ("9.6.0", 255),
+            ("5.5.5-10.11.14-MariaDB", 45),
+            ("11.4.4-MariaDB", 45),
+            ("11.4.5-MariaDB", 255),
+            ("11.6.2-MariaDB", 45),
+            ("11.8.3-MariaDB-0+deb13u1", 255),
+        ] {
+            assert_eq!(
+                handshake_id(255, has_0900_collations(version)),
+                id,
+                "{version}"
+            );
+        }
     }
 
     #[test]
