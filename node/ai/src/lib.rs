@@ -8,6 +8,7 @@
 
 pub mod catalog;
 pub mod mcp;
+pub mod rag;
 pub mod sql;
 pub mod stdio;
 pub mod worker;

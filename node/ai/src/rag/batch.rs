@@ -1,0 +1,265 @@
+//! The content of a batch file: one step of a source's index.
+//!
+//! A file is [`MAGIC`], a version byte and a protobuf message. Files outlive the build that wrote
+//! them: never reuse a tag, and raise [`VERSION`] for a field that older builds must not ignore.
+
+use prost::Message;
+
+const MAGIC: &[u8] = b"qrag";
+const VERSION: u8 = 1;
+
+/// The FTS5 tokenizer of a source that names none.
+pub const DEFAULT_TOKENIZER: &str = "porter unicode61 remove_diacritics 2";
+
+/// A SHA-256, or any other digest that ingest compares for equality.
+pub type Hash = Vec<u8>;
+
+/// Changes that every node applies in one transaction, in the order of the fields.
+#[derive(Clone, PartialEq, Message)]
+pub struct Batch {
+    /// When the leader made it, in milliseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub created_ms: u64,
+    /// The index as it is after this batch. Every batch states all of it.
+    #[prost(message, required, tag = "2")]
+    pub layout: Layout,
+    /// Keys of rows that are gone. Unknown keys are ignored.
+    #[prost(string, repeated, tag = "3")]
+    pub deleted: Vec<String>,
+    /// Rows that cannot be indexed. Each replaces what the store has under its key.
+    #[prost(message, repeated, tag = "4")]
+    pub skipped: Vec<Skipped>,
+    /// New and changed rows. Each replaces what the store has under its key.
+    #[prost(message, repeated, tag = "5")]
+    pub documents: Vec<Document>,
+    /// Vectors that the store lacks. It keeps a vector while some chunk has that text after a
+    /// batch, so unchanged text needs none here, even if it has moved to another document.
+    #[prost(message, repeated, tag = "6")]
+    pub vectors: Vec<Vector>,
+}
+
+/// The origin of an index, and how it is searched.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Layout {
+    /// The target that the rows were read from. It decides who may find them, so a change
+    /// removes all documents first.
+    #[prost(string, tag = "1")]
+    pub target_id: String,
+    /// What gives keys their meaning, such as table and key column. A change removes all
+    /// documents first.
+    #[prost(string, tag = "2")]
+    pub origin: String,
+    /// The FTS5 tokenizer; empty for [`DEFAULT_TOKENIZER`]. A change indexes all words again.
+    #[prost(string, tag = "3")]
+    pub tokenizer: String,
+    /// The model whose vectors are searched.
+    #[prost(message, optional, tag = "4")]
+    pub active: Option<Model>,
+    /// The model whose vectors are being collected. The switch is the batch that names it as
+    /// `active`. Vectors of any model other than these two are removed.
+    #[prost(message, optional, tag = "5")]
+    pub next: Option<Model>,
+}
+
+/// An embedding model, with all that embedding a query takes after the configuration has moved on.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Model {
+    /// Vectors with the same id are comparable.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The number of values of a vector.
+    #[prost(uint32, tag = "2")]
+    pub dim: u32,
+    /// Its row in `genai_endpoints`; empty if the vectors come from a column.
+    #[prost(string, tag = "3")]
+    pub endpoint: String,
+    /// The name that the endpoint knows it by.
+    #[prost(string, tag = "4")]
+    pub name: String,
+}
+
+/// One row of the source.
+#[derive(Clone, PartialEq, Message)]
+pub struct Document {
+    /// The primary key as text.
+    #[prost(string, tag = "1")]
+    pub key: String,
+    /// Changes whenever the document would.
+    #[prost(bytes = "vec", tag = "2")]
+    pub row_hash: Hash,
+    /// The id that callers see.
+    #[prost(string, tag = "3")]
+    pub doc_id: String,
+    /// The title, which is searched with every chunk.
+    #[prost(string, tag = "4")]
+    pub title: String,
+    /// The whole text.
+    #[prost(string, tag = "5")]
+    pub body: String,
+    /// A JSON object, or empty.
+    #[prost(string, tag = "6")]
+    pub metadata: String,
+    /// The chunk at position `n`, from 0, has the id `<doc_id>#<n>`.
+    #[prost(message, repeated, tag = "7")]
+    pub chunks: Vec<Chunk>,
+}
+
+/// A range of a document's body.
+#[derive(Clone, PartialEq, Message)]
+pub struct Chunk {
+    /// The offset of its first byte.
+    #[prost(uint32, tag = "1")]
+    pub start: u32,
+    /// The offset behind its last byte.
+    #[prost(uint32, tag = "2")]
+    pub end: u32,
+    /// The digest of what is embedded. It names the chunk's vector.
+    #[prost(bytes = "vec", tag = "3")]
+    pub text_hash: Hash,
+}
+
+/// A row that is not indexed. It is counted until it changes or goes.
+#[derive(Clone, PartialEq, Message)]
+pub struct Skipped {
+    /// The primary key as text.
+    #[prost(string, tag = "1")]
+    pub key: String,
+    /// Changes whenever the row does.
+    #[prost(bytes = "vec", tag = "2")]
+    pub row_hash: Hash,
+    /// One of a few fixed words, such as `too_large`. Rows are counted by it.
+    #[prost(string, tag = "3")]
+    pub reason: String,
+}
+
+/// The embedding of a text.
+#[derive(Clone, PartialEq, Message)]
+pub struct Vector {
+    /// [`Model::id`] of the active or the next model.
+    #[prost(string, tag = "1")]
+    pub model: String,
+    /// [`Chunk::text_hash`].
+    #[prost(bytes = "vec", tag = "2")]
+    pub text_hash: Hash,
+    /// Empty if the model has refused the text, which is then counted and not sent again.
+    #[prost(float, repeated, tag = "3")]
+    pub values: Vec<f32>,
+}
+
+/// Why a file cannot be applied.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Error {
+    /// A newer build has written it.
+    #[error("the batch has format {0}, and this build reads up to {VERSION}: upgrade this node")]
+    Version(u8),
+    /// It is no batch, or contradicts itself.
+    #[error("the batch is malformed: {0}")]
+    Malformed(String),
+}
+
+impl Document {
+    /// The text of one of its chunks; empty if the range does not fit the body.
+    pub fn text(&self, chunk: &Chunk) -> &str {
+        self.range(chunk).unwrap_or_default()
+    }
+
+    fn range(&self, chunk: &Chunk) -> Option<&str> {
+        self.body.get(chunk.start as usize..chunk.end as usize)
+    }
+}
+
+impl Layout {
+    /// The active and the next model.
+    pub fn models(&self) -> impl Iterator<Item = &Model> {
+        self.active.iter().chain(&self.next)
+    }
+}
+
+impl Batch {
+    /// The bytes of the file.
+    ///
+    /// # Errors
+    /// If no node could apply it. Once committed, such a batch would stop its feed.
+    pub fn to_file(&self) -> Result<Vec<u8>, Error> {
+        self.check()?;
+        let mut file = Vec::with_capacity(MAGIC.len() + 1 + self.encoded_len());
+        file.extend(MAGIC.iter().chain([&VERSION]));
+        self.encode(&mut file).map_err(malformed)?;
+        Ok(file)
+    }
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// If a newer build has written it, or it is no batch.
+    pub fn from_file(file: &[u8]) -> Result<Self, Error> {
+        let batch = match file.strip_prefix(MAGIC) {
+            Some([VERSION, message @ ..]) => Self::decode(message).map_err(malformed)?,
+            Some([version, ..]) => return Err(Error::Version(*version)),
+            _ => return Err(malformed("it has no header")),
+        };
+        batch.check()?;
+        Ok(batch)
+    }
+
+    fn check(&self) -> Result<(), Error> {
+        super::store::check_tokenizer(&self.layout.tokenizer).map_err(malformed)?;
+        for document in &self.documents {
+            let fits = |chunk| document.range(chunk).is_some();
+            if !document.chunks.iter().all(fits) {
+                return Err(malformed("a chunk is no range of its document"));
+            }
+        }
+        for Vector { model, values, .. } in &self.vectors {
+            let Some(Model { dim, .. }) = self.layout.models().find(|it| it.id == *model) else {
+                return Err(malformed(format!("{model} is not one of its models")));
+            };
+            let has_dimension = values.is_empty() || values.len() == *dim as usize;
+            if !has_dimension || !values.iter().all(|value| value.is_finite()) {
+                return Err(malformed(format!("a vector is not {dim} finite numbers")));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn malformed(reason: impl ToString) -> Error {
+    Error::Malformed(reason.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Version 1: a model of two dimensions, a deletion, a skipped row, a document, its vector.
+    const STORED: &[u8] = b"qrag\x01\x08\x07\x12\x0a\x0a\x01t\x22\x05\x0a\x01m\x10\x02\x1a\x011\
+        \x22\x06\x0a\x012\x1a\x01x\x2a\x11\x0a\x013\x1a\x01d\x2a\x02\xc3\xa4\x3a\x05\x10\x02\x1a\x01h\
+        \x32\x10\x0a\x01m\x12\x01h\x1a\x08\0\0\x80\x3f\0\0\0\x40";
+
+    #[test]
+    fn a_stored_file_keeps_its_meaning() {
+        let batch = Batch::from_file(STORED).unwrap();
+        let document = &batch.documents[0];
+        assert_eq!(document.text(&document.chunks[0]), "ä");
+        assert_eq!((&*batch.deleted[0], &*batch.skipped[0].key), ("1", "2"));
+        assert_eq!(batch.vectors[0].values, [1.0, 2.0]);
+        assert_eq!(batch.to_file().unwrap(), STORED);
+        assert_eq!(Batch::from_file(b"qrag\x02"), Err(Error::Version(2)));
+    }
+
+    #[test]
+    fn a_batch_that_no_node_could_apply_is_not_written() {
+        let faults: [fn(&mut Batch); 5] = [
+            |batch| batch.documents[0].chunks[0].end = 1,
+            |batch| batch.vectors[0].values.push(0.0),
+            |batch| batch.vectors[0].values[0] = f32::NAN,
+            |batch| batch.layout.active = None,
+            |batch| batch.layout.tokenizer = "unknown".into(),
+        ];
+        for fault in faults {
+            let mut batch = Batch::from_file(STORED).unwrap();
+            fault(&mut batch);
+            assert!(matches!(batch.to_file(), Err(Error::Malformed(_))));
+        }
+    }
+}

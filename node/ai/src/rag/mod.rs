@@ -1,0 +1,4 @@
+//! Retrieval over the rows of a database.
+
+pub mod batch;
+pub mod store;

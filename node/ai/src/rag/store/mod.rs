@@ -1,0 +1,268 @@
+//! One source's index on this node: a SQLite file, and its vectors in memory.
+//!
+//! A store is a function of the batches applied to it. Answers depend only on the documents that
+//! it holds, never on the order in which they came and went. All methods block.
+
+mod apply;
+mod matrix;
+mod rank;
+mod read;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use prost::Message as _;
+use rusqlite::{Connection, OpenFlags, Row};
+
+use self::matrix::Matrix;
+pub use self::matrix::Metric;
+pub use self::rank::{ChunkSet, Neighbor, Ranked};
+pub use self::read::{Counts, Passage, Unembedded};
+use super::batch::{DEFAULT_TOKENIZER, Layout};
+
+/// The version of `layout.sql`. A file of another version is made again.
+const VERSION: u32 = 1;
+/// Steps of SQLite's machine between two looks at whether the caller still waits.
+const STEPS_BETWEEN_CHECKS: i32 = 1000;
+
+/// Why work on a store failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The file must be made again.
+    #[error("the store is damaged: {0}")]
+    Damaged(String),
+    /// The disk is full, for example.
+    #[error(transparent)]
+    Sqlite(rusqlite::Error),
+    /// The caller has stopped waiting.
+    #[error("the search was abandoned")]
+    Abandoned,
+    /// The index has no active model.
+    #[error("the source has no vectors")]
+    NoVectors,
+    /// A query's vector does not fit the active model.
+    #[error("the vector has dimension {given}, and the index has dimension {expected}")]
+    Dimension {
+        /// Of the index.
+        expected: usize,
+        /// Of the query.
+        given: usize,
+    },
+}
+
+impl From<rusqlite::Error> for Error {
+    fn from(error: rusqlite::Error) -> Self {
+        use rusqlite::Error::{FromSqlConversionFailure, InvalidColumnType, Utf8Error};
+        use rusqlite::ErrorCode::{DatabaseCorrupt, NotADatabase, OperationInterrupted};
+        match (error.sqlite_error_code(), &error) {
+            (Some(DatabaseCorrupt | NotADatabase), _)
+            | (_, FromSqlConversionFailure(..) | InvalidColumnType(..) | Utf8Error(..)) => {
+                Self::Damaged(error.to_string())
+            }
+            (Some(OperationInterrupted), _) => Self::Abandoned,
+            _ => Self::Sqlite(error),
+        }
+    }
+}
+
+/// The last batch that a store has applied; all zero for none.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Position {
+    /// Its number in the feed.
+    pub number: u64,
+    /// The index of its log entry.
+    pub index: u64,
+    /// The hash of its file.
+    pub sha256: Vec<u8>,
+    /// When the leader made it.
+    pub created_ms: u64,
+}
+
+/// An open store.
+pub struct Store {
+    path: PathBuf,
+    /// Idle connections. The caller bounds how many read at once.
+    readers: Mutex<Vec<Connection>>,
+    writer: Mutex<Connection>,
+    /// Locked for writing while a batch commits, so that readers see file and memory agree.
+    memory: RwLock<Memory>,
+}
+
+/// The part of a store that is kept in memory.
+struct Memory {
+    position: Position,
+    layout: Layout,
+    matrix: Matrix,
+    /// Counted at the first request after each batch.
+    counts: OnceLock<Counts>,
+}
+
+/// A view of a store that no batch changes.
+pub struct Snapshot<'a> {
+    connection: &'a Connection,
+    memory: &'a Memory,
+    abandoned: &'a AtomicBool,
+}
+
+impl Store {
+    /// Opens or creates the file, which no other process may be writing. Vectors that take more
+    /// than `flat_max_bytes` are held with 8 bits a value.
+    pub fn open(path: &Path, flat_max_bytes: u64) -> Result<Self, Error> {
+        let mut writer = Connection::open(path)?;
+        writer.busy_timeout(Duration::from_secs(10))?;
+        // Batches that a power failure takes from the file are applied again.
+        writer.execute_batch(
+            "PRAGMA page_size = 8192; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+             PRAGMA journal_size_limit = 67108864; PRAGMA cache_size = -8192",
+        )?;
+        match writer.pragma_query_value(None, "user_version", |row| row.get(0))? {
+            VERSION => {}
+            0 => lay_out(&mut writer)?,
+            other => return Err(Error::Damaged(format!("it has version {other}"))),
+        }
+        let (position, layout) = read_state(&writer)?;
+        let matrix = Matrix::load(&writer, layout.active.as_ref(), flat_max_bytes)?;
+        Ok(Self {
+            path: path.into(),
+            readers: Mutex::default(),
+            writer: Mutex::new(writer),
+            memory: RwLock::new(Memory {
+                position,
+                layout,
+                matrix,
+                counts: OnceLock::new(),
+            }),
+        })
+    }
+
+    /// Runs `work` on the present state. It fails soon after `abandoned` is set.
+    pub fn read<T>(
+        &self,
+        abandoned: &Arc<AtomicBool>,
+        work: impl FnOnce(&Snapshot<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let idle = self.readers.lock().pop();
+        let mut connection = idle.map_or_else(|| self.open_reader(), Ok)?;
+        let flag = abandoned.clone();
+        let is_abandoned = move || flag.load(Ordering::Relaxed);
+        connection.progress_handler(STEPS_BETWEEN_CHECKS, Some(is_abandoned))?;
+        let result = {
+            let memory = self.memory.read();
+            let transaction = connection.transaction()?;
+            work(&Snapshot {
+                connection: &transaction,
+                memory: &memory,
+                abandoned,
+            })?
+        };
+        // An interrupted rollback would leave the connection with an old view.
+        if connection.is_autocommit() {
+            self.readers.lock().push(connection);
+        }
+        Ok(result)
+    }
+
+    /// The last batch that was applied.
+    pub fn position(&self) -> Position {
+        self.memory.read().position.clone()
+    }
+
+    fn open_reader(&self) -> Result<Connection, Error> {
+        if !self.path.exists() {
+            return Err(Error::Damaged("its file is gone".into()));
+        }
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        Ok(Connection::open_with_flags(&self.path, flags)?)
+    }
+}
+
+impl Snapshot<'_> {
+    /// The last batch that was applied.
+    pub fn position(&self) -> &Position {
+        &self.memory.position
+    }
+
+    /// The layout that this batch stated.
+    pub fn layout(&self) -> &Layout {
+        &self.memory.layout
+    }
+}
+
+/// Checks that FTS5 knows a tokenizer and its options.
+///
+/// # Errors
+/// SQLite's reason.
+pub fn check_tokenizer(tokenizer: &str) -> Result<(), String> {
+    Connection::open_in_memory()
+        .and_then(|connection| create_words(&connection, tokenizer))
+        .map_err(|error| format!("tokenizer '{tokenizer}': {error}"))
+}
+
+/// The table has external content, not none: FTS5 must be given the old text of a deleted row to
+/// keep the totals exact that scores are made of.
+fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()> {
+    let tokenizer = match tokenizer {
+        "" => DEFAULT_TOKENIZER.into(),
+        other => other.replace('\'', "''"),
+    };
+    connection.execute_batch(&format!(
+        "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
+             content_rowid = 'id', tokenize = '{tokenizer}')"
+    ))
+}
+
+fn lay_out(connection: &mut Connection) -> rusqlite::Result<()> {
+    let transaction = connection.transaction()?;
+    transaction.execute_batch(include_str!("layout.sql"))?;
+    create_words(&transaction, "")?;
+    transaction.pragma_update(None, "user_version", VERSION)?;
+    transaction.commit()
+}
+
+fn read_state(connection: &Connection) -> Result<(Position, Layout), Error> {
+    let sql = "SELECT batch_number, batch_index, batch_sha256, created_ms, layout FROM state";
+    let mut states = all(connection, sql, [], |row| {
+        let position = Position {
+            number: unsigned(row, 0)?,
+            index: unsigned(row, 1)?,
+            sha256: row.get(2)?,
+            created_ms: unsigned(row, 3)?,
+        };
+        let layout = Layout::decode(blob(row, 4)?);
+        let layout = layout.map_err(|error| Error::Damaged(error.to_string()))?;
+        Ok((position, layout))
+    })?;
+    let missing = || Error::Damaged("it has no state".into());
+    states.pop().ok_or_else(missing)
+}
+
+/// Reads all rows of a query.
+fn all<T>(
+    connection: &Connection,
+    sql: &str,
+    parameters: impl rusqlite::Params,
+    read: impl FnMut(&Row<'_>) -> Result<T, Error>,
+) -> Result<Vec<T>, Error> {
+    let mut statement = connection.prepare_cached(sql)?;
+    statement.query_and_then(parameters, read)?.collect()
+}
+
+fn unsigned(row: &Row<'_>, column: usize) -> Result<u64, Error> {
+    Ok(row.get::<_, i64>(column)?.cast_unsigned())
+}
+
+fn blob<'a>(row: &'a Row<'_>, column: usize) -> Result<&'a [u8], Error> {
+    let value = row.get_ref(column)?.as_blob();
+    value.map_err(|error| Error::Damaged(error.to_string()))
+}
+
+/// The values of a vector of little-endian floats.
+pub(super) fn floats(bytes: &[u8]) -> Vec<f32> {
+    let (values, _) = bytes.as_chunks();
+    values.iter().copied().map(f32::from_le_bytes).collect()
+}

@@ -1,0 +1,279 @@
+//! Documents, chunks and vectors of a store, by their keys.
+
+use std::collections::{BTreeMap, HashMap};
+
+use rusqlite::{Row, params};
+
+use super::{ChunkSet, Error, Snapshot, all, blob, floats, unsigned};
+use crate::rag::batch::{Chunk, Document, Hash, Model};
+
+/// The size of a store.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Counts {
+    /// Documents.
+    pub docs: u64,
+    /// Their chunks.
+    pub chunks: u64,
+    /// Bytes of their titles and bodies.
+    pub bytes: u64,
+    /// Chunks with a vector of the active model.
+    pub embedded: u64,
+    /// Chunks that the active model has refused.
+    pub refused: u64,
+    /// Chunks that the next model has embedded or refused.
+    pub next_embedded: u64,
+    /// Rows that are not indexed, by reason.
+    pub skipped: BTreeMap<String, u64>,
+    /// The size of the file. It alone may differ between nodes.
+    pub file_bytes: u64,
+}
+
+/// A text that a model has not seen, and one of the chunks that have it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Unembedded {
+    /// The name of its vector.
+    pub text_hash: Hash,
+    /// The primary key of the chunk's row.
+    pub key: String,
+    /// The document's title.
+    pub title: String,
+    /// The chunk.
+    pub text: String,
+}
+
+/// A chunk with what callers see of its document.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Passage {
+    /// The document's id.
+    pub doc_id: String,
+    /// Its title.
+    pub title: String,
+    /// Its metadata: a JSON object, or empty.
+    pub metadata: String,
+    /// The chunk.
+    pub text: String,
+}
+
+fn limit(rows: usize) -> i64 {
+    rows.try_into().unwrap_or(i64::MAX)
+}
+
+/// The comparison that begins a page. The first page includes the empty key.
+fn page_start<T>(after: Option<T>) -> &'static str {
+    after.map_or(">=", |_| ">")
+}
+
+impl Snapshot<'_> {
+    /// The hashes of those rows, indexed or skipped, that have one of these keys.
+    pub fn row_hashes(&self, keys: &[String]) -> Result<HashMap<String, Hash>, Error> {
+        let mut hashes = HashMap::new();
+        for key in keys {
+            let sql = "SELECT row_hash FROM documents WHERE key = ?1";
+            let read = |row: &Row<'_>| Ok((key.clone(), row.get(0)?));
+            hashes.extend(all(self.connection, sql, [key], read)?);
+        }
+        Ok(hashes)
+    }
+
+    /// A page of the keys and hashes of all rows, indexed or skipped, in the order of bytes.
+    pub fn keys(&self, after: Option<&str>, rows: usize) -> Result<Vec<(String, Hash)>, Error> {
+        let start = page_start(after);
+        let sql =
+            format!("SELECT key, row_hash FROM documents WHERE key {start} ?1 ORDER BY 1 LIMIT ?2");
+        let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
+        let page = (after.unwrap_or_default(), limit(rows));
+        all(self.connection, &sql, page, read)
+    }
+
+    /// A page of the keys of the documents that batches after `number` have written.
+    pub fn changed_since(
+        &self,
+        number: u64,
+        after: Option<&str>,
+        rows: usize,
+    ) -> Result<Vec<String>, Error> {
+        let sql = format!(
+            "SELECT key FROM documents WHERE key {} ?1 AND batch_number > ?3 AND skipped IS NULL
+             ORDER BY 1 LIMIT ?2",
+            page_start(after)
+        );
+        let page = (after.unwrap_or_default(), limit(rows), number.cast_signed());
+        all(self.connection, &sql, page, |row| Ok(row.get(0)?))
+    }
+
+    /// The document of a row, as its batch had it.
+    pub fn document(&self, key: &str) -> Result<Option<Document>, Error> {
+        let sql = "SELECT id, row_hash, doc_id, title, metadata,
+                       coalesce(body, (SELECT body FROM chunks WHERE document = documents.id))
+                   FROM documents WHERE key = ?1 AND skipped IS NULL";
+        let mut found = all(self.connection, sql, [key], |row| {
+            Ok(Document {
+                key: key.into(),
+                row_hash: row.get(1)?,
+                doc_id: row.get(2)?,
+                title: row.get(3)?,
+                metadata: row.get(4)?,
+                body: row.get(5)?,
+                chunks: self.chunks_of(row.get(0)?)?,
+            })
+        })?;
+        Ok(found.pop())
+    }
+
+    fn chunks_of(&self, document: i64) -> Result<Vec<Chunk>, Error> {
+        let sql = "SELECT start, start + octet_length(body), text_hash FROM chunks
+                   WHERE document = ?1 ORDER BY position";
+        all(self.connection, sql, [document], |row| {
+            Ok(Chunk {
+                start: row.get(0)?,
+                end: row.get(1)?,
+                text_hash: row.get(2)?,
+            })
+        })
+    }
+
+    /// The key of the row with this `doc_id`; the least, if a format gives several rows one id.
+    pub fn key_of(&self, doc_id: &str) -> Result<Option<String>, Error> {
+        let sql = "SELECT key FROM documents WHERE doc_id = ?1 ORDER BY key LIMIT 1";
+        Ok(all(self.connection, sql, [doc_id], |row| Ok(row.get(0)?))?.pop())
+    }
+
+    /// The id in this snapshot of the chunk that callers know as `chunk_id`.
+    pub fn find_chunk(&self, chunk_id: &str) -> Result<Option<i64>, Error> {
+        let Some((doc_id, position)) = chunk_id.rsplit_once('#') else {
+            return Ok(None);
+        };
+        let sql = "SELECT chunks.id FROM documents JOIN chunks ON documents.id = document
+                   WHERE doc_id = ?1 AND CAST(position AS TEXT) = ?2 ORDER BY key LIMIT 1";
+        let read = |row: &Row<'_>| Ok(row.get(0)?);
+        Ok(all(self.connection, sql, [doc_id, position], read)?.pop())
+    }
+
+    /// The chunk with an id of this snapshot.
+    pub fn passage(&self, chunk: i64) -> Result<Passage, Error> {
+        let sql = "SELECT doc_id, title, metadata, chunks.body
+                   FROM chunks JOIN documents ON documents.id = document WHERE chunks.id = ?1";
+        let mut found = all(self.connection, sql, [chunk], |row| {
+            Ok(Passage {
+                doc_id: row.get(0)?,
+                title: row.get(1)?,
+                metadata: row.get(2)?,
+                text: row.get(3)?,
+            })
+        })?;
+        let missing = || Error::Damaged("a chunk has no document".into());
+        found.pop().ok_or_else(missing)
+    }
+
+    /// The chunks of the documents, all or those with `doc_ids`, whose metadata `admits` accepts.
+    pub fn select_chunks(
+        &self,
+        doc_ids: Option<&[String]>,
+        admits: impl Fn(&str) -> bool,
+    ) -> Result<ChunkSet, Error> {
+        let sql = "SELECT chunks.id, metadata FROM documents CROSS JOIN chunks
+                   ON documents.id = document";
+        let mut chunks = ChunkSet::new();
+        let mut add = |row: &Row<'_>| {
+            if admits(&row.get::<_, String>(1)?) {
+                chunks.insert(row.get(0)?);
+            }
+            Ok(())
+        };
+        if doc_ids.is_none() {
+            all(self.connection, sql, [], &mut add)?;
+        }
+        let sql = format!("{sql} WHERE doc_id = ?1");
+        for doc_id in doc_ids.unwrap_or_default() {
+            all(self.connection, &sql, [doc_id], &mut add)?;
+        }
+        Ok(chunks)
+    }
+
+    /// The vectors that a model has for these texts. An empty one stands for a refusal.
+    pub fn vectors(
+        &self,
+        model_id: &str,
+        text_hashes: &[Hash],
+    ) -> Result<HashMap<Hash, Vec<f32>>, Error> {
+        let mut vectors = HashMap::new();
+        for hash in text_hashes {
+            let sql = "SELECT vector FROM vectors WHERE model = ?1 AND text_hash = ?2";
+            let read = |row: &Row<'_>| Ok((hash.clone(), floats(blob(row, 0)?)));
+            vectors.extend(all(self.connection, sql, params![model_id, hash], read)?);
+        }
+        Ok(vectors)
+    }
+
+    /// The active model's vectors of a row, in the order of its chunks.
+    pub fn vectors_of(&self, key: &str) -> Result<Vec<Vec<f32>>, Error> {
+        let model = self.layout().active.as_ref().ok_or(Error::NoVectors)?;
+        let sql = "SELECT vector FROM documents CROSS JOIN chunks ON documents.id = document
+                   CROSS JOIN vectors ON model = ?1 AND vectors.text_hash = chunks.text_hash
+                   WHERE key = ?2 AND length(vector) > 0 ORDER BY position";
+        let read = |row: &Row<'_>| Ok(floats(blob(row, 0)?));
+        all(self.connection, sql, [&model.id, key], read)
+    }
+
+    /// A page of the distinct texts that a model has neither embedded nor refused, by hash.
+    pub fn unembedded(
+        &self,
+        model_id: &str,
+        after: Option<&[u8]>,
+        rows: usize,
+    ) -> Result<Vec<Unembedded>, Error> {
+        let sql = format!(
+            "SELECT text_hash, key, title, chunks.body FROM (
+                 SELECT min(id) AS first FROM chunks WHERE text_hash {} ?2 AND NOT EXISTS (
+                     SELECT 1 FROM vectors WHERE model = ?1 AND text_hash = chunks.text_hash)
+                 GROUP BY text_hash ORDER BY text_hash LIMIT ?3)
+             CROSS JOIN chunks ON chunks.id = first CROSS JOIN documents ON documents.id = document
+             ORDER BY text_hash",
+            page_start(after)
+        );
+        let page = (model_id, after.unwrap_or_default(), limit(rows));
+        all(self.connection, &sql, page, |row| {
+            Ok(Unembedded {
+                text_hash: row.get(0)?,
+                key: row.get(1)?,
+                title: row.get(2)?,
+                text: row.get(3)?,
+            })
+        })
+    }
+
+    /// The size of the store.
+    pub fn counts(&self) -> Result<Counts, Error> {
+        if let Some(counts) = self.memory.counts.get() {
+            return Ok(counts.clone());
+        }
+        let counts = self.count_all()?;
+        Ok(self.memory.counts.get_or_init(|| counts).clone())
+    }
+
+    fn count_all(&self) -> Result<Counts, Error> {
+        let count = |sql: &str, model: Option<&Model>| {
+            let parameters = rusqlite::params_from_iter(model.map(|model| &model.id));
+            let counts = all(self.connection, sql, parameters, |row| unsigned(row, 0))?;
+            Ok::<u64, Error>(counts.iter().sum())
+        };
+        let count_chunks = |model: &Option<Model>| {
+            let sql = "SELECT count(*) FROM vectors CROSS JOIN chunks USING (text_hash)
+                       WHERE model = ?1";
+            model.as_ref().map_or(Ok(0), |it| count(sql, Some(it)))
+        };
+        let sql = "SELECT skipped, count(*) FROM documents WHERE skipped IS NOT NULL GROUP BY 1";
+        let read = |row: &Row<'_>| Ok((row.get(0)?, unsigned(row, 1)?));
+        let embedded = self.memory.matrix.rows().len() as u64;
+        Ok(Counts {
+            docs: count("SELECT count(doc_id) FROM documents", None)?,
+            chunks: count("SELECT count(*) FROM chunks", None)?,
+            bytes: count("SELECT coalesce(sum(bytes), 0) FROM documents", None)?,
+            embedded,
+            refused: count_chunks(&self.layout().active)?.saturating_sub(embedded),
+            next_embedded: count_chunks(&self.layout().next)?,
+            skipped: all(self.connection, sql, [], read)?.into_iter().collect(),
+            file_bytes: count("PRAGMA page_count", None)? * count("PRAGMA page_size", None)?,
+        })
+    }
+}
