@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "peer.proto",
             "admin.proto",
             "config.proto",
+            "binlog.proto",
             "ai.proto",
             "feed.proto",
         ],

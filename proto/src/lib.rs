@@ -46,6 +46,18 @@ pub mod ai {
     tonic::include_proto!("quorumsql.ai.v1");
 }
 
+/// Package `quorumsql.binlog.v1`: binary logs that a node reads for its worker.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    reason = "generated code; the .proto files carry the documentation"
+)]
+pub mod binlog {
+    tonic::include_proto!("quorumsql.binlog.v1");
+}
+
 /// Package `quorumsql.admin.v1`.
 #[allow(
     missing_docs,

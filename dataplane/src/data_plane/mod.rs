@@ -152,6 +152,14 @@ impl DataPlane {
         self.plane.shared.targets.set(targets);
     }
 
+    /// A target of the private listeners.
+    ///
+    /// # Errors
+    /// The text for whoever names one that cannot be used.
+    pub fn target(&self, protocol: Protocol, id: &str) -> Result<Arc<Target>, String> {
+        self.plane.shared.targets.get(protocol, id)
+    }
+
     /// The listening sockets with their addresses, for another process.
     pub fn listeners(&self) -> io::Result<Vec<(String, OwnedFd)>> {
         self.plane
@@ -241,6 +249,14 @@ impl DataPlane {
     /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
     pub fn start_prober(&self) -> io::Result<Prober> {
         Prober::start("prober", Arc::clone(&self.plane.shared.logins))
+    }
+
+    /// Starts a thread for connections that read binary logs, which must not delay health checks.
+    ///
+    /// # Errors
+    /// As for [`Self::start_prober`].
+    pub fn start_binlog_reader(&self) -> io::Result<Prober> {
+        Prober::start("binlog", Arc::clone(&self.plane.shared.logins))
     }
 
     /// Starts the thread that asks servers for their positions, as [`ProtocolConfig::monitor`].

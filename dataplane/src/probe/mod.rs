@@ -7,6 +7,7 @@
 //! Probes run on a thread of their own, so that they neither wait for busy workers nor take their time. There are no deadlines here:
 //! whoever stops waiting ends the question, and its connection with it.
 
+mod dump;
 mod mysql;
 mod pgsql;
 
@@ -31,6 +32,8 @@ use crate::dns::AddressWatch;
 use crate::logins::Logins;
 use crate::pool::{ConnectError, Dialect as _, WorkerResources};
 use crate::tls::ServerTls;
+
+pub use dump::{Dump, DumpStart};
 
 /// Longest answer.
 const MAX_ANSWER: usize = 1 << 20;

@@ -9,6 +9,7 @@
 //!
 //! While `mcp-enabled` is off there is no process, no socket and no timer.
 
+mod binlog;
 pub(crate) mod child;
 mod feeds;
 mod port;

@@ -346,6 +346,7 @@ impl Supervisor {
         let (parts, directory) = (&self.parts, self.parts.data_dir.join("ai"));
         if self.sockets.is_none() {
             let routes = parts.feeds.add_to(service::routes(&self.shared));
+            let routes = super::binlog::add_to(routes, &parts.node.dataplane);
             self.sockets = Some(PrivateSockets::open(
                 &directory,
                 &parts.node.dataplane,

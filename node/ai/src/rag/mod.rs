@@ -1,4 +1,5 @@
 //! Retrieval over the rows of a database.
 
 pub mod batch;
+pub mod binlog;
 pub mod store;

@@ -1,0 +1,179 @@
+//! One source's stream from the node, and when it gives keys or asks for a pass.
+
+use std::time::Duration;
+
+use quorumsql_proto::ai::Target;
+use quorumsql_proto::binlog::{DumpRequest, Events, Server};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::transport::Channel;
+use tonic::{Code, Status, Streaming};
+
+use super::decoder::{Decoder, Urgency};
+use super::gtids::Gtids;
+use super::layout::Layout;
+use super::{BinlogError, Item, PassReason, Position, Table, client, locate, wait_for};
+use crate::sql::Connection;
+
+/// How long a server may take to reach the position. After that, what it lacks counts as lost.
+const CATCH_UP_TIME: Duration = Duration::from_secs(5);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
+/// Time for the statements that describe the table.
+const DESCRIBE_TIME: Duration = Duration::from_secs(30);
+/// The longest time between two items.
+const TICK: Duration = Duration::from_secs(1);
+/// How long keys wait for further events.
+const LINGER: Duration = Duration::from_millis(20);
+/// With so many keys no further events are read.
+const ENOUGH_KEYS: usize = 5000;
+/// How long a pass waits that will probably find nothing.
+const LATE: Duration = Duration::from_secs(300);
+
+/// Follows the changes of one table. After an error or a pass it is of no more use.
+pub struct Follower(Result<Box<Stream>, PassReason>);
+
+struct Stream {
+    events: Streaming<Events>,
+    decoder: Decoder,
+    server_id: u32,
+    /// Before this, only an urgent pass begins.
+    rested_at: Instant,
+    /// Since when a pass is put off.
+    deferred_at: Option<Instant>,
+}
+
+impl Follower {
+    /// Begins behind `from`. A pass that can wait is not asked for before `rest` has gone by, so
+    /// that a table is not read over and over; keys keep coming meanwhile.
+    ///
+    /// # Errors
+    /// What the servers, the account or the table lack, or that no server answers.
+    pub async fn open(
+        channel: &Channel,
+        target: &Target,
+        table: &Table,
+        from: Position,
+        rest: Duration,
+    ) -> Result<Self, BinlogError> {
+        let patience = Instant::now() + CATCH_UP_TIME;
+        loop {
+            match gap(&locate(channel, target).await?, &from) {
+                None => break,
+                Some(gap) if Instant::now() >= patience => return Ok(Self(Err(gap))),
+                Some(_) => sleep(CATCH_UP_PAUSE).await,
+            }
+        }
+        let layout = describe(target, table, &from).await?;
+        let request = DumpRequest {
+            target_id: target.id.clone(),
+            schema: layout.name.schema.clone(),
+            mariadb_gtids: from.gtids.for_mariadb(),
+            mysql_gtids: from.gtids.for_mysql(),
+        };
+        let mut events = client(channel, target)?.dump(request).await?.into_inner();
+        let first = events.message().await?;
+        let server = first.and_then(|first| first.server).ok_or_else(ended)?;
+        if let Some(gap) = gap(&server, &from) {
+            return Ok(Self(Err(gap)));
+        }
+        let (address, table) = (&server.address, &table.name);
+        tracing::info!(address, table, position = %from, "follows the binary log");
+        let mut decoder = Decoder::new(layout, from.gtids);
+        if from.is_pass_due {
+            decoder.ask_for_pass(Urgency::Soon, PassReason::Deferred);
+        } else if server.server_id != from.server_id {
+            decoder.ask_for_pass(Urgency::Late, PassReason::OtherServer);
+        }
+        Ok(Self(Ok(Box::new(Stream {
+            events,
+            decoder,
+            server_id: server.server_id,
+            rested_at: Instant::now() + rest,
+            deferred_at: None,
+        }))))
+    }
+
+    /// What has changed since the last call. Returns within about a second. Cancel-safe.
+    ///
+    /// # Errors
+    /// The server is gone, has left the hostgroup, or refuses the account.
+    pub async fn next(&mut self) -> Result<Item, BinlogError> {
+        let stream = match &mut self.0 {
+            Ok(stream) => stream,
+            Err(reason) => return Ok(Item::Pass(reason.clone())),
+        };
+        match stream.gather().await {
+            Ok(()) => Ok(stream.item()),
+            Err(status) if status.code() == Code::OutOfRange => {
+                Ok(Item::Pass(PassReason::Gap(status.message().into())))
+            }
+            Err(status) => Err(status.into()),
+        }
+    }
+}
+
+impl Stream {
+    async fn gather(&mut self) -> Result<(), Status> {
+        let tick = Instant::now() + TICK;
+        while self.decoder.keys.len() < ENOUGH_KEYS
+            && self.due_pass().is_none()
+            && Instant::now() < tick
+        {
+            let until = if self.decoder.keys.is_empty() {
+                tick
+            } else {
+                Instant::now() + LINGER
+            };
+            let Ok(message) = timeout_at(until, self.events.message()).await else {
+                break;
+            };
+            for event in message?.ok_or_else(ended)?.events {
+                self.decoder.push(&event);
+            }
+        }
+        Ok(())
+    }
+
+    fn item(&mut self) -> Item {
+        if let Some(reason) = self.due_pass() {
+            return Item::Pass(reason);
+        }
+        Item::Keys {
+            keys: std::mem::take(&mut self.decoder.keys).into_iter().collect(),
+            position: Position {
+                gtids: self.decoder.gtids.clone(),
+                server_id: self.server_id,
+                is_pass_due: self.decoder.pass.is_some(),
+            },
+        }
+    }
+
+    fn due_pass(&mut self) -> Option<PassReason> {
+        let ((urgency, reason), now) = (self.decoder.pass.as_ref()?, Instant::now());
+        let since = *self.deferred_at.get_or_insert(now);
+        let due = match urgency {
+            Urgency::Now => now,
+            Urgency::Soon => self.rested_at,
+            Urgency::Late => self.rested_at.max(since + LATE),
+        };
+        (now >= due).then(|| reason.clone())
+    }
+}
+
+/// The table as it is at `from` or later. If later, the log has DDL to come, and with it a pass.
+async fn describe(target: &Target, table: &Table, from: &Position) -> Result<Layout, BinlogError> {
+    let mut connection = Connection::open(target, None, DESCRIBE_TIME).await?;
+    wait_for(&mut connection, from).await?;
+    Layout::read(&mut connection, table).await
+}
+
+/// MySQL would go on without a word if it lacks transactions of another server.
+fn gap(server: &Server, from: &Position) -> Option<PassReason> {
+    let gtids = Gtids::parse(&format!("{},{}", server.gtids, server.replicated_gtids));
+    let has_all = gtids.is_some_and(|gtids| gtids.contains(&from.gtids));
+    let address = &server.address;
+    (!has_all).then(|| PassReason::Gap(format!("{address} lacks transactions that were indexed")))
+}
+
+fn ended() -> Status {
+    Status::unavailable("the node has ended the stream")
+}

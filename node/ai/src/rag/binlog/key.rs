@@ -1,0 +1,106 @@
+//! From a key in a row image to the text that SELECT gives for it.
+
+use mysql_common::binlog::value::BinlogValue;
+use mysql_common::value::Value;
+
+/// The type of a key column. Row images tell neither signs nor character sets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum KeyType {
+    /// `digits` is the width of a ZEROFILL column, else 0.
+    Integer {
+        bits: u32,
+        is_unsigned: bool,
+        digits: usize,
+    },
+    /// Also DECIMAL without a fraction, which the decoder gives as text.
+    Utf8,
+    /// A character set of which only the ASCII part is read.
+    Ascii,
+    /// `length` is that of a BINARY column, whose last zeros are not logged; 0 for VARBINARY.
+    Binary { length: usize },
+    /// MariaDB's.
+    Uuid,
+}
+
+impl KeyType {
+    /// Of `COLUMN_TYPE` and `CHARACTER_SET_NAME`; `None` = such keys are not decoded.
+    pub(super) fn of(column_type: &str, charset: &str) -> Option<Self> {
+        let mut parts = column_type.split(['(', ')', ' ']);
+        let (name, arguments) = (parts.next()?, parts.next().unwrap_or_default());
+        let (length, is_filled) = (arguments.parse(), column_type.contains("zerofill"));
+        let length = length.unwrap_or(0);
+        let integer = |bits| Self::Integer {
+            bits,
+            is_unsigned: column_type.contains("unsigned"),
+            digits: if is_filled { length } else { 0 },
+        };
+        Some(match (name, charset) {
+            ("tinyint", _) => integer(8),
+            ("smallint", _) => integer(16),
+            ("mediumint", _) => integer(24),
+            ("int", _) => integer(32),
+            ("bigint", _) => integer(64),
+            ("decimal", _) if arguments.ends_with(",0") && !is_filled => Self::Utf8,
+            ("char" | "varchar", "utf8" | "utf8mb3" | "utf8mb4") => Self::Utf8,
+            (_, "ucs2" | "utf16" | "utf16le" | "utf32" | "swe7") => return None,
+            ("char" | "varchar", _) => Self::Ascii,
+            ("binary", _) => Self::Binary { length },
+            ("varbinary", _) => Self::Binary { length: 0 },
+            ("uuid", _) => Self::Uuid,
+            _ => return None,
+        })
+    }
+
+    /// The texts that `value` may have; `None` = it is not what the type says.
+    pub(super) fn texts(self, value: &BinlogValue<'_>) -> Option<Vec<String>> {
+        let BinlogValue::Value(value) = value else {
+            return None;
+        };
+        let text = match (self, value) {
+            // No document has such a key.
+            (_, Value::NULL) => return Some(Vec::new()),
+            (_, Value::Int(number)) => self.integer(number.cast_unsigned())?,
+            (_, Value::UInt(number)) => self.integer(*number)?,
+            (Self::Utf8, Value::Bytes(bytes)) => String::from_utf8(bytes.clone()).ok()?,
+            (Self::Ascii, Value::Bytes(bytes)) if bytes.is_ascii() => {
+                String::from_utf8(bytes.clone()).ok()?
+            }
+            (Self::Binary { length }, Value::Bytes(bytes)) => hex(bytes, length),
+            (Self::Uuid, Value::Bytes(bytes)) if bytes.len() <= 16 => return Some(uuids(bytes)),
+            _ => return None,
+        };
+        Some(vec![text])
+    }
+
+    fn integer(self, stored: u64) -> Option<String> {
+        let Self::Integer {
+            bits,
+            is_unsigned,
+            digits,
+        } = self
+        else {
+            return None;
+        };
+        let spare = u64::BITS - bits;
+        Some(if is_unsigned {
+            format!("{:0digits$}", stored << spare >> spare)
+        } else {
+            ((stored << spare).cast_signed() >> spare).to_string()
+        })
+    }
+}
+
+fn hex(bytes: &[u8], length: usize) -> String {
+    let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
+    format!("{digits:0<width$}", width = 2 * length)
+}
+
+/// MariaDB stores the five groups in their order or reversed, depending on the UUID's version and
+/// on the server that made the table. A key too many costs only a lookup.
+fn uuids(bytes: &[u8]) -> Vec<String> {
+    let digits = hex(bytes, 16).to_lowercase();
+    let straight = [0..8, 8..12, 12..16, 16..20, 20..32];
+    let reversed = [24..32, 20..24, 16..20, 12..16, 0..12];
+    let texts = [straight, reversed].map(|groups| groups.map(|group| &digits[group]).join("-"));
+    texts.into()
+}

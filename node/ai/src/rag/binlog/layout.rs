@@ -1,0 +1,206 @@
+//! What the log does not say of a table: where its key is, and which tables cascade into it.
+
+use quorumsql_wire::sql::{Dialect, lexemes};
+use serde_json::Value;
+
+use super::key::KeyType;
+use super::{BinlogError, Table};
+use crate::mcp::ToolError;
+use crate::sql::{Connection, Texts};
+
+/// The most foreign keys that are followed from a table.
+const MAX_PARENTS: usize = 64;
+/// Engines whose rows change under another name, or on another server.
+const INDIRECT_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "CONNECT", "SPIDER"];
+
+const KIND: &str = "SELECT TABLE_TYPE, ENGINE FROM information_schema.TABLES \
+    WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
+const COLUMNS: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_TYPE, CHARACTER_SET_NAME \
+    FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = ? AND TABLE_NAME = ?";
+
+/// A table's full name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Name {
+    pub(super) schema: String,
+    pub(super) table: String,
+}
+
+impl Name {
+    /// In any case of letters, since servers differ in that.
+    pub(super) fn is(&self, schema: &str, table: &str) -> bool {
+        is_same(&self.table, table) && is_same(&self.schema, schema)
+    }
+}
+
+pub(super) fn is_same(one: &str, other: &str) -> bool {
+    let one = one.chars().flat_map(char::to_lowercase);
+    one.eq(other.chars().flat_map(char::to_lowercase))
+}
+
+/// What the decoder looks for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Layout {
+    pub(super) name: Name,
+    /// The place of the key in a row, from 0.
+    pub(super) key_column: usize,
+    pub(super) key_type: KeyType,
+    /// The tables whose changes cascade into it, also by way of others.
+    pub(super) parents: Vec<Parent>,
+    /// There may be more of them: the account cannot see the definition of one.
+    pub(super) has_unknown_parents: bool,
+}
+
+/// The referenced side of a foreign key with CASCADE, SET NULL or SET DEFAULT.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Parent {
+    pub(super) name: Name,
+    pub(super) on_delete: bool,
+    pub(super) on_update: bool,
+    /// The places of the referenced columns; `None` = the account does not see them.
+    pub(super) columns: Option<Vec<usize>>,
+}
+
+impl Layout {
+    pub(super) async fn read(
+        connection: &mut Connection,
+        table: &Table,
+    ) -> Result<Self, BinlogError> {
+        let schema = match &table.schema {
+            Some(schema) => schema.clone(),
+            None => first(&connection.texts("SELECT DATABASE()", &[]).await?, 0),
+        };
+        let name = Name {
+            schema,
+            table: table.name.clone(),
+        };
+        let refuse =
+            |why: String| BinlogError::Unsuitable(format!("{}.{} {why}", name.schema, name.table));
+        let kind = about(connection, KIND, &name).await?;
+        if first(&kind, 0) == "VIEW" || INDIRECT_ENGINES.contains(&&*first(&kind, 1).to_uppercase())
+        {
+            return Err(refuse(
+                "has no rows of its own; use mode column or hash".into(),
+            ));
+        }
+        let columns = about(connection, COLUMNS, &name).await?;
+        let missing = || refuse(format!("has no column '{}'", table.key_column));
+        let (key_column, key) = find(&columns, &table.key_column).ok_or_else(missing)?;
+        let strange = || refuse(format!("has a key of type {} {}", key.text(2), key.text(3)));
+        let key_type = KeyType::of(&key.text(2), &key.text(3)).ok_or_else(strange)?;
+        let mut layout = Self {
+            name,
+            key_column,
+            key_type,
+            parents: Vec::new(),
+            has_unknown_parents: false,
+        };
+        layout.find_parents(connection).await?;
+        Ok(layout)
+    }
+
+    /// MariaDB shows the rules of foreign keys to an account that only reads in SHOW CREATE alone.
+    async fn find_parents(&mut self, connection: &mut Connection) -> Result<(), ToolError> {
+        let (mut tables, mut done) = (vec![self.name.clone()], 0);
+        while let Some(child) = tables.get(done).cloned() {
+            done += 1;
+            let sql = format!(
+                "SHOW CREATE TABLE {}.{}",
+                quote(&child.schema),
+                quote(&child.table)
+            );
+            let definition = match connection.texts(&sql, &[]).await {
+                Ok(rows) => first(&rows, 1),
+                Err(error) if is_hidden(&error) => String::new(),
+                Err(error) => return Err(error),
+            };
+            // An empty one is also what comes of a definition that is too long for a cell.
+            self.has_unknown_parents |= definition.is_empty();
+            for (mut parent, names) in cascading_keys(&definition, &child.schema) {
+                if self.parents.len() == MAX_PARENTS {
+                    self.has_unknown_parents = true;
+                    return Ok(());
+                }
+                let columns = about(connection, COLUMNS, &parent.name).await?;
+                let place = |name: &String| Some(find(&columns, name)?.0);
+                parent.columns = names.iter().map(place).collect();
+                if !tables.contains(&parent.name) {
+                    tables.push(parent.name.clone());
+                }
+                self.parents.push(parent);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The foreign keys with an action in a text of SHOW CREATE TABLE, each with its referenced columns.
+pub(super) fn cascading_keys(definition: &str, schema: &str) -> Vec<(Parent, Vec<String>)> {
+    let words: Vec<&str> = lexemes(Dialect::Mysql, definition)
+        .map(|lexeme| &definition[lexeme.span])
+        .collect();
+    let key = |words: &[&str]| {
+        let mut parts = words.splitn(3, |word| matches!(*word, "(" | ")"));
+        let name = match parts.next()? {
+            [table] => (schema.to_owned(), unquote(table)),
+            [schema, ".", table] => (unquote(schema), unquote(table)),
+            _ => return None,
+        };
+        let columns = parts.next()?.iter().step_by(2).map(|name| unquote(name));
+        let rules = parts
+            .next()?
+            .split(|word| matches!(*word, "," | ")"))
+            .next()?;
+        let acts = |on| {
+            let is_action = |rule: &[&str]| rule[0] == on && matches!(rule[1], "CASCADE" | "SET");
+            rules.windows(2).any(is_action)
+        };
+        let parent = Parent {
+            name: Name {
+                schema: name.0,
+                table: name.1,
+            },
+            on_delete: acts("DELETE"),
+            on_update: acts("UPDATE"),
+            columns: None,
+        };
+        (parent.on_delete || parent.on_update).then(|| (parent, columns.collect()))
+    };
+    let references = words.split(|word| *word == "REFERENCES").skip(1);
+    references.filter_map(key).collect()
+}
+
+fn quote(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+fn unquote(word: &str) -> String {
+    let inner = word
+        .strip_prefix('`')
+        .and_then(|rest| rest.strip_suffix('`'));
+    inner.map_or_else(|| word.to_owned(), |inner| inner.replace("``", "`"))
+}
+
+/// Whether the account may not see a table, or it does not exist.
+fn is_hidden(error: &ToolError) -> bool {
+    let code = error.details.get("errno").and_then(Value::as_u64);
+    matches!(code, Some(1044 | 1049 | 1142 | 1146))
+}
+
+/// A column's place and its row of `COLUMNS`.
+fn find<'a>(columns: &'a [Texts], name: &str) -> Option<(usize, &'a Texts)> {
+    let row = columns.iter().find(|row| is_same(&row.text(0), name))?;
+    Some((row.text(1).parse::<usize>().ok()?.checked_sub(1)?, row))
+}
+
+fn first(rows: &[Texts], column: usize) -> String {
+    rows.first().map(|row| row.text(column)).unwrap_or_default()
+}
+
+async fn about(
+    connection: &mut Connection,
+    sql: &str,
+    name: &Name,
+) -> Result<Vec<Texts>, ToolError> {
+    let parameters = [&name.schema, &name.table].map(|part| Value::from(part.as_str()));
+    connection.texts(sql, &parameters).await
+}

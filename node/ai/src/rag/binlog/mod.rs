@@ -1,0 +1,150 @@
+//! Which rows of a table have changed, by the binary log of MySQL or MariaDB.
+//!
+//! ```text
+//! server ─► node (has the password) ─► follower ─► decoder ─► keys and a position, or "a pass"
+//! ```
+//! The log gives only keys. The rows are read by SQL, on a connection that has passed [`wait_for`].
+//! Whatever may have changed rows without naming their keys asks for a pass over the whole table.
+
+mod decoder;
+mod follower;
+mod gtids;
+mod key;
+mod layout;
+mod position;
+mod rows;
+mod statement;
+#[cfg(test)]
+mod tests;
+mod visibility;
+
+use quorumsql_proto::ai::{Protocol, Target};
+use quorumsql_proto::binlog::binlog_client::BinlogClient;
+use quorumsql_proto::binlog::{LocateRequest, Server};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+pub use self::follower::Follower;
+pub use self::position::{BadPosition, Position};
+pub use self::visibility::wait_for;
+use crate::mcp::ToolError;
+
+/// The largest message from the node: an event of 8 MiB and what has arrived with it.
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
+
+/// The table of a source.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Table {
+    /// `None` = the target's default.
+    pub schema: Option<String>,
+    /// Without quotes.
+    pub name: String,
+    /// The column that identifies a row.
+    pub key_column: String,
+}
+
+/// What the log has shown.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Item {
+    /// The rows with these keys may have changed or gone, and no others up to `position`.
+    Keys {
+        /// As SELECT gives them; binary ones in upper-case hexadecimal digits. May be none.
+        keys: Vec<String>,
+        /// Where to go on when those rows are stored.
+        position: Position,
+    },
+    /// Any row may have changed. Take a new [`position`], read the whole table, and follow anew.
+    Pass(PassReason),
+}
+
+/// Why the log cannot tell which rows have changed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum PassReason {
+    /// The server's refusal to begin at the position, or what it is missing.
+    #[error("the binary log has a gap: {0}")]
+    Gap(String),
+    /// ALTER, TRUNCATE, RENAME, DROP and the like.
+    #[error("DDL has changed the table, or one to which it refers")]
+    Ddl,
+    /// By a session with another `binlog_format`.
+    #[error("a change was logged as a statement, not as rows")]
+    Statement,
+    /// InnoDB does not log them.
+    #[error("a foreign key may have cascaded into the table")]
+    Cascade,
+    /// Above 8 MiB.
+    #[error("an event is too large")]
+    Oversized,
+    /// What is wrong with it.
+    #[error("an event cannot be decoded: {0}")]
+    Undecodable(String),
+    /// More than 100,000.
+    #[error("a transaction has changed too many rows")]
+    TooManyKeys,
+    /// Its rows were logged when it was prepared.
+    #[error("an XA transaction was committed that was prepared before the position")]
+    Xa,
+    /// Rows that were read from the former server may have been lost with it.
+    #[error("the binary log comes from another server now")]
+    OtherServer,
+    /// One of the above was stored with the position.
+    #[error("an earlier change was not in the binary log")]
+    Deferred,
+}
+
+/// Why the log cannot be followed now.
+#[derive(Clone, PartialEq, Debug, thiserror::Error)]
+pub enum BinlogError {
+    /// What the servers, the account or the table lack.
+    #[error("mode binlog is not possible: {0}")]
+    Unsuitable(String),
+    /// No server sends its log.
+    #[error("the binary log cannot be read: {0}")]
+    Unavailable(String),
+    /// The server of a connection has not applied the position.
+    #[error("the server that rows are read from is behind the binary log")]
+    Behind,
+    /// One of our statements has failed.
+    #[error(transparent)]
+    Sql(#[from] ToolError),
+}
+
+impl BinlogError {
+    /// Whether only an operator can mend it.
+    #[must_use]
+    pub const fn is_lasting(&self) -> bool {
+        matches!(self, Self::Unsuitable(_))
+    }
+}
+
+impl From<Status> for BinlogError {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            Code::FailedPrecondition => Self::Unsuitable(status.message().into()),
+            _ => Self::Unavailable(status.message().into()),
+        }
+    }
+}
+
+/// Where the binary log of `target` ends now.
+///
+/// # Errors
+/// No server of its hostgroup has a log that will do, or none answers.
+pub async fn position(channel: &Channel, target: &Target) -> Result<Position, BinlogError> {
+    Position::at_end_of(&locate(channel, target).await?)
+}
+
+async fn locate(channel: &Channel, target: &Target) -> Result<Server, BinlogError> {
+    let request = LocateRequest {
+        target_id: target.id.clone(),
+    };
+    Ok(client(channel, target)?.locate(request).await?.into_inner())
+}
+
+fn client(channel: &Channel, target: &Target) -> Result<BinlogClient<Channel>, BinlogError> {
+    if target.protocol() != Protocol::Mysql {
+        let text = "PostgreSQL has no binary log; use mode column or hash";
+        return Err(BinlogError::Unsuitable(text.into()));
+    }
+    Ok(BinlogClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES))
+}

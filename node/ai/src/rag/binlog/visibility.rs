@@ -1,0 +1,112 @@
+//! Whether a connection sees what the log has shown.
+//!
+//! The data plane may give a connection to a replica that is behind the server whose log is read.
+//! That server itself sends a transaction before it commits it, so it may be behind, too.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::gtids::Gtids;
+use super::{BinlogError, Position};
+use crate::mcp::ToolError;
+use crate::sql::Connection;
+
+/// Longest wait for a server to catch up.
+const PATIENCE: Duration = Duration::from_secs(3);
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+
+const COMMITTED: &str = "SHOW STATUS LIKE 'Binlog_snapshot_%'";
+
+/// Waits until the server of `connection` has committed all up to `position`. Call it before the
+/// transaction reads a table, which fixes what it sees.
+///
+/// # Errors
+/// [`BinlogError::Behind`] after three seconds, or the server's.
+pub async fn wait_for(connection: &mut Connection, position: &Position) -> Result<(), BinlogError> {
+    let mut pauses = Pauses {
+        next: FIRST_PAUSE,
+        until: Instant::now() + PATIENCE,
+    };
+    let wanted = &position.gtids;
+    if !connection.server_version().contains("MariaDB") {
+        while !has(connection, "@@global.gtid_executed", wanted).await? {
+            pauses.take().await?;
+        }
+        return Ok(());
+    }
+    let logged = "CONCAT(@@global.gtid_slave_pos, ',', @@global.gtid_binlog_pos)";
+    while !has(connection, "@@global.gtid_slave_pos", wanted).await? {
+        if has(connection, logged, wanted).await? {
+            return wait_for_commits(connection, wanted, pauses).await;
+        }
+        pauses.take().await?;
+    }
+    Ok(())
+}
+
+/// MariaDB's `gtid_binlog_pos` counts what is written to the log. Only its "snapshot position"
+/// tells how much of the log is committed.
+async fn wait_for_commits(
+    connection: &mut Connection,
+    wanted: &Gtids,
+    mut pauses: Pauses,
+) -> Result<(), BinlogError> {
+    let end = match connection.texts("SHOW MASTER STATUS", &[]).await {
+        Ok(rows) => rows.first().map(|row| place(&row.text(0), &row.text(1))),
+        Err(error) if error.details.get("errno").is_some_and(|code| code == 1227) => None,
+        Err(error) => return Err(error.into()),
+    };
+    loop {
+        let rows = connection.texts(COMMITTED, &[]).await?;
+        let value = |suffix| {
+            let row = rows.iter().find(|row| row.text(0).ends_with(suffix));
+            row.map(|row| row.text(1)).unwrap_or_default()
+        };
+        let (file, offset) = (value("file"), value("position"));
+        let committed = place(&file, &offset);
+        let is_committed = match end {
+            Some(end) => committed >= end,
+            // It needs no privilege, but the server reads the file up to there.
+            None => {
+                let file = file.replace('\\', "\\\\").replace('\'', "''");
+                let gtids = format!(
+                    "CONCAT_WS(',', @@global.gtid_slave_pos, BINLOG_GTID_POS('{file}', {}))",
+                    committed.1
+                );
+                has(connection, &gtids, wanted).await?
+            }
+        };
+        if is_committed {
+            return Ok(());
+        }
+        pauses.take().await?;
+    }
+}
+
+/// The number of a file such as `binlog.000007`, and an offset in it.
+fn place(file: &str, offset: &str) -> (u64, u64) {
+    let number = file.rsplit('.').next().unwrap_or_default();
+    (number.parse().unwrap_or(0), offset.parse().unwrap_or(0))
+}
+
+async fn has(connection: &mut Connection, gtids: &str, wanted: &Gtids) -> Result<bool, ToolError> {
+    let rows = connection.texts(&format!("SELECT {gtids}"), &[]).await?;
+    let gtids = rows.first().and_then(|row| Gtids::parse(&row.text(0)));
+    Ok(gtids.is_some_and(|gtids| gtids.contains(wanted)))
+}
+
+/// Growing pauses between questions.
+struct Pauses {
+    next: Duration,
+    until: Instant,
+}
+
+impl Pauses {
+    async fn take(&mut self) -> Result<(), BinlogError> {
+        let left = self.until.checked_duration_since(Instant::now());
+        sleep(self.next.min(left.ok_or(BinlogError::Behind)?)).await;
+        self.next *= 2;
+        Ok(())
+    }
+}

@@ -1,0 +1,185 @@
+//! Whether a server's binary log shows every changed row, under GTIDs that other servers know.
+
+use std::collections::HashMap;
+
+use quorumsql_dataplane::pool::ConnectError;
+use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
+use quorumsql_proto::binlog::Server;
+
+const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', \
+    'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'read_only', 'server_id', 'wsrep_on', \
+    'wsrep_gtid_mode')";
+/// SHOW VARIABLES would cut long values.
+const MARIADB_GTIDS: &str =
+    "SELECT @@global.gtid_binlog_pos gtids, @@global.gtid_slave_pos replicated";
+const MYSQL_GTIDS: &str = "SELECT @@global.gtid_executed gtids";
+const MARIADB_REPLICATION: &str = "SHOW GLOBAL STATUS LIKE 'Slaves_running'";
+/// Without REPLICATION CLIENT they are refused, and the filters stay unknown.
+const MARIADB_FILTERS: &str = "SHOW MASTER STATUS";
+const MYSQL_FILTERS: &str = "SHOW BINARY LOG STATUS";
+
+/// What a server says of itself, by names in lower case.
+pub(super) struct Settings {
+    is_mariadb: bool,
+    values: HashMap<String, String>,
+}
+
+/// Whether an error says that the account lacks a privilege.
+pub(super) const fn is_denied(code: u16) -> bool {
+    matches!(code, 1045 | 1227)
+}
+
+impl Settings {
+    pub(super) async fn read(connection: &mut ProbeConnection) -> Result<Self, ConnectError> {
+        let mut settings = Self {
+            is_mariadb: connection.is_mariadb(),
+            values: HashMap::new(),
+        };
+        settings.add_rows(connection.query(VARIABLES).await?);
+        if !settings.is_on("log_bin") {
+            return Ok(settings);
+        }
+        let (gtids, filters) = if settings.is_mariadb {
+            settings.add_rows(connection.query(MARIADB_REPLICATION).await?);
+            (MARIADB_GTIDS, &[MARIADB_FILTERS][..])
+        } else {
+            // Before 8.2 MySQL has only the other name.
+            (MYSQL_GTIDS, &[MYSQL_FILTERS, MARIADB_FILTERS][..])
+        };
+        settings.add_columns(connection.query(gtids).await?);
+        for sql in filters {
+            match connection.query(sql).await {
+                Ok(answer) => {
+                    settings.add_columns(answer);
+                    break;
+                }
+                Err(ConnectError::Server { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(settings)
+    }
+
+    pub(super) fn describe(&self, address: String) -> Server {
+        Server {
+            address,
+            server_id: self.value("server_id").parse().unwrap_or(0),
+            gtids: self.value("gtids").into(),
+            replicated_gtids: self.value("replicated").into(),
+        }
+    }
+
+    /// The settings that the server needs and does not have.
+    pub(super) fn lacks(&self, schema: Option<&str>) -> Vec<String> {
+        let is_galera = self.is_on("wsrep_on");
+        let replicates = !matches!(self.value("slaves_running"), "" | "0");
+        let is_replica = is_galera || replicates || !matches!(self.value("read_only"), "" | "OFF");
+        let logs_replicated = self.is_on("log_slave_updates") || self.is_on("log_replica_updates");
+        let needs = [
+            ("log_bin", "ON", true),
+            ("binlog_format", "ROW", true),
+            ("gtid_mode", "ON", !self.is_mariadb),
+            ("log_slave_updates", "ON", is_replica && !logs_replicated),
+            ("wsrep_gtid_mode", "ON", is_galera && self.is_mariadb),
+        ];
+        let lack = |(name, wanted, applies): (&str, &str, bool)| {
+            // A server without `binlog_format` has only rows.
+            let found = match (name, self.value(name)) {
+                ("binlog_format", "") => "ROW",
+                (_, "") => "OFF",
+                (_, found) => found,
+            };
+            (applies && found != wanted).then(|| format!("{name}={wanted} (it is {found})"))
+        };
+        let filter = schema.filter(|schema| !self.logs(schema)).map(|schema| {
+            format!("a binary log with schema '{schema}' (see binlog_do_db and binlog_ignore_db)")
+        });
+        needs.into_iter().filter_map(lack).chain(filter).collect()
+    }
+
+    fn logs(&self, schema: &str) -> bool {
+        let lists = |name| self.value(name).split(',').any(|one| one == schema);
+        if self.value("binlog_do_db").is_empty() {
+            !lists("binlog_ignore_db")
+        } else {
+            lists("binlog_do_db")
+        }
+    }
+
+    fn value(&self, name: &str) -> &str {
+        self.values.get(name).map_or("", String::as_str)
+    }
+
+    fn is_on(&self, name: &str) -> bool {
+        self.value(name) == "ON"
+    }
+
+    /// Of rows with a name and a value.
+    fn add_rows(&mut self, answer: QueryRows) {
+        for row in answer.rows {
+            if let [Some(name), Some(value)] = &row[..] {
+                self.values.insert(name.to_lowercase(), value.clone());
+            }
+        }
+    }
+
+    /// Of one row.
+    fn add_columns(&mut self, answer: QueryRows) {
+        let values = answer.rows.into_iter().next().unwrap_or_default();
+        let names = answer.columns.iter().map(|name| name.to_lowercase());
+        self.values
+            .extend(names.zip(values.into_iter().map(Option::unwrap_or_default)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_that_a_server_lacks_is_named() {
+        let filter = "a binary log with schema 'shop' (see binlog_do_db and binlog_ignore_db)";
+        let updates = "log_slave_updates=ON (it is OFF)";
+        for (is_mariadb, values, expected) in [
+            (true, "log_bin=ON binlog_format=ROW read_only=OFF", &[][..]),
+            (
+                true,
+                "log_bin=OFF binlog_format=MIXED",
+                &["log_bin=ON (it is OFF)", "binlog_format=ROW (it is MIXED)"],
+            ),
+            (
+                false,
+                "log_bin=ON gtid_mode=OFF",
+                &["gtid_mode=ON (it is OFF)"],
+            ),
+            (
+                false,
+                "log_bin=ON gtid_mode=ON read_only=ON log_replica_updates=ON",
+                &[],
+            ),
+            (true, "log_bin=ON read_only=ON", &[updates]),
+            (true, "log_bin=ON slaves_running=1", &[updates]),
+            (
+                true,
+                "log_bin=ON wsrep_on=ON",
+                &[updates, "wsrep_gtid_mode=ON (it is OFF)"],
+            ),
+            (
+                true,
+                "log_bin=ON binlog_do_db=a,shop binlog_ignore_db=shop",
+                &[],
+            ),
+            (true, "log_bin=ON binlog_do_db=shops", &[filter]),
+            (true, "log_bin=ON binlog_ignore_db=shop", &[filter]),
+        ] {
+            let pairs = values.split(' ').filter_map(|pair| pair.split_once('='));
+            let settings = Settings {
+                is_mariadb,
+                values: pairs
+                    .map(|(name, value)| (name.into(), value.into()))
+                    .collect(),
+            };
+            assert_eq!(settings.lacks(Some("shop")), expected, "{values}");
+        }
+    }
+}
