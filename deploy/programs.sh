@@ -21,6 +21,7 @@ locate_programs() {
     export QUORUMSQL_NEWER_MARIADB_ROOT="$newer_servers/mariadb"
     export QUORUMSQL_PGVECTOR=/usr/lib/postgresql/15/bin
     if has_micromamba; then QUORUMSQL_PGVECTOR="$newer_servers/postgres/bin"; fi
+    export QUORUMSQL_MODEL="$programs/model"
     export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
     # Patroni runs as `postgres`, which may not be able to enter the repository.
     export QUORUMSQL_PATRONI="${QUORUMSQL_PATRONI:-${TMPDIR:-/tmp}/quorumsql-patroni}"
@@ -153,6 +154,22 @@ install_mcp_sdks() {
     (cd "$own" && npm ci --silent --no-audit --no-fund --ignore-scripts) || die "npm failed"
 }
 
+# The embedding model all-MiniLM-L6-v2, and what runs it as an endpoint.
+install_embedding_model() {
+    [ -e "$QUORUMSQL_MODEL/tokenizer.json" ] &&
+        "$QUORUMSQL_PYTHON" -c 'import onnxruntime, tokenizers' 2>/dev/null && return
+    say "installing ONNX Runtime and the model Xenova/all-MiniLM-L6-v2"
+    "$QUORUMSQL_PYTHON" -m pip -q install \
+        onnxruntime==1.32.0 tokenizers==0.23.3 numpy==2.4.6 huggingface_hub==2.8.0 || die "pip failed"
+    mkdir -p "$QUORUMSQL_MODEL"
+    "$QUORUMSQL_PYTHON" - "$QUORUMSQL_MODEL" <<'PYTHON' || die "cannot download the model"
+import shutil, sys
+from huggingface_hub import hf_hub_download
+for name in ("onnx/model.onnx", "tokenizer.json"):
+    shutil.copy(hf_hub_download("Xenova/all-MiniLM-L6-v2", name), sys.argv[1])
+PYTHON
+}
+
 # The official conformance suite of MCP, for --long. It needs a newer Node.js than Debian 12 has.
 install_mcp_conformance() {
     has_micromamba || die "--long needs micromamba, for Node.js 22"
@@ -222,6 +239,7 @@ install_test_programs() {
     node_clients
     java_clients
     install_mcp_sdks
+    install_embedding_model
     if [ -n "${QUORUMSQL_LONG:-}" ]; then
         install_patroni
         install_long_applications

@@ -2,6 +2,7 @@
 //!
 //! Accounts of every database: `demo`/`demo` (everything) and `monitor`/`monitor`; databases `demo` and `sbtest`.
 
+mod embeddings;
 mod galera;
 mod group_replication;
 mod haproxy;
@@ -13,6 +14,7 @@ mod postgres;
 mod prepared;
 mod toxiproxy;
 
+pub use embeddings::Embeddings;
 pub use galera::Galera;
 pub use group_replication::GroupReplication;
 pub use haproxy::HaProxy;

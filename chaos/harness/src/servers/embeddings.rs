@@ -1,0 +1,91 @@
+//! A real model, all-MiniLM-L6-v2, behind an OpenAI-compatible endpoint.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::{directory, words};
+use crate::process::{Process, connects, free_port};
+
+const SERVER: &str = include_str!("embeddings.py");
+
+/// A running endpoint. It answers with the same model whichever name is asked for.
+#[derive(Debug)]
+pub struct Embeddings {
+    process: Option<Process>,
+    port: u16,
+    dir: TempDir,
+}
+
+impl Embeddings {
+    /// The name of the model.
+    pub const MODEL: &str = "all-MiniLM-L6-v2";
+
+    /// The dimension of its vectors.
+    pub const DIM: usize = 384;
+
+    /// The folder with `model.onnx` and `tokenizer.json`.
+    ///
+    /// # Panics
+    /// When `QUORUMSQL_MODEL` is not set.
+    #[must_use]
+    pub fn folder() -> PathBuf {
+        let folder = std::env::var_os("QUORUMSQL_MODEL");
+        folder.expect("deploy/test sets QUORUMSQL_MODEL").into()
+    }
+
+    /// Starts it and waits until it listens.
+    #[must_use]
+    pub fn start() -> Self {
+        let mut server = Self {
+            process: None,
+            port: free_port(),
+            dir: directory("embeddings"),
+        };
+        server.restart();
+        server
+    }
+
+    /// The value for `genai_endpoints.base_url`.
+    #[must_use]
+    pub fn base_url(&self) -> String {
+        format!("http://127.0.0.1:{}/v1", self.port)
+    }
+
+    /// All texts that it was asked for since its first start, oldest first.
+    #[must_use]
+    pub fn texts(&self) -> Vec<String> {
+        let lines = fs::read_to_string(self.dir.path().join("texts")).unwrap_or_default();
+        let texts = lines.lines().map(serde_json::from_str);
+        texts.flatten().collect()
+    }
+
+    /// Ends it, so that its port refuses connections.
+    pub fn stop(&mut self) {
+        self.process = None;
+    }
+
+    /// Starts it again on the same port.
+    ///
+    /// # Panics
+    /// When Python or the model is not installed.
+    pub fn restart(&mut self) {
+        self.stop();
+        let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets QUORUMSQL_PYTHON");
+        let (folder, texts) = (Self::folder(), self.dir.path().join("texts"));
+        let argv = words(&[
+            &python,
+            "-c",
+            SERVER,
+            &folder.to_string_lossy(),
+            &self.port.to_string(),
+            &texts.to_string_lossy(),
+        ]);
+        let mut process = Process::start("embeddings", None, &argv, &self.dir.path().join("log"));
+        let address = format!("127.0.0.1:{}", self.port);
+        process.wait_ready(Duration::from_secs(120), || connects(&address));
+        self.process = Some(process);
+    }
+}
