@@ -366,6 +366,20 @@ pub trait Validator: Send + Sync + 'static {
     /// The first invalid row, naming row and column.
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String>;
 
+    /// Checks that what the rows of `module` name exists in `referred`: the RUNTIME rows, after the
+    /// LOAD, of the modules that it [refers to](crate::tables::ModuleDescription::refers_to).
+    ///
+    /// # Errors
+    /// The first row that names something unknown.
+    fn check_references(
+        &self,
+        _module: &str,
+        _tables: &[TableRows],
+        _referred: &[TableRows],
+    ) -> Result<(), String> {
+        Ok(())
+    }
+
     /// What is stored in place of a secret in clear (`password`, `attributes`) of a user that never logs in to a server; `None` = the
     /// secret itself.
     fn stored_secret(&self, _table: &str, _column: &str, _clear: &str) -> Option<String> {

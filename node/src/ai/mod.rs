@@ -40,6 +40,15 @@ impl Validator for NodeValidator {
         Ok(warnings)
     }
 
+    fn check_references(
+        &self,
+        module: &str,
+        tables: &[TableRows],
+        referred: &[TableRows],
+    ) -> Result<(), String> {
+        RowValidator.check_references(module, tables, referred)
+    }
+
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
         RowValidator.stored_secret(table, column, clear)
     }

@@ -11,7 +11,37 @@ use crate::tables::{ModuleDescription, Schema};
 #[derive(Debug)]
 pub(super) struct Publication {
     schema: &'static Schema,
-    modules: Vec<(&'static ModuleDescription, Vec<TableRows>)>,
+    modules: Vec<ModuleRows>,
+}
+
+#[derive(Debug)]
+struct ModuleRows {
+    module: &'static ModuleDescription,
+    rows: Vec<TableRows>,
+    /// The rows of the modules that it refers to.
+    referred: Vec<TableRows>,
+}
+
+impl ModuleRows {
+    fn read(
+        connection: &rusqlite::Connection,
+        schema: &'static Schema,
+        module: &'static ModuleDescription,
+    ) -> rusqlite::Result<Self> {
+        let mut referred = Vec::new();
+        for other in module
+            .refers_to()
+            .iter()
+            .filter_map(|name| schema.module(name))
+        {
+            referred.extend(module_rows(connection, schema, other)?);
+        }
+        Ok(Self {
+            module,
+            rows: module_rows(connection, schema, module)?,
+            referred,
+        })
+    }
 }
 
 impl Publication {
@@ -28,7 +58,7 @@ impl Publication {
                 .any(|loaded| loaded.name == module.name)
         };
         let modules = schema.modules.iter().filter(loaded);
-        let modules = modules.map(|module| Ok((module, module_rows(connection, schema, module)?)));
+        let modules = modules.map(|module| ModuleRows::read(connection, schema, module));
         Ok(Self {
             schema,
             modules: modules.collect::<rusqlite::Result<_>>()?,
@@ -38,11 +68,20 @@ impl Publication {
     /// Warnings for the client, or the first row that is wrong.
     pub(super) fn validate(&self, validator: &dyn Validator) -> Result<Vec<String>, Rejection> {
         let mut warnings = Vec::new();
-        for (module, rows) in &self.modules {
+        for ModuleRows {
+            module,
+            rows,
+            referred,
+        } in &self.modules
+        {
             let checked = self
                 .schema
                 .check_variables(module, rows)
-                .and_then(|()| validator.validate(module.name, rows));
+                .and_then(|()| validator.validate(module.name, rows))
+                .and_then(|warnings| {
+                    validator.check_references(module.name, rows, referred)?;
+                    Ok(warnings)
+                });
             let refused = |reason: String| Rejection::invalid_row(module.name, &reason);
             warnings.extend(checked.map_err(refused)?);
         }

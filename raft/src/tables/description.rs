@@ -62,6 +62,7 @@ impl ColumnDescription {
             .and_then(|quoted| quoted.split_once('\''))
         {
             Some((text, _)) => Value::Text(text.into()),
+            None if self.kind == "REAL" => rest.parse().map_or(Value::Null, Value::Real),
             None => rest
                 .split(' ')
                 .next()

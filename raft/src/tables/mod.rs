@@ -23,6 +23,7 @@ mod servers;
 mod ssl_params;
 mod users;
 mod variables;
+mod workload;
 
 pub use description::{ColumnDescription, TableDescription};
 pub use schema::{Schema, needs_upgrade, newest_level};
@@ -37,6 +38,9 @@ const LEVEL: u32 = 5;
 /// The module of the MCP server's targets and their accounts.
 pub const MCP_PROFILES: &str = "MCP PROFILES";
 
+/// The module of routes, limits, tenants and breakers.
+pub const WORKLOAD: &str = "WORKLOAD";
+
 /// A group of tables, or of variables with one prefix, that moves between layers as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ModuleDescription {
@@ -49,6 +53,15 @@ pub struct ModuleDescription {
 }
 
 impl ModuleDescription {
+    /// The modules whose RUNTIME rows its own rows name.
+    #[must_use]
+    pub fn refers_to(&self) -> &'static [&'static str] {
+        match self.name {
+            WORKLOAD => &["MYSQL SERVERS", "PGSQL SERVERS"],
+            _ => &[],
+        }
+    }
+
     /// The name in tables and texts, e.g. `mysql_servers`.
     #[must_use]
     pub fn key(&self) -> String {
@@ -73,7 +86,7 @@ const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDes
 }
 
 /// All modules, in the order in which `LOAD ALL` takes them; a cluster has those of which it has tables and variables.
-static MODULES: [ModuleDescription; 22] = [
+static MODULES: &[ModuleDescription] = &[
     module(
         "MYSQL SERVERS",
         &[
@@ -126,6 +139,15 @@ static MODULES: [ModuleDescription; 22] = [
             "pgsql_firewall_whitelist_sqli_fingerprints",
         ],
     ),
+    module(
+        WORKLOAD,
+        &[
+            "workload_routes",
+            "workload_limits",
+            "workload_tenants",
+            "workload_breakers",
+        ],
+    ),
     module("PROXYSQL SERVERS", &["proxysql_servers"]),
     module("SCHEDULER", &["scheduler"]),
     module("RESTAPI", &["restapi_routes"]),
@@ -138,7 +160,7 @@ static MODULES: [ModuleDescription; 22] = [
 ];
 
 /// All tables.
-static TABLES: [&TableDescription; 36] = [
+static TABLES: &[&TableDescription] = &[
     &common::COREDUMP_FILTERS,
     &failover::FAILOVER_DOMAINS,
     &failover::FAILOVER_SERVERS,
@@ -175,4 +197,8 @@ static TABLES: [&TableDescription; 36] = [
     &common::PROXYSQL_SERVERS,
     &common::RESTAPI_ROUTES,
     &common::SCHEDULER,
+    &workload::WORKLOAD_BREAKERS,
+    &workload::WORKLOAD_LIMITS,
+    &workload::WORKLOAD_ROUTES,
+    &workload::WORKLOAD_TENANTS,
 ];

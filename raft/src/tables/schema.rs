@@ -73,7 +73,7 @@ impl Schema {
 
     fn derive(version: u32) -> Self {
         let (mut tables, mut modules, mut variables) = (
-            TABLES.map(|table| *table).to_vec(),
+            TABLES.iter().map(|table| **table).collect(),
             MODULES.to_vec(),
             described(),
         );

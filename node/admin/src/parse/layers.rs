@@ -244,7 +244,15 @@ mod tests {
                     };
                     assert_eq!(
                         (command.from, command.to, command.modules.len()),
-                        (from, to, if module == "ALL" { 22 } else { 1 }),
+                        (
+                            from,
+                            to,
+                            if module == "ALL" {
+                                Schema::newest().modules.len()
+                            } else {
+                                1
+                            }
+                        ),
                         "{text}"
                     );
                     assert!(module == "ALL" || command.modules == [module]);
