@@ -58,7 +58,7 @@ pub(crate) enum CliCommand {
     /// Started by a node: runs one statement of a stats account.
     #[command(hide = true)]
     StatsQuery,
-    /// Started by a node: serves MCP.
+    /// Started by a node: serves MCP and retrieval.
     #[command(hide = true)]
     AiWorker(crate::ai::child::WorkerArgs),
     /// Started by a node: kills a program of the scheduler when the node is gone.

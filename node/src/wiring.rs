@@ -134,6 +134,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         Arc::new(facts),
         config.node.data_dir.join(&config.node.import_dir),
     );
+    let link = ai::Link::new(consensus.clone());
     serve_grpc(
         &config,
         operator.clone(),
@@ -142,10 +143,11 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &mut sockets,
         &mut tasks,
     )?;
-    let feeds = ai::Feeds::start(consensus.clone(), &config.node.data_dir);
+    let feeds = ai::Feeds::start(consensus.clone(), &link, &config.node.data_dir);
     tasks.spawn(feeds.clone().sweep());
     let parts = ai::Parts {
         feeds,
+        link,
         node: operator.clone(),
         admin: admin.clone(),
         statistics,

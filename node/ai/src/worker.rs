@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorumsql_proto::ai::{self, node_client::NodeClient};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::catalog::Catalog;
 use crate::mcp::{Admission, Audit, Config, listener};
+use crate::rag::{Rag, peers};
 use crate::sql::Accounts;
 
 /// The largest message from the node. A configuration has all users, tokens and rules.
@@ -26,6 +27,8 @@ pub struct Worker {
     pub accounts: Arc<Accounts>,
     /// What is known about the targets' schemas.
     pub catalog: Arc<Catalog>,
+    /// Retrieval.
+    pub rag: Rag,
     pub(crate) admission: Arc<Admission>,
     pub(crate) audit: Audit,
 }
@@ -42,8 +45,10 @@ fn node_client(channel: &Channel) -> NodeClient<Channel> {
 }
 
 /// Serves on `listeners` for as long as the node at `node_socket` sends its configuration.
+/// The node brings questions to `questions`.
 pub async fn run(
     node_socket: PathBuf,
+    questions: UnixListener,
     listeners: Vec<std::net::TcpListener>,
 ) -> anyhow::Result<()> {
     let channel = Endpoint::try_from(format!("unix://{}", node_socket.display()))?
@@ -61,6 +66,7 @@ pub async fn run(
     let accounts = Arc::new(Accounts::default());
     let catalog = Catalog::start(channel.clone(), &configs.borrow().data_dir);
     let worker = Arc::new(Worker {
+        rag: Rag::new(&channel, &config),
         catalog,
         channel,
         config,
@@ -70,6 +76,8 @@ pub async fn run(
     });
     worker.accounts.update(&configs.borrow().targets);
     tokio::spawn(Audit::report(worker.clone(), records));
+    Rag::start(&worker);
+    tokio::spawn(peers::serve(worker.clone(), questions));
     for socket in listeners {
         tokio::spawn(listener::accept(
             worker.clone(),
@@ -87,6 +95,7 @@ pub async fn run(
         let config = Arc::new(Config::new(update));
         worker.accounts.update(&config.targets);
         worker.admission.forget_others(&config);
-        configs.send_replace(config);
+        configs.send_replace(config.clone());
+        worker.rag.update(&config);
     }
 }

@@ -9,7 +9,7 @@ use quorumsql_host::config::{LogFormat, LogSection, OtelSection};
 use quorumsql_host::process;
 use quorumsql_host::telemetry::Telemetry;
 
-use super::service::NODE_SOCKET;
+use super::service::{NODE_SOCKET, WORKER_SOCKET};
 use crate::handover::channel::Channel;
 
 /// How much less of the processors it gets than its node.
@@ -56,7 +56,10 @@ pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
         let ((), sockets) = Channel::from_stdin()?.receive(Duration::MAX).await?;
         end_with_node()?;
         let listeners = sockets.into_iter().map(TcpListener::from).collect();
-        quorumsql_ai::worker::run(socket_path(NODE_SOCKET).into(), listeners).await
+        let _absent = std::fs::remove_file(WORKER_SOCKET);
+        let questions = tokio::net::UnixListener::bind(WORKER_SOCKET)
+            .with_context(|| format!("cannot open {WORKER_SOCKET}"))?;
+        quorumsql_ai::worker::run(socket_path(NODE_SOCKET).into(), questions, listeners).await
     });
     runtime.shutdown_background();
     served

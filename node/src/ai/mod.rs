@@ -1,19 +1,21 @@
-//! The node's side of the MCP server, which runs in the child process `quorumsql ai-worker`.
+//! The node's side of the MCP server and of retrieval, which run in the child process `quorumsql ai-worker`.
 //!
 //! ```text
 //! runtime ─► supervisor ─┬─► port (6071, lent) ─► process ─► child ─► quorumsql_ai::worker
 //!                        ├─► targets ─► private listeners of the data plane ◄── SQL ──┤
 //!                        └─► service: configuration, admin reads, reports ◄── gRPC ───┘
 //! ```
-//! `feeds` carries what the workers of all nodes share.
+//! `feeds` carries what the workers of all nodes share, and `link` their questions to each other.
 //!
-//! While `mcp-enabled` is off there is no process, no socket and no timer.
+//! While `mcp-enabled` and `genai-rag_enabled` are off there is no process, no socket and no timer.
 
 mod binlog;
 pub(crate) mod child;
 mod feeds;
+mod link;
 mod port;
 mod process;
+mod rag;
 mod service;
 mod supervisor;
 mod targets;
@@ -28,15 +30,17 @@ use quorumsql_runtime::mcp::{self, Mcp};
 use quorumsql_stats::mcp::McpStats;
 
 pub(crate) use self::feeds::Feeds;
+pub(crate) use self::link::Link;
 pub(crate) use self::supervisor::{Parts, Supervisor};
 
-/// The checks of a LOAD, with those of MCP rules by the worker's own code.
+/// The checks of a LOAD, with those of MCP rules and of the module RAG by the worker's own code.
 pub(crate) struct NodeValidator;
 
 impl Validator for NodeValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
         let warnings = RowValidator.validate(module, tables)?;
         rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))?;
+        quorumsql_ai::rag::config::check(&mcp::rag(tables)?)?;
         Ok(warnings)
     }
 
@@ -91,6 +95,9 @@ pub(crate) fn load_warnings(
         let config = dataplane.config();
         let of_target = |one| targets::warning(one, &config, &state.targets);
         warnings.extend(mcp.targets.iter().filter_map(of_target));
+    }
+    if is_loaded("RAG") {
+        warnings.extend(rag::warnings(mcp));
     }
     warnings
 }

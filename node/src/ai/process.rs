@@ -15,7 +15,13 @@ use crate::handover::channel::Channel;
 /// Longer lines of its log are split.
 const MAX_LINE_BYTES: u64 = 8 << 10;
 /// The variables of the node's environment that the worker gets.
-const INHERITED: [&str; 3] = ["LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR"];
+const INHERITED: [&str; 5] = [
+    "LD_LIBRARY_PATH",
+    "RUST_BACKTRACE",
+    "SSL_CERT_DIR",
+    "SSL_CERT_FILE",
+    "TMPDIR",
+];
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The end of a worker that has run for so long is no sign of a loop.

@@ -22,12 +22,16 @@ use tokio::net::UnixListener;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::service::Routes;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
+use super::Link;
 use super::targets::socket_name;
 
 /// The file name of the socket for gRPC.
 pub(super) const NODE_SOCKET: &str = "node.sock";
+/// The file name of the worker's own.
+pub(super) const WORKER_SOCKET: &str = "worker.sock";
 const MAX_REPORT_BYTES: usize = 64 << 20;
 const MAX_ROWS_BYTES: usize = 3 << 20;
 /// Longest wait of an agent's statement for its turn, and then for its result.
@@ -37,6 +41,7 @@ const ADMIN_TIME: Duration = Duration::from_secs(10);
 pub(super) struct Shared {
     pub(super) admin: AdminServer,
     pub(super) statistics: Arc<Statistics>,
+    pub(super) link: Arc<Link>,
     pub(super) node_name: String,
     pub(super) config: watch::Sender<Arc<ai::Config>>,
     /// The serial of the newest configuration that the worker has in force; 0 = none.
@@ -85,7 +90,7 @@ pub(super) struct PrivateSockets {
     _server: JoinSet<()>,
     _listeners: Vec<PrivateListener>,
     /// Last: the listeners remove their files through it.
-    _directory: File,
+    directory: File,
 }
 
 impl PrivateSockets {
@@ -114,8 +119,15 @@ impl PrivateSockets {
         Ok(Self {
             _server: server,
             _listeners: listeners,
-            _directory: directory,
+            directory,
         })
+    }
+
+    /// A connection to the worker, which is made when it is used.
+    pub(super) fn worker(&self) -> Result<Channel, tonic::transport::Error> {
+        let directory = self.directory.as_raw_fd();
+        let address = format!("unix:///proc/self/fd/{directory}/{WORKER_SOCKET}");
+        Ok(Endpoint::try_from(address)?.connect_lazy())
     }
 }
 
@@ -215,6 +227,22 @@ impl node_server::Node for Service {
             self.0.write_audit(records).await;
         }
         Ok(Response::new(ai::ReportResponse {}))
+    }
+
+    async fn ask(&self, request: Request<ai::AskRequest>) -> Result<Response<ai::Answer>, Status> {
+        let request = request.into_inner();
+        let limit = Duration::from_millis(request.timeout_ms.into());
+        let question = request.question.unwrap_or_default();
+        let body = self.0.link.ask(request.node_id, question, limit).await?;
+        Ok(Response::new(ai::Answer { body }))
+    }
+
+    async fn peers(
+        &self,
+        request: Request<ai::PeersRequest>,
+    ) -> Result<Response<ai::PeerList>, Status> {
+        let node_ids = self.0.link.others(request.get_ref().confirmed).await?;
+        Ok(Response::new(ai::PeerList { node_ids }))
     }
 }
 

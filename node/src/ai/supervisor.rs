@@ -8,7 +8,7 @@ use quorumsql_admin::AdminServer;
 use quorumsql_failover::operator::Operator;
 use quorumsql_proto::ai;
 use quorumsql_raft::command::{ReadLevel, now_ms};
-use quorumsql_runtime::mcp::{Mcp, McpSettings};
+use quorumsql_runtime::mcp::{Mcp, McpSettings, McpTarget};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
 use tokio::sync::{Semaphore, watch};
@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::process::{Launch, Process, back_off};
 use super::service::{self, PrivateSockets, Shared};
 use super::targets::{Resolved, Versions};
-use super::{config_of, port};
+use super::{Link, config_of, port, rag};
 use crate::handover::{LentSockets, Sockets};
 use crate::interfaces::Interfaces;
 
@@ -40,6 +40,7 @@ pub(crate) struct Parts {
     pub(crate) certificates: Arc<Certificates>,
     pub(crate) interfaces: Arc<Interfaces>,
     pub(crate) feeds: Arc<super::Feeds>,
+    pub(crate) link: Arc<Link>,
     /// An absolute path.
     pub(crate) data_dir: PathBuf,
     pub(crate) log_level: String,
@@ -58,6 +59,8 @@ pub(crate) struct Supervisor {
     /// When this node last knew that it had every revocation.
     current_at: Option<Instant>,
     next_tick: Instant,
+    /// The worker's state as the link knows it.
+    connected: String,
     /// Since when the worker owes a confirmation.
     owed_since: Option<Instant>,
     /// After a worker's end: how it has ended, the pause, and when that is over.
@@ -73,6 +76,7 @@ impl Supervisor {
         let shared = Shared {
             admin: parts.admin.clone(),
             statistics: Arc::clone(&parts.statistics),
+            link: Arc::clone(&parts.link),
             node_name: parts.node.consensus.identity().name,
             config: watch::Sender::default(),
             confirmed: watch::Sender::default(),
@@ -92,6 +96,7 @@ impl Supervisor {
             mcp: Arc::default(),
             current_at: None,
             next_tick: Instant::now(),
+            connected: STARTING.into(),
             owed_since: None,
             last_end: None,
         }
@@ -105,12 +110,7 @@ impl Supervisor {
         );
         let (mut changes, mut certificates) = (runtime.watch(), self.parts.certificates.watch());
         loop {
-            let is_enabled = changes
-                .borrow_and_update()
-                .committed
-                .mcp
-                .settings
-                .is_enabled;
+            let is_enabled = changes.borrow_and_update().committed.mcp.needs_worker();
             if is_enabled && Instant::now() >= self.next_tick {
                 self.tick().await;
             }
@@ -118,7 +118,7 @@ impl Supervisor {
             let committed = Arc::clone(&changes.borrow_and_update().committed);
             self.follow(&committed.mcp).await;
             runtime.set_mcp_live(committed.index);
-            let (wake_at, is_enabled) = (self.wake_at(), self.mcp.settings.is_enabled);
+            let (wake_at, is_enabled) = (self.wake_at(), self.mcp.needs_worker());
             tokio::select! {
                 _ = changes.changed() => {}
                 _ = certificates.changed() => {}
@@ -172,22 +172,48 @@ impl Supervisor {
         if before.targets_index != mcp.targets_index {
             self.versions.renew();
         }
-        let targets = self.resolve_targets();
-        let state = if settings.is_enabled {
-            if before.settings != *settings {
-                self.open_audit(settings).await;
-            }
-            let unavailable = self.unavailable(settings);
-            let is_new = self.publish(targets, unavailable.clone());
-            match self.keep_running(settings).await {
-                Ok(()) if self.await_worker(is_new).await => unavailable.unwrap_or(RUNNING.into()),
-                Ok(()) => unavailable.unwrap_or(STARTING.into()),
+        let (targets, rag) = self.resolve();
+        if settings.is_enabled && before.settings != *settings {
+            self.open_audit(settings).await;
+        }
+        let (port, unavailable) = (self.open_port(settings), self.unavailable(settings));
+        let worker = if mcp.has_rag() || (settings.is_enabled && port.is_ok()) {
+            let is_new = self.publish(targets, rag, unavailable.clone());
+            let addresses = port.clone().unwrap_or_default();
+            match self.keep_running(addresses, settings).await {
+                Ok(()) if self.await_worker(is_new).await => RUNNING.into(),
+                Ok(()) => STARTING.into(),
                 Err(why) => why,
             }
         } else {
             self.switch_off().await;
             String::new()
         };
+        self.connect(&worker);
+        self.show_mcp(match (port, unavailable) {
+            _ if !settings.is_enabled => String::new(),
+            (Err(why), _) => why,
+            (_, Some(why)) if self.process.is_some() => why,
+            _ => worker,
+        });
+    }
+
+    /// Lets questions reach the worker, or tells those who ask why they cannot.
+    fn connect(&mut self, state: &str) {
+        if self.connected == state {
+            return;
+        }
+        state.clone_into(&mut self.connected);
+        self.parts.link.set_own(match (&self.sockets, state) {
+            (Some(sockets), RUNNING) => sockets.worker().map_err(|error| error.to_string()),
+            (_, STARTING) => Err("ai-worker is starting".into()),
+            (_, "") => Err("genai-rag_enabled is false".into()),
+            (_, why) => Err(why.into()),
+        });
+    }
+
+    fn show_mcp(&self, state: String) {
+        let shared = &self.shared;
         let before = std::mem::replace(&mut shared.statistics.mcp.state().worker, state.clone());
         match state.as_str() {
             same if same == before => {}
@@ -199,33 +225,34 @@ impl Supervisor {
     }
 
     /// Gives the data plane its targets and the statistics their states; returns the worker's.
-    fn resolve_targets(&mut self) -> Vec<ai::Target> {
-        let (dataplane, is_enabled) = (&self.parts.node.dataplane, self.mcp.settings.is_enabled);
+    fn resolve(&mut self) -> (Vec<ai::Target>, ai::Rag) {
+        let (dataplane, mcp) = (&self.parts.node.dataplane, &self.mcp);
         let (config, placement) = (dataplane.config(), dataplane.placement());
         let mut resolve = || {
-            self.versions
-                .resolve(&self.mcp.targets, &config, &placement)
+            let targets = self.versions.resolve(&mcp.targets, &config, &placement);
+            let rag = rag::resolve(mcp, &targets, &config, &placement);
+            (targets, rag)
         };
-        let reads_files = self
-            .mcp
-            .targets
-            .iter()
-            .any(|one| one.password.starts_with("file:"));
-        let targets = if reads_files {
+        let is_in_file = |one: &McpTarget| one.password.starts_with("file:");
+        let (targets, rag) = if mcp.has_rag() || mcp.targets.iter().any(is_in_file) {
             block_in_place(resolve)
         } else {
             resolve()
         };
         let logins = targets.iter().filter_map(|one| one.login.clone().ok());
-        dataplane.set_targets(logins.filter(|_| is_enabled).collect());
+        let logins = logins.filter(|_| mcp.needs_worker());
+        dataplane.set_targets(logins.chain(rag.logins).collect());
         self.show_states(&targets);
-        targets.into_iter().map(|one| one.public).collect()
+        (
+            targets.into_iter().map(|one| one.public).collect(),
+            rag.public,
+        )
     }
 
     fn show_states(&self, targets: &[Resolved]) {
         let mut checks = self.shared.checks.lock();
         checks.retain(|id, _| targets.iter().any(|one| one.public.id == *id));
-        let checks = Some(&*checks).filter(|_| self.mcp.settings.is_enabled);
+        let checks = Some(&*checks).filter(|_| self.mcp.needs_worker());
         let shown = &mut self.shared.statistics.mcp.state().targets;
         let before = std::mem::take(shown);
         for target in targets {
@@ -267,7 +294,7 @@ impl Supervisor {
     }
 
     /// Sends the worker its configuration; `false` = it has not changed.
-    fn publish(&self, targets: Vec<ai::Target>, unavailable: Option<String>) -> bool {
+    fn publish(&self, targets: Vec<ai::Target>, rag: ai::Rag, unavailable: Option<String>) -> bool {
         let (status, shown) = (
             self.parts.node.consensus.status(),
             self.parts.certificates.current(),
@@ -275,6 +302,11 @@ impl Supervisor {
         let killed = self.shared.statistics.mcp.state().killed.clone();
         let mut config = ai::Config {
             targets,
+            rag: Some(ai::Rag {
+                is_leader: status.leader_id == Some(status.node_id),
+                cluster_id: status.cluster_id,
+                ..rag
+            }),
             certificate_chain: shown
                 .identity
                 .chain
@@ -302,11 +334,26 @@ impl Supervisor {
         })
     }
 
-    /// Opens the port and starts a worker, unless the right one runs.
-    async fn keep_running(&mut self, settings: &McpSettings) -> Result<(), String> {
+    /// Opens the MCP port, or closes it while MCP is off. Returns its addresses.
+    fn open_port(&self, settings: &McpSettings) -> Result<Vec<String>, String> {
+        if !settings.is_enabled {
+            self.listeners.lock().clear();
+            return Ok(Vec::new());
+        }
         let list = self.parts.interfaces.of_mcp(&self.parts.node.runtime);
+        let addresses = port::addresses(&list, settings);
+        // Names are looked up.
+        block_in_place(|| port::listen(&self.listeners, &addresses, settings)).map(|()| addresses)
+    }
+
+    /// Starts a worker, unless the right one runs.
+    async fn keep_running(
+        &mut self,
+        addresses: Vec<String>,
+        settings: &McpSettings,
+    ) -> Result<(), String> {
         let launch = Launch {
-            addresses: port::addresses(&list, settings),
+            addresses,
             threads: settings.threads,
             memory_mb: settings.memory_mb,
         };
@@ -323,13 +370,6 @@ impl Supervisor {
         {
             self.on_end("it did not answer, and was killed".into())
                 .await;
-        }
-        // Names are looked up.
-        if let Err(why) =
-            block_in_place(|| port::listen(&self.listeners, &launch.addresses, settings))
-        {
-            self.stop_worker().await;
-            return Err(why);
         }
         match &self.last_end {
             _ if self.process.is_some() => Ok(()),
@@ -394,7 +434,6 @@ impl Supervisor {
 
     async fn switch_off(&mut self) {
         self.stop_worker().await;
-        self.listeners.lock().clear();
         (self.sockets, self.last_end) = (None, None);
     }
 }

@@ -61,7 +61,7 @@ impl Versions {
     ) -> Vec<Resolved> {
         let mut before = std::mem::take(&mut self.known);
         let resolve = |target: &McpTarget| {
-            let (login, mut public) = (login(target, config, placement), target.public.clone());
+            let Resolved { mut public, login } = Resolved::new(target, config, placement);
             let usable = login.as_ref().ok().cloned();
             let same = before
                 .remove(&public.id)
@@ -71,10 +71,6 @@ impl Versions {
             self.known
                 .insert(public.id.clone(), (version, public.clone(), usable));
             public.version = version;
-            public.socket = socket_path(socket_name(protocol(target)));
-            if let Err(state) = &login {
-                public.skip_reason.clone_from(&state.skip_reason);
-            }
             Resolved { public, login }
         };
         targets.iter().map(resolve).collect()
@@ -82,7 +78,17 @@ impl Versions {
 }
 
 impl Resolved {
-    /// What `runtime_mcp_target_profiles` shows. `checks` are the worker's, if MCP is on.
+    /// Blocks if the password is in a file.
+    pub(super) fn new(target: &McpTarget, config: &RuntimeConfig, placement: &Placement) -> Self {
+        let (login, mut public) = (login(target, config, placement), target.public.clone());
+        public.socket = socket_path(socket_name(protocol(target)));
+        if let Err(state) = &login {
+            public.skip_reason.clone_from(&state.skip_reason);
+        }
+        Self { public, login }
+    }
+
+    /// What `runtime_mcp_target_profiles` shows. `checks` are the worker's, if it runs.
     pub(super) fn state(&self, checks: Option<&HashMap<String, ai::TargetCheck>>) -> TargetState {
         match (&self.login, checks.map(|all| all.get(&self.public.id))) {
             (Err(state), _) => state.clone(),
@@ -165,8 +171,8 @@ const fn strength(mode: TlsMode) -> u8 {
     }
 }
 
-/// The password that `db_password` is or refers to.
-fn password(stored: &str) -> Result<String, String> {
+/// What `db_password` or `api_key_ref` is or refers to.
+pub(super) fn password(stored: &str) -> Result<String, String> {
     if let Some(name) = stored.strip_prefix("env:") {
         return std::env::var(name).map_err(|_| "the node's environment lacks it".into());
     }

@@ -69,7 +69,10 @@ pub(crate) struct Answer {
 
 impl Lab {
     pub(crate) fn start() -> Self {
-        let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
+        Self::start_on(MariaDb::start(1, &[]), Postgres::start(&[]))
+    }
+
+    pub(crate) fn start_on(mariadb: MariaDb, postgres: Postgres) -> Self {
         let orders = (2..=1000).map(|id| {
             format!(
                 ", ({id}, {}, 1, {id}, 'drop table', '2026-02-03')",

@@ -1,7 +1,7 @@
-//! The MCP server of three nodes, in front of real databases.
+//! The MCP server and retrieval on three nodes, in front of real databases.
 //!
-//! Servers and nodes are started once, and the parts run one after another. A part leaves rules,
-//! variables and nodes as it has found them. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
+//! Each test starts servers and nodes once, and runs its parts one after another. A part leaves
+//! rules, variables and nodes as it has found them. `QUORUMSQL_AI_PARTS=a,b` runs only these parts.
 #![allow(
     clippy::unwrap_used,
     reason = "a step that fails is the test's failure"
@@ -10,6 +10,7 @@
 mod catalog;
 mod lab;
 mod node;
+mod rag;
 mod server;
 mod sql;
 
@@ -38,17 +39,22 @@ const PARTS: &[Part] = &[
 
 #[test]
 fn agents_query_through_three_nodes() {
+    run_parts(PARTS, Lab::start);
+}
+
+fn run_parts(parts: &[Part], start: fn() -> Lab) {
     let wanted = std::env::var("QUORUMSQL_AI_PARTS").ok();
     let is_wanted = |name| {
         wanted
             .as_ref()
             .is_none_or(|list| list.split(',').any(|one| one == name))
     };
-    let mut lab = Lab::start();
-    for (name, check) in PARTS.iter().filter(|(name, _)| is_wanted(*name)) {
+    let mut lab = None;
+    for (name, check) in parts.iter().filter(|(name, _)| is_wanted(*name)) {
+        let lab = lab.get_or_insert_with(start);
         let started = std::time::Instant::now();
         println!("part {name}");
-        check(&mut lab);
+        check(lab);
         println!("part {name} took {:.1?}", started.elapsed());
     }
 }

@@ -17,6 +17,7 @@ mod mcp;
 #[cfg(debug_assertions)]
 mod next_level;
 mod query_rules;
+mod rag;
 mod replication_hostgroups;
 mod schema;
 mod servers;
@@ -157,6 +158,7 @@ static MODULES: &[ModuleDescription] = &[
     module("MCP QUERY RULES", &["mcp_query_rules"]),
     variables_module("MCP VARIABLES", "mcp-"),
     variables_module("GENAI VARIABLES", "genai-"),
+    module("RAG", &["genai_endpoints", "rag_sources", "vector_columns"]),
 ];
 
 /// All tables.
@@ -164,6 +166,7 @@ static TABLES: &[&TableDescription] = &[
     &common::COREDUMP_FILTERS,
     &failover::FAILOVER_DOMAINS,
     &failover::FAILOVER_SERVERS,
+    &rag::GENAI_ENDPOINTS,
     &global_variables::GLOBAL_VARIABLES,
     &mcp::MCP_AUTH_PROFILES,
     &mcp::MCP_QUERY_RULES,
@@ -195,8 +198,10 @@ static TABLES: &[&TableDescription] = &[
     &ssl_params::PGSQL_SERVERS_SSL_PARAMS,
     &users::PGSQL_USERS,
     &common::PROXYSQL_SERVERS,
+    &rag::RAG_SOURCES,
     &common::RESTAPI_ROUTES,
     &common::SCHEDULER,
+    &rag::VECTOR_COLUMNS,
     &workload::WORKLOAD_BREAKERS,
     &workload::WORKLOAD_LIMITS,
     &workload::WORKLOAD_ROUTES,

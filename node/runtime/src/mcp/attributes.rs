@@ -14,6 +14,7 @@ pub(super) struct TargetAttributes {
     pub(super) allow_functions: Vec<String>,
     pub(super) deny_functions: Vec<String>,
     pub(super) allow_analyze: bool,
+    pub(super) allow_cloud: bool,
 }
 
 #[derive(Default, Deserialize)]

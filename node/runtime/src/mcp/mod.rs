@@ -1,6 +1,7 @@
-//! The committed configuration of the MCP server, in the form in which its worker gets it.
+//! The committed configuration of the MCP server and of retrieval, as their worker gets it.
 
 mod attributes;
+mod rag;
 mod rows;
 mod settings;
 #[cfg(test)]
@@ -11,17 +12,21 @@ use quorumsql_proto::ai;
 use quorumsql_raft::command::TableRows;
 use rusqlite::Connection;
 
+pub use self::rag::rag;
 pub use self::rows::rules;
 pub use self::settings::McpSettings;
 pub(crate) use self::settings::check as check_variables;
 use crate::source::{SourceError, existing_tables};
 use crate::variables::VariableMap;
 
-const TABLES: [&str; 4] = [
+const TABLES: [&str; 7] = [
     "mcp_auth_profiles",
     "mcp_target_profiles",
     "mcp_users",
     "mcp_query_rules",
+    "rag_sources",
+    "genai_endpoints",
+    "vector_columns",
 ];
 
 /// All that is committed about MCP. A cluster before feature level 5 has the default.
@@ -39,6 +44,9 @@ pub struct Mcp {
     pub targets_index: u64,
     /// The active rules.
     pub rules: Vec<ai::Rule>,
+    /// The rows of the module RAG, and its variables.
+    pub rag: ai::Rag,
+    accounts: Vec<rows::Account>,
 }
 
 /// A row of `mcp_target_profiles` with its account.
@@ -77,7 +85,57 @@ impl Mcp {
             targets: rows::targets(&tables).map_err(SourceError::Row)?,
             targets_index,
             rules: rules(&tables).map_err(SourceError::Row)?,
+            rag: ai::Rag {
+                settings: Some(settings::of_rag(variables)),
+                ..rag(&tables).map_err(SourceError::Row)?
+            },
+            accounts: rows::accounts(&tables).map_err(SourceError::Row)?,
         })
+    }
+
+    /// `genai-rag_enabled`.
+    #[must_use]
+    pub fn has_rag(&self) -> bool {
+        self.rag.settings.as_ref().is_some_and(|rag| rag.enabled)
+    }
+
+    /// Whether `ai-worker` has to run.
+    #[must_use]
+    pub fn needs_worker(&self) -> bool {
+        self.settings.is_enabled || self.has_rag()
+    }
+
+    /// The login `id` of a sink, which no row of `mcp_target_profiles` describes.
+    #[must_use]
+    pub fn sink(
+        &self,
+        id: String,
+        protocol: ai::Protocol,
+        hostgroup: u32,
+        auth_profile_id: &str,
+    ) -> McpTarget {
+        let mut sink = McpTarget {
+            public: ai::Target {
+                id,
+                protocol: protocol.into(),
+                hostgroup,
+                ..ai::Target::default()
+            },
+            password: String::new(),
+            tls: TlsMode::Disable,
+            avoids_writers: false,
+        };
+        match self.accounts.iter().find(|one| one.id == auth_profile_id) {
+            Some(account) => {
+                sink.public.db_username.clone_from(&account.username);
+                sink.public
+                    .default_schema
+                    .clone_from(&account.default_schema);
+                (sink.password, sink.tls) = (account.password.clone(), account.tls);
+            }
+            None => sink.public.skip_reason = "auth_profile_id not found".into(),
+        }
+        sink
     }
 }
 
@@ -97,10 +155,11 @@ fn tokens(connection: &Connection) -> rusqlite::Result<Vec<ai::Token>> {
     tokens.collect()
 }
 
-/// Checks the rows of a LOAD, but for the patterns of rules: only the worker's code knows those.
-/// Returns the warnings.
+/// Checks the rows of a LOAD, but for the patterns of rules and the JSON of sources: only the
+/// worker's code knows those. Returns the warnings.
 pub(crate) fn validate(tables: &[TableRows]) -> Result<Vec<String>, String> {
     rules(tables)?;
+    rag(tables)?;
     let idle = rows::users(tables)?.into_iter().filter(|user| {
         user.targets.is_empty() && user.scopes.iter().any(|scope| scope.starts_with("query:"))
     });

@@ -31,7 +31,7 @@ const SCOPES: [&str; 14] = [
     "ai",
 ];
 
-fn parse<T>(
+pub(super) fn parse<T>(
     tables: &[TableRows],
     name: &str,
     parse: impl FnMut(Row<'_>) -> Result<Option<T>, String>,
@@ -97,13 +97,23 @@ pub(super) fn users(tables: &[TableRows]) -> Result<Vec<ai::User>, String> {
 }
 
 /// A row of `mcp_auth_profiles`.
-#[derive(Clone)]
-struct Account {
-    id: String,
-    username: String,
-    password: String,
-    default_schema: String,
-    tls: TlsMode,
+#[derive(Clone, PartialEq)]
+pub(super) struct Account {
+    pub(super) id: String,
+    pub(super) username: String,
+    pub(super) password: String,
+    pub(super) default_schema: String,
+    pub(super) tls: TlsMode,
+}
+
+impl std::fmt::Debug for Account {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.id.fmt(f)
+    }
+}
+
+pub(super) fn accounts(tables: &[TableRows]) -> Result<Vec<Account>, String> {
+    parse(tables, "mcp_auth_profiles", account)
 }
 
 fn account(row: Row<'_>) -> Result<Option<Account>, String> {
@@ -133,7 +143,7 @@ fn account(row: Row<'_>) -> Result<Option<Account>, String> {
 }
 
 pub(super) fn targets(tables: &[TableRows]) -> Result<Vec<McpTarget>, String> {
-    let accounts = parse(tables, "mcp_auth_profiles", account)?;
+    let accounts = accounts(tables)?;
     parse(tables, "mcp_target_profiles", |row| {
         let profile = row.text("auth_profile_id")?;
         let account = accounts.iter().find(|account| account.id == profile);
@@ -183,6 +193,7 @@ fn target(row: &Row<'_>, account: Option<Account>) -> Result<McpTarget, String> 
         allow_functions: attributes.allow_functions,
         deny_functions: attributes.deny_functions,
         allow_analyze: attributes.allow_analyze,
+        allow_cloud: attributes.allow_cloud,
     };
     Ok(McpTarget {
         public,

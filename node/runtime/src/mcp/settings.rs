@@ -108,6 +108,21 @@ fn of_worker(values: &Values<'_>) -> ai::Settings {
     }
 }
 
+pub(super) fn of_rag(variables: &VariableMap) -> ai::RagSettings {
+    let values = Values(variables);
+    ai::RagSettings {
+        enabled: values.flag("genai-rag_enabled"),
+        k_max: values.number("genai-rag_k_max"),
+        candidates_max: values.number("genai-rag_candidates_max"),
+        query_max_bytes: values.number("genai-rag_query_max_bytes"),
+        response_max_bytes: values.number("genai-rag_response_max_bytes"),
+        timeout_ms: values.number("genai-rag_timeout_ms"),
+        keep_batches: values.number("genai-rag_keep_batches"),
+        flat_max_bytes: values.number("genai-flat_max_bytes"),
+        catalog_endpoint: values.text("genai-catalog_endpoint").into(),
+    }
+}
+
 /// Checks the values that have a form. The error is the variable and what is wrong with it.
 pub(crate) fn check<'a>(
     value: impl Fn(&str) -> Option<&'a str>,

@@ -46,9 +46,13 @@ pub(crate) struct Feeds {
 
 impl Feeds {
     /// Begins to answer peers. They need that even if no worker runs here.
-    pub(crate) fn start(consensus: Consensus, data_dir: &Path) -> Arc<Self> {
+    pub(crate) fn start(
+        consensus: Consensus,
+        link: &Arc<super::Link>,
+        data_dir: &Path,
+    ) -> Arc<Self> {
         let files = Arc::new(Files::new(data_dir.join("feeds")));
-        consensus.batches_by(peers::handler(files.clone()));
+        consensus.batches_by(peers::handler(files.clone(), Arc::downgrade(link)));
         Arc::new(Self {
             log: Log::new(consensus.clone()),
             consensus,

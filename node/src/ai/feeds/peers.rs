@@ -1,27 +1,44 @@
 //! Batch files between members.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use quorumsql_proto::ai::Question;
 use quorumsql_proto::feed::Batch;
 use quorumsql_proto::peer::{BatchAnswer, BatchCall};
 use quorumsql_raft::feeds::BatchHandler;
 use quorumsql_raft::{Consensus, MemberStatus};
+use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use super::files::{Files, PIECE_BYTES, has_hash};
 use super::log::Log;
+use crate::ai::Link;
 
 /// For one piece. The last one of a file includes its flush.
 const PIECE_TIME: Duration = Duration::from_secs(10);
 
 /// Answers the calls of other members.
-pub(super) fn handler(files: Arc<Files>) -> BatchHandler {
+pub(super) fn handler(files: Arc<Files>, link: Weak<Link>) -> BatchHandler {
+    let runtime = tokio::runtime::Handle::current();
     Box::new(move |sender, call| {
-        let files = files.clone();
+        let (files, link, runtime) = (files.clone(), link.upgrade(), runtime.clone());
         Box::pin(async move {
+            if let Some(topic) = call.topic {
+                let link = link.ok_or_else(|| Status::unavailable("it is ending"))?;
+                let body = call.data.unwrap_or_default().into();
+                // Not on the thread of consensus. Dropping the set ends the question.
+                let mut task = JoinSet::new();
+                task.spawn_on(
+                    async move { link.ask_own(Question { topic, body }).await },
+                    &runtime,
+                );
+                let answer = task.join_next().await.and_then(Result::ok);
+                let data = answer.ok_or_else(|| Status::unavailable("it is ending"))??;
+                return Ok(BatchAnswer { data: data.into() });
+            }
             let answer = files.run(move |files| match &call.data {
                 Some(data) => files
                     .store_piece(sender, &call, data)
@@ -85,6 +102,7 @@ async fn send(
             size: content.len() as u64,
             offset: offset as u64,
             data: Some(piece.to_vec().into()),
+            topic: None,
         };
         consensus
             .call_batch(member, call, PIECE_TIME)
@@ -147,6 +165,7 @@ async fn receive(
             size: batch.size,
             offset,
             data: None,
+            topic: None,
         };
         content.extend_from_slice(&consensus.call_batch(member, call, PIECE_TIME).await?.data);
     }

@@ -1,0 +1,149 @@
+//! Rows of `rag_sources` and `vector_columns`.
+
+use std::time::Duration;
+
+use quorumsql_proto::ai;
+
+use super::columns::{Chunking, DocMap, Embedding, Sink, Watermark};
+use super::{identifier, plain_name, table_name};
+
+/// A table whose rows are indexed.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Source {
+    /// `source_id`.
+    pub id: i64,
+    /// Letters, digits and `_.-`.
+    pub name: String,
+    /// `enabled`.
+    pub is_enabled: bool,
+    /// The MCP target through which it is read. Whoever may use that may search the source.
+    pub target_id: String,
+    /// From `table_name`, if that is `schema.table`.
+    pub schema: Option<String>,
+    /// The table or view, unquoted.
+    pub table: String,
+    /// Its unique key, unquoted.
+    pub pk_column: String,
+    /// The admin's condition on rows, as it was written. The reader checks its statement.
+    pub where_sql: Option<String>,
+    /// How a row becomes a document.
+    pub doc_map: DocMap,
+    /// How a document becomes chunks.
+    pub chunking: Chunking,
+    /// Where vectors come from; `None` = words only.
+    pub embedding: Option<Embedding>,
+    /// How changes are found.
+    pub watermark: Watermark,
+    /// The table to which chunks and vectors are written, too.
+    pub sink: Option<Sink>,
+    /// What `rag.fetch_from_source` may return.
+    pub fetch_columns: Vec<String>,
+    /// Between two passes; `None` = only by hand.
+    pub refresh: Option<Duration>,
+}
+
+impl Source {
+    /// Parses a row. `endpoints` are all rows of `genai_endpoints`.
+    ///
+    /// # Errors
+    /// The row, the column and the reason.
+    pub fn parse(row: &ai::RagSource, endpoints: &[ai::Endpoint]) -> Result<Self, String> {
+        let at = |column: &'static str| {
+            move |why: String| format!("rag_sources ({}): {column} {why}", row.id)
+        };
+        let name = plain_name(&row.name).map_err(at("name"))?;
+        let (schema, table) = table_name(&row.table_name).map_err(at("table_name"))?;
+        let pk_column = identifier(&row.pk_column).map_err(at("pk_column"))?;
+        if pk_column.contains(',') {
+            return Err(at("pk_column")("must be one column".into()));
+        }
+        if row.target_id.is_empty() {
+            return Err(at("target_id")(
+                "must name a row of mcp_target_profiles".into(),
+            ));
+        }
+        let fetched = row.fetch_columns.split(',').map(str::trim);
+        let fetched = fetched.filter(|name| !name.is_empty()).map(identifier);
+        Ok(Self {
+            id: row.id,
+            is_enabled: row.enabled,
+            target_id: row.target_id.clone(),
+            where_sql: Some(row.where_sql.trim().to_owned()).filter(|sql| !sql.is_empty()),
+            doc_map: DocMap::parse(&row.doc_map_json, &name, &pk_column)
+                .map_err(at("doc_map_json"))?,
+            chunking: Chunking::parse(&row.chunking_json).map_err(at("chunking_json"))?,
+            embedding: Embedding::parse(&row.embedding_json, endpoints)
+                .map_err(at("embedding_json"))?,
+            watermark: Watermark::parse(&row.watermark_json).map_err(at("watermark_json"))?,
+            sink: Sink::parse(&row.sink_json).map_err(at("sink_json"))?,
+            fetch_columns: fetched
+                .collect::<Result<_, _>>()
+                .map_err(at("fetch_columns"))?,
+            refresh: (row.refresh_sec > 0).then(|| Duration::from_secs(row.refresh_sec.into())),
+            name,
+            schema,
+            table,
+            pk_column,
+        })
+    }
+}
+
+/// A column, which need not exist, whose `DISTANCE()` a source's vectors answer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct VectorColumn {
+    /// `schemaname`.
+    pub schema: String,
+    /// `tablename`.
+    pub table: String,
+    /// The key that the source's documents have.
+    pub pk_column: String,
+    /// `vector_column`.
+    pub column: String,
+    /// A source that has vectors.
+    pub source_id: i64,
+    /// That of the source.
+    pub dim: usize,
+    /// For a call that names none: `COSINE`, `DOT`, `EUCLIDEAN`, `EUCLIDEAN_SQUARED`, `MANHATTAN`.
+    pub metric: String,
+}
+
+impl VectorColumn {
+    /// Parses a row.
+    ///
+    /// # Errors
+    /// The row, the column and the reason.
+    pub fn parse(row: &ai::VectorColumn, sources: &[Source]) -> Result<Self, String> {
+        let name = format!("{}.{}.{}", row.schemaname, row.tablename, row.vector_column);
+        let at = |column: &'static str| {
+            let name = &name;
+            move |why: String| format!("vector_columns ({name}): {column} {why}")
+        };
+        let source = sources.iter().find(|source| source.id == row.source_id);
+        let source = source.ok_or_else(|| at("source_id")("is not in rag_sources".into()))?;
+        let Some(Embedding { dim, .. }) = source.embedding else {
+            return Err(at("source_id")(format!(
+                "names {}, which has no vectors",
+                source.name
+            )));
+        };
+        if row.dim as usize != dim {
+            return Err(at("dim")(format!(
+                "is {}, but the source has {dim}",
+                row.dim
+            )));
+        }
+        if !row.pk_column.eq_ignore_ascii_case(&source.pk_column) {
+            let why = format!("must be {}, as in the source", source.pk_column);
+            return Err(at("pk_column")(why));
+        }
+        Ok(Self {
+            schema: identifier(&row.schemaname).map_err(at("schemaname"))?,
+            table: identifier(&row.tablename).map_err(at("tablename"))?,
+            pk_column: row.pk_column.clone(),
+            column: identifier(&row.vector_column).map_err(at("vector_column"))?,
+            source_id: row.source_id,
+            dim,
+            metric: row.metric.to_ascii_uppercase(),
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! Rows of the module RAG. Their JSON stays text here: only the worker's code knows it.
+
+use quorumsql_proto::ai;
+use quorumsql_raft::command::TableRows;
+
+use super::rows::parse;
+
+/// The rows of those tables of the module that are among `tables`.
+///
+/// # Errors
+/// The first value that has the wrong type.
+pub fn rag(tables: &[TableRows]) -> Result<ai::Rag, String> {
+    Ok(ai::Rag {
+        sources: sources(tables)?,
+        endpoints: endpoints(tables)?,
+        vector_columns: vector_columns(tables)?,
+        ..ai::Rag::default()
+    })
+}
+
+fn sources(tables: &[TableRows]) -> Result<Vec<ai::RagSource>, String> {
+    parse(tables, "rag_sources", |row| {
+        Ok(Some(ai::RagSource {
+            id: row.number::<u32>("source_id")?.into(),
+            name: row.text("name")?,
+            enabled: row.flag("enabled")?,
+            target_id: row.text("target_id")?,
+            table_name: row.text("table_name")?,
+            pk_column: row.text("pk_column")?,
+            where_sql: row.text("where_sql")?,
+            doc_map_json: row.text("doc_map_json")?,
+            chunking_json: row.text("chunking_json")?,
+            embedding_json: row.text("embedding_json")?,
+            watermark_json: row.text("watermark_json")?,
+            sink_json: row.text("sink_json")?,
+            fetch_columns: row.text("fetch_columns")?,
+            refresh_sec: row.number("refresh_sec")?,
+        }))
+    })
+}
+
+fn endpoints(tables: &[TableRows]) -> Result<Vec<ai::Endpoint>, String> {
+    parse(tables, "genai_endpoints", |row| {
+        Ok(Some(ai::Endpoint {
+            id: row.text("endpoint_id")?,
+            base_url: row.text("base_url")?,
+            model: row.text("model")?,
+            api_key_ref: row.text("api_key_ref")?,
+            timeout_ms: row.number("timeout_ms")?,
+            max_inflight: row.number("max_inflight")?,
+            max_rps: row.number("max_rps")?,
+            is_cloud: row.flag("is_cloud")?,
+            tls_ca: row.text("tls_ca")?,
+            active: row.flag("active")?,
+            ..ai::Endpoint::default()
+        }))
+    })
+}
+
+fn vector_columns(tables: &[TableRows]) -> Result<Vec<ai::VectorColumn>, String> {
+    parse(tables, "vector_columns", |row| {
+        Ok(Some(ai::VectorColumn {
+            schemaname: row.text("schemaname")?,
+            tablename: row.text("tablename")?,
+            pk_column: row.text("pk_column")?,
+            vector_column: row.text("vector_column")?,
+            source_id: row.number("source_id")?,
+            dim: row.number("dim")?,
+            metric: row.text("metric")?,
+        }))
+    })
+}

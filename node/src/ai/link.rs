@@ -1,0 +1,101 @@
+//! Brings questions to workers: to this node's by its socket, to another's through that member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorumsql_ai::rag::peers::{LEADER, MAX_BYTES};
+use quorumsql_proto::ai::{Question, worker_client::WorkerClient};
+use quorumsql_proto::peer::BatchCall;
+use quorumsql_raft::command::ReadLevel;
+use quorumsql_raft::{Consensus, feeds};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+/// How long the list of members waits for the leader's confirmation.
+const CONFIRM_TIME: Duration = Duration::from_secs(2);
+
+/// This node's way to all workers.
+pub(crate) struct Link {
+    consensus: Consensus,
+    /// The connection to this node's worker, or why there is none.
+    own: Mutex<Result<Channel, String>>,
+}
+
+impl Link {
+    pub(crate) fn new(consensus: Consensus) -> Arc<Self> {
+        let own = Mutex::new(Err("ai-worker has not started yet".into()));
+        Arc::new(Self { consensus, own })
+    }
+
+    pub(super) fn set_own(&self, own: Result<Channel, String>) {
+        *self.own.lock() = own;
+    }
+
+    /// Asks this node's worker. The caller limits the time.
+    pub(crate) async fn ask_own(&self, question: Question) -> Result<Vec<u8>, Status> {
+        let channel = self.own.lock().clone().map_err(Status::unavailable)?;
+        let mut worker = WorkerClient::new(channel).max_decoding_message_size(MAX_BYTES);
+        match worker.ask(question).await {
+            Ok(answer) => Ok(answer.into_inner().body),
+            // An error that the worker has sent has no cause.
+            Err(status) if std::error::Error::source(&status).is_some() => {
+                Err(Status::unavailable("ai-worker does not answer"))
+            }
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Asks the worker of the member `node_id`, or of the [`LEADER`].
+    pub(crate) async fn ask(
+        &self,
+        node_id: u64,
+        question: Question,
+        limit: Duration,
+    ) -> Result<Vec<u8>, Status> {
+        let status = self.consensus.status();
+        let node_id = match node_id {
+            LEADER => status.leader_id,
+            other => Some(other),
+        };
+        let node_id = node_id.ok_or_else(|| Status::unavailable("there is no leader"))?;
+        if node_id == status.node_id || status.feature_level < feeds::LEVEL {
+            let late = |_| Status::deadline_exceeded("ai-worker has not answered in time");
+            let answer = tokio::time::timeout(limit, self.ask_own(question)).await;
+            return answer.map_err(late)?;
+        }
+        let member = status.members.iter().find(|one| one.node_id == node_id);
+        let member = member.ok_or_else(|| Status::unavailable("it is no member"))?;
+        let call = BatchCall {
+            topic: Some(question.topic),
+            data: Some(question.body.into()),
+            ..BatchCall::default()
+        };
+        match self.consensus.call_batch(member, call, limit).await {
+            Ok(answer) => Ok(answer.data.into()),
+            // The connection has broken.
+            Err(status) if [Code::Unknown, Code::Cancelled].contains(&status.code()) => Err(
+                Status::unavailable(format!("{}: {}", member.name, status.message())),
+            ),
+            Err(status) => Err(status),
+        }
+    }
+
+    /// The ids of the other members: the leader, then those that were heard last.
+    pub(super) async fn others(&self, confirmed: bool) -> Result<Vec<u64>, Status> {
+        if confirmed {
+            let mark = self
+                .consensus
+                .barrier(ReadLevel::Linearizable, CONFIRM_TIME);
+            mark.await.map_err(|why| Status::unavailable(why.message))?;
+        }
+        let status = self.consensus.status();
+        let mut members = status.members;
+        members.retain(|member| member.node_id != status.node_id);
+        members.sort_by_key(|member| {
+            let is_follower = Some(member.node_id) != status.leader_id;
+            (is_follower, member.role == "unreachable", member.contact_ms)
+        });
+        Ok(members.iter().map(|member| member.node_id).collect())
+    }
+}

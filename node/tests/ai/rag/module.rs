@@ -1,0 +1,42 @@
+//! The module RAG is a module like the others, and its LOAD names what it refuses.
+
+use serde_json::json;
+
+use super::lab::insert;
+use crate::lab::Lab;
+
+pub(super) fn check(lab: &mut Lab) {
+    let source = json!({
+        "source_id": 1, "name": "later", "target_id": "none", "table_name": "t", "pk_column": "id",
+        "doc_map_json": {"body": {"concat": [{"column": "body"}]}},
+    });
+    lab.admin(2, &insert("rag_sources", &source));
+    let refusal = lab.try_admin(2, "LOAD RAG TO RUNTIME").unwrap_err();
+    let expected = "rag_sources (1): doc_map_json is not valid: unknown field `column`";
+    assert!(refusal.contains(expected), "{refusal}");
+
+    let mend =
+        r#"UPDATE rag_sources SET doc_map_json = replace(doc_map_json, '"column"', '"col"')"#;
+    let warnings = lab.admin(2, &format!("{mend}; LOAD RAG TO RUNTIME; SHOW WARNINGS"));
+    assert!(
+        warnings.concat().concat().contains("has no target none"),
+        "{warnings:?}"
+    );
+    lab.admin(
+        3,
+        "SAVE RAG TO DISK; DELETE FROM rag_sources; LOAD RAG FROM DISK",
+    );
+    let sql = "SELECT name FROM rag_sources UNION ALL SELECT name FROM runtime_rag_sources";
+    lab.await_rows(1, sql, &[&["later"], &["later"]]);
+
+    let endpoint = json!({"endpoint_id": "e", "base_url": "file:/none", "api_key_ref": "hunter2"});
+    let refusal = lab
+        .try_admin(1, &insert("genai_endpoints", &endpoint))
+        .unwrap_err();
+    assert!(
+        refusal.contains("api_key_ref") && !refusal.contains("hunter2"),
+        "{refusal}"
+    );
+    assert!(!lab.demo.logs(1).contains("hunter2"));
+    lab.load_rag("DELETE FROM rag_sources");
+}
