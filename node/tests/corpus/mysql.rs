@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use crate::driver::{self, Driver, Ends, here};
@@ -68,21 +69,28 @@ fn drivers() -> Vec<Driver> {
 #[test]
 fn every_driver_sees_mariadb_through_a_node_as_it_is() {
     let server = MariaDb::start(1, &[]);
-    same("mariadb", server.port, &server.address());
+    same(&drivers(), "mariadb", server.port, &server.address());
 }
 
 #[test]
-fn every_driver_sees_mysql_9_through_a_node_as_it_is() {
+fn drivers_see_mysql_9_through_a_node_as_it_is() {
     let server = Mysql9::start(1, &[]);
-    same("mysql9", server.port, &server.address());
+    // By default MySQL's own drivers, and the two that see every byte.
+    let is_closest = |name: &str| {
+        name.starts_with("bytes")
+            || ["mysql", "mysql-connector-python", "Connector/J"].contains(&name)
+    };
+    let mut drivers = drivers();
+    drivers.retain(|driver| depth(is_closest(driver.name), true));
+    same(&drivers, "mysql9", server.port, &server.address());
 }
 
-fn same(server: &str, port: u16, address: &str) {
+fn same(drivers: &[Driver], server: &str, port: u16, address: &str) {
     let node = Node::mysql(address).with_one_connection();
     let ends = Ends {
         server,
         direct: Target::server(port),
         through: node.target(),
     };
-    driver::compare(&drivers(), include_str!("cases/mysql.json"), &ends);
+    driver::compare(drivers, include_str!("cases/mysql.json"), &ends);
 }

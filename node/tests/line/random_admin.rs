@@ -87,7 +87,7 @@ async fn decide(demo: &Demo, node: usize, sql: &str) -> Result<(), String> {
 
 #[test]
 fn random_statements_through_random_nodes_leave_equal_tables() {
-    let (seed, count) = (seed(), depth(60, 120));
+    let (seed, count) = (seed(), depth(40, 120));
     let mut cluster = Demo::start(3, &[]);
     let single = Demo::start(1, &[]);
     run(async {

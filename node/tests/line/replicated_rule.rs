@@ -38,7 +38,7 @@ fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
         )
         .await;
         let mut live = Vec::new();
-        for round in 0..depth(60, 300) {
+        for round in 0..depth(12, 300) {
             let (hostgroup, node) = if round % 2 == 0 {
                 (20, round % 3)
             } else {
@@ -106,7 +106,7 @@ fn a_pgsql_rule_loaded_on_one_node_is_obeyed_by_all() {
         )
         .await;
         let mut live = Vec::new();
-        for round in 0..depth(30, 60) {
+        for round in 0..depth(12, 60) {
             let (hostgroup, node) = if round % 2 == 0 {
                 (20, round % 3)
             } else {

@@ -13,7 +13,8 @@ pub(crate) const HOME: u32 = 10;
 pub(crate) const OTHER: u32 = 30;
 
 /// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 3] = [
+const PATIENT: [(&str, &str); 4] = [
+    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
     ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
     ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
     ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),

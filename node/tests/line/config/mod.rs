@@ -22,6 +22,7 @@ fn configuration_is_applied_imported_and_exported() {
     run(async {
         let server = Postgres::start(&[]);
         let no_elections = [
+            ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
             ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
             ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
         ];

@@ -18,6 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Three nodes on which a busy machine causes neither an election nor a timeout: these tools do not repeat a statement.
 fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
     let timings = [
+        ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
         ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
         ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
         ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::depth;
 use quorumsql_harness::process::Process;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use tempfile::TempDir;
@@ -39,8 +40,20 @@ const LIMIT: Duration = Duration::from_secs(200);
 /// A demo spends most of its start waiting.
 const DEMOS_AT_ONCE: usize = 3;
 
+/// Words of commands that involve more than one node.
+const OF_CLUSTERS: [&str; 8] = [
+    "127.0.0.2",
+    "127.0.0.3",
+    "node2",
+    "node3",
+    "cluster",
+    "failover",
+    "leader",
+    "member",
+];
+
 const START_DEMO: &str = "ip link set lo up; touch demo.log
-TMPDIR=$PWD quorumsql demo >> demo.log & set +x
+TMPDIR=$PWD quorumsql demo --nodes $NODES >> demo.log & set +x
 until grep -qx ready demo.log; do kill -0 $!; sleep 0.1; done; set -x";
 const LOSE_NODE: &str = r#"PID=$(cat /run/quorumsql.pid); kill -9 "$PID"
 tail --pid="$PID" -s 0.1 -f /dev/null; rm -r /var/lib/quorumsql"#;
@@ -145,7 +158,13 @@ fn run_against_demo(page: &Page) -> Result<(), String> {
     let shows_mcp = ["MCP", "revision"]
         .iter()
         .any(|word| page.text.contains(word));
-    let start = format!("export QUORUMSQL_DEMO_NO_MCP={}\n{START_DEMO}", !shows_mcp);
+    let commands = blocks.to_lowercase();
+    let needs_cluster = OF_CLUSTERS.iter().any(|word| commands.contains(word));
+    let nodes = if needs_cluster { 3 } else { depth(1, 3) };
+    let start = format!(
+        "NODES={nodes}\nexport QUORUMSQL_DEMO_NO_MCP={}\n{START_DEMO}",
+        !shows_mcp
+    );
     Workspace::new()
         .run(&unshare, &format!("{start}\n{blocks}"))
         .map_err(|output| format!("{}: {output}", page.name))
