@@ -13,7 +13,7 @@ mod relationship;
 mod replica;
 mod store;
 mod tools;
-mod words;
+pub(crate) mod words;
 
 use std::collections::HashMap;
 use std::path::Path;

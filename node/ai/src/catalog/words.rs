@@ -9,14 +9,14 @@ const MAX_TERMS: usize = 48;
 
 /// English words that every question has. Terms are joined by OR, so one of these would make any
 /// question match any other.
-const STOP_WORDS: &[&str] = &[
+pub(crate) const STOP_WORDS: &[&str] = &[
     "a", "an", "and", "are", "as", "at", "be", "by", "can", "did", "do", "does", "for", "from",
     "has", "have", "how", "i", "in", "is", "it", "me", "of", "on", "or", "our", "s", "that", "the",
     "their", "there", "this", "to", "was", "we", "were", "what", "which", "who", "with",
 ];
 
 /// The words and identifiers of a text.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
     let separates =
         |c: char| c.is_whitespace() || c.is_control() || (c.is_ascii_punctuation() && c != '_');
     text.split(separates).filter(|word| !word.is_empty())

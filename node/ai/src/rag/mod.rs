@@ -8,6 +8,8 @@ pub mod binlog;
 pub mod config;
 pub mod copy;
 pub mod peers;
+pub mod replica;
+pub mod search;
 pub mod store;
 
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use self::config::RagConfig;
+use self::replica::Replica;
 use crate::mcp::Config;
 use crate::worker::Worker;
 
@@ -23,17 +26,20 @@ use crate::worker::Worker;
 pub struct Rag {
     /// The configuration in force. Receivers wake only when it has changed.
     pub config: watch::Receiver<Arc<RagConfig>>,
+    /// This node's stores.
+    pub replica: Arc<Replica>,
     configs: watch::Sender<Arc<RagConfig>>,
     copies: copy::Copies,
 }
 
 impl Rag {
     /// Makes the parts. `node` has the rest of the configuration, such as the data directory.
-    pub(crate) fn new(_channel: &Channel, node: &watch::Receiver<Arc<Config>>) -> Self {
+    pub(crate) fn new(channel: &Channel, node: &watch::Receiver<Arc<Config>>) -> Self {
         let first = node.borrow().clone();
         let (configs, config) = watch::channel(Arc::new(parse(&first)));
         Self {
             copies: copy::Copies::new(&first.data_dir),
+            replica: Replica::start(channel.clone(), &first.data_dir, config.clone()),
             config,
             configs,
         }

@@ -15,7 +15,7 @@ const EMBEDDED: &str = "FROM chunks CROSS JOIN vectors
     ON model = ?1 AND vectors.text_hash = chunks.text_hash AND length(vector) > 0";
 
 /// A distance between vectors. Less is nearer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Metric {
     /// One less the cosine of the angle. A vector of length zero has none.
     Cosine,
@@ -149,6 +149,13 @@ impl<'a> Probe<'a> {
             Metric::Manhattan => sum(query, values, |q, v| (q - float(v)).abs()).into(),
         }
     }
+}
+
+/// The cosine distance of two vectors, if they have one.
+pub fn cosine_distance(first: &[f32], second: Vec<f32>) -> Option<f64> {
+    let is_comparable = first.len() == second.len();
+    let distance = Probe::new(first, Metric::Cosine).distance(&Point::exact(second));
+    distance.filter(|_| is_comparable)
 }
 
 fn exceeds(rows: u64, model: &Model, flat_max_bytes: u64) -> bool {

@@ -15,12 +15,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use prost::Message as _;
 use rusqlite::{Connection, OpenFlags, Row};
 
 use self::matrix::Matrix;
-pub use self::matrix::Metric;
+pub use self::matrix::{Metric, cosine_distance};
 pub use self::rank::{ChunkSet, Neighbor, Ranked};
 pub use self::read::{Counts, Passage, Unembedded};
 use super::batch::{DEFAULT_TOKENIZER, Layout};
@@ -91,6 +91,7 @@ pub struct Store {
     writer: Mutex<Connection>,
     /// Locked for writing while a batch commits, so that readers see file and memory agree.
     memory: RwLock<Memory>,
+    damage: OnceLock<String>,
 }
 
 /// The part of a store that is kept in memory.
@@ -104,9 +105,44 @@ struct Memory {
 
 /// A view of a store that no batch changes.
 pub struct Snapshot<'a> {
-    connection: &'a Connection,
-    memory: &'a Memory,
+    connection: Connection,
+    memory: RwLockReadGuard<'a, Memory>,
     abandoned: &'a AtomicBool,
+}
+
+/// Views of several stores.
+pub struct Snapshots<'a>(Vec<(&'a Store, Snapshot<'a>)>);
+
+impl Snapshots<'_> {
+    /// Runs `work` on the store at a position of the list that [`read_all`] was given.
+    pub fn on<T>(
+        &self,
+        position: usize,
+        work: impl FnOnce(&Snapshot<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let (store, snapshot) = &self.0[position];
+        store.note(work(snapshot))
+    }
+}
+
+/// Runs `work` on the present state of `stores`, which all callers list in the same order. It
+/// fails soon after `abandoned` is set.
+pub fn read_all<T>(
+    stores: &[&Store],
+    abandoned: &Arc<AtomicBool>,
+    work: impl FnOnce(&Snapshots<'_>) -> Result<T, Error>,
+) -> Result<T, Error> {
+    let mut snapshots = Snapshots(Vec::new());
+    for store in stores {
+        let snapshot = store.note(store.snapshot(abandoned))?;
+        snapshots.0.push((store, snapshot));
+    }
+    let result = work(&snapshots)?;
+    for (store, Snapshot { connection, .. }) in snapshots.0 {
+        connection.execute_batch("ROLLBACK")?;
+        store.readers.lock().push(connection);
+    }
+    Ok(result)
 }
 
 impl Store {
@@ -137,34 +173,35 @@ impl Store {
                 matrix,
                 counts: OnceLock::new(),
             }),
+            damage: OnceLock::new(),
         })
     }
 
-    /// Runs `work` on the present state. It fails soon after `abandoned` is set.
-    pub fn read<T>(
-        &self,
-        abandoned: &Arc<AtomicBool>,
-        work: impl FnOnce(&Snapshot<'_>) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    /// What a reader has found to be wrong with the file.
+    pub fn damage(&self) -> Option<String> {
+        self.damage.get().cloned()
+    }
+
+    fn note<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
+        if let Err(error @ Error::Damaged(_)) = &outcome {
+            self.damage.get_or_init(|| error.to_string());
+        }
+        outcome
+    }
+
+    fn snapshot<'a>(&'a self, abandoned: &'a Arc<AtomicBool>) -> Result<Snapshot<'a>, Error> {
         let idle = self.readers.lock().pop();
         let mut connection = idle.map_or_else(|| self.open_reader(), Ok)?;
         let flag = abandoned.clone();
         let is_abandoned = move || flag.load(Ordering::Relaxed);
         connection.progress_handler(STEPS_BETWEEN_CHECKS, Some(is_abandoned))?;
-        let result = {
-            let memory = self.memory.read();
-            let transaction = connection.transaction()?;
-            work(&Snapshot {
-                connection: &transaction,
-                memory: &memory,
-                abandoned,
-            })?
-        };
-        // An interrupted rollback would leave the connection with an old view.
-        if connection.is_autocommit() {
-            self.readers.lock().push(connection);
-        }
-        Ok(result)
+        let memory = self.memory.read();
+        connection.execute_batch("BEGIN")?;
+        Ok(Snapshot {
+            connection,
+            memory,
+            abandoned,
+        })
     }
 
     /// The last batch that was applied.
@@ -262,7 +299,7 @@ fn blob<'a>(row: &'a Row<'_>, column: usize) -> Result<&'a [u8], Error> {
 }
 
 /// The values of a vector of little-endian floats.
-pub(super) fn floats(bytes: &[u8]) -> Vec<f32> {
+pub(crate) fn floats(bytes: &[u8]) -> Vec<f32> {
     let (values, _) = bytes.as_chunks();
     values.iter().copied().map(f32::from_le_bytes).collect()
 }

@@ -70,7 +70,7 @@ impl Snapshot<'_> {
     ) -> Result<Vec<Ranked>, Error> {
         let sql = "SELECT rowid, bm25(words, 2.0, 1.0) FROM words WHERE words MATCH ?1";
         let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
-        let mut candidates: Vec<Candidate> = all(self.connection, sql, [query], read)?;
+        let mut candidates: Vec<Candidate> = all(&self.connection, sql, [query], read)?;
         candidates.retain(|(id, _)| among.is_none_or(|set| set.contains(id)));
         self.rank(candidates, k)
     }
@@ -80,7 +80,7 @@ impl Snapshot<'_> {
         let sql = "SELECT snippet(words, 1, '[', ']', '…', ?3) FROM words
                    WHERE words MATCH ?1 AND rowid = ?2";
         let read = |row: &rusqlite::Row<'_>| Ok(row.get(0)?);
-        Ok(all(self.connection, sql, (query, chunk, tokens), read)?.pop())
+        Ok(all(&self.connection, sql, (query, chunk, tokens), read)?.pop())
     }
 
     /// Whether scans use the 8-bit copy.
@@ -140,7 +140,7 @@ impl Snapshot<'_> {
         let mut neighbors = Vec::new();
         for (id, distance) in nearest.best(k) {
             let sql = "SELECT key FROM documents WHERE id = ?1";
-            let keys = all(self.connection, sql, [id], |row| Ok(row.get(0)?))?;
+            let keys = all(&self.connection, sql, [id], |row| Ok(row.get(0)?))?;
             neighbors.extend(keys.into_iter().map(|key| Neighbor { key, distance }));
         }
         neighbors.sort_by(|a, b| a.distance.total_cmp(&b.distance).then(a.key.cmp(&b.key)));
@@ -162,7 +162,7 @@ impl Snapshot<'_> {
         for key in keys {
             let sql = "SELECT id FROM documents WHERE key = ?1";
             let id = |row: &rusqlite::Row<'_>| Ok(row.get::<_, i64>(0)?);
-            ids.extend(all(self.connection, sql, [key], id)?);
+            ids.extend(all(&self.connection, sql, [key], id)?);
         }
         Ok(ids)
     }
@@ -200,7 +200,7 @@ impl Snapshot<'_> {
     ) -> Result<(), Error> {
         for block in chunks.chunks(SCAN_BLOCK) {
             self.check_caller()?;
-            for row in matrix::read_rows(self.connection, model, block.iter().copied(), false)? {
+            for row in matrix::read_rows(&self.connection, model, block.iter().copied(), false)? {
                 if let Some(distance) = probe.distance(&row.point) {
                     found(&row, distance);
                 }
@@ -215,7 +215,7 @@ impl Snapshot<'_> {
                    FROM chunks JOIN documents ON documents.id = document WHERE chunks.id = ?1";
         let mut ranking = Vec::new();
         for (id, cost) in candidates {
-            ranking.extend(all(self.connection, sql, [id], |row| {
+            ranking.extend(all(&self.connection, sql, [id], |row| {
                 Ok(Ranked {
                     id,
                     chunk_id: row.get(0)?,

@@ -70,7 +70,7 @@ impl Snapshot<'_> {
         for key in keys {
             let sql = "SELECT row_hash FROM documents WHERE key = ?1";
             let read = |row: &Row<'_>| Ok((key.clone(), row.get(0)?));
-            hashes.extend(all(self.connection, sql, [key], read)?);
+            hashes.extend(all(&self.connection, sql, [key], read)?);
         }
         Ok(hashes)
     }
@@ -82,7 +82,7 @@ impl Snapshot<'_> {
             format!("SELECT key, row_hash FROM documents WHERE key {start} ?1 ORDER BY 1 LIMIT ?2");
         let read = |row: &Row<'_>| Ok((row.get(0)?, row.get(1)?));
         let page = (after.unwrap_or_default(), limit(rows));
-        all(self.connection, &sql, page, read)
+        all(&self.connection, &sql, page, read)
     }
 
     /// A page of the keys of the documents that batches after `number` have written.
@@ -98,7 +98,7 @@ impl Snapshot<'_> {
             page_start(after)
         );
         let page = (after.unwrap_or_default(), limit(rows), number.cast_signed());
-        all(self.connection, &sql, page, |row| Ok(row.get(0)?))
+        all(&self.connection, &sql, page, |row| Ok(row.get(0)?))
     }
 
     /// The document of a row, as its batch had it.
@@ -106,7 +106,7 @@ impl Snapshot<'_> {
         let sql = "SELECT id, row_hash, doc_id, title, metadata,
                        coalesce(body, (SELECT body FROM chunks WHERE document = documents.id))
                    FROM documents WHERE key = ?1 AND skipped IS NULL";
-        let mut found = all(self.connection, sql, [key], |row| {
+        let mut found = all(&self.connection, sql, [key], |row| {
             Ok(Document {
                 key: key.into(),
                 row_hash: row.get(1)?,
@@ -123,7 +123,7 @@ impl Snapshot<'_> {
     fn chunks_of(&self, document: i64) -> Result<Vec<Chunk>, Error> {
         let sql = "SELECT start, start + octet_length(body), text_hash FROM chunks
                    WHERE document = ?1 ORDER BY position";
-        all(self.connection, sql, [document], |row| {
+        all(&self.connection, sql, [document], |row| {
             Ok(Chunk {
                 start: row.get(0)?,
                 end: row.get(1)?,
@@ -135,7 +135,7 @@ impl Snapshot<'_> {
     /// The key of the row with this `doc_id`; the least, if a format gives several rows one id.
     pub fn key_of(&self, doc_id: &str) -> Result<Option<String>, Error> {
         let sql = "SELECT key FROM documents WHERE doc_id = ?1 ORDER BY key LIMIT 1";
-        Ok(all(self.connection, sql, [doc_id], |row| Ok(row.get(0)?))?.pop())
+        Ok(all(&self.connection, sql, [doc_id], |row| Ok(row.get(0)?))?.pop())
     }
 
     /// The id in this snapshot of the chunk that callers know as `chunk_id`.
@@ -146,14 +146,14 @@ impl Snapshot<'_> {
         let sql = "SELECT chunks.id FROM documents JOIN chunks ON documents.id = document
                    WHERE doc_id = ?1 AND CAST(position AS TEXT) = ?2 ORDER BY key LIMIT 1";
         let read = |row: &Row<'_>| Ok(row.get(0)?);
-        Ok(all(self.connection, sql, [doc_id, position], read)?.pop())
+        Ok(all(&self.connection, sql, [doc_id, position], read)?.pop())
     }
 
     /// The chunk with an id of this snapshot.
     pub fn passage(&self, chunk: i64) -> Result<Passage, Error> {
         let sql = "SELECT doc_id, title, metadata, chunks.body
                    FROM chunks JOIN documents ON documents.id = document WHERE chunks.id = ?1";
-        let mut found = all(self.connection, sql, [chunk], |row| {
+        let mut found = all(&self.connection, sql, [chunk], |row| {
             Ok(Passage {
                 doc_id: row.get(0)?,
                 title: row.get(1)?,
@@ -181,11 +181,11 @@ impl Snapshot<'_> {
             Ok(())
         };
         if doc_ids.is_none() {
-            all(self.connection, sql, [], &mut add)?;
+            all(&self.connection, sql, [], &mut add)?;
         }
         let sql = format!("{sql} WHERE doc_id = ?1");
         for doc_id in doc_ids.unwrap_or_default() {
-            all(self.connection, &sql, [doc_id], &mut add)?;
+            all(&self.connection, &sql, [doc_id], &mut add)?;
         }
         Ok(chunks)
     }
@@ -200,7 +200,7 @@ impl Snapshot<'_> {
         for hash in text_hashes {
             let sql = "SELECT vector FROM vectors WHERE model = ?1 AND text_hash = ?2";
             let read = |row: &Row<'_>| Ok((hash.clone(), floats(blob(row, 0)?)));
-            vectors.extend(all(self.connection, sql, params![model_id, hash], read)?);
+            vectors.extend(all(&self.connection, sql, params![model_id, hash], read)?);
         }
         Ok(vectors)
     }
@@ -212,7 +212,7 @@ impl Snapshot<'_> {
                    CROSS JOIN vectors ON model = ?1 AND vectors.text_hash = chunks.text_hash
                    WHERE key = ?2 AND length(vector) > 0 ORDER BY position";
         let read = |row: &Row<'_>| Ok(floats(blob(row, 0)?));
-        all(self.connection, sql, [&model.id, key], read)
+        all(&self.connection, sql, [&model.id, key], read)
     }
 
     /// A page of the distinct texts that a model has neither embedded nor refused, by hash.
@@ -232,7 +232,7 @@ impl Snapshot<'_> {
             page_start(after)
         );
         let page = (model_id, after.unwrap_or_default(), limit(rows));
-        all(self.connection, &sql, page, |row| {
+        all(&self.connection, &sql, page, |row| {
             Ok(Unembedded {
                 text_hash: row.get(0)?,
                 key: row.get(1)?,
@@ -254,7 +254,7 @@ impl Snapshot<'_> {
     fn count_all(&self) -> Result<Counts, Error> {
         let count = |sql: &str, model: Option<&Model>| {
             let parameters = rusqlite::params_from_iter(model.map(|model| &model.id));
-            let counts = all(self.connection, sql, parameters, |row| unsigned(row, 0))?;
+            let counts = all(&self.connection, sql, parameters, |row| unsigned(row, 0))?;
             Ok::<u64, Error>(counts.iter().sum())
         };
         let count_chunks = |model: &Option<Model>| {
@@ -272,7 +272,7 @@ impl Snapshot<'_> {
             embedded,
             refused: count_chunks(&self.layout().active)?.saturating_sub(embedded),
             next_embedded: count_chunks(&self.layout().next)?,
-            skipped: all(self.connection, sql, [], read)?.into_iter().collect(),
+            skipped: all(&self.connection, sql, [], read)?.into_iter().collect(),
             file_bytes: count("PRAGMA page_count", None)? * count("PRAGMA page_size", None)?,
         })
     }

@@ -44,7 +44,17 @@ impl Scratch {
     }
 
     pub(crate) fn read<T>(&self, work: impl FnOnce(&Snapshot<'_>) -> Result<T, Error>) -> T {
-        self.store.read(&Arc::default(), work).unwrap()
+        self.try_read(false, work).unwrap()
+    }
+
+    fn try_read<T>(
+        &self,
+        is_abandoned: bool,
+        work: impl FnOnce(&Snapshot<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        read_all(&[&self.store], &Arc::new(is_abandoned.into()), |all| {
+            all.on(0, work)
+        })
     }
 
     fn reopen(self, flat_max_bytes: u64) -> Self {
@@ -131,7 +141,7 @@ fn answers(scratch: &Scratch) -> String {
             ..store.counts()?
         };
         let sql = "SELECT count(*) FROM vectors";
-        let vectors = all(store.connection, sql, [], |row| unsigned(row, 0))?;
+        let vectors = all(&store.connection, sql, [], |row| unsigned(row, 0))?;
         let mut text = format!("{counts:?} {vectors:?} {} {keys:?}\n", store.is_rounded());
         for (key, _) in &keys {
             text += &format!("{:?}\n", store.document(key)?);
@@ -287,7 +297,7 @@ fn a_row_is_as_near_as_its_nearest_chunk_also_in_an_8_bit_copy() {
         assert_eq!(nearest(Metric::Cosine, Some(&among)), "2=0.200");
     }
     let wrong = |store: &Snapshot<'_>| store.nearest_documents(&[1.0], Metric::Dot, 1, None);
-    let error = scratch.store.read(&Arc::default(), wrong).unwrap_err();
+    let error = scratch.try_read(false, wrong).unwrap_err();
     assert!(matches!(
         error,
         Error::Dimension {
@@ -348,7 +358,7 @@ fn a_failed_batch_and_an_abandoned_search_leave_no_trace() {
     let error = scratch.store.apply(&feed::Batch::default(), &batch);
     assert_eq!(error.unwrap_err().to_string(), "database or disk is full");
     let scan = |store: &Snapshot<'_>| store.nearest_documents(&[1.0, 0.0], Metric::Dot, 1, None);
-    let error = scratch.store.read(&Arc::new(true.into()), scan);
+    let error = scratch.try_read(true, scan);
     assert!(matches!(error, Err(Error::Abandoned)));
     assert_eq!(answers(&scratch), before);
 }

@@ -1,0 +1,339 @@
+//! This node's stores, and the way to the cluster's feeds.
+//!
+//! Every node applies the committed batches of each active source to its own store. Nothing here
+//! has a time limit: callers set theirs, and work on a store ends when its caller stops waiting.
+
+mod files;
+mod follower;
+mod plan;
+mod supervisor;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorumsql_proto::feed::feeds_client::FeedsClient;
+use quorumsql_proto::feed::{self, AppendRequest, ListRequest};
+use tokio::sync::{Semaphore, watch};
+use tonic::Status;
+use tonic::transport::Channel;
+
+use self::files::Folder;
+use self::supervisor::Supervisor;
+use super::batch::{self, Batch};
+use super::config::RagConfig;
+use super::peers;
+use super::store::{self, Snapshot, Snapshots, Store};
+use crate::mcp::{ErrorCode, ToolError};
+
+const FEED_PREFIX: &str = "rag/";
+/// The largest batch, and what a message adds to it.
+const MAX_MESSAGE_BYTES: usize = 33 << 20;
+/// Reads of stores at once.
+const MAX_READERS: usize = 4;
+/// Batches that are in memory at once, to be applied.
+const MAX_APPLYING: usize = 2;
+/// The pause after a failure. It doubles up to the second.
+const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+
+/// The name of a source's feed.
+pub fn feed_name(source_id: i64) -> String {
+    format!("{FEED_PREFIX}{source_id}")
+}
+
+fn source_of(feed: &str) -> Option<i64> {
+    feed.strip_prefix(FEED_PREFIX)?.parse().ok()
+}
+
+/// Why a store or a feed cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// This node's store cannot follow its feed at present.
+    #[error("{0}")]
+    Behind(String),
+    /// The node's answer; `ABORTED` if another batch has become the head.
+    #[error("{}", .0.message())]
+    Node(#[from] Status),
+    /// Of a store.
+    #[error(transparent)]
+    Store(#[from] store::Error),
+    /// Of a batch.
+    #[error(transparent)]
+    Batch(#[from] batch::Error),
+    /// Of the stores' folder.
+    #[error("ai/rag in the data directory: {0}")]
+    Files(#[from] std::io::Error),
+    /// A thread has panicked.
+    #[error(transparent)]
+    Panic(#[from] tokio::task::JoinError),
+}
+
+impl From<Error> for ToolError {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Node(status) => status.into(),
+            Error::Behind(_) | Error::Store(store::Error::Damaged(_)) => {
+                let message = format!("this node's index is behind: {error}");
+                Self::new(ErrorCode::Busy, message)
+            }
+            Error::Store(store::Error::Dimension { .. } | store::Error::NoVectors) => {
+                Self::new(ErrorCode::InvalidArgument, error.to_string())
+            }
+            _ => Self::internal(error),
+        }
+    }
+}
+
+/// The committed batches, as a node knows them.
+#[derive(Default)]
+pub struct Listing {
+    batches: Vec<feed::Batch>,
+    applied_index: u64,
+}
+
+impl Listing {
+    fn of(&self, source_id: i64) -> Vec<feed::Batch> {
+        let name = feed_name(source_id);
+        let batches = self.batches.iter().filter(|batch| batch.feed == name);
+        batches.cloned().collect()
+    }
+
+    /// A source's last batch.
+    pub fn head(&self, source_id: i64) -> Option<&feed::Batch> {
+        let name = feed_name(source_id);
+        self.batches.iter().rfind(|batch| batch.feed == name)
+    }
+}
+
+/// How far a source's store is.
+#[derive(Clone, Default)]
+struct State {
+    /// Present from the moment at which it has first reached a head.
+    store: Option<Arc<Store>>,
+    /// The log index of its last batch.
+    index: u64,
+    /// Why it does not follow its feed.
+    failure: Option<String>,
+    /// Why it must be made again.
+    damage: Option<String>,
+}
+
+impl State {
+    fn is_damaged(&self) -> bool {
+        self.damage.is_some()
+    }
+}
+
+/// The stores of this worker.
+pub struct Replica {
+    channel: Channel,
+    feeds: FeedsClient<Channel>,
+    config: watch::Receiver<Arc<RagConfig>>,
+    folder: Folder,
+    states: watch::Sender<HashMap<i64, State>>,
+    reading: Arc<Semaphore>,
+    applying: Semaphore,
+}
+
+impl Replica {
+    /// Begins to follow the cluster. The stores are kept in the folder `ai/rag` of `data_dir`.
+    pub fn start(
+        channel: Channel,
+        data_dir: &Path,
+        config: watch::Receiver<Arc<RagConfig>>,
+    ) -> Arc<Self> {
+        let replica = Arc::new(Self {
+            feeds: FeedsClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES),
+            channel,
+            config,
+            folder: Folder::new(data_dir),
+            states: watch::Sender::default(),
+            reading: Arc::new(Semaphore::new(MAX_READERS)),
+            applying: Semaphore::new(MAX_APPLYING),
+        });
+        tokio::spawn(Supervisor::run(replica.clone()));
+        replica
+    }
+
+    /// Commits a batch, if the head of the feed is still the one with the index `after`, or 0 for
+    /// none. The store applies it a moment later.
+    pub async fn append(
+        &self,
+        source_id: i64,
+        after: u64,
+        cursor: Vec<u8>,
+        batch: Batch,
+    ) -> Result<feed::Batch, Error> {
+        let content = blocking(move || Ok(batch.to_file()?)).await?;
+        let batches = self.list(feed_name(source_id)).await?.of(source_id);
+        let config = self.config.borrow().clone();
+        let (size, wanted) = (content.len() as u64, config.limits.keep_batches);
+        let keep = plan::keep(&batches, size, wanted, config.sources.len());
+        // If this node's store fell out of the feed too, no member might have one to go on from.
+        let stands_at = self.state(source_id).index;
+        let needed = batches.iter().filter(|it| it.index >= stands_at).count() + 1;
+        let request = AppendRequest {
+            feed: feed_name(source_id),
+            after: Some(after),
+            cursor,
+            content,
+            keep: keep.max(needed as u32),
+        };
+        Ok(self.feeds.clone().append(request).await?.into_inner())
+    }
+
+    /// The batches of all sources that this node knows to be committed.
+    pub async fn listing(&self) -> Result<Listing, Error> {
+        self.list(FEED_PREFIX.into()).await
+    }
+
+    /// Waits until the store has applied the head that this node knows, and returns that.
+    pub async fn catch_up(&self, source_id: i64) -> Result<Option<feed::Batch>, Error> {
+        let listing = self.list(feed_name(source_id)).await?;
+        let head = listing.head(source_id).cloned();
+        // Without a head, the store must be empty or belong to a feed that has begun since.
+        let is_reached = |index| match &head {
+            Some(head) => index >= head.index,
+            None => index == 0 || index > listing.applied_index,
+        };
+        self.store(source_id, is_reached).await?;
+        Ok(head)
+    }
+
+    /// Waits until the store has applied `head`, or is empty if the feed has none.
+    pub async fn wait_for(&self, source_id: i64, head: Option<&feed::Batch>) -> Result<(), Error> {
+        match head {
+            Some(head) => self.wait_for_index(source_id, head.index).await,
+            None => self.catch_up(source_id).await.map(drop),
+        }
+    }
+
+    /// Waits until the store has applied the batch with this index of the log, or a later one.
+    pub async fn wait_for_index(&self, source_id: i64, index: u64) -> Result<(), Error> {
+        let store = self.store(source_id, |applied| applied >= index);
+        store.await.map(drop)
+    }
+
+    /// Why the store does not follow its feed at present.
+    pub fn failure(&self, source_id: i64) -> Option<String> {
+        let state = self.state(source_id);
+        state.damage.or(state.failure)
+    }
+
+    /// Runs `work` on a source's store as it is, on a thread that may block.
+    pub async fn read<T: Send + 'static>(
+        &self,
+        source_id: i64,
+        work: impl FnOnce(&Snapshot<'_>) -> Result<T, store::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        self.read_all(&[source_id], |stores| stores.on(0, work))
+            .await
+    }
+
+    /// Runs `work` on the stores of several sources, whose ids ascend.
+    pub async fn read_all<T: Send + 'static>(
+        &self,
+        source_ids: &[i64],
+        work: impl FnOnce(&Snapshots<'_>) -> Result<T, store::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let mut stores = Vec::new();
+        for id in source_ids {
+            stores.push(self.store(*id, |_| true).await?);
+        }
+        let turn = self.reading.clone().acquire_owned().await;
+        let caller = Caller::default();
+        let abandoned = caller.abandoned.clone();
+        let (outcome, stores) = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            let borrowed: Vec<&Store> = stores.iter().map(Arc::as_ref).collect();
+            (store::read_all(&borrowed, &abandoned, work), stores)
+        })
+        .await?;
+        // The follower makes no new store while the old one is held here.
+        for (id, store) in source_ids.iter().zip(&stores) {
+            if let Some(reason) = store.damage() {
+                self.change_state(*id, |state| state.damage = Some(reason));
+            }
+        }
+        Ok(outcome?)
+    }
+
+    /// Waits for a store whose index `is_reached` accepts, unless it cannot get there at present.
+    async fn store(
+        &self,
+        source_id: i64,
+        is_reached: impl Fn(u64) -> bool,
+    ) -> Result<Arc<Store>, Error> {
+        let mut states = self.states.subscribe();
+        loop {
+            let state = states.borrow_and_update().get(&source_id).cloned();
+            if let Some(outcome) = state.and_then(|state| match state {
+                State {
+                    damage: Some(reason),
+                    ..
+                } => Some(Err(reason)),
+                State {
+                    store: Some(store),
+                    index,
+                    ..
+                } if is_reached(index) => Some(Ok(store)),
+                State { failure, .. } => failure.map(Err),
+            }) {
+                return outcome.map_err(Error::Behind);
+            }
+            if !self.config.borrow().active().any(|it| it.id == source_id) {
+                return Err(Error::Behind("the source is not enabled".into()));
+            }
+            drop(states.changed().await);
+        }
+    }
+
+    fn state(&self, source_id: i64) -> State {
+        let states = self.states.borrow();
+        states.get(&source_id).cloned().unwrap_or_default()
+    }
+
+    fn change_state(&self, source_id: i64, change: impl FnOnce(&mut State)) {
+        let change = |all: &mut HashMap<_, _>| change(all.entry(source_id).or_default());
+        self.states.send_modify(change);
+    }
+
+    async fn list(&self, prefix: String) -> Result<Listing, Error> {
+        let request = ListRequest {
+            prefix,
+            fresh: false,
+        };
+        let answer = self.feeds.clone().list(request).await?.into_inner();
+        Ok(Listing {
+            batches: answer.batches,
+            applied_index: answer.applied_index,
+        })
+    }
+
+    /// The batches, once a leader has confirmed that this node lacks none. A node that replays its
+    /// log knows less than its store, which must not be given up for that.
+    async fn confirmed_batches(&self, source_id: i64) -> Result<Vec<feed::Batch>, Error> {
+        peers::others(&self.channel, true).await?;
+        Ok(self.list(feed_name(source_id)).await?.of(source_id))
+    }
+}
+
+/// Tells a thread when the future that waits for it is dropped.
+#[derive(Default)]
+struct Caller {
+    abandoned: Arc<AtomicBool>,
+}
+
+impl Drop for Caller {
+    fn drop(&mut self) {
+        self.abandoned.store(true, Ordering::Relaxed);
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    tokio::task::spawn_blocking(work).await?
+}
