@@ -7,9 +7,12 @@ pub mod batch;
 pub mod binlog;
 pub mod config;
 pub mod copy;
+pub mod embed;
+pub mod ingest;
 pub mod peers;
 pub mod replica;
 pub mod search;
+mod sink;
 pub mod store;
 
 use std::sync::Arc;
@@ -28,6 +31,10 @@ pub struct Rag {
     pub config: watch::Receiver<Arc<RagConfig>>,
     /// This node's stores.
     pub replica: Arc<Replica>,
+    /// The models.
+    pub embedder: embed::Embedder,
+    /// The sources that this worker indexes.
+    pub ingest: ingest::Ingest,
     configs: watch::Sender<Arc<RagConfig>>,
     copies: copy::Copies,
 }
@@ -40,6 +47,8 @@ impl Rag {
         Self {
             copies: copy::Copies::new(&first.data_dir),
             replica: Replica::start(channel.clone(), &first.data_dir, config.clone()),
+            embedder: embed::Embedder::default(),
+            ingest: ingest::Ingest::default(),
             config,
             configs,
         }
@@ -48,6 +57,7 @@ impl Rag {
     /// Starts the tasks that need the whole worker.
     pub(crate) fn start(worker: &Arc<Worker>) {
         tokio::spawn(copy::sweep(worker.clone()));
+        tokio::spawn(ingest::supervise(worker.clone()));
     }
 
     /// The configuration in force.

@@ -8,15 +8,18 @@ mod account;
 mod connection;
 mod dialect;
 mod plan;
+mod raw;
 mod read_only;
 mod rows;
 mod schema;
 mod tools;
 
 pub use account::Accounts;
-pub use connection::{Connection, Texts};
+pub use connection::{Connection, Syntax, Texts, Writer};
 pub use dialect::is_schema_allowed;
+pub use raw::{Cell, Page, ValueKind};
 pub use read_only::{Statement, StatementKind, check_read_only};
+pub(crate) use rows::from_hex;
 pub use schema::{
     Check, Column, ForeignKey, Index, IndexColumn, Relationship, Routine, Schema, Table, TableKind,
     infer_relationships, list_schemas, read_schemas,

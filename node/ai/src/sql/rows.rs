@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use serde_json::{Value, json};
 
+use super::raw::{Cell, Page, PageBuilder, ValueKind};
 use super::read_only::too_much;
 use crate::mcp::ToolError;
 
@@ -99,6 +100,8 @@ pub(super) struct Collector {
     row: Vec<Value>,
     bytes: usize,
     values: usize,
+    /// If present, it gets the values instead of `result`.
+    page: Option<PageBuilder>,
 }
 
 impl Collector {
@@ -109,6 +112,22 @@ impl Collector {
             row: Vec::new(),
             bytes: 0,
             values: 0,
+            page: None,
+        }
+    }
+
+    /// A collector of raw values.
+    pub(super) fn for_page() -> Self {
+        Self {
+            page: Some(PageBuilder::default()),
+            ..Self::new(Reading::default())
+        }
+    }
+
+    pub(super) fn into_page(self) -> Page {
+        Page {
+            kinds: self.result.fields.iter().map(ValueKind::of).collect(),
+            ..self.page.unwrap_or_default().page
         }
     }
 
@@ -126,6 +145,9 @@ impl Collector {
 
     /// Notes that a row comes, and says whether it is wanted.
     pub(super) fn begin_row(&mut self) -> bool {
+        if let Some(page) = &mut self.page {
+            return page.begin_row();
+        }
         if self.result.rows.len() >= self.reading.max_rows {
             self.result.truncation.get_or_insert(Truncation::Rows);
         }
@@ -139,6 +161,9 @@ impl Collector {
 
     /// How many bytes of the next value [`Self::push`] needs.
     pub(super) fn wanted_bytes(&self) -> usize {
+        if let Some(page) = &self.page {
+            return page.wanted_bytes();
+        }
         let cell = self.reading.max_cell_bytes.min(self.reading.max_bytes);
         let binary = if self.reading.base64 {
             cell
@@ -157,11 +182,17 @@ impl Collector {
 
     /// Adds a NULL.
     pub(super) fn push_null(&mut self) {
-        self.add(Value::Null);
+        match &mut self.page {
+            Some(page) => page.add(Cell::Null, self.result.fields.len()),
+            None => self.add(Value::Null),
+        }
     }
 
     /// Adds a value of `length` bytes that begins with `head`.
     pub(super) fn push(&mut self, head: &[u8], length: usize) {
+        if let Some(page) = &mut self.page {
+            return page.push(head, length, self.result.fields.len());
+        }
         let is_cut = head.len() < length;
         let value = match self.encoding() {
             Encoding::Text => self.text(head, is_cut).into(),
@@ -276,7 +307,8 @@ fn float(text: &str) -> Value {
     number.map_or_else(|| text.into(), Value::Number)
 }
 
-fn from_hex(text: &[u8]) -> Vec<u8> {
+/// The bytes of a `bytea`.
+pub(crate) fn from_hex(text: &[u8]) -> Vec<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
     let pairs = text.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();
     pairs

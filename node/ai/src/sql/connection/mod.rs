@@ -4,6 +4,7 @@
 mod failure;
 mod mysql;
 mod mysql_types;
+mod pages;
 mod pgsql;
 mod socket;
 
@@ -16,6 +17,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::failure::{Failure, shortened};
+pub use self::pages::{Syntax, Writer};
 use super::dialect::{dialect, is_schema_allowed, quote};
 use super::read_only::{schema_forbidden, too_much};
 use super::rows::{Collector, MAX_WARNINGS, Reading, RowSet};

@@ -107,6 +107,21 @@ impl Client {
         self.read_answer(collector).await
     }
 
+    /// Commits a sink's transaction, and leaves.
+    pub(super) async fn commit(mut self) -> Result<(), Failure> {
+        let mut out = Vec::new();
+        frontend::query(&mut out, b"COMMIT");
+        self.socket.send(&out).await?;
+        match self.read_answer(&mut Collector::for_page()).await {
+            // Here the transaction is meant to end.
+            Ok(()) | Err(Failure::Escaped(_)) => {}
+            Err(failure) => return Err(failure),
+        }
+        out.clear();
+        frontend::terminate(&mut out);
+        Ok(self.socket.send(&out).await?)
+    }
+
     /// Leaves. A statement goes on when its client is gone, so a running one is cancelled first.
     pub(super) async fn close(mut self) -> Result<(), Failure> {
         let mut out = Vec::new();

@@ -1,0 +1,150 @@
+//! What an answer of `POST /embeddings` means. Pure.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use reqwest::StatusCode;
+use reqwest::header::HeaderMap;
+use serde::Deserialize;
+use serde_json::Value;
+
+/// The largest answer.
+pub(super) const MAX_BYTES: usize = 32 << 20;
+/// The longest pause that a service can ask for at once.
+const MAX_HOLD: Duration = Duration::from_secs(120);
+/// How much of a service's message is shown.
+const MAX_MESSAGE_CHARS: usize = 200;
+
+/// Why a request has given no vectors, with words for the status.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Fault {
+    /// The same request may succeed later.
+    Passing(String),
+    /// The request is refused, perhaps for one of its texts.
+    Input(String),
+    /// No request will succeed until an operator acts.
+    Lasting(String),
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    data: Vec<Item>,
+}
+
+#[derive(Deserialize)]
+struct Item {
+    /// Some compatible servers leave it out, and keep the order.
+    index: Option<usize>,
+    embedding: Numbers,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Numbers {
+    /// A server writes NaN as null.
+    Floats(Vec<Option<f32>>),
+    Base64(String),
+}
+
+impl Numbers {
+    fn into_vector(self) -> Option<Vec<f32>> {
+        match self {
+            Self::Floats(all) => Some(all.iter().map(|it| it.unwrap_or(f32::NAN)).collect()),
+            Self::Base64(text) => {
+                let engine = base64::engine::general_purpose::STANDARD;
+                let bytes = engine.decode(text).ok()?;
+                let (numbers, rest) = bytes.as_chunks();
+                let numbers = numbers.iter().copied().map(f32::from_le_bytes);
+                rest.is_empty().then(|| numbers.collect())
+            }
+        }
+    }
+}
+
+/// The vectors of a successful answer to `count` texts, in their order.
+pub(super) fn vectors(body: &[u8], count: usize) -> Result<Vec<Vec<f32>>, Fault> {
+    let malformed = |what: &str| Fault::Lasting(format!("its answer {what}"));
+    let Answer { data } =
+        serde_json::from_slice(body).map_err(|_| malformed("is not a list of embeddings"))?;
+    if data.len() != count {
+        let given = data.len();
+        return Err(malformed(&format!("has {given} vectors for {count} texts")));
+    }
+    let mut vectors = vec![None; count];
+    for (position, item) in data.into_iter().enumerate() {
+        if let Some(place) = vectors.get_mut(item.index.unwrap_or(position)) {
+            *place = item.embedding.into_vector();
+        }
+    }
+    let vectors: Option<_> = vectors.into_iter().collect();
+    vectors.ok_or_else(|| malformed("lacks the vector of a text"))
+}
+
+/// The meaning of an answer that is no success. The text has no part of `key`.
+pub(super) fn fault(status: StatusCode, body: &[u8], key: Option<&str>) -> Fault {
+    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let field = |pointer| json.pointer(pointer).and_then(Value::as_str);
+    let places = ["/error/message", "/error", "/message", "/detail"];
+    let message = places.into_iter().find_map(field).unwrap_or_default();
+    let text = match without_key(message, key) {
+        message if message.is_empty() => format!("HTTP {status}"),
+        message => format!("HTTP {status}: {message}"),
+    };
+    let is_unpaid =
+        [field("/error/type"), field("/error/code")].contains(&Some("insufficient_quota"));
+    match status.as_u16() {
+        // OpenAI's message quotes both ends of the key.
+        401 => Fault::Lasting(format!("HTTP {status}: check api_key_ref")),
+        300..400 => Fault::Lasting(format!("HTTP {status}: redirects are not followed")),
+        400 | 413 | 422 => Fault::Input(text),
+        429 if is_unpaid => Fault::Lasting(text),
+        // This is how llama.cpp refuses a long text.
+        500 if message.contains("too large") => Fault::Input(text),
+        408 | 409 | 429 | 500.. => Fault::Passing(text),
+        _ => Fault::Lasting(text),
+    }
+}
+
+/// The beginning of `message`, without any word that shares six bytes in a row with `key`.
+fn without_key(message: &str, key: Option<&str>) -> String {
+    let key = key.unwrap_or_default().as_bytes();
+    let width = key.len().clamp(1, 6);
+    let shows_key = |word: &str| {
+        let mut parts = word.as_bytes().windows(width);
+        parts.any(|part| key.windows(width).any(|own| own == part))
+    };
+    let head: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
+    let words = head.split(|sign: char| sign.is_whitespace() || sign.is_control());
+    let words = words.map(|word| if shows_key(word) { "********" } else { word });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+/// How long the service wants no further request: by `Retry-After`, or because one of OpenAI's
+/// allowances is used up.
+pub(super) fn hold(headers: &HeaderMap) -> Option<Duration> {
+    let header = |name: &str| headers.get(name)?.to_str().ok().map(str::trim);
+    let number = |name| header(name)?.parse::<f64>().ok();
+    let reset = |allowance: &str| {
+        let is_used_up = header(&format!("x-ratelimit-remaining-{allowance}"))? == "0";
+        seconds(header(&format!("x-ratelimit-reset-{allowance}"))?).filter(|_| is_used_up)
+    };
+    let resets = || ["requests", "tokens"].into_iter().filter_map(reset);
+    let seconds = number("retry-after-ms")
+        .map(|ms| ms / 1000.0)
+        .or_else(|| number("retry-after"))
+        .or_else(|| resets().reduce(f64::max))?;
+    Duration::try_from_secs_f64(seconds.clamp(0.0, MAX_HOLD.as_secs_f64())).ok()
+}
+
+/// Reads a time such as `6m0s`, `1.5s` or `20ms`.
+fn seconds(mut text: &str) -> Option<f64> {
+    let mut total = 0.0;
+    while !text.is_empty() {
+        let (number, rest) = text.split_at(text.find(char::is_alphabetic)?);
+        let units = [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0)];
+        let (unit, factor) = units.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
+        total += number.parse::<f64>().ok()? * factor;
+        text = &rest[unit.len()..];
+    }
+    Some(total)
+}

@@ -1,0 +1,344 @@
+//! Turns texts into vectors, by an OpenAI-compatible service or by a model in a folder.
+
+mod answer;
+mod cache;
+mod service;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use self::cache::Cache;
+use self::service::{Purpose, Service};
+pub use super::batch::Model;
+use super::config::{Embedding, Endpoint, Location, RagConfig};
+
+/// The least time that the embedding of a query may take.
+const QUERY_TIME: Duration = Duration::from_secs(2);
+/// Texts in a request of [`Embedder::texts`].
+const DEFAULT_BATCH_SIZE: usize = 16;
+/// OpenAI takes 2,048 inputs and 300,000 tokens in a request. A token has at least one byte.
+const MAX_REQUEST: (usize, usize) = (2048, 256 << 10);
+/// A number of an indented answer, with its line.
+const BYTES_OF_NUMBER: usize = 32;
+
+/// Begins the name of a model in a folder. The folder is its identity, so that the old index can
+/// still be searched while an endpoint's new folder fills the next.
+const FOLDER_PREFIX: &str = "file:";
+/// Begins the id of vectors that come from the source's table.
+const COLUMN_PREFIX: &str = "column:";
+/// Ends the id of a model that is asked for its dimension.
+const REQUESTED_SUFFIX: &str = "/requested";
+
+/// Why there are no vectors. No text has a key in it.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum EmbedError {
+    /// It may pass by itself: an outage, a timeout or a rate limit.
+    #[error("the endpoint {endpoint} is not available: {cause}")]
+    Unavailable {
+        /// Its id.
+        endpoint: String,
+        /// What it has answered, or why it has not.
+        cause: String,
+    },
+    /// An operator must mend it: the key, the account, the address or the model.
+    #[error("the endpoint {endpoint} cannot be used: {cause}")]
+    Unusable {
+        /// Its id.
+        endpoint: String,
+        /// What it has answered, or what it lacks.
+        cause: String,
+    },
+    /// The model is not the one that the source describes.
+    #[error(
+        "the model {model} gives vectors of dimension {given}, but embedding_json.dim is {wanted}"
+    )]
+    Dimension {
+        /// Its name.
+        model: String,
+        /// The length of its vectors.
+        given: usize,
+        /// The source's.
+        wanted: usize,
+    },
+    /// The configuration forbids it.
+    #[error("{0}")]
+    Configuration(String),
+}
+
+/// What requests have cost.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// Requests, failed ones included.
+    pub calls: AtomicU64,
+    /// Requests that repeated a failed one.
+    pub retries: AtomicU64,
+}
+
+/// How texts are sent.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    /// Where to. The caller has checked that the texts may go there.
+    pub endpoint: &'a Endpoint,
+    /// With `dim` 0, any dimension will do.
+    pub model: &'a Model,
+    /// For one request.
+    pub timeout: Duration,
+    /// How long all pauses between tries may be together.
+    pub patience: Duration,
+    /// Where requests are counted.
+    pub counters: &'a Counters,
+}
+
+/// One vector for each text; `None` where the model refuses that text.
+pub type Vectors = Vec<Option<Vec<f32>>>;
+
+/// The worker's clients of services, its local models, and the vectors of recent queries.
+#[derive(Default)]
+pub struct Embedder {
+    services: Mutex<HashMap<String, Arc<Service>>>,
+    queries: Mutex<Cache>,
+}
+
+impl Embedder {
+    /// The vector of a query. It is tried once, for two seconds or half of a search's time.
+    ///
+    /// # Errors
+    /// Why there is none.
+    pub async fn query(
+        &self,
+        config: &RagConfig,
+        model: &Model,
+        text: &str,
+    ) -> Result<Arc<[f32]>, EmbedError> {
+        let endpoint = config.endpoint(&model.endpoint).ok_or_else(|| {
+            EmbedError::Configuration(match model.endpoint.as_str() {
+                "" => "the source has no endpoint to embed a query: give query_embedding".into(),
+                id => format!("the endpoint {id} is not active"),
+            })
+        })?;
+        let key = cache::key(model, text);
+        if let Some(vector) = self.queries.lock().get(&key) {
+            return Ok(vector);
+        }
+        let call = Call {
+            endpoint,
+            model,
+            timeout: QUERY_TIME.max(config.limits.timeout / 2),
+            patience: Duration::ZERO,
+            counters: &Counters::default(),
+        };
+        let texts = [text.to_owned()];
+        let answer = tokio::time::timeout(call.timeout, self.embed(call, &texts, Purpose::Query));
+        let answer = answer.await.map_err(|_| call.timed_out())?;
+        let vector = answer?.pop().flatten();
+        let vector: Arc<[f32]> = vector
+            .ok_or_else(|| call.unusable("the model refuses this query"))?
+            .into();
+        self.queries.lock().insert(key, vector.clone());
+        Ok(vector)
+    }
+
+    /// The vectors of any number of texts, with a few quick retries.
+    ///
+    /// # Errors
+    /// Why there are none.
+    pub async fn texts(
+        &self,
+        endpoint: &Endpoint,
+        model: &Model,
+        mut texts: &[String],
+        counters: &Counters,
+    ) -> Result<Vectors, EmbedError> {
+        let call = Call {
+            endpoint,
+            model,
+            timeout: endpoint.timeout,
+            patience: QUERY_TIME,
+            counters,
+        };
+        let mut vectors = Vec::new();
+        while !texts.is_empty() {
+            let (request, rest) = texts.split_at(request_length(texts, DEFAULT_BATCH_SIZE, model));
+            vectors.extend(self.request(call, request).await?);
+            texts = rest;
+        }
+        Ok(vectors)
+    }
+
+    /// The vectors of as many texts as [`request_length`] allows.
+    ///
+    /// # Errors
+    /// Why there are none.
+    pub async fn request(&self, call: Call<'_>, texts: &[String]) -> Result<Vectors, EmbedError> {
+        self.embed(call, texts, Purpose::Ingest).await
+    }
+
+    /// Forgets what `config` no longer has. Loads the local models of its sources, which would
+    /// take longer than a query may wait.
+    pub fn prepare(&self, config: &RagConfig) {
+        let is_current = |service: &Service| config.endpoints.iter().any(|it| service.is_for(it));
+        self.services.lock().retain(|_, it| is_current(it));
+    }
+
+    async fn embed(
+        &self,
+        call: Call<'_>,
+        texts: &[String],
+        purpose: Purpose,
+    ) -> Result<Vectors, EmbedError> {
+        let folder = call.model.name.strip_prefix(FOLDER_PREFIX);
+        let mut vectors = match (folder, &call.endpoint.location) {
+            (Some(folder), _) => self.in_folder(call, Path::new(folder), texts).await?,
+            (None, Location::Folder(folder)) if call.model.dim == 0 => {
+                self.in_folder(call, folder, texts).await?
+            }
+            (None, Location::Folder(_)) => {
+                let name = &call.model.name;
+                return Err(call.unusable(format!("it no longer has the model {name}")));
+            }
+            (None, Location::Url(url)) => {
+                let service = self.service(call, url)?;
+                service.embed(call, texts, purpose).await?
+            }
+        };
+        for vector in &mut vectors {
+            check_dimension(call.model, vector.as_deref())?;
+            vector.take_if(|values| !has_direction(values));
+        }
+        Ok(vectors)
+    }
+
+    fn service(&self, call: Call<'_>, url: &str) -> Result<Arc<Service>, EmbedError> {
+        let id = &call.endpoint.id;
+        let known = self.services.lock().get(id).cloned();
+        if let Some(service) = known.filter(|service| service.is_for(call.endpoint)) {
+            return Ok(service);
+        }
+        let service = Service::new(call.endpoint, url).map_err(|why| call.unusable(why))?;
+        let service = Arc::new(service);
+        self.services.lock().insert(id.clone(), service.clone());
+        Ok(service)
+    }
+
+    async fn in_folder(
+        &self,
+        call: Call<'_>,
+        _: &Path,
+        _: &[String],
+    ) -> Result<Vectors, EmbedError> {
+        Err(call.unusable("this build has no local models: build it with the feature local-model"))
+    }
+}
+
+impl Call<'_> {
+    fn unavailable(&self, cause: impl Into<String>) -> EmbedError {
+        EmbedError::Unavailable {
+            endpoint: self.endpoint.id.clone(),
+            cause: cause.into(),
+        }
+    }
+
+    fn unusable(&self, cause: impl Into<String>) -> EmbedError {
+        EmbedError::Unusable {
+            endpoint: self.endpoint.id.clone(),
+            cause: cause.into(),
+        }
+    }
+
+    fn timed_out(&self) -> EmbedError {
+        self.unavailable(format!("no answer within {} ms", self.timeout.as_millis()))
+    }
+}
+
+impl Model {
+    /// The model that `embedding` describes. `None` if its endpoint must tell, and is not active.
+    #[must_use]
+    pub fn of(embedding: &Embedding, config: &RagConfig) -> Option<Self> {
+        let endpoint = embedding.endpoint.clone().unwrap_or_default();
+        let name = match config.endpoint(&endpoint).map(|it| &it.location) {
+            Some(Location::Folder(folder)) => format!("{FOLDER_PREFIX}{}", folder.display()),
+            None if embedding.column.is_none() => return None,
+            Some(Location::Url(_)) | None => embedding.model.clone(),
+        };
+        let mut id = match &embedding.column {
+            Some(column) => format!("{COLUMN_PREFIX}{column}/{}", embedding.dim),
+            None if name.is_empty() => format!("{endpoint}/{}", embedding.dim),
+            None => format!("{name}/{}", embedding.dim),
+        };
+        if embedding.send_dimensions {
+            id.push_str(REQUESTED_SUFFIX);
+        }
+        Some(Self {
+            id,
+            dim: embedding.dim as u32,
+            endpoint,
+            name,
+        })
+    }
+
+    /// Whether its vectors are read from the source's table.
+    #[must_use]
+    pub fn is_column(&self) -> bool {
+        self.id.starts_with(COLUMN_PREFIX)
+    }
+
+    fn requests_dimension(&self) -> bool {
+        self.id.ends_with(REQUESTED_SUFFIX)
+    }
+}
+
+/// What is embedded for a chunk.
+#[must_use]
+pub fn input(title: &str, chunk: &str) -> String {
+    if title.is_empty() {
+        return chunk.to_owned();
+    }
+    format!("{title}\n{chunk}")
+}
+
+/// How many of the first `texts` go into one request, whose answer must fit its cap, too.
+#[must_use]
+pub fn request_length(texts: &[String], batch_size: usize, model: &Model) -> usize {
+    let answerable = answer::MAX_BYTES / (BYTES_OF_NUMBER * (model.dim as usize + 8));
+    let most = batch_size.min(MAX_REQUEST.0).min(answerable);
+    let mut bytes = 0;
+    let fitting = texts.iter().take(most).take_while(|text| {
+        bytes += text.len();
+        bytes <= MAX_REQUEST.1
+    });
+    fitting.count().max(1).min(texts.len())
+}
+
+/// Whether a vector can be compared with others.
+#[must_use]
+pub fn has_direction(values: &[f32]) -> bool {
+    let squares: f32 = values.iter().map(|value| value * value).sum();
+    squares.is_finite() && squares > 0.0
+}
+
+fn check_dimension(model: &Model, vector: Option<&[f32]>) -> Result<(), EmbedError> {
+    let wanted = model.dim as usize;
+    match vector.map(<[f32]>::len) {
+        Some(given) if wanted != 0 && given != wanted => Err(EmbedError::Dimension {
+            model: model.name.clone(),
+            given,
+            wanted,
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// The pause after `failures` failures in a row: half a second, doubled up to 30 s, ± 20 %.
+#[must_use]
+pub fn back_off(failures: u32) -> Duration {
+    let pause = Duration::from_millis(250) * (1 << failures.clamp(1, 7));
+    let share = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
+    pause
+        .min(Duration::from_secs(30))
+        .mul_f64(0.8 + 0.4 * share)
+}

@@ -1,0 +1,146 @@
+//! Finds deleted rows, which no watermark shows, by asking the table for the index's keys. That
+//! needs neither all keys in memory nor the server's order of them.
+
+use super::document::Change;
+use super::table::{PAGE_ROWS, Table};
+use super::task::Task;
+use super::{IngestError, now_ms};
+
+/// Up to so many keys a comparison is cheap enough for every refresh.
+const SMALL_SOURCE_KEYS: usize = 10_000;
+/// So many deletions are never suspicious, however small the table is.
+const FEW_DELETIONS: u64 = 10;
+
+/// Why `missing` of `total` documents must not be deleted: the table may be empty or a wrong one.
+pub(super) fn refusal(missing: u64, total: u64, max_fraction: f64) -> Option<String> {
+    let is_suspicious = missing > FEW_DELETIONS && missing as f64 > total as f64 * max_fraction;
+    is_suspicious.then(|| {
+        format!(
+            "{missing} of {total} documents have no row any more, and are kept: \
+             if that is right, raise watermark_json.max_delete_fraction from {max_fraction}"
+        )
+    })
+}
+
+impl Task {
+    /// Whether `reconcile_hours` have passed.
+    pub(super) fn is_reconcile_due(&self) -> bool {
+        let age_ms = now_ms().saturating_sub(self.index.cursor.reconciled_ms);
+        let interval = self.definition.source.watermark.reconcile;
+        interval.is_some_and(|interval| u128::from(age_ms) >= interval.as_millis())
+    }
+
+    /// Whether a pass by watermark ends with a comparison.
+    pub(super) async fn is_comparison_due(&mut self) -> Result<bool, IngestError> {
+        if self.definition.source.watermark.reconcile.is_none() {
+            return Ok(false);
+        }
+        if self.by_hand.is_some() || self.is_reconcile_due() || self.has_old_refusal() {
+            return Ok(true);
+        }
+        let keys = self
+            .index
+            .read(|store| store.keys(None, SMALL_SOURCE_KEYS + 1));
+        Ok(keys.await?.len() <= SMALL_SOURCE_KEYS)
+    }
+
+    /// Whether deletions were refused before this task began, perhaps under another limit.
+    pub(super) fn has_old_refusal(&self) -> bool {
+        !self.index.cursor.refusal.is_empty() && !self.reading.has_compared
+    }
+
+    /// Deletes the documents that have no row. `scanned` is the number of rows that a scan has
+    /// just found: if the index has no more than these, none is missing.
+    pub(super) async fn delete_missing(
+        &mut self,
+        table: &Table,
+        scanned: Option<u64>,
+    ) -> Result<(), IngestError> {
+        let is_whole = match scanned {
+            Some(rows) => self.key_count(rows).await? == Some(rows),
+            None => false,
+        };
+        let refusal = if is_whole {
+            None
+        } else {
+            self.compare(table).await?
+        };
+        let cursor = &mut self.index.cursor;
+        (cursor.reconciled_ms, cursor.expects_deletions) = (now_ms(), false);
+        cursor.refusal = refusal.unwrap_or_default();
+        self.reading.has_compared = true;
+        Ok(())
+    }
+
+    /// The number of keys in the index, if knowing it is worth a batch of its own.
+    async fn key_count(&mut self, scanned: u64) -> Result<Option<u64>, IngestError> {
+        let has_staged = self.index.staged_keys().len() > 0;
+        if self.index.is_dry || has_staged && scanned <= SMALL_SOURCE_KEYS as u64 {
+            return Ok(None);
+        }
+        if has_staged {
+            self.commit().await?;
+        }
+        let counts = self.index.read(|store| store.counts()).await?;
+        Ok(Some(counts.docs + counts.skipped.values().sum::<u64>()))
+    }
+
+    /// Counts first, and then goes through the pages with missing rows again to delete them.
+    async fn compare(&mut self, table: &Table) -> Result<Option<String>, IngestError> {
+        let (mut total, mut missing) = (0, 0);
+        let (mut after, mut pages) = (None, Vec::new());
+        loop {
+            let keys = self.keys_after(after.clone()).await?;
+            let Some(last) = keys.last().cloned() else {
+                break;
+            };
+            total += keys.len() as u64;
+            let count = self.missing(table, keys).await?.len() as u64;
+            missing += count;
+            let start = after.replace(last.clone());
+            pages.extend((count > 0).then_some((start, last)));
+        }
+        let max_fraction = self.definition.source.watermark.max_delete_fraction;
+        let refusal = refusal(missing, total, max_fraction);
+        if refusal.is_some() && !self.index.cursor.expects_deletions {
+            return Ok(refusal);
+        }
+        let mut left = missing;
+        for (start, last) in pages {
+            let mut keys = self.keys_after(start).await?;
+            keys.retain(|key| *key <= last);
+            let mut gone = self.missing(table, keys).await?;
+            // The table may have been emptied since the count.
+            gone.truncate(left as usize);
+            left -= gone.len() as u64;
+            self.delete(gone).await?;
+        }
+        Ok(None)
+    }
+
+    async fn keys_after(&mut self, after: Option<String>) -> Result<Vec<String>, IngestError> {
+        let page = self
+            .index
+            .read(move |store| store.keys(after.as_deref(), PAGE_ROWS));
+        Ok(page.await?.into_iter().map(|(key, _)| key).collect())
+    }
+
+    async fn missing(
+        &mut self,
+        table: &Table,
+        mut keys: Vec<String>,
+    ) -> Result<Vec<String>, IngestError> {
+        keys.retain(|key| !self.index.is_deleted(key));
+        table
+            .missing(keys, self.index.cursor.position.as_ref())
+            .await
+    }
+
+    pub(super) async fn delete(&mut self, keys: Vec<String>) -> Result<(), IngestError> {
+        self.reporter.count(|all| all.deleted += keys.len() as u64);
+        for key in keys {
+            self.stage(key, Change::Delete).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,311 @@
+//! Makes a document of a row. Pure.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use serde_json::{Map, Value};
+
+use super::{chunks, digest, hex};
+use crate::rag::batch::{Chunk, Document, Hash, Skipped};
+use crate::rag::config::{IdPiece, Piece, Source};
+use crate::rag::embed;
+use crate::sql::{Cell, Page, ValueKind, from_hex};
+
+/// A title is indexed and embedded with every chunk.
+const MAX_TITLE_BYTES: usize = 8 << 10;
+const MAX_ID_BYTES: usize = 8 << 10;
+const MAX_METADATA_BYTES: usize = 64 << 10;
+
+/// Why a row is not indexed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Skip {
+    TooLarge,
+    NotText,
+}
+
+/// What becomes of a row in the index.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Change {
+    /// With the vector of all its chunks, if that comes from a column: empty for none.
+    Put(Document, Option<Vec<f32>>),
+    Skip(Skipped, Skip),
+    Delete,
+}
+
+/// A row as a source reads it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Row {
+    pub(super) key: String,
+    /// The values of [`Mapper::columns`].
+    pub(super) cells: Vec<Cell>,
+}
+
+/// A source's mapping, for the types that its table has now.
+pub(super) struct Mapper {
+    source: Arc<Source>,
+    columns: Vec<String>,
+    kinds: Vec<ValueKind>,
+    /// Stands for all settings that shape a document. It is part of each row's hash.
+    salt: Hash,
+}
+
+impl Mapper {
+    /// The columns that it needs; the one with vectors is the last.
+    pub(super) fn columns(source: &Source) -> Vec<String> {
+        let vectors = source
+            .embedding
+            .as_ref()
+            .and_then(|it| it.column.as_deref());
+        let names = source.doc_map.columns().into_iter().chain(vectors);
+        names.map(str::to_owned).collect()
+    }
+
+    pub(super) fn new(source: Arc<Source>, kinds: Vec<ValueKind>, salt: Hash) -> Self {
+        Self {
+            columns: Self::columns(&source),
+            source,
+            kinds,
+            salt,
+        }
+    }
+
+    /// Changes whenever the row's document may.
+    pub(super) fn row_hash(&self, row: &Row) -> Hash {
+        let cells = row.cells.iter().zip(&self.kinds);
+        let tag = |(cell, kind): (&Cell, &ValueKind)| match (cell, kind) {
+            (Cell::Null, _) => b'0',
+            (Cell::TooLarge, _) => b'>',
+            (_, ValueKind::Integer | ValueKind::Float | ValueKind::Bits) => b'n',
+            (_, ValueKind::Json | ValueKind::Boolean) => b'j',
+            _ => b't',
+        };
+        let tags: Vec<u8> = cells.map(tag).collect();
+        let values = row.cells.iter().filter_map(|cell| match cell {
+            Cell::Bytes(bytes) => Some(&bytes[..]),
+            Cell::Null | Cell::TooLarge => None,
+        });
+        digest([&self.salt[..], &tags[..]].into_iter().chain(values))
+    }
+
+    /// # Errors
+    /// If the column of vectors has something else, or another dimension.
+    pub(super) fn map(&self, row: &Row, row_hash: Hash) -> Result<Change, String> {
+        let vector = self.vector(row)?;
+        let reason = match self.document(row, vector.as_deref()) {
+            Ok(document) => {
+                return Ok(Change::Put(
+                    Document {
+                        row_hash,
+                        ..document
+                    },
+                    vector,
+                ));
+            }
+            Err(reason) => reason,
+        };
+        let skipped = Skipped {
+            key: row.key.clone(),
+            row_hash,
+            reason: match reason {
+                Skip::TooLarge => "too_large".into(),
+                Skip::NotText => "not_text".into(),
+            },
+        };
+        Ok(Change::Skip(skipped, reason))
+    }
+
+    fn document(&self, row: &Row, vector: Option<&[f32]>) -> Result<Document, Skip> {
+        if row.cells.contains(&Cell::TooLarge) {
+            return Err(Skip::TooLarge);
+        }
+        let map = &self.source.doc_map;
+        let title = self.concat(row, &map.title, MAX_TITLE_BYTES)?;
+        let body = self.concat(row, &map.body, Page::MAX_BYTES)?;
+        let mut ranges = chunks::split(&body, &self.source.chunking).ok_or(Skip::TooLarge)?;
+        if ranges.is_empty() && (!title.trim().is_empty() || vector.is_some()) {
+            ranges.push(0..0);
+        }
+        let bytes = |values: &[f32]| values.iter().flat_map(|it| it.to_le_bytes()).collect();
+        let vector_hash = vector
+            .map(bytes)
+            .map(|it: Vec<u8>| digest([&b""[..], &it[..]]));
+        let chunk = |range: std::ops::Range<usize>| Chunk {
+            start: range.start as u32,
+            end: range.end as u32,
+            text_hash: (vector_hash.clone())
+                .unwrap_or_else(|| digest([embed::input(&title, &body[range]).as_bytes()])),
+        };
+        Ok(Document {
+            key: row.key.clone(),
+            row_hash: Hash::new(),
+            doc_id: self.doc_id(row)?,
+            metadata: self.metadata(row)?,
+            chunks: ranges.into_iter().map(chunk).collect(),
+            title,
+            body,
+        })
+    }
+
+    fn doc_id(&self, row: &Row) -> Result<String, Skip> {
+        let mut id = String::new();
+        for piece in &self.source.doc_map.doc_id {
+            match piece {
+                IdPiece::Literal(text) => id.push_str(text),
+                IdPiece::Column(name) if *name == self.source.pk_column => id.push_str(&row.key),
+                IdPiece::Column(name) => id.push_str(&self.text(row, name)?.unwrap_or_default()),
+            }
+            within(&id, MAX_ID_BYTES)?;
+        }
+        if id.contains('\0') {
+            return Err(Skip::NotText);
+        }
+        Ok(id)
+    }
+
+    fn concat(&self, row: &Row, pieces: &[Piece], limit: usize) -> Result<String, Skip> {
+        let mut whole = String::new();
+        for piece in pieces {
+            match piece {
+                Piece::Literal(text) => whole.push_str(text),
+                Piece::Column { name, max_chars } => {
+                    let text = self.text(row, name)?.unwrap_or_default();
+                    let cut = max_chars.and_then(|most| text.char_indices().nth(most));
+                    whole.push_str(&text[..cut.map_or(text.len(), |(at, _)| at)]);
+                }
+            }
+            within(&whole, limit)?;
+        }
+        Ok(whole)
+    }
+
+    fn metadata(&self, row: &Row) -> Result<String, Skip> {
+        let mut object = Map::new();
+        for (column, name) in &self.source.doc_map.metadata {
+            let text = if *column == self.source.pk_column {
+                Some(Cow::from(&row.key))
+            } else {
+                self.text(row, column)?
+            };
+            within(text.as_deref().unwrap_or_default(), MAX_METADATA_BYTES)?;
+            let value = text.map(|text| json_value(&text, self.cell(row, column).1));
+            object.insert(name.clone(), value.unwrap_or_default());
+        }
+        if object.is_empty() {
+            return Ok(String::new());
+        }
+        let json = Value::Object(object).to_string();
+        within(&json, MAX_METADATA_BYTES).map(|()| json)
+    }
+
+    fn cell<'a>(&self, row: &'a Row, name: &str) -> (&'a Cell, ValueKind) {
+        let at = self.columns.iter().position(|column| column == name);
+        at.map_or((&Cell::Null, ValueKind::Text), |at| {
+            (&row.cells[at], self.kinds[at])
+        })
+    }
+
+    /// Bytes count as text if they are UTF-8 without NUL, whatever the column's type.
+    fn text<'a>(&self, row: &'a Row, name: &str) -> Result<Option<Cow<'a, str>>, Skip> {
+        let text = match self.cell(row, name) {
+            (Cell::Null, _) => return Ok(None),
+            (Cell::TooLarge, _) => return Err(Skip::TooLarge),
+            (Cell::Bytes(bytes), ValueKind::Bits) => {
+                let number = bytes.iter().fold(0, |n, byte| n << 8 | u64::from(*byte));
+                Some(number.to_string().into())
+            }
+            (Cell::Bytes(bytes), ValueKind::Hex) => {
+                String::from_utf8(from_hex(bytes)).ok().map(Cow::from)
+            }
+            (Cell::Bytes(bytes), _) => std::str::from_utf8(bytes).ok().map(Cow::from),
+        };
+        let text = text.filter(|text| !text.contains('\0'));
+        text.map(Some).ok_or(Skip::NotText)
+    }
+
+    fn vector(&self, row: &Row) -> Result<Option<Vec<f32>>, String> {
+        let Some(embedding) = &self.source.embedding else {
+            return Ok(None);
+        };
+        let Some(column) = &embedding.column else {
+            return Ok(None);
+        };
+        let (Cell::Bytes(bytes), kind) = self.cell(row, column) else {
+            return Ok(Some(Vec::new()));
+        };
+        let values = match kind {
+            ValueKind::Binary => floats(bytes),
+            ValueKind::Hex => floats(&from_hex(bytes)),
+            _ => numbers(bytes),
+        };
+        let place = format!("the column {column} of the row {}", shortened(&row.key));
+        let values = values.ok_or_else(|| format!("{place} is not a vector"))?;
+        let (given, wanted) = (values.len(), embedding.dim);
+        if given != wanted && given != 0 {
+            return Err(format!(
+                "{place} has dimension {given}, but embedding_json.dim is {wanted}"
+            ));
+        }
+        let usable = Some(values).filter(|values| embed::has_direction(values));
+        Ok(Some(usable.unwrap_or_default()))
+    }
+}
+
+/// A key as the index has it: binary ones as the binary log gives them.
+pub(super) fn key_text(cell: Cell, kind: ValueKind) -> Option<String> {
+    match (cell, kind) {
+        (Cell::Bytes(bytes), ValueKind::Binary) => Some(hex(&bytes)),
+        (Cell::Bytes(bytes), _) => String::from_utf8(bytes).ok(),
+        (Cell::Null | Cell::TooLarge, _) => None,
+    }
+}
+
+/// Whether a value of the tombstone column marks its row as deleted.
+pub(super) fn is_tombstone(cell: &Cell) -> bool {
+    let Cell::Bytes(bytes) = cell else {
+        return *cell == Cell::TooLarge;
+    };
+    // This covers 0, 0.0, a BIT, the empty text and MySQL's zero date.
+    let is_zero = bytes.iter().all(|byte| b"0.-: \0".contains(byte));
+    let words = ["f", "false", "n", "no"];
+    !is_zero
+        && !words
+            .iter()
+            .any(|it| bytes.eq_ignore_ascii_case(it.as_bytes()))
+}
+
+/// The beginning of a key, for a message.
+pub(super) fn shortened(key: &str) -> String {
+    key.chars().take(64).flat_map(char::escape_debug).collect()
+}
+
+fn within(text: &str, limit: usize) -> Result<(), Skip> {
+    if text.len() > limit {
+        return Err(Skip::TooLarge);
+    }
+    Ok(())
+}
+
+fn json_value(text: &str, kind: ValueKind) -> Value {
+    match kind {
+        ValueKind::Boolean => (text == "t").into(),
+        ValueKind::Integer | ValueKind::Bits | ValueKind::Float | ValueKind::Json => {
+            serde_json::from_str(text).unwrap_or_else(|_| text.into())
+        }
+        _ => text.into(),
+    }
+}
+
+/// Reads little-endian floats.
+fn floats(bytes: &[u8]) -> Option<Vec<f32>> {
+    let (numbers, rest) = bytes.as_chunks();
+    let numbers = numbers.iter().copied().map(f32::from_le_bytes);
+    rest.is_empty().then(|| numbers.collect())
+}
+
+/// Reads `[1, 2]` as JSON and pgvector write it, or PostgreSQL's array `{1,2}`.
+fn numbers(bytes: &[u8]) -> Option<Vec<f32>> {
+    let text = std::str::from_utf8(bytes).ok()?.trim();
+    let list = text.strip_prefix(['[', '{'])?.strip_suffix([']', '}'])?;
+    let items = list.trim().split_terminator(',');
+    items.map(|item| item.trim().parse().ok()).collect()
+}

@@ -1,0 +1,270 @@
+//! Keeps each source's feed up to date with its table. It runs on the leader only.
+//!
+//! ```text
+//! table ─► passes ─► documents ─► index (staged changes) ─► vectors ─► batch with cursor ─► feed
+//! ```
+//! A batch and the cursor behind its rows are one entry of the log, and a row whose hash the store
+//! has is dropped. So after a kill some rows are read again, and none is lost or doubled. Vectors
+//! are named by the hash of their text and may follow in later batches: words never wait for a
+//! model that is down, and a new model is filled in the same way.
+
+mod chunks;
+mod cursor;
+mod deletions;
+mod document;
+mod index;
+mod passes;
+mod progress;
+mod table;
+mod task;
+mod vectors;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use quorumsql_proto::ai::Target;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+pub use self::cursor::Cursor;
+pub use self::progress::{Progress, State, Status};
+use self::task::{Request, Task};
+use super::binlog::BinlogError;
+use super::config::{Endpoint, RagConfig, Source};
+use super::embed::EmbedError;
+use super::sink::Sink;
+use super::{batch, replica};
+use crate::mcp::{ErrorCode, ToolError};
+use crate::worker::Worker;
+
+/// Runs by hand that may wait for one source.
+const MAX_WAITING_RUNS: usize = 4;
+
+/// A run by hand.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Run {
+    /// Read every row, whatever the watermark says.
+    pub full: bool,
+    /// Only count: write nothing, and call no model.
+    pub dry_run: bool,
+    /// Stop after so many rows. The next run goes on from there.
+    pub limit: Option<u64>,
+    /// Leave the vectors to a later run.
+    pub no_embed: bool,
+}
+
+/// Why a source is not up to date.
+#[derive(Debug, thiserror::Error)]
+pub enum IngestError {
+    /// Another node indexes.
+    #[error("this node is not the leader")]
+    NotLeader,
+    /// It is unknown or switched off, or retrieval is.
+    #[error("the source is not enabled")]
+    NotEnabled,
+    /// The run has ended early. What it has committed stays.
+    #[error("the run was interrupted by a change of the leader or of the configuration")]
+    Interrupted,
+    /// Too many runs wait.
+    #[error("{MAX_WAITING_RUNS} runs of this source are waiting already")]
+    Busy,
+    /// The class `rag_ingest` is shed or limited.
+    #[error("{0}")]
+    Shed(String),
+    /// The server's error, or why the table does not fit the source.
+    #[error("{0}")]
+    Source(String),
+    /// Of the binary log.
+    #[error(transparent)]
+    Binlog(BinlogError),
+    /// Of the model.
+    #[error(transparent)]
+    Embed(#[from] EmbedError),
+    /// Of the store or the feed.
+    #[error("the index cannot be written: {0}")]
+    Index(#[from] replica::Error),
+    /// A former leader's last batch has arrived, or the feed has begun anew.
+    #[error("the feed has changed meanwhile")]
+    Moved,
+}
+
+impl From<ToolError> for IngestError {
+    fn from(error: ToolError) -> Self {
+        let has = |key, value: serde_json::Value| error.details.get(key) == Some(&value);
+        let is_shed = error.code == ErrorCode::Busy
+            || has("errno", 9030.into())
+            || has("sqlstate", "57014".into()) && error.message.starts_with("Workload");
+        if is_shed {
+            return Self::Shed(error.message);
+        }
+        Self::Source(format!("the table cannot be read: {}", error.message))
+    }
+}
+
+impl From<BinlogError> for IngestError {
+    fn from(error: BinlogError) -> Self {
+        match error {
+            BinlogError::Sql(error) => error.into(),
+            other => Self::Binlog(other),
+        }
+    }
+}
+
+/// All that a source's tasks take from the configuration. They start anew when it changes.
+#[derive(PartialEq)]
+struct Definition {
+    source: Arc<Source>,
+    reader: Result<Target, String>,
+    endpoint: Option<Arc<Endpoint>>,
+    model: Option<batch::Model>,
+    sink_login: Result<Target, String>,
+}
+
+impl Definition {
+    fn new(source: &Arc<Source>, config: &RagConfig) -> Self {
+        let embedding = source.embedding.as_ref();
+        let endpoint = embedding.and_then(|it| config.endpoint(it.endpoint.as_ref()?));
+        Self {
+            source: source.clone(),
+            reader: config.reader(source),
+            endpoint: endpoint.cloned(),
+            model: embedding.and_then(|it| batch::Model::of(it, config)),
+            sink_login: config.sink_login(source),
+        }
+    }
+}
+
+struct Running {
+    definition: Arc<Definition>,
+    requests: mpsc::Sender<Request>,
+    status: watch::Receiver<Status>,
+    sink: Option<Arc<Sink>>,
+    /// Dropping it ends them.
+    _tasks: JoinSet<()>,
+}
+
+impl Running {
+    fn start(worker: &Arc<Worker>, definition: Arc<Definition>) -> Self {
+        let (requests, waiting) = mpsc::channel(MAX_WAITING_RUNS);
+        let (statuses, status) = watch::channel(Status::default());
+        let sink = Sink::new(&definition.source, definition.sink_login.clone()).map(Arc::new);
+        let mut tasks = JoinSet::new();
+        if let Some(sink) = &sink {
+            tasks.spawn(sink.clone().run(worker.rag.replica.clone()));
+        }
+        let task = Task::new(worker.clone(), definition.clone(), sink.clone(), statuses);
+        tasks.spawn(task.run(waiting));
+        Self {
+            definition,
+            requests,
+            status,
+            sink,
+            _tasks: tasks,
+        }
+    }
+}
+
+/// The sources that this worker indexes.
+#[derive(Default)]
+pub struct Ingest {
+    running: Mutex<HashMap<i64, Running>>,
+}
+
+impl Ingest {
+    /// Brings a source up to date now. Dropping the future stops the run at its next page.
+    ///
+    /// # Errors
+    /// Why it is not up to date. What was committed before stays.
+    pub async fn run(
+        &self,
+        worker: &Arc<Worker>,
+        source_id: i64,
+        run: Run,
+        progress: watch::Sender<Progress>,
+    ) -> Result<Progress, IngestError> {
+        // The LOAD that has made the source may be only a moment old.
+        self.update(worker);
+        if !worker.rag.current().is_leader {
+            return Err(IngestError::NotLeader);
+        }
+        let (answer, outcome) = oneshot::channel();
+        let request = Request {
+            run,
+            progress,
+            answer,
+        };
+        let sent = match self.running.lock().get(&source_id) {
+            Some(running) => running.requests.try_send(request).is_ok(),
+            None => return Err(IngestError::NotEnabled),
+        };
+        if !sent {
+            return Err(IngestError::Busy);
+        }
+        outcome.await.map_err(|_| IngestError::Interrupted)?
+    }
+
+    /// What a source is doing; `None` unless this worker indexes it.
+    #[must_use]
+    pub fn status(&self, source_id: i64) -> Option<Status> {
+        let all = self.running.lock();
+        let running = all.get(&source_id)?;
+        let mut status = running.status.borrow().clone();
+        status.sink_error = running
+            .sink
+            .as_ref()
+            .map(|it| it.error())
+            .unwrap_or_default();
+        Some(status)
+    }
+
+    fn update(&self, worker: &Arc<Worker>) {
+        let mut running = self.running.lock();
+        let config = worker.rag.current();
+        let mut former = std::mem::take(&mut *running);
+        for source in config.active().filter(|_| config.is_leader) {
+            let definition = Arc::new(Definition::new(source, &config));
+            let is_current = |it: &Running| it.definition == definition && !it.requests.is_closed();
+            let kept = former.remove(&source.id).filter(is_current);
+            let tasks = kept.unwrap_or_else(|| Running::start(worker, definition));
+            running.insert(source.id, tasks);
+        }
+    }
+}
+
+/// Starts and ends the sources' tasks as the configuration and the leader change.
+pub async fn supervise(worker: Arc<Worker>) {
+    let mut config = worker.rag.config.clone();
+    loop {
+        let current = config.borrow_and_update().clone();
+        worker.rag.embedder.prepare(&current);
+        worker.rag.ingest.update(&worker);
+        if config.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// A hash of `parts` that tells where each ends. It is stored: a change rebuilds every index.
+pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> batch::Hash {
+    let mut hash = Sha256::new();
+    for part in parts {
+        hash.update((part.len() as u64).to_le_bytes());
+        hash.update(part);
+    }
+    hash.finalize()[..16].to_vec()
+}
+
+/// `bytes` in upper-case hexadecimal digits.
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let sign = |digit: u8| char::from(b"0123456789ABCDEF"[usize::from(digit)]);
+    digits.map(sign).collect()
+}
+
+fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.map_or(0, |time| time.as_millis() as u64)
+}

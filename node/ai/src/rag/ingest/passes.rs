@@ -1,0 +1,470 @@
+//! Finds the rows that have changed: by reading all, by a watermark, or by the binary log.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::cursor::{Pass, Place};
+use super::document::{Change, Row, Skip};
+use super::table::{PAGE_ROWS, Table, Window};
+use super::task::Task;
+use super::{Cursor, Definition, IngestError, Progress, State, digest, hex, now_ms};
+use crate::rag::batch::Hash;
+use crate::rag::binlog::{self, Follower, Item, PassReason, Position};
+use crate::rag::config::Mode;
+use crate::rag::replica;
+
+/// The rows of a pass's first page. Later pages grow while they fit.
+const FIRST_PAGE_ROWS: usize = 125;
+/// How much longer than a scan took the binary log puts off one that can wait.
+const REST_FACTOR: u32 = 10;
+/// The second in progress, and one for the time of a statement.
+const SETTLING_MARGIN: Duration = Duration::from_secs(2);
+
+/// What a task remembers between passes.
+#[derive(Default)]
+pub(super) struct Reading {
+    table: Option<Arc<Table>>,
+    follower: Option<Follower>,
+    /// Why a source in mode `binlog` is scanned at every refresh instead.
+    pub(super) notice: String,
+    quiet: Option<Quiet>,
+    page_rows: usize,
+    scan_time: Duration,
+    /// Whether a pass has ended since the task began.
+    has_synced: bool,
+    /// Whether all keys were compared since then.
+    pub(super) has_compared: bool,
+}
+
+/// Spares a table that nobody writes from having its overlap read for ever.
+struct Quiet {
+    window: Window,
+    since: Instant,
+    /// Whether the window was read after the overlap had passed.
+    is_settled: bool,
+}
+
+impl Reading {
+    pub(super) fn is_following(&self, cursor: &Cursor) -> bool {
+        cursor.position.is_some() && self.notice.is_empty()
+    }
+
+    /// After a failure, nothing is taken for granted but the cursor.
+    pub(super) fn interrupt(&mut self) {
+        (self.table, self.follower, self.quiet) = (None, None, None);
+    }
+
+    fn page_rows(&self) -> usize {
+        match self.page_rows {
+            0 => FIRST_PAGE_ROWS,
+            rows => rows,
+        }
+    }
+
+    fn note_page(&mut self, rows: usize, is_cut: bool) {
+        let next = if is_cut { rows / 2 } else { rows * 2 };
+        let floor = if is_cut { 1 } else { self.page_rows() };
+        self.page_rows = next.clamp(floor, PAGE_ROWS);
+    }
+}
+
+impl Definition {
+    /// What gives keys their meaning. A change empties the index.
+    pub(super) fn origin(&self) -> String {
+        let (source, target) = (&self.source, self.reader.as_ref().ok());
+        let database = target.map(|it| (it.protocol, &it.default_schema));
+        json!([database, source.schema, source.table, source.pk_column]).to_string()
+    }
+
+    /// Stands for the settings that shape a document.
+    fn salt(&self) -> Hash {
+        let source = &self.source;
+        let mut chunking = source.chunking.clone();
+        // The store applies it without any row being read.
+        chunking.tokenizer.clear();
+        let column = self
+            .model
+            .as_ref()
+            .filter(|it| it.is_column())
+            .map(|it| &it.id);
+        let settings = json!([
+            source.target_id,
+            self.origin(),
+            source.doc_map,
+            chunking,
+            column
+        ]);
+        digest([settings.to_string().as_bytes()])
+    }
+
+    /// The cursor's `filter` and `shape`.
+    fn fingerprints(&self) -> (String, String) {
+        let (source, watermark) = (&self.source, &self.source.watermark);
+        let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
+        let mode = json!(watermark.mode).to_string();
+        let shape = digest([&self.salt()[..], filter.as_bytes(), mode.as_bytes()]);
+        (hex(&digest([filter.as_bytes()])), hex(&shape))
+    }
+}
+
+impl Task {
+    /// Stages the changes since the cursor. Returns whether that has reached the table's end.
+    pub(super) async fn sync(&mut self, is_full: bool) -> Result<bool, IngestError> {
+        self.index.catch_up().await?;
+        let table = self.table().await?;
+        self.adopt_layout().await?;
+        let (cursor, mode) = (&self.index.cursor, &self.definition.source.watermark.mode);
+        let is_new = is_full || cursor.shape != self.definition.fingerprints().1;
+        let is_scan = match (&cursor.pass, mode) {
+            _ if is_new => true,
+            (Some(pass), _) => pass.is_scan,
+            (None, Mode::Column(_) | Mode::Pk) => false,
+            (None, Mode::Hash) => true,
+            (None, Mode::Binlog) => {
+                !self.reading.is_following(cursor)
+                    || self.by_hand.is_some()
+                    || self.is_reconcile_due()
+                    || self.has_old_refusal()
+            }
+        };
+        let is_complete = if is_scan {
+            if is_new || cursor.pass.is_none() {
+                self.begin_scan(&table).await?;
+            }
+            self.scan(&table).await?
+        } else if *mode == Mode::Binlog {
+            self.follow(&table).await?
+        } else {
+            self.read_changes(&table).await?
+        };
+        if is_complete
+            && !self.index.is_dry
+            && !std::mem::replace(&mut self.reading.has_synced, true)
+        {
+            // A former leader may have left the sink behind. Only now is the store fit to judge it.
+            self.sink.as_ref().inspect(|sink| sink.compare_all());
+        }
+        Ok(is_complete)
+    }
+
+    /// The binary log tells of DDL. Without it, the table is described anew for each pass.
+    async fn table(&mut self) -> Result<Arc<Table>, IngestError> {
+        if let (Some(table), Some(_)) = (&self.reading.table, &self.reading.follower) {
+            return Ok(table.clone());
+        }
+        let definition = &self.definition;
+        let target = definition.reader.clone().map_err(IngestError::Source)?;
+        let own = self
+            .worker
+            .rag
+            .current()
+            .target(&definition.source.target_id)
+            .cloned();
+        let own = own.map_err(IngestError::Source)?;
+        self.worker.accounts.admit(&own).await?;
+        let table = Table::describe(&definition.source, &target, definition.salt()).await?;
+        Ok(self.reading.table.insert(Arc::new(table)).clone())
+    }
+
+    fn begin_counting(&self) {
+        self.reporter.enter(State::Reading);
+        if self.by_hand.is_none() {
+            self.reporter.count(|all| *all = Progress::default());
+        }
+    }
+
+    /// Notes where the table stands before its first row is read, to go on from there afterwards.
+    async fn begin_scan(&mut self, table: &Table) -> Result<(), IngestError> {
+        self.begin_counting();
+        let began_ms = now_ms();
+        (self.reading.follower, self.reading.quiet) = (None, None);
+        let position = self.present_position().await?;
+        let window = table.window(None).await?;
+        let (filter, shape) = self.definition.fingerprints();
+        let cursor = &mut self.index.cursor;
+        cursor.expects_deletions |= !cursor.filter.is_empty() && cursor.filter != filter;
+        (cursor.filter, cursor.shape, cursor.position) = (filter, shape, position);
+        cursor.pass = Some(Pass {
+            is_scan: true,
+            began_ms,
+            next_mark: window.and_then(|window| window.settled_mark),
+            ..Pass::default()
+        });
+        Ok(())
+    }
+
+    /// `None` unless the binary log is wanted and can be followed.
+    async fn present_position(&mut self) -> Result<Option<Position>, IngestError> {
+        let definition = self.definition.clone();
+        let (Mode::Binlog, Ok(target)) = (&definition.source.watermark.mode, &definition.reader)
+        else {
+            return Ok(None);
+        };
+        let position = match binlog::position(&self.worker.channel, target).await {
+            Ok(position) => position,
+            Err(error) => return self.fall_back(error).map(|()| None),
+        };
+        // While the log was unfit, only an attempt shows whether it has been mended.
+        if !self.reading.notice.is_empty() && !self.open_follower(position.clone()).await? {
+            return Ok(None);
+        }
+        self.reading.follower = None;
+        Ok(Some(position))
+    }
+
+    fn fall_back(&mut self, error: binlog::BinlogError) -> Result<(), IngestError> {
+        if !error.is_lasting() {
+            return Err(error.into());
+        }
+        self.reading.notice = format!("{error}; the whole table is read every refresh_sec instead");
+        Ok(())
+    }
+
+    async fn scan(&mut self, table: &Table) -> Result<bool, IngestError> {
+        self.reporter.enter(State::Reading);
+        let (began, position) = (Instant::now(), self.index.cursor.position.clone());
+        let mut pass = self.index.cursor.pass.clone().unwrap_or_default();
+        loop {
+            let limit = self.reading.page_rows().min(self.allowance());
+            if limit == 0 {
+                return Ok(false);
+            }
+            let after = pass.after.as_ref().map(|place| place.key.as_str());
+            let rows = table.rows_after(after, limit, position.as_ref()).await?;
+            let (count, is_cut) = (rows.len(), rows.is_cut);
+            self.reading.note_page(count, is_cut);
+            pass.rows += rows.live.len() as u64;
+            if let Some(key) = rows.last_key {
+                let mark = String::new();
+                pass.after = Some(Place { mark, key });
+            }
+            self.take_rows(table, rows.live, rows.buried, count).await?;
+            self.index.cursor.pass = Some(pass.clone());
+            if count < limit && !is_cut {
+                break;
+            }
+            self.commit_if_overdue().await?;
+        }
+        self.delete_missing(table, Some(pass.rows)).await?;
+        self.reading.scan_time = began.elapsed();
+        self.end_pass(pass);
+        Ok(true)
+    }
+
+    async fn read_changes(&mut self, table: &Table) -> Result<bool, IngestError> {
+        let from = self.index.cursor.mark.clone();
+        let (mut pass, mut has_more) = match self.index.cursor.pass.clone() {
+            Some(pass) => (pass, true),
+            None => {
+                let began_ms = now_ms();
+                let window = table.window(from.as_deref()).await?;
+                let pass = Pass {
+                    began_ms,
+                    next_mark: window.as_ref().and_then(|it| it.settled_mark.clone()),
+                    ..Pass::default()
+                };
+                (
+                    pass,
+                    window.is_none_or(|it| self.may_have_changed(table, it)),
+                )
+            }
+        };
+        if has_more {
+            self.begin_counting();
+        }
+        while has_more {
+            let limit = PAGE_ROWS.min(self.allowance());
+            if limit == 0 {
+                self.reading.quiet = None;
+                return Ok(false);
+            }
+            let places;
+            (places, has_more) = table
+                .places_after(from.as_deref(), pass.after.as_ref(), limit)
+                .await?;
+            let keys: Vec<_> = places.iter().map(|place| place.key.clone()).collect();
+            self.take_keys(table, &keys, None).await?;
+            pass.after = places.into_iter().next_back().or(pass.after);
+            self.index.cursor.pass = Some(pass.clone());
+            self.commit_if_overdue().await?;
+        }
+        if self.is_comparison_due().await? {
+            self.delete_missing(table, None).await?;
+        }
+        self.end_pass(pass);
+        Ok(true)
+    }
+
+    fn may_have_changed(&mut self, table: &Table, window: Window) -> bool {
+        let overlap = self.definition.source.watermark.overlap;
+        match &mut self.reading.quiet {
+            Some(quiet) if quiet.window == window && table.has_fine_marks() => {
+                let has_waited = quiet.since.elapsed() > overlap + SETTLING_MARGIN;
+                !std::mem::replace(&mut quiet.is_settled, has_waited) || self.by_hand.is_some()
+            }
+            quiet => {
+                *quiet = Some(Quiet {
+                    window,
+                    since: Instant::now(),
+                    is_settled: false,
+                });
+                true
+            }
+        }
+    }
+
+    fn end_pass(&mut self, pass: Pass) {
+        let cursor = &mut self.index.cursor;
+        (cursor.pass, cursor.mark, cursor.synced_ms) = (None, pass.next_mark, pass.began_ms);
+    }
+
+    /// Returns whether the log can be followed.
+    async fn open_follower(&mut self, from: Position) -> Result<bool, IngestError> {
+        let (source, channel) = (&self.definition.source, &self.worker.channel);
+        let target = self
+            .definition
+            .reader
+            .clone()
+            .map_err(IngestError::Source)?;
+        let table = binlog::Table {
+            schema: source.schema.clone(),
+            name: source.table.clone(),
+            key_column: source.pk_column.clone(),
+        };
+        let rest = self.reading.scan_time * REST_FACTOR;
+        match Follower::open(channel, &target, &table, from, rest).await {
+            Ok(follower) => {
+                self.reading.notice.clear();
+                self.reading.follower = Some(follower);
+            }
+            Err(error) => self.fall_back(error)?,
+        }
+        Ok(self.reading.follower.is_some())
+    }
+
+    /// Takes one item of the binary log. Returns false if a scan must follow.
+    async fn follow(&mut self, table: &Table) -> Result<bool, IngestError> {
+        if let (None, Some(from)) = (&self.reading.follower, self.index.cursor.position.clone()) {
+            self.open_follower(from).await?;
+        }
+        let Some(follower) = &mut self.reading.follower else {
+            return Ok(false);
+        };
+        let asked_ms = now_ms();
+        match follower.next().await {
+            Ok(Item::Keys { keys, position }) => {
+                if !keys.is_empty() {
+                    self.begin_counting();
+                    self.take_keys(table, &keys, Some(&position)).await?;
+                }
+                let cursor = &mut self.index.cursor;
+                (cursor.position, cursor.synced_ms) = (Some(position), asked_ms);
+                return Ok(true);
+            }
+            Ok(Item::Pass(reason)) => {
+                let source = &self.definition.source.name;
+                tracing::info!(source, "reads the whole table again: {reason}");
+                // After these two the server may be an empty or a wrong one.
+                let is_doubtful = matches!(reason, PassReason::Gap(_) | PassReason::OtherServer);
+                self.index.cursor.expects_deletions |= !is_doubtful;
+                self.index.cursor.position = None;
+            }
+            Err(error) => self.fall_back(error)?,
+        }
+        self.reading.interrupt();
+        Ok(false)
+    }
+
+    /// Reads the rows of `keys` again. A key whose row does not come is deleted.
+    async fn take_keys(
+        &mut self,
+        table: &Table,
+        mut keys: &[String],
+        position: Option<&Position>,
+    ) -> Result<(), IngestError> {
+        while !keys.is_empty() {
+            let (asked, rest) = keys.split_at(self.reading.page_rows().min(keys.len()));
+            let rows = table.rows_of(asked, position).await?;
+            self.reading
+                .note_page(rows.len().min(asked.len()), rows.is_cut);
+            if rows.is_cut {
+                continue;
+            }
+            let present: HashSet<_> = rows.live.iter().map(|row| &row.key).collect();
+            let gone = asked.iter().filter(|key| !present.contains(key));
+            let gone = gone.cloned().collect();
+            self.take_rows(table, rows.live, gone, asked.len()).await?;
+            keys = rest;
+        }
+        Ok(())
+    }
+
+    /// Stages the rows whose hash the index does not have, and the deletion of `gone`.
+    async fn take_rows(
+        &mut self,
+        table: &Table,
+        rows: Vec<Row>,
+        mut gone: Vec<String>,
+        rows_read: usize,
+    ) -> Result<(), IngestError> {
+        let keys = rows.iter().map(|row| &row.key).chain(&gone);
+        let known = self.index.row_hashes(keys.cloned().collect()).await?;
+        gone.retain(|key| known.contains_key(key));
+        let (mapper, count) = (table.mapper.clone(), rows.len());
+        let mapped = tokio::task::spawn_blocking(move || {
+            let change = |row: Row| {
+                let (hash, former) = (mapper.row_hash(&row), known.get(&row.key));
+                let change = (former != Some(&hash)).then(|| mapper.map(&row, hash))?;
+                Some(change.map(|change| (row.key, change, former.is_some())))
+            };
+            rows.into_iter()
+                .filter_map(change)
+                .collect::<Result<Vec<_>, _>>()
+        });
+        let changes = mapped.await.map_err(replica::Error::from)?;
+        let changes = changes.map_err(IngestError::Source)?;
+        self.reporter.count(|all| {
+            all.rows_read += rows_read as u64;
+            all.unchanged += (count - changes.len()) as u64;
+            changes
+                .iter()
+                .for_each(|(_, change, was_known)| count_change(all, change, *was_known));
+        });
+        for (key, change, _) in changes {
+            self.stage(key, change).await?;
+        }
+        self.delete(gone).await
+    }
+
+    pub(super) async fn stage(&mut self, key: String, change: Change) -> Result<(), IngestError> {
+        if self.index.is_full() {
+            self.commit().await?;
+        }
+        self.index.stage(key, change);
+        Ok(())
+    }
+
+    async fn commit_if_overdue(&mut self) -> Result<(), IngestError> {
+        if self.index.is_overdue() {
+            self.commit().await?;
+        }
+        Ok(())
+    }
+}
+
+fn count_change(progress: &mut Progress, change: &Change, was_known: bool) {
+    match change {
+        Change::Put(document, _) => {
+            progress.changed += u64::from(was_known);
+            progress.new += u64::from(!was_known);
+            progress.chunks += document.chunks.len() as u64;
+        }
+        Change::Skip(_, Skip::TooLarge) => progress.skipped_too_large += 1,
+        Change::Skip(_, Skip::NotText) => progress.skipped_not_text += 1,
+        Change::Delete => {}
+    }
+}

@@ -1,0 +1,365 @@
+//! One source's task: when it reads, when it embeds, and what a failure leads to.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::index::Index;
+use super::passes::Reading;
+use super::progress::Reporter;
+use super::vectors::Embedding;
+use super::{Definition, IngestError, Progress, Run, State, Status};
+use crate::rag::binlog::BinlogError;
+use crate::rag::embed::back_off;
+use crate::rag::sink::Sink;
+use crate::worker::Worker;
+
+/// Between two tries while the class is shed.
+const SHED_PAUSE: Duration = Duration::from_secs(1);
+/// After so many failures, a position that no server reaches counts as lost in a failover.
+const MAX_FAILURES_BEHIND: u32 = 3;
+/// The longest error that the status shows.
+const MAX_ERROR_CHARS: usize = 700;
+
+/// A run by hand.
+pub(super) struct Request {
+    pub(super) run: Run,
+    pub(super) progress: watch::Sender<Progress>,
+    pub(super) answer: oneshot::Sender<Result<Progress, IngestError>>,
+}
+
+/// One of the two kinds of work. Each fails and backs off by itself.
+#[derive(Default)]
+pub(super) struct Schedule {
+    /// `None` = not before something happens.
+    pub(super) due: Option<Instant>,
+    pub(super) failures: u32,
+    pub(super) error: String,
+}
+
+impl Schedule {
+    fn is_due(&self) -> bool {
+        self.due.is_some_and(|due| due <= Instant::now())
+    }
+
+    pub(super) fn succeed(&mut self, next: Option<Duration>) {
+        *self = Self {
+            due: next.map(|pause| Instant::now() + pause),
+            ..Self::default()
+        };
+    }
+
+    pub(super) fn fail(&mut self, error: &impl ToString) {
+        self.failures = self.failures.saturating_add(1);
+        self.due = Some(Instant::now() + back_off(self.failures));
+        self.error = error.to_string();
+    }
+}
+
+/// Its methods are in the files of their jobs: `passes`, `deletions` and `vectors`.
+pub(super) struct Task {
+    pub(super) worker: Arc<Worker>,
+    pub(super) definition: Arc<Definition>,
+    pub(super) sink: Option<Arc<Sink>>,
+    pub(super) index: Index,
+    pub(super) reporter: Reporter,
+    pub(super) reading: Reading,
+    pub(super) embedding: Embedding,
+    /// The run by hand that is being served.
+    pub(super) by_hand: Option<Run>,
+    syncing: Schedule,
+    is_shed: bool,
+    requests: Option<mpsc::Receiver<Request>>,
+    answer: Option<oneshot::Sender<Result<Progress, IngestError>>>,
+}
+
+impl Task {
+    pub(super) fn new(
+        worker: Arc<Worker>,
+        definition: Arc<Definition>,
+        sink: Option<Arc<Sink>>,
+        status: watch::Sender<Status>,
+    ) -> Self {
+        let mut syncing = Schedule::default();
+        syncing.succeed(Some(Duration::ZERO));
+        Self {
+            index: Index::new(worker.rag.replica.clone(), definition.source.id),
+            reporter: Reporter {
+                status,
+                caller: None,
+            },
+            reading: Reading::default(),
+            embedding: Embedding::default(),
+            by_hand: None,
+            is_shed: false,
+            requests: None,
+            answer: None,
+            syncing,
+            worker,
+            definition,
+            sink,
+        }
+    }
+
+    pub(super) async fn run(mut self, requests: mpsc::Receiver<Request>) {
+        self.requests = Some(requests);
+        if self.definition.source.refresh.is_none() {
+            self.show_committed().await;
+        }
+        loop {
+            let times = [self.syncing.due, self.embedding.schedule.due];
+            let due = times.into_iter().flatten().min();
+            let due = due.filter(|_| self.definition.source.refresh.is_some());
+            let Some(requests) = &mut self.requests else {
+                return;
+            };
+            let request = tokio::select! {
+                biased;
+                request = requests.recv() => match request {
+                    Some(request) => Some(request),
+                    None => return,
+                },
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => None,
+            };
+            match request {
+                Some(request) => self.serve(request).await,
+                None => self.work().await,
+            }
+        }
+    }
+
+    /// A source that runs only by hand shows what its last run has left.
+    async fn show_committed(&mut self) {
+        if self.index.catch_up().await.is_ok() {
+            let cursor = &self.index.cursor;
+            self.reporter.status.send_modify(|status| {
+                (status.last_ok_ms, status.last_error) = (cursor.synced_ms, cursor.error.clone());
+            });
+        }
+    }
+
+    /// Does what is due.
+    async fn work(&mut self) {
+        if self.syncing.is_due() {
+            match self.sync(false).await {
+                Ok(is_complete) => self.note_sync(is_complete),
+                Err(error) => self.note_failure(&error),
+            }
+            self.conclude().await;
+        }
+        if self.embedding.schedule.is_due() {
+            if let Err(error) = self.fill().await {
+                self.note_failure(&error);
+            }
+            self.conclude().await;
+        }
+    }
+
+    async fn serve(&mut self, request: Request) {
+        if request.answer.is_closed() {
+            return;
+        }
+        (self.by_hand, self.answer) = (Some(request.run), Some(request.answer));
+        self.reporter.caller = Some(request.progress);
+        self.reporter.count(|all| *all = Progress::default());
+        let outcome = if request.run.dry_run {
+            self.dry_run(request.run).await
+        } else {
+            let outcome = self.real_run(request.run).await;
+            if let Err(error) = &outcome {
+                self.note_failure(error);
+            }
+            let concluded = self.conclude().await;
+            let refusal = Some(self.index.cursor.refusal.clone()).filter(|it| !it.is_empty());
+            let failure = concluded.or(refusal.map(IngestError::Source));
+            outcome.and_then(|()| failure.map_or(Ok(()), Err))
+        };
+        (self.by_hand, self.reporter.caller) = (None, None);
+        self.publish();
+        if let Some(answer) = self.answer.take() {
+            let _caller_has_left = answer.send(outcome.map(|()| self.reporter.progress()));
+        }
+    }
+
+    async fn real_run(&mut self, run: Run) -> Result<(), IngestError> {
+        let is_complete = self.sync_by_hand(run).await?;
+        self.note_sync(is_complete);
+        self.commit().await?;
+        if !run.no_embed {
+            self.embedding.schedule.succeed(Some(Duration::ZERO));
+            while self.embedding.schedule.due.is_some() && !self.is_abandoned() {
+                self.fill().await?;
+            }
+        }
+        self.index.catch_up().await
+    }
+
+    async fn dry_run(&mut self, run: Run) -> Result<(), IngestError> {
+        self.index.forget();
+        self.index.is_dry = true;
+        let outcome = async {
+            self.sync_by_hand(run).await?;
+            self.commit().await?;
+            self.estimate_fill().await
+        };
+        let outcome = outcome.await;
+        self.start_over();
+        outcome
+    }
+
+    /// Returns whether the run has reached the table's end.
+    async fn sync_by_hand(&mut self, run: Run) -> Result<bool, IngestError> {
+        if let Err(IngestError::Moved) = self.index.catch_up().await {
+            self.start_over();
+            self.index.is_dry = run.dry_run;
+        }
+        self.index.catch_up().await?;
+        // Rows that a pass has read before this run may have changed since.
+        let mut is_resumed = self.index.cursor.pass.is_some() && !run.full && run.limit.is_none();
+        let mut is_full = run.full;
+        loop {
+            match self.sync(is_full).await {
+                Ok(true) if std::mem::take(&mut is_resumed) && !run.dry_run => {}
+                Err(IngestError::Shed(_)) if !self.is_abandoned() => {
+                    is_full &= !self.index.cursor.pass.as_ref().is_some_and(|it| it.is_scan);
+                    self.reporter.enter(State::Paused);
+                    sleep(SHED_PAUSE).await;
+                }
+                outcome => {
+                    let is_partial = matches!(outcome, Ok(false));
+                    self.reporter.count(|all| all.is_partial = is_partial);
+                    return outcome;
+                }
+            }
+        }
+    }
+
+    /// How many more rows the pass may read. With none it stops, and is resumed later.
+    pub(super) fn allowance(&self) -> usize {
+        let is_wanted = self.requests.as_ref().is_some_and(|it| !it.is_empty());
+        match self.by_hand {
+            None if is_wanted => 0,
+            Some(_) if self.is_abandoned() => 0,
+            Some(Run {
+                limit: Some(limit), ..
+            }) => limit.saturating_sub(self.reporter.progress().rows_read) as usize,
+            _ => usize::MAX,
+        }
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.answer.as_ref().is_some_and(oneshot::Sender::is_closed)
+    }
+
+    fn note_sync(&mut self, is_complete: bool) {
+        let goes_on = !is_complete || self.reading.is_following(&self.index.cursor);
+        let pause = goes_on.then_some(Duration::ZERO);
+        self.syncing
+            .succeed(pause.or(self.definition.source.refresh));
+        self.is_shed = false;
+    }
+
+    fn note_failure(&mut self, error: &IngestError) {
+        match error {
+            IngestError::Embed(error) => return self.embedding.schedule.fail(error),
+            IngestError::Moved => self.start_over(),
+            IngestError::Shed(_) => self.syncing.succeed(Some(SHED_PAUSE)),
+            IngestError::Index(_) => {
+                self.start_over();
+                self.syncing.fail(error);
+            }
+            _ => self.syncing.fail(error),
+        }
+        self.is_shed = matches!(error, IngestError::Shed(_));
+        self.reading.interrupt();
+        let is_behind = matches!(error, IngestError::Binlog(BinlogError::Behind));
+        let cursor = &mut self.index.cursor;
+        if is_behind && self.syncing.failures >= MAX_FAILURES_BEHIND && cursor.pass.is_some() {
+            (cursor.pass, cursor.position) = (None, None);
+        }
+    }
+
+    /// Goes on from what is committed.
+    fn start_over(&mut self) {
+        self.index.forget();
+        self.reading = Reading::default();
+        self.embedding.start_over();
+        self.syncing.due = Some(Instant::now());
+    }
+
+    /// Commits what is left, with the errors, and shows the state. Returns why it could not.
+    async fn conclude(&mut self) -> Option<IngestError> {
+        let mut failure = None;
+        if self.index.is_loaded() {
+            self.index.cursor.error = self.errors();
+            if self.index.has_news()
+                && let Err(error) = self.commit().await
+            {
+                self.note_failure(&error);
+                failure = Some(error);
+            }
+        }
+        self.publish();
+        failure
+    }
+
+    /// Embeds what it can of the staged documents, and commits them.
+    pub(super) async fn commit(&mut self) -> Result<(), IngestError> {
+        self.embed_staged().await?;
+        self.index.cursor.error = self.errors();
+        let sink = self.sink.clone().filter(|_| !self.index.is_dry);
+        let keys = sink.as_ref().map(|_| self.index.staged_keys().cloned());
+        let keys: Vec<String> = keys.into_iter().flatten().collect();
+        let has_vectors = self.index.has_staged_vectors();
+        let outcome = self.index.commit().await;
+        // A batch may count although its commit has failed.
+        sink.inspect(|sink| sink.add(keys));
+        if outcome.is_ok() && has_vectors {
+            self.embedding.forget_spare();
+        }
+        outcome
+    }
+
+    fn errors(&self) -> String {
+        let all = [
+            &self.syncing.error,
+            &self.reading.notice,
+            &self.index.cursor.refusal,
+            &self.embedding.schedule.error,
+        ];
+        let all: Vec<&str> = all
+            .into_iter()
+            .map(String::as_str)
+            .filter(|it| !it.is_empty())
+            .collect();
+        all.join("; ").chars().take(MAX_ERROR_CHARS).collect()
+    }
+
+    fn publish(&self) {
+        let error = self.errors();
+        let is_automatic = self.definition.source.refresh.is_some();
+        let state = if self.is_shed {
+            State::Paused
+        } else if self.syncing.failures + self.embedding.schedule.failures > 0 {
+            State::Failed
+        } else if self.embedding.schedule.due.is_some() && is_automatic {
+            State::Embedding
+        } else {
+            State::Idle
+        };
+        self.reporter.status.send_modify(|status| {
+            let source = &self.definition.source.name;
+            match (error == status.last_error, error.is_empty()) {
+                (true, _) => {}
+                (false, true) => tracing::info!(source, "indexing has recovered"),
+                (false, false) => tracing::warn!(source, "indexing is impaired: {error}"),
+            }
+            if self.index.is_loaded() {
+                status.last_ok_ms = self.index.synced_ms();
+            }
+            (status.state, status.last_error) = (state, error);
+        });
+    }
+}
