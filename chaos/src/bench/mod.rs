@@ -43,8 +43,16 @@ enum Part {
     Rules,
     /// Idle clients, big results, rules that do not match.
     Memory,
-    /// The MCP server beside MCP Toolbox and DBHub: tokens, the time of a call, point selects under a flood. Needs --chinook.
+    /// The four parts that follow.
     Ai,
+    /// The MCP server beside MCP Toolbox and DBHub: tokens, the time of a call, point selects under a flood. Needs --chinook.
+    AiMcp,
+    /// nDCG@10 of the searches by words, vectors and both. Needs --scifact, and --model for vectors.
+    AiScifact,
+    /// A search by vector beside pgvector's exact scan, with --rows and a tenth of them.
+    AiScan,
+    /// Ingest without a model beside reading the rows, and point selects during it.
+    AiIngest,
     /// Clusters of 1, 3 and 5 nodes: commits, LOAD until live, reads, leaders that end, idle nodes.
     Consensus,
     /// Many users, servers and rules: written, loaded, listed, put into snapshots, taken over by a learner.
@@ -55,6 +63,13 @@ enum Part {
     Failover,
     /// The same for killed writers of Galera, each of which takes seconds to rejoin.
     Galera,
+}
+
+impl Part {
+    fn includes(self, other: Self) -> bool {
+        let of_ai = [Self::AiMcp, Self::AiScifact, Self::AiScan, Self::AiIngest];
+        self == other || (self == Self::Ai && of_ai.contains(&other))
+    }
 }
 
 /// Options of `bench`.
@@ -86,6 +101,15 @@ pub(crate) struct BenchArgs {
     /// For the part ai: Chinook_PostgreSql.sql of the Chinook database, plain or compressed by gzip.
     #[arg(long, value_name = "FILE")]
     chinook: Option<PathBuf>,
+    /// For the part ai: a folder with scifact-corpus.jsonl.gz (id, title, text) and scifact-queries.jsonl (text, relevant).
+    #[arg(long, value_name = "DIR")]
+    scifact: Option<PathBuf>,
+    /// For the part ai: the base_url of all-MiniLM-L6-v2, as http://HOST:PORT/v1 or file:/FOLDER.
+    #[arg(long, value_name = "URL")]
+    model: Option<String>,
+    /// For the part ai: the rows that are scanned and ingested.
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..))]
+    rows: u32,
 }
 
 /// How much is measured.
@@ -144,14 +168,17 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         Part::FullPool,
         Part::Rules,
         Part::Memory,
-        Part::Ai,
+        Part::AiMcp,
+        Part::AiScifact,
+        Part::AiScan,
+        Part::AiIngest,
         Part::Consensus,
         Part::Snapshot,
         Part::Monitor,
         Part::Failover,
         Part::Galera,
     ] {
-        if !args.parts.is_empty() && !args.parts.contains(&part) {
+        if !args.parts.is_empty() && !args.parts.iter().any(|named| named.includes(part)) {
             continue;
         }
         let begin = Instant::now();
@@ -178,7 +205,9 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),
-            Part::Ai => vec![agents(&runtime, args.chinook.as_deref(), extent.seconds)],
+            Part::Ai | Part::AiMcp | Part::AiScifact | Part::AiScan | Part::AiIngest => {
+                vec![agents(&runtime, part, args, extent.seconds)]
+            }
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
@@ -216,11 +245,21 @@ fn memory(
     runtime.block_on(memory::run(&rig, seconds))
 }
 
-fn agents(runtime: &Runtime, chinook: Option<&Path>, seconds: u64) -> anyhow::Result<()> {
-    match chinook {
-        Some(script) if generator(Protocol::Pgsql) => return ai::run(runtime, script, seconds),
-        Some(_) => {}
-        None => println!("--chinook names no file: the part ai is left out"),
+fn agents(runtime: &Runtime, part: Part, args: &BenchArgs, seconds: u64) -> anyhow::Result<()> {
+    use ai::retrieval::{ingest, scan, scifact};
+    let rows = args.rows as usize;
+    match (part, &args.chinook, &args.scifact) {
+        (Part::AiMcp, None, _) => println!("--chinook names no file: the part ai-mcp is left out"),
+        (Part::AiScifact, _, None) => {
+            println!("--scifact names no folder: the part ai-scifact is left out");
+        }
+        (Part::AiMcp, Some(script), _) if generator(Protocol::Pgsql) => {
+            ai::run(runtime, script, seconds)?;
+        }
+        (Part::AiScifact, _, Some(folder)) => scifact::run(runtime, folder, args.model.as_deref())?,
+        (Part::AiScan, ..) => scan::run(runtime, rows)?,
+        (Part::AiIngest, ..) if generator(Protocol::Pgsql) => ingest::run(runtime, rows, seconds)?,
+        _ => {}
     }
     Ok(())
 }

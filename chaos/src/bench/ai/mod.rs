@@ -2,6 +2,7 @@
 //! answers cost a model, how long a call takes, and what a flood of calls does to other clients.
 
 mod client;
+pub(crate) mod retrieval;
 mod servers;
 
 use std::fs;
@@ -46,7 +47,7 @@ pub(crate) fn run(runtime: &Runtime, chinook: &Path, seconds: u64) -> anyhow::Re
     let postgres = Postgres::start(&[]);
     fill(&postgres, chinook, directory.path())?;
     let demo = Demo::start(1, &["--pgsql", &postgres.address()]);
-    let (node, limited) = runtime.block_on(servers::node(&demo.host(1)))?;
+    let (node, limited) = runtime.block_on(servers::node(&demo.host(1), "chinook"))?;
     wait_for("the MCP server", Duration::from_secs(90), || {
         Client::initialize(&node.endpoint).ok()
     });

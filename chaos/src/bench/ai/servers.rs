@@ -34,15 +34,19 @@ fn call(name: &str, arguments: Value) -> Value {
     json!({"name": name, "arguments": arguments})
 }
 
-/// Enables MCP on the node at `host`. Returns it as a user without a rate limit, and the endpoint
-/// of a user with the default limits.
-pub(super) async fn node(host: &str) -> anyhow::Result<(Server, Endpoint)> {
+/// Enables MCP on the node at `host`, with a target that is named after `database`. Returns it as
+/// a user without a rate limit, and the endpoint of a user with the default limits.
+pub(super) async fn node(host: &str, database: &str) -> anyhow::Result<(Server, Endpoint)> {
     let mut admin = admin(host).await?;
-    let statements = [
-        "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) \
-         VALUES ('agent', 'agent', 'agent', 'chinook')",
-        "INSERT INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id) \
-         VALUES ('chinook', 'pgsql', 20, 'agent')",
+    let statements: [&str; _] = [
+        &format!(
+            "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) \
+         VALUES ('agent', 'agent', 'agent', '{database}')"
+        ),
+        &format!(
+            "INSERT INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id) \
+         VALUES ('{database}', 'pgsql', 20, 'agent')"
+        ),
         "INSERT INTO mcp_users (name, targets, max_rps) VALUES ('fast', '*', 100000)",
         "INSERT INTO mcp_users (name, targets) VALUES ('plain', '*')",
         "SET mcp-enabled = true",

@@ -6,7 +6,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::harvest::{Name, Object};
-use super::words::words;
+use super::words::{strings, words};
+
+/// Characters of an entry that are embedded. Models read little more.
+const MAX_TEXT_CHARS: usize = 2000;
 
 /// The kinds of entry that `llm.search` finds.
 pub(super) const KINDS: &[&str] = &[SUMMARY, DOMAIN, METRIC, QUESTION, NOTE, RELATIONSHIP];
@@ -41,6 +44,18 @@ pub(super) struct Entry {
     pub(super) mentions: Vec<Mention>,
     /// The writer's arguments, with names for the ids of objects.
     pub(super) content: Map<String, Value>,
+}
+
+impl Entry {
+    /// What a model is given of it. A question is compared with a question, not with its SQL.
+    pub(super) fn text(&self) -> String {
+        let texts = match self.content.get("question_nl") {
+            Some(question) => strings(question),
+            None => self.content.values().flat_map(strings).collect(),
+        };
+        let text = format!("{}\n{}", self.title, texts.join("; "));
+        text.chars().take(MAX_TEXT_CHARS).collect()
+    }
 }
 
 /// An object that an entry depends on. A whole schema has an empty object name.

@@ -8,6 +8,7 @@
 mod discovery;
 mod entry;
 mod harvest;
+mod meaning;
 mod prompts;
 mod relationship;
 mod replica;
@@ -34,6 +35,8 @@ pub struct Catalog {
     harvesting: Mutex<HashMap<String, Option<u64>>>,
     /// When the next harvest may begin.
     next_harvest: Mutex<Instant>,
+    /// Held while entries are embedded.
+    embedding: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Catalog {
@@ -43,6 +46,7 @@ impl Catalog {
             replica: Replica::new(channel, data_dir.join("ai/mcp_catalog.db")),
             harvesting: Mutex::default(),
             next_harvest: Mutex::new(Instant::now()),
+            embedding: Arc::default(),
         });
         let following = catalog.clone();
         tokio::spawn(async move { following.replica.follow().await });

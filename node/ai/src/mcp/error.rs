@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 /// The kinds of failure. Their names are part of the interface.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum ErrorCode {
     /// An argument does not fit the tool's schema.
     InvalidArgument,
@@ -35,6 +36,8 @@ pub enum ErrorCode {
     BackendUnavailable,
     /// The database server has answered with an error.
     BackendError,
+    /// The embedding model has failed.
+    UpstreamError,
     /// The catalogue is missing or behind.
     StaleCatalog,
     /// Somebody else has changed the row.
@@ -61,6 +64,7 @@ impl ErrorCode {
             Self::Busy => "BUSY",
             Self::BackendUnavailable => "BACKEND_UNAVAILABLE",
             Self::BackendError => "BACKEND_ERROR",
+            Self::UpstreamError => "UPSTREAM_ERROR",
             Self::StaleCatalog => "STALE_CATALOG",
             Self::Conflict => "CONFLICT",
             Self::Internal => "INTERNAL",
@@ -74,6 +78,7 @@ impl ErrorCode {
                 | Self::Cancelled
                 | Self::Busy
                 | Self::BackendUnavailable
+                | Self::UpstreamError
                 | Self::StaleCatalog
                 | Self::Conflict
         )

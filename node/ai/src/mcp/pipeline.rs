@@ -18,7 +18,10 @@ use super::call::Remarks;
 use super::http::Request;
 use super::registry::TARGET_ID;
 use super::rules::{Action, Question, Subject, Verdict};
-use super::{Arguments, Call, Config, ErrorCode, Limits, Output, TargetUse, Tool, ToolError};
+use super::{
+    Arguments, Call, Config, ErrorCode, Limits, Output, Scope, TargetUse, Tool, ToolError,
+};
+use crate::rag::tools::target_of_documents;
 
 /// The limits of a call without a target.
 const DEFAULT_ROWS: u64 = 1_000;
@@ -137,9 +140,13 @@ async fn steps(
     trail: &mut Trail<'_>,
 ) -> Result<Output, ToolError> {
     let arguments = Arguments::check(&tool.all_parameters(), given)?;
-    let target = match tool.target {
-        TargetUse::None => None,
-        _ => Some(find_target(request, arguments.text(TARGET_ID.name))?),
+    let target = match (tool.target, arguments.text(TARGET_ID.name)) {
+        (TargetUse::None, _) => None,
+        (_, None) if tool.scope == Scope::Rag => {
+            let id = target_of_documents(&request.worker, &request.caller.user, &arguments).await?;
+            Some(find_target(request, Some(&id))?)
+        }
+        (_, id) => Some(find_target(request, id)?),
     };
     let verdict = apply_rules(
         request,
@@ -288,7 +295,11 @@ fn limits(
     let asked_ms = arguments
         .number("timeout_sec")
         .map(|seconds| (seconds * 1e3).ceil() as u64);
+    let is_search = tool.scope == Scope::Rag && target.is_none();
+    let search = is_search.then(|| request.worker.rag.current().limits);
+    let default_bytes = search.map_or(DEFAULT_BYTES, |it| it.response_max_bytes as u64);
     let times = [
+        search.map(|limits| limits.timeout.as_millis() as u64),
         connected.map(|target| target.timeout_ms),
         user.timeout_ms,
         verdict.timeout_ms,
@@ -304,7 +315,7 @@ fn limits(
             &[user.max_rows, verdict.max_rows],
         ) as usize,
         bytes: least(
-            target.map_or(DEFAULT_BYTES, |t| t.max_bytes),
+            target.map_or(default_bytes, |t| t.max_bytes),
             &[user.max_bytes, verdict.max_bytes],
         ) as usize,
         cell_bytes: target.map_or(DEFAULT_CELL_BYTES, |t| t.max_cell_bytes) as usize,

@@ -10,6 +10,7 @@ const TOOLS: &[&[Tool]] = &[
     targets::TOOLS,
     crate::sql::TOOLS,
     crate::catalog::TOOLS,
+    crate::rag::tools::TOOLS,
     stats::TOOLS,
     config::TOOLS,
     cache::TOOLS,

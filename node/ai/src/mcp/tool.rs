@@ -29,6 +29,10 @@ pub enum Scope {
     AdminRead,
     /// Read what the caches hold.
     CacheRead,
+    /// Search and fetch indexed rows.
+    Rag,
+    /// See the state of sources, and have them read.
+    RagAdmin,
 }
 
 impl Scope {
@@ -44,6 +48,8 @@ impl Scope {
             Self::ConfigPropose => "config:propose",
             Self::AdminRead => "admin:read",
             Self::CacheRead => "cache:read",
+            Self::Rag => "rag",
+            Self::RagAdmin => "rag:admin",
         }
     }
 
@@ -55,6 +61,7 @@ impl Scope {
             Self::ConfigRead | Self::ConfigPropose => "config",
             Self::AdminRead => "admin",
             Self::CacheRead => "cache",
+            Self::Rag | Self::RagAdmin => "rag",
         }
     }
 }

@@ -14,6 +14,7 @@ pub mod replica;
 pub mod search;
 mod sink;
 pub mod store;
+pub mod tools;
 
 use std::sync::Arc;
 

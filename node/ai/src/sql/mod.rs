@@ -24,4 +24,4 @@ pub use schema::{
     Check, Column, ForeignKey, Index, IndexColumn, Relationship, Routine, Schema, Table, TableKind,
     infer_relationships, list_schemas, read_schemas,
 };
-pub use tools::{RESOURCES, TOOLS};
+pub use tools::{KeyedTable, RESOURCES, RowReader, TOOLS};

@@ -4,10 +4,11 @@
 
 mod lab;
 mod module;
+mod tools;
 
 use crate::{Part, run_parts};
 
-const PARTS: &[Part] = &[("rag_module", module::check)];
+const PARTS: &[Part] = &[("rag_module", module::check), ("rag_tools", tools::check)];
 
 #[test]
 fn rows_are_found_through_three_nodes() {

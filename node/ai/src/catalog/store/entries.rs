@@ -70,10 +70,10 @@ impl Store {
             let sql = format!("DELETE FROM fts_llm_{target} WHERE rowid = ?1");
             self.connection.execute(&sql, [id])?;
         }
-        self.connection
-            .execute("DELETE FROM mentions WHERE id = ?1", [id])?;
-        self.connection
-            .execute("DELETE FROM curated WHERE id = ?1", [id])?;
+        for table in ["vectors", "mentions", "curated"] {
+            let sql = format!("DELETE FROM {table} WHERE id = ?1");
+            self.connection.execute(&sql, [id])?;
+        }
         Ok(())
     }
 
@@ -226,7 +226,7 @@ impl Store {
     }
 }
 
-fn stored(row: &Row<'_>) -> Result<Stored, Error> {
+pub(super) fn stored(row: &Row<'_>) -> Result<Stored, Error> {
     Ok(Stored {
         id: number(row, "id")?,
         kind: row.get("kind")?,

@@ -37,6 +37,7 @@ CREATE TABLE curated (
 CREATE INDEX curated_by_key ON curated (target_id, kind, key);
 CREATE TABLE mentions (id INTEGER NOT NULL, object_key TEXT NOT NULL, PRIMARY KEY (id, object_key)) WITHOUT ROWID;
 CREATE INDEX mentions_by_object ON mentions (object_key);
+CREATE TABLE vectors (id INTEGER PRIMARY KEY, model TEXT NOT NULL, vector BLOB NOT NULL);
 
 CREATE VIEW llm_object_summaries AS SELECT * FROM curated WHERE kind = 'summary';
 CREATE VIEW llm_relationships AS SELECT * FROM curated WHERE kind = 'relationship';

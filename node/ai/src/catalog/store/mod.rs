@@ -8,6 +8,7 @@ mod entries;
 mod runs;
 #[cfg(test)]
 mod tests;
+mod vectors;
 
 use std::path::Path;
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(super) use self::runs::{Listed, Order};
 use crate::mcp::{ErrorCode, ToolError};
 
 /// The version of `layout.sql`, and of the way in which text is indexed.
-pub(super) const LAYOUT: u32 = 1;
+pub(super) const LAYOUT: u32 = 2;
 const TOKENIZER: &str = "tokenize = 'porter unicode61 remove_diacritics 2'";
 /// Characters of a snippet. FTS5 counts words, and a word can be long.
 const MAX_SNIPPET_CHARS: usize = 240;

@@ -165,7 +165,7 @@ pub const TOOLS: &[Tool] = &[
             optional("include_objects", Kind::Flag),
             RUN_ID,
         ],
-        |call| Box::pin(read(call, search::entries)),
+        |call| Box::pin(search::llm_search(call)),
     ),
     reader(
         "llm.get",

@@ -1,13 +1,14 @@
-//! The tools that find objects and entries by words, and those that show an entry.
+//! The tools that find objects and entries by words or meaning, and those that show an entry.
 
 use serde_json::{Value, json};
 
-use super::view::{View, compact, id};
+use super::view::{View, compact, id, read};
 use crate::catalog::entry::{DOMAIN, KINDS, NOTE, QUESTION, RELATIONSHIP, SUMMARY, Stored};
 use crate::catalog::harvest::Name;
+use crate::catalog::meaning::{self, Query};
 use crate::catalog::store::{Error, Hit, Listed};
 use crate::catalog::words;
-use crate::mcp::{ErrorCode, Output, ToolError};
+use crate::mcp::{Call, ErrorCode, Output, ToolError};
 
 /// Objects, and entries, that one search of objects ranks.
 const CANDIDATES: usize = 200;
@@ -103,8 +104,25 @@ fn results(
     Ok(Output::data(result).rows(count, room.truncated))
 }
 
-/// `llm.search`.
-pub(super) fn entries(view: &View<'_>) -> Result<Output, Error> {
+/// `llm.search`. If the model fails, words answer, and the result says so.
+pub(super) async fn llm_search(call: &Call) -> Result<Output, ToolError> {
+    let query = match call.arguments.required_text("query")?.trim() {
+        "" => None,
+        text => meaning::prepare(call, text).await,
+    };
+    let (query, failure) = match query.transpose() {
+        Ok(query) => (query, None),
+        Err(reason) => (None, Some(reason)),
+    };
+    let mut output = read(call, move |view| entries(view, query.as_ref())).await?;
+    if let Some(reason) = failure {
+        output.value["degraded"] = true.into();
+        output.value["degraded_reasons"] = json!([reason]);
+    }
+    Ok(output)
+}
+
+pub(super) fn entries(view: &View<'_>, meaning: Option<&Query>) -> Result<Output, Error> {
     let (target, limit) = (&view.target.id, view.arguments.count("limit").unwrap_or(25));
     let mut kinds = view.arguments.texts("kinds");
     if kinds.is_empty() {
@@ -117,13 +135,17 @@ pub(super) fn entries(view: &View<'_>) -> Result<Output, Error> {
         let newest = view.store.entries(target, &kinds, limit, shows)?;
         return results(view, newest.iter().map(|entry| brief(view, entry)));
     }
-    let hits = match words::query(text) {
+    let mut hits = match words::query(text) {
         Some(query) => view
             .store
             .search_entries(target, &kinds, &query, limit, shows)?,
         None => Vec::new(),
     };
-    let shown = hits.into_iter().map(|hit| {
+    if let Some(Query { model, vector }) = meaning {
+        let near = (view.store).nearest_entries(target, &kinds, (model, vector), limit, shows)?;
+        hits = meaning::fuse(hits, near);
+    }
+    let shown = hits.into_iter().take(limit).map(|hit| {
         let mut shown = brief(view, &hit.item)?;
         shown["score"] = rounded(hit.score).into();
         shown["snippet"] = hit.snippet.into();

@@ -10,6 +10,7 @@ use super::drafts::{self, Draft};
 use super::view::View;
 use super::{TOOLS, objects, search};
 use crate::catalog::harvest::{Harvest, Run};
+use crate::catalog::meaning::Query;
 use crate::catalog::store::{self, Error, Store};
 use crate::catalog::{PROMPTS, relationship};
 use crate::mcp::{Arguments, ErrorCode, Output, ToolError, registry};
@@ -153,7 +154,7 @@ impl Shop {
 
     fn ask(&mut self, query: &str, field: &str) -> Vec<Value> {
         each(
-            &self.read(search::entries, json!({"query": query}))["results"],
+            &self.read(by_words, json!({"query": query}))["results"],
             field,
         )
     }
@@ -167,6 +168,10 @@ impl Shop {
 fn each(list: &Value, pointer: &str) -> Vec<Value> {
     let field = |item: &Value| item.pointer(pointer).cloned().unwrap_or_default();
     list.as_array().unwrap().iter().map(field).collect()
+}
+
+fn by_words(view: &View<'_>) -> Result<Output, Error> {
+    search::entries(view, None)
 }
 
 const NOTHING: [Value; 0] = [];
@@ -263,8 +268,8 @@ fn a_schema_that_is_denied_after_the_harvest_is_in_no_answer() {
     let everything = |shop: &mut Shop| {
         [
             shop.read(search::objects, json!({"query": "salary"})),
-            shop.read(search::entries, json!({"query": "salary"})),
-            shop.read(search::entries, json!({"query": ""})),
+            shop.read(by_words, json!({"query": "salary"})),
+            shop.read(by_words, json!({"query": ""})),
             shop.read(search::templates, json!({})),
             shop.read(objects::list, json!({})),
             shop.read(objects::relationships, json!({})),
@@ -389,4 +394,36 @@ fn prompts_name_only_tools_that_exist() {
             );
         }
     }
+}
+
+#[test]
+fn with_a_model_entries_are_found_by_meaning_too() {
+    let mut shop = Shop::new();
+    for question in ["Who buys most?", "Top sellers", "Is it raining?"] {
+        shop.add_question(question, "SELECT 1");
+    }
+    shop.add_question("Best earners", "SELECT salary FROM hr.staff");
+    let ask = |view: &View<'_>| {
+        for entry in view.store.unembedded("", "m", 9)? {
+            let is_near = ["buys", "earners"].map(|word| entry.entry.text().contains(word));
+            let vector = [if is_near.contains(&true) { 9.0 } else { 0.0 }, 1.0];
+            view.store.add_vector(&entry, "m", Some(&vector))?;
+        }
+        assert_eq!(view.store.unembedded("", "m", 9)?, []);
+        let (model, vector) = ("m".into(), [1.0, 0.0].into());
+        search::entries(view, Some(&Query { model, vector }))
+    };
+    shop.target.schemas_deny = vec!["hr".into()];
+    let found = shop.read(ask, json!({"query": "top customers"}));
+    assert_eq!(
+        each(&found["results"], "/question_nl"),
+        ["Top sellers", "Who buys most?"]
+    );
+
+    shop.add_question("Who buys most?", "SELECT 2");
+    let mut lacking = |model| shop.view(json!({}), |view| view.store.unembedded("", model, 9));
+    assert_eq!(
+        ["m", "other"].map(|model| lacking(model).unwrap().len()),
+        [1, 4]
+    );
 }

@@ -1,6 +1,7 @@
 //! The tools of the query group. Their descriptions are short, since a model pays for them in
 //! every conversation.
 
+mod by_key;
 mod describe;
 mod profile;
 mod result;
@@ -8,6 +9,7 @@ mod run;
 mod sample;
 mod subject;
 
+pub use self::by_key::{KeyedTable, RowReader};
 use super::Connection;
 use super::read_only::MAX_STATEMENT_BYTES;
 use crate::mcp::{

@@ -95,7 +95,7 @@ pub(super) async fn prepare_query(call: &Call) -> Result<Output, ToolError> {
 }
 
 /// The call's limits, for at most `rows`.
-fn reading(call: &Call, rows: usize) -> Reading {
+pub(super) fn reading(call: &Call, rows: usize) -> Reading {
     Reading {
         max_rows: rows.min(call.limits.rows),
         max_bytes: call.limits.bytes,
@@ -115,7 +115,7 @@ pub(super) async fn select(
     execute(call, connection, statement, &[], reading(call, rows)).await
 }
 
-async fn execute(
+pub(super) async fn execute(
     call: &Call,
     connection: &mut Connection,
     statement: Statement<'_>,

@@ -1,0 +1,113 @@
+//! The search of entries by meaning, with the model that `genai-catalog_endpoint` names.
+//!
+//! Entries are few and small, so each node embeds them itself, when a search finds them lacking.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::entry::Stored;
+use super::store::{Hit, Store};
+use crate::mcp::{Call, ToolError};
+use crate::rag::batch::Model;
+use crate::rag::config::Endpoint;
+use crate::rag::embed::Counters;
+use crate::worker::Worker;
+
+/// How long a search waits for the model. The embedding of entries goes on after that.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Entries in one request to the model.
+const PAGE: usize = 16;
+/// The constant of reciprocal rank fusion.
+const K0: f64 = 60.0;
+
+/// A query under the model that has embedded all entries of a target.
+pub(super) struct Query {
+    pub(super) model: String,
+    pub(super) vector: Arc<[f32]>,
+}
+
+/// The call's query, or why words must do; `None` if no model is configured.
+pub(super) async fn prepare(call: &Call, text: &str) -> Option<Result<Query, String>> {
+    let (config, target) = (call.worker.rag.current(), &call.target().ok()?.id);
+    let endpoint = config.catalog_endpoint(target)?;
+    let model = Model {
+        id: format!("{:?} {}", endpoint.location, endpoint.model),
+        dim: 0,
+        endpoint: endpoint.id.clone(),
+        name: endpoint.model.clone(),
+    };
+    let query = async {
+        let vector = call.worker.rag.embedder.query(&config, &model, text).await;
+        let vector = vector.map_err(|error| error.to_string())?;
+        let turn = call.worker.catalog.embedding.clone().lock_owned().await;
+        let work = embed_entries(
+            call.worker.clone(),
+            endpoint.clone(),
+            model.clone(),
+            target.clone(),
+        );
+        let done = tokio::spawn(async move {
+            let _turn = turn;
+            work.await
+        })
+        .await;
+        done.map_err(|error| error.to_string())?
+            .map_err(|error| error.message)?;
+        let model = model.id.clone();
+        Ok(Query { model, vector })
+    };
+    let late = || Err("the model has not embedded the query and all entries in time".into());
+    let query = timeout(PATIENCE.min(call.limits.time / 2), query).await;
+    Some(query.unwrap_or_else(|_| late()))
+}
+
+async fn embed_entries(
+    worker: Arc<Worker>,
+    endpoint: Arc<Endpoint>,
+    model: Model,
+    target: String,
+) -> Result<(), ToolError> {
+    let replica = &worker.catalog.replica;
+    replica.refresh().await?;
+    loop {
+        let (id, target) = (model.id.clone(), target.clone());
+        let lacking = move |store: &mut Store| store.unembedded(&target, &id, PAGE);
+        let entries = replica.with(lacking).await?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let texts: Vec<_> = entries.iter().map(|stored| stored.entry.text()).collect();
+        let counters = Counters::default();
+        let vectors = worker
+            .rag
+            .embedder
+            .texts(&endpoint, &model, &texts, &counters);
+        let (id, vectors) = (
+            model.id.clone(),
+            vectors.await.map_err(ToolError::internal)?,
+        );
+        let add = move |store: &mut Store| {
+            let mut pairs = entries.iter().zip(vectors);
+            pairs.try_for_each(|(entry, vector)| store.add_vector(entry, &id, vector.as_deref()))
+        };
+        replica.with(add).await?;
+    }
+}
+
+/// Merges two rankings. An entry gets `1 / (60 + rank)` from each that has it.
+pub(super) fn fuse(by_words: Vec<Hit<Stored>>, by_meaning: Vec<Hit<Stored>>) -> Vec<Hit<Stored>> {
+    let mut fused: Vec<Hit<Stored>> = Vec::new();
+    for ranking in [by_words, by_meaning] {
+        for (rank, hit) in (1..).zip(ranking) {
+            let score = 1.0 / (K0 + f64::from(rank));
+            match fused.iter_mut().find(|it| it.item.id == hit.item.id) {
+                Some(known) => known.score += score,
+                None => fused.push(Hit { score, ..hit }),
+            }
+        }
+    }
+    fused.sort_by(|a, b| b.score.total_cmp(&a.score));
+    fused
+}

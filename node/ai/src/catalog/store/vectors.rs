@@ -1,0 +1,75 @@
+//! The vectors of the curated rows.
+
+use rusqlite::Row;
+
+use super::entries::stored;
+use super::{Error, Hit, MAX_SNIPPET_CHARS, Store, number};
+use crate::catalog::entry::{KINDS, Stored};
+use crate::rag::store::{cosine_distance, floats};
+
+/// Some entry is always the nearest. Below this cosine it has nothing to do with the query.
+const LEAST_COSINE: f64 = 0.25;
+
+impl Store {
+    /// Up to `limit` entries of a target that `model` has not seen.
+    pub(in crate::catalog) fn unembedded(
+        &self,
+        target: &str,
+        model: &str,
+        limit: usize,
+    ) -> Result<Vec<Stored>, Error> {
+        let sql = "SELECT * FROM curated
+                   WHERE target_id = ?1 AND kind IN (SELECT value FROM json_each(?3))
+                   AND NOT EXISTS (SELECT 1 FROM vectors WHERE id = curated.id AND model = ?2)";
+        let parameters = (target, model, serde_json::to_string(KINDS)?);
+        self.first(limit, sql, parameters, |row| stored(row).map(Some))
+    }
+
+    /// Stores an entry's vector, or that the model has refused it, unless it has changed meanwhile.
+    pub(in crate::catalog) fn add_vector(
+        &self,
+        entry: &Stored,
+        model: &str,
+        vector: Option<&[f32]>,
+    ) -> Result<(), Error> {
+        let values = vector.unwrap_or_default().iter();
+        let bytes: Vec<u8> = values.flat_map(|value| value.to_le_bytes()).collect();
+        let sql = "INSERT OR REPLACE INTO vectors
+                   SELECT id, ?3, ?4 FROM curated WHERE id = ?1 AND version = ?2";
+        let (id, version) = (entry.id.cast_signed(), entry.version.cast_signed());
+        self.connection.execute(sql, (id, version, model, bytes))?;
+        Ok(())
+    }
+
+    /// The `limit` entries of these kinds that are nearest to `query` and that `wanted` accepts.
+    pub(in crate::catalog) fn nearest_entries(
+        &self,
+        target: &str,
+        kinds: &[&str],
+        (model, query): (&str, &[f32]),
+        limit: usize,
+        wanted: impl Fn(&Stored) -> bool,
+    ) -> Result<Vec<Hit<Stored>>, Error> {
+        let sql = "SELECT id, confidence, vector FROM curated JOIN vectors USING (id)
+                   WHERE target_id = ?1 AND model = ?2 AND kind IN (SELECT value FROM json_each(?3))";
+        let score = |row: &Row<'_>| {
+            let (id, confidence) = (number(row, "id")?, row.get::<_, f64>("confidence")?);
+            let distance = cosine_distance(query, floats(&row.get::<_, Vec<u8>>("vector")?));
+            let cosine = distance.map(|it| 1.0 - it).filter(|it| *it >= LEAST_COSINE);
+            Ok(cosine.map(|cosine| (id, cosine * (0.5 + confidence / 2.0))))
+        };
+        let parameters = (target, model, serde_json::to_string(kinds)?);
+        let mut scores = self.first(usize::MAX, sql, parameters, score)?;
+        scores.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
+        let hit = |(id, score)| {
+            let entry = self.entry(id)?.map(|(_, entry)| entry).filter(&wanted);
+            Ok(entry.map(|item| Hit {
+                snippet: item.entry.text().chars().take(MAX_SNIPPET_CHARS).collect(),
+                item,
+                score,
+            }))
+        };
+        let hits = scores.into_iter().map(hit).filter_map(Result::transpose);
+        hits.take(limit).collect()
+    }
+}

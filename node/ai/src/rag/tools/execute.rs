@@ -1,0 +1,190 @@
+//! Answers a request from this node's stores.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+
+use super::request::{Meaning, Request, Task, Wanted};
+use super::results;
+use crate::mcp::{ErrorCode, ToolError};
+use crate::rag::batch::Model;
+use crate::rag::search::{Method, Part};
+use crate::rag::store::{self, Snapshots};
+use crate::worker::Worker;
+
+/// The query under each model that is in use, or why there is none.
+pub(super) type Embeddings = HashMap<Model, Result<Arc<[f32]>, String>>;
+
+pub(super) async fn execute(
+    worker: &Worker,
+    request: &Request,
+    deadline: Instant,
+) -> Result<Value, ToolError> {
+    let started = Instant::now();
+    let ids: Vec<_> = request.sources.iter().map(|source| source.id).collect();
+    let mut embeddings = Embeddings::new();
+    // The first round only learns the models. A third is needed if one is switched meanwhile.
+    loop {
+        let (request_copy, known) = (request.clone(), embeddings.clone());
+        let work = move |stores: &Snapshots<'_>| answer(stores, &request_copy, &known);
+        let models = match worker.rag.replica.read_all(&ids, work).await? {
+            Step::Embed(models) => models,
+            Step::Done(result) => {
+                let mut result = result?;
+                result["stats"]["ms"] = (started.elapsed().as_millis() as u64).into();
+                return Ok(result);
+            }
+        };
+        embeddings.extend(embed(worker, request, models, deadline).await);
+    }
+}
+
+/// What a look at the stores has led to.
+#[derive(Debug)]
+pub(super) enum Step {
+    /// The query is needed under these models first.
+    Embed(Vec<Model>),
+    Done(Result<Value, ToolError>),
+}
+
+async fn embed(
+    worker: &Worker,
+    request: &Request,
+    models: Vec<Model>,
+    deadline: Instant,
+) -> Embeddings {
+    let Task::Search(search, Some(Meaning::Text(text))) = &request.task else {
+        return Embeddings::new();
+    };
+    // A model that hangs must leave time for the words.
+    let left = deadline - Instant::now();
+    let until = match search.method {
+        Method::Vectors { .. } => deadline - left / 8,
+        _ => deadline - left / 2,
+    };
+    let config = &worker.rag.current();
+    let embed = |model: Model| async move {
+        let vector = timeout_at(until, worker.rag.embedder.query(config, &model, text)).await;
+        let vector = match vector {
+            Ok(vector) => vector.map_err(|error| error.to_string()),
+            Err(_) => Err(format!(
+                "the endpoint {} has not answered in time",
+                model.endpoint
+            )),
+        };
+        (model, vector)
+    };
+    join_all(models.into_iter().map(embed))
+        .await
+        .into_iter()
+        .collect()
+}
+
+/// Why a source takes no part in the ranking by vectors.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Lack {
+    /// The model has failed.
+    Model(String),
+    /// The source cannot take this kind of query.
+    Fit(String),
+    /// Nothing is embedded yet.
+    Time(String),
+}
+
+pub(super) fn answer(
+    stores: &Snapshots<'_>,
+    request: &Request,
+    embeddings: &Embeddings,
+) -> Result<Step, store::Error> {
+    // After a change of a source's target, its store has the old target's rows for a while.
+    let mut models = Vec::new();
+    for (at, source) in request.sources.iter().enumerate() {
+        let layout = stores.on(at, |store| Ok(store.layout().clone()))?;
+        if layout.target_id == source.target_id {
+            models.push((at, layout.active));
+        }
+    }
+    let Task::Search(search, meaning) = &request.task else {
+        let visible: Vec<_> = models.iter().map(|(at, _)| *at).collect();
+        return results::by_ids(stores, request, &visible).map(Step::Done);
+    };
+    if let Some(Meaning::Text(_)) = meaning {
+        let active = models.iter().filter_map(|(_, model)| model.clone());
+        let is_lacking = |it: &Model| !it.endpoint.is_empty() && !embeddings.contains_key(it);
+        let lacking: HashSet<_> = active.filter(is_lacking).collect();
+        if !lacking.is_empty() {
+            return Ok(Step::Embed(lacking.into_iter().collect()));
+        }
+    }
+    let (mut parts, mut lacks) = (Vec::new(), BTreeSet::new());
+    for (store, model) in models {
+        let source = &request.sources[store];
+        let vector = meaning.as_ref().and_then(|meaning| {
+            let vector = vector_for(source, model.as_ref(), meaning, embeddings);
+            vector.map_err(|lack| lacks.insert(lack)).ok()
+        });
+        parts.push(Part { store, vector });
+    }
+    if let (Method::Vectors { .. }, Some(error)) = (search.method, refusal(&lacks, &parts)) {
+        return Ok(Step::Done(Err(error)));
+    }
+    let hits = search.run(stores, &parts)?;
+    let mut result = results::hits(stores, request, search, &parts, &hits)?;
+    if let (Ok(result), Some(_)) = (&mut result, meaning) {
+        result["degraded"] = (!lacks.is_empty()).into();
+        if !lacks.is_empty() {
+            result["degraded_reasons"] = json!(lacks.iter().map(Lack::reason).collect::<Vec<_>>());
+        }
+    }
+    Ok(Step::Done(result))
+}
+
+fn vector_for(
+    source: &Wanted,
+    model: Option<&Model>,
+    meaning: &Meaning,
+    embeddings: &Embeddings,
+) -> Result<Arc<[f32]>, Lack> {
+    let name = &source.name;
+    match (model, meaning) {
+        (None, _) if source.has_embedding => Err(Lack::Time(format!("{name} has no vectors yet"))),
+        (None, _) => Err(Lack::Fit(format!("{name} is indexed by words only"))),
+        (Some(model), Meaning::Text(_)) => match embeddings.get(model) {
+            Some(vector) => vector.clone().map_err(Lack::Model),
+            None => Err(Lack::Fit(format!(
+                "{name} has its vectors from a column, and no model for a text"
+            ))),
+        },
+        (Some(Model { dim, .. }), Meaning::Vector(values)) if values.len() != *dim as usize => {
+            let given = values.len();
+            Err(Lack::Fit(format!(
+                "{name} has dimension {dim}, and the query {given}"
+            )))
+        }
+        (Some(_), Meaning::Vector(values)) => Ok(values[..].into()),
+    }
+}
+
+/// A search by vectors alone fails if a model does, or if no source can take its query.
+fn refusal(lacks: &BTreeSet<Lack>, parts: &[Part]) -> Option<ToolError> {
+    let fits_none = parts.iter().all(|part| part.vector.is_none())
+        && lacks.iter().all(|lack| matches!(lack, Lack::Fit(_)));
+    match lacks.first()? {
+        Lack::Model(reason) => Some(
+            ToolError::new(ErrorCode::UpstreamError, reason)
+                .hint("rag.search_fts and rag.search_hybrid work without the model"),
+        ),
+        Lack::Fit(reason) if fits_none => Some(ToolError::new(ErrorCode::InvalidArgument, reason)),
+        _ => None,
+    }
+}
+
+impl Lack {
+    fn reason(&self) -> &str {
+        let (Self::Model(reason) | Self::Fit(reason) | Self::Time(reason)) = self;
+        reason
+    }
+}

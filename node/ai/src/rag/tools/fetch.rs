@@ -1,0 +1,135 @@
+//! `rag.fetch_from_source`: the present rows behind documents.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+
+use super::request::{Request, Shown, Task, ids, members};
+use super::{COUNT, MAX_IDS, dispatch, enabled, searchable};
+use crate::mcp::{Arguments, Call, ErrorCode, Kind, Output, Parameter, ToolError, User};
+use crate::rag::config::Source;
+use crate::sql::{KeyedTable, RowReader};
+use crate::worker::Worker;
+
+const LIMITS: &[Parameter] = &[
+    Parameter::optional("max_rows", Kind::Integer(1, MAX_IDS as i64)),
+    Parameter::optional("max_bytes", COUNT),
+];
+const DEFAULT_ROWS: usize = 10;
+const DEFAULT_BYTES: usize = 200_000;
+
+/// Where a document has come from.
+#[derive(Deserialize)]
+struct Origin {
+    doc_id: String,
+    source_id: i64,
+    key: String,
+}
+
+/// The sources and keys of the documents that `arguments` name, as far as `sources` have them.
+async fn origins<'a>(
+    worker: &Worker,
+    sources: &[&'a Source],
+    arguments: &Arguments,
+    deadline: Instant,
+) -> Result<Vec<(&'a Source, Origin)>, ToolError> {
+    let task = Task::Keys(ids(arguments, "doc_ids", MAX_IDS)?);
+    let request = Request::new(sources, task, Shown::default(), usize::MAX);
+    let list = request.list_name();
+    let found = dispatch::answer(worker, request, deadline).await?[list].take();
+    let found: Vec<Origin> = serde_json::from_value(found).map_err(ToolError::internal)?;
+    let with_source = |origin: Origin| {
+        let source = sources.iter().find(|source| source.id == origin.source_id);
+        Some((*source?, origin))
+    };
+    Ok(found.into_iter().filter_map(with_source).collect())
+}
+
+/// The target of a call that names none. It must be known before rules and limits are applied.
+pub(crate) async fn target_of_documents(
+    worker: &Worker,
+    user: &User,
+    arguments: &Arguments,
+) -> Result<String, ToolError> {
+    let config = enabled(worker)?;
+    let (sources, deadline) = (
+        searchable(&config, user),
+        Instant::now() + config.limits.timeout,
+    );
+    let found = timeout_at(deadline, origins(worker, &sources, arguments, deadline)).await;
+    let found = found.map_err(|_| ToolError::timeout(config.limits.timeout))??;
+    let mut targets = found.iter().map(|(source, _)| &source.target_id);
+    let none = || ToolError::new(ErrorCode::NotFound, "no source has any of these documents");
+    let first = targets.next().ok_or_else(none)?;
+    match targets.find(|other| *other != first) {
+        None => Ok(first.clone()),
+        Some(other) => Err(ToolError::argument(
+            "target_id",
+            format!("given, since the documents are of {first} and {other}"),
+        )),
+    }
+}
+
+pub(super) async fn rows(call: &Call) -> Result<Output, ToolError> {
+    let (config, target) = (enabled(&call.worker)?, call.target()?);
+    let limits = members(&call.arguments, "limits", LIMITS)?;
+    let max_rows = limits.count("max_rows").unwrap_or(DEFAULT_ROWS);
+    let max_bytes = limits.count("max_bytes").unwrap_or(DEFAULT_BYTES);
+    let mut sources = searchable(&config, &call.user);
+    sources.retain(|source| source.target_id == target.id);
+    let origins = origins(&call.worker, &sources, &call.arguments, call.deadline).await?;
+    let tables = origins
+        .iter()
+        .map(|(source, _)| table(source, &call.arguments));
+    let tables = tables.collect::<Result<Vec<_>, _>>()?;
+
+    let mut missing = call.arguments.texts("doc_ids");
+    missing.retain(|id| origins.iter().all(|(_, origin)| origin.doc_id != *id));
+    let max_bytes = max_bytes.min(config.limits.response_max_bytes);
+    let mut reader = RowReader::open(call, max_rows, max_bytes).await?;
+    let mut rows = Vec::new();
+    for ((source, origin), table) in origins.iter().zip(&tables) {
+        match reader.read(table, &origin.key).await? {
+            Some(mut row) => {
+                row["doc_id"] = origin.doc_id.as_str().into();
+                row["source_name"] = Value::from(source.name.as_str());
+                rows.push(row);
+            }
+            None if reader.is_full() => break,
+            None => missing.push(&origin.doc_id),
+        }
+    }
+    let (count, truncated) = (rows.len(), reader.is_full());
+    let result = json!({"rows": rows, "missing": missing, "truncated": truncated});
+    Ok(Output::data(result).rows(count, truncated))
+}
+
+/// The source's table with the columns that were asked for, or with all that it offers.
+fn table<'a>(source: &'a Source, arguments: &Arguments) -> Result<KeyedTable<'a>, ToolError> {
+    let offered: Vec<_> = source.fetch_columns.iter().map(String::as_str).collect();
+    let forbidden = |what: &str| {
+        let message = format!(
+            "the fetch_columns of the source {} name {what}",
+            source.name
+        );
+        ToolError::new(ErrorCode::Forbidden, message).detail("fetch_columns", &offered[..])
+    };
+    let offer = |name: &str| {
+        let found = offered.iter().find(|it| it.eq_ignore_ascii_case(name));
+        found
+            .copied()
+            .ok_or_else(|| forbidden(&format!("no column {name}")))
+    };
+    let columns = match &arguments.texts("columns")[..] {
+        [] if offered.is_empty() => return Err(forbidden("no columns")),
+        [] => offered.clone(),
+        names => names.iter().copied().map(offer).collect::<Result<_, _>>()?,
+    };
+    Ok(KeyedTable {
+        schema: source.schema.as_deref(),
+        name: &source.table,
+        key_column: &source.pk_column,
+        condition: source.where_sql.as_deref(),
+        columns,
+    })
+}

@@ -1,0 +1,381 @@
+//! From a call's arguments to a request that any node can answer.
+//!
+//! A request travels between members as JSON, so a new field needs a default.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{COUNT, GET_CHUNKS, GET_DOCS, IDS, MAX_IDS, SEARCH_FTS, SEARCH_VECTOR, TEXT};
+use crate::mcp::{Arguments, ErrorCode, Kind, Parameter, ToolError};
+use crate::rag::config::{Limits, Source};
+use crate::rag::search::{self, Filter, Fusion, MAX_TERMS, Method, Search};
+use crate::rag::store::{Metric, floats};
+
+const DEFAULT_K: usize = 10;
+const MAX_OFFSET: usize = 1000;
+
+const NUMBERS: Kind = Kind::List(&Kind::Integer(i64::MIN, i64::MAX), 1000);
+const WEIGHT: Kind = Kind::Number(0.0, 1e6);
+const FILTERS: &[Parameter] = &[
+    Parameter::optional("source_ids", NUMBERS),
+    Parameter::optional("source_names", IDS),
+    Parameter::optional("doc_ids", IDS),
+    Parameter::optional("tags_any", IDS),
+    Parameter::optional("tags_all", IDS),
+    Parameter::optional("post_type_ids", NUMBERS),
+    Parameter::optional("created_after", Kind::NAME),
+    Parameter::optional("created_before", Kind::NAME),
+    Parameter::optional("min_score", Kind::Number(-1e9, 1e9)),
+    Parameter::optional("metadata", Kind::Object(8192)),
+];
+const RETURN: &[Parameter] = &[
+    Parameter::optional("include_title", Kind::Flag),
+    Parameter::optional("include_metadata", Kind::Flag),
+    Parameter::optional("include_body", Kind::Flag),
+    Parameter::optional("include_snippets", Kind::Flag),
+];
+const FUSE: &[Parameter] = &[
+    Parameter::optional("fts_k", COUNT),
+    Parameter::optional("vec_k", COUNT),
+    Parameter::optional("rrf_k0", WEIGHT),
+    Parameter::optional("w_fts", WEIGHT),
+    Parameter::optional("w_vec", WEIGHT),
+];
+const FTS_THEN_VEC: &[Parameter] = &[
+    Parameter::optional("candidates_k", COUNT),
+    Parameter::optional("rerank_k", COUNT),
+    Parameter::optional("vec_metric", Kind::Choice(&["cosine", "euclidean"])),
+];
+const EMBEDDING: &[Parameter] = &[
+    Parameter::required("dim", COUNT),
+    Parameter::required("values_b64", TEXT),
+];
+
+/// A question to the stores. The caller's rights have been applied to it.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Request {
+    /// By id.
+    pub(super) sources: Vec<Wanted>,
+    pub(super) task: Task,
+    pub(super) shown: Shown,
+    /// Of the result.
+    pub(super) max_bytes: usize,
+}
+
+/// A source of a request.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) struct Wanted {
+    pub(super) id: i64,
+    pub(super) name: String,
+    /// The target by which the caller may see it. Rows of any other must not be shown.
+    pub(super) target_id: String,
+    /// Whether it is configured to have vectors.
+    pub(super) has_embedding: bool,
+    /// The log index of the batch that the answer must include; 0 for none.
+    pub(super) head: u64,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Task {
+    Search(Box<Search>, Option<Meaning>),
+    Chunks(Vec<String>),
+    Documents(Vec<String>),
+    /// The primary keys of the documents with these ids.
+    Keys(Vec<String>),
+}
+
+/// What vectors are compared with.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub(super) enum Meaning {
+    Text(String),
+    Vector(Vec<f32>),
+}
+
+/// The optional parts of a result.
+#[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Shown {
+    pub(super) title: bool,
+    pub(super) metadata: bool,
+    pub(super) body: bool,
+    pub(super) snippets: bool,
+}
+
+/// The variables' limits, lowered to the caller's.
+pub(super) struct Caps {
+    k: usize,
+    ids: usize,
+    candidates: usize,
+    query_bytes: usize,
+    result_bytes: usize,
+}
+
+impl Caps {
+    pub(super) fn new(limits: &Limits, max_rows: usize, max_bytes: usize) -> Self {
+        Self {
+            k: limits.k_max.min(max_rows),
+            ids: MAX_IDS.min(max_rows),
+            candidates: limits.candidates_max,
+            query_bytes: limits.query_max_bytes,
+            result_bytes: limits.response_max_bytes.min(max_bytes),
+        }
+    }
+}
+
+/// `count`, unless it exceeds `cap`.
+pub(super) fn within(what: &str, count: usize, cap: usize) -> Result<usize, ToolError> {
+    if count <= cap {
+        return Ok(count);
+    }
+    let message = format!("{what} is {count}; the limit is {cap}");
+    Err(ToolError::new(ErrorCode::LimitExceeded, message).detail("limit", cap))
+}
+
+/// A count that was given and is within `cap`, or the default as far as that is.
+fn count(given: &Arguments, name: &str, default: usize, cap: usize) -> Result<usize, ToolError> {
+    within(name, given.count(name).unwrap_or(default.min(cap)), cap)
+}
+
+/// The members of an argument that is an object.
+pub(super) fn members(
+    arguments: &Arguments,
+    name: &str,
+    parameters: &[Parameter],
+) -> Result<Arguments, ToolError> {
+    let given = arguments.value(name).and_then(Value::as_object);
+    Arguments::check(parameters, given.cloned().unwrap_or_default()).map_err(|mut error| {
+        error.message = format!("{name}: {}", error.message);
+        let inner = error.details.get("pointer").and_then(Value::as_str);
+        let pointer = format!("/{name}{}", inner.unwrap_or_default());
+        error.detail("pointer", pointer)
+    })
+}
+
+/// The distinct ids of a list.
+pub(super) fn ids(arguments: &Arguments, name: &str, cap: usize) -> Result<Vec<String>, ToolError> {
+    within(
+        &format!("the length of {name}"),
+        arguments.list(name).len(),
+        cap,
+    )?;
+    let mut ids: Vec<String> = Vec::new();
+    for id in arguments.texts(name) {
+        if !ids.iter().any(|known| known == id) {
+            ids.push(id.into());
+        }
+    }
+    match ids.is_empty() {
+        true => Err(ToolError::argument(name, "a list of at least one id")),
+        false => Ok(ids),
+    }
+}
+
+/// One that the caller may not use is unknown.
+pub(super) fn unknown_source(name: &Value, known: &[&Source]) -> ToolError {
+    let known: Vec<_> = known.iter().map(|source| source.name.as_str()).collect();
+    ToolError::new(ErrorCode::NotFound, format!("there is no source {name}")).detail("known", known)
+}
+
+impl Request {
+    pub(super) fn new(sources: &[&Source], task: Task, shown: Shown, max_bytes: usize) -> Self {
+        let wanted = |source: &&Source| Wanted {
+            id: source.id,
+            name: source.name.clone(),
+            target_id: source.target_id.clone(),
+            has_embedding: source.embedding.is_some(),
+            head: 0,
+        };
+        let mut sources: Vec<_> = sources.iter().map(wanted).collect();
+        sources.sort_by_key(|source| source.id);
+        Self {
+            sources,
+            task,
+            shown,
+            max_bytes,
+        }
+    }
+
+    /// The request of a call of `tool` by somebody who may search `sources`.
+    pub(super) fn parse(
+        tool: &str,
+        arguments: &Arguments,
+        sources: &[&Source],
+        caps: &Caps,
+    ) -> Result<Self, ToolError> {
+        let filters = members(arguments, "filters", FILTERS)?;
+        let task = match tool {
+            GET_CHUNKS => Task::Chunks(ids(arguments, "chunk_ids", caps.ids)?),
+            GET_DOCS => Task::Documents(ids(arguments, "doc_ids", caps.ids)?),
+            _ => search(tool, arguments, &filters, caps)?,
+        };
+        let parts = members(arguments, "return", RETURN)?;
+        let shown = Shown {
+            title: parts.flag("include_title").unwrap_or(true),
+            metadata: parts.flag("include_metadata").unwrap_or(true),
+            body: parts
+                .flag("include_body")
+                .unwrap_or(!matches!(task, Task::Search(..))),
+            snippets: parts.flag("include_snippets").unwrap_or(false),
+        };
+        Ok(Self::new(
+            &select(sources, &filters)?,
+            task,
+            shown,
+            caps.result_bytes,
+        ))
+    }
+
+    /// The member of the result that lists what was found.
+    pub(super) fn list_name(&self) -> &'static str {
+        match self.task {
+            Task::Search(..) | Task::Keys(_) => "results",
+            Task::Chunks(_) => "chunks",
+            Task::Documents(_) => "docs",
+        }
+    }
+}
+
+/// The sources that both lists admit. An empty list counts as left out, as models send them.
+fn select<'a>(sources: &[&'a Source], filters: &Arguments) -> Result<Vec<&'a Source>, ToolError> {
+    let is_meant = |source: &Source, value: &Value| {
+        *value == source.name || *value == source.id || *value == source.id as f64
+    };
+    let mut selected = sources.to_vec();
+    for list in ["source_ids", "source_names"].map(|name| filters.list(name)) {
+        let is_known = |value: &&Value| sources.iter().any(|source| is_meant(source, value));
+        if let Some(unknown) = list.iter().find(|value| !is_known(value)) {
+            return Err(unknown_source(unknown, sources));
+        }
+        selected.retain(|source| list.is_empty() || list.iter().any(|it| is_meant(source, it)));
+    }
+    Ok(selected)
+}
+
+fn search(
+    tool: &str,
+    arguments: &Arguments,
+    filters: &Arguments,
+    caps: &Caps,
+) -> Result<Task, ToolError> {
+    let name = if tool == SEARCH_VECTOR {
+        "query_text"
+    } else {
+        "query"
+    };
+    let text = arguments.text(name);
+    within(
+        "the query's size in bytes",
+        text.map_or(0, str::len),
+        caps.query_bytes,
+    )?;
+    if text.is_some_and(|text| text.trim().is_empty()) {
+        return Err(ToolError::argument(name, "more than blanks"));
+    }
+    let mut k = count(arguments, "k", DEFAULT_K, caps.k)?;
+    let of_text = text.map(|text| Meaning::Text(text.into()));
+    let (method, meaning) = match (tool, arguments.text("mode")) {
+        (SEARCH_FTS, _) => (Method::Words, None),
+        (SEARCH_VECTOR, _) => {
+            let is_exact = arguments.flag("exact").unwrap_or(false);
+            (
+                Method::Vectors { is_exact },
+                Some(meaning(arguments, of_text)?),
+            )
+        }
+        (_, Some("fts_then_vec")) => (rerank(arguments, &mut k, caps)?, of_text),
+        _ => (Method::Fuse(fusion(arguments, k, caps)?), of_text),
+    };
+    let terms = search::terms(text.unwrap_or_default());
+    within("the number of the query's words", terms.len(), MAX_TERMS)?;
+    let search = Search {
+        words: search::any_of(&terms),
+        method,
+        k,
+        offset: count(arguments, "offset", 0, MAX_OFFSET)?,
+        filter: filter(filters)?,
+        min_score: filters.number("min_score"),
+    };
+    Ok(Task::Search(Box::new(search), meaning))
+}
+
+fn fusion(arguments: &Arguments, k: usize, caps: &Caps) -> Result<Fusion, ToolError> {
+    let given = members(arguments, "fuse", FUSE)?;
+    Ok(Fusion {
+        words_k: count(&given, "fts_k", k.max(50), caps.candidates)?,
+        vectors_k: count(&given, "vec_k", k.max(50), caps.candidates)?,
+        k0: given.number("rrf_k0").unwrap_or(60.0),
+        words_weight: given.number("w_fts").unwrap_or(1.0),
+        vectors_weight: given.number("w_vec").unwrap_or(1.0),
+    })
+}
+
+/// `rerank_k` is the length of the list that vectors make, so it lowers `k`.
+fn rerank(arguments: &Arguments, k: &mut usize, caps: &Caps) -> Result<Method, ToolError> {
+    let given = members(arguments, "fts_then_vec", FTS_THEN_VEC)?;
+    *k = count(&given, "rerank_k", *k, caps.candidates)?.min(*k);
+    Ok(Method::Rerank {
+        candidates: count(&given, "candidates_k", (*k).max(200), caps.candidates)?,
+        metric: match given.text("vec_metric") {
+            Some("euclidean") => Metric::Euclidean,
+            _ => Metric::Cosine,
+        },
+    })
+}
+
+fn meaning(arguments: &Arguments, of_text: Option<Meaning>) -> Result<Meaning, ToolError> {
+    match (of_text, arguments.value("query_embedding")) {
+        (Some(text), None) => return Ok(text),
+        (None, Some(_)) => {}
+        _ => {
+            return Err(ToolError::argument(
+                "query_text",
+                "given, or else query_embedding",
+            ));
+        }
+    }
+    let given = members(arguments, "query_embedding", EMBEDDING)?;
+    let dim = given.count("dim").unwrap_or_default();
+    let bytes = STANDARD.decode(given.required_text("values_b64")?).ok();
+    let bytes = bytes.filter(|bytes| Some(bytes.len()) == dim.checked_mul(size_of::<f32>()));
+    let values = bytes.map(|bytes| floats(&bytes)).filter(|values| {
+        values.iter().all(|it| it.is_finite()) && values.iter().any(|it| *it != 0.0)
+    });
+    let expected = format!("{dim} finite 32-bit floats in base64, not all zero");
+    let wrong = || ToolError::argument("query_embedding", expected);
+    values.map(Meaning::Vector).ok_or_else(wrong)
+}
+
+fn filter(filters: &Arguments) -> Result<Filter, ToolError> {
+    let list = |name| {
+        let text = |value: &Value| match (value.as_i64(), value.as_f64()) {
+            (Some(number), _) => number.to_string(),
+            (_, Some(number)) => number.to_string(),
+            _ => value.as_str().unwrap_or_default().into(),
+        };
+        let items: Vec<_> = filters.list(name).iter().map(text).collect();
+        (!items.is_empty()).then_some(items)
+    };
+    let time = |name| {
+        let wrong = || ToolError::argument(name, "a time such as 2026-01-31T12:00:00Z");
+        let parse = |text| search::parse_time(text).ok_or_else(wrong);
+        filters.text(name).map(parse).transpose()
+    };
+    let metadata = filters.value("metadata").and_then(Value::as_object);
+    let metadata = metadata.cloned().unwrap_or_default();
+    if metadata.values().any(|it| it.is_array() || it.is_object()) {
+        return Err(ToolError::argument(
+            "metadata",
+            "an object without lists and objects in it",
+        ));
+    }
+    Ok(Filter {
+        doc_ids: list("doc_ids"),
+        tags_any: list("tags_any"),
+        tags_all: list("tags_all"),
+        post_type_ids: list("post_type_ids"),
+        created_after: time("created_after")?,
+        created_before: time("created_before")?,
+        metadata,
+    })
+}

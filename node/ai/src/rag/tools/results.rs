@@ -1,0 +1,190 @@
+//! The JSON of hits, chunks and documents.
+
+use std::time::UNIX_EPOCH;
+
+use serde_json::{Value, json};
+
+use super::request::{Request, Shown, Task, Wanted};
+use crate::mcp::{ErrorCode, ToolError};
+use crate::rag::search::{Hit, Method, Part, Search};
+use crate::rag::store::{Error, Passage, Snapshot, Snapshots};
+
+/// The words of a snippet, and its characters at most: a word can be long.
+const SNIPPET_WORDS: u8 = 32;
+const MAX_SNIPPET_CHARS: usize = 400;
+
+/// A result, or the refusal of one that is too large.
+type Outcome = Result<Result<Value, ToolError>, Error>;
+
+/// Collects items while they fit into `max_bytes`, so that no more is ever in memory.
+fn collect(
+    items: impl Iterator<Item = Result<Value, Error>>,
+    max_bytes: usize,
+) -> Result<Result<Vec<Value>, ToolError>, Error> {
+    let (mut list, mut bytes) = (Vec::new(), 0);
+    for item in items {
+        let item = item?;
+        bytes += item.to_string().len() + 1;
+        if bytes > max_bytes {
+            let message = format!("the result is larger than the limit of {max_bytes} bytes");
+            let error = ToolError::new(ErrorCode::LimitExceeded, message);
+            return Ok(Err(error.hint(
+                "ask for fewer results, or for chunks instead of documents",
+            )));
+        }
+        list.push(item);
+    }
+    Ok(Ok(list))
+}
+
+fn item(source: &Wanted, passage: Passage, shown: Shown) -> Value {
+    let mut item = json!({
+        "doc_id": passage.doc_id,
+        "source_id": source.id,
+        "source_name": source.name,
+    });
+    if shown.title {
+        item["title"] = passage.title.into();
+    }
+    if shown.metadata {
+        item["metadata"] = serde_json::from_str(&passage.metadata).unwrap_or_else(|_| json!({}));
+    }
+    if shown.body {
+        item["body"] = passage.text.into();
+    }
+    item
+}
+
+/// The result of a search.
+pub(super) fn hits(
+    stores: &Snapshots<'_>,
+    request: &Request,
+    search: &Search,
+    parts: &[Part],
+    hits: &[Hit],
+) -> Outcome {
+    let show = |it: &Hit| stores.on(it.store, |store| hit(store, request, search, it));
+    let results = collect(hits.iter().map(show), request.max_bytes)?;
+    let index = index(stores, parts)?;
+    Ok(results.map(|results| {
+        json!({
+            "results": results,
+            "truncated": false,
+            "stats": {"k_requested": search.k, "k_returned": hits.len(), "index": index},
+        })
+    }))
+}
+
+fn hit(
+    store: &Snapshot<'_>,
+    request: &Request,
+    search: &Search,
+    hit: &Hit,
+) -> Result<Value, Error> {
+    let passage = store.passage(hit.chunk.id)?;
+    let snippet = match (&search.words, request.shown.snippets) {
+        (_, false) => None,
+        (words, true) => {
+            let around = |query| store.snippet(query, hit.chunk.id, SNIPPET_WORDS);
+            let around = words.as_deref().map(around).transpose()?.flatten();
+            let text = around.as_ref().unwrap_or(&passage.text);
+            Some(text.chars().take(MAX_SNIPPET_CHARS).collect::<String>())
+        }
+    };
+    let mut item = item(&request.sources[hit.store], passage, request.shown);
+    item["chunk_id"] = hit.chunk.chunk_id.as_str().into();
+    item["score"] = hit.score.into();
+    if let Method::Fuse(_) = search.method {
+        item["score_fused"] = hit.score.into();
+    }
+    for (name, place) in [("fts", hit.by_words), ("vec", hit.by_vector)] {
+        if let Some(place) = place {
+            item[format!("score_{name}")] = place.score.into();
+            item[format!("rank_{name}")] = place.rank.into();
+        }
+    }
+    if let Some(snippet) = snippet {
+        item["snippet"] = snippet.into();
+    }
+    Ok(item)
+}
+
+/// What has answered: the kind of scan, the newest batch, and the age of the oldest last batch.
+fn index(stores: &Snapshots<'_>, parts: &[Part]) -> Result<Value, Error> {
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let (mut kind, mut generation, mut age_ms) = ("fts", 0, 0);
+    for part in parts {
+        let read = |store: &Snapshot<'_>| Ok((store.position().clone(), store.is_rounded()));
+        let (position, is_rounded) = stores.on(part.store, read)?;
+        generation = position.index.max(generation);
+        age_ms = now_ms.saturating_sub(position.created_ms).max(age_ms);
+        if part.vector.is_some() && kind != "flat_8bit" {
+            kind = if is_rounded { "flat_8bit" } else { "flat" };
+        }
+    }
+    Ok(json!({"kind": kind, "generation": generation, "age_ms": age_ms}))
+}
+
+/// The chunks, documents or keys that a request names, from the stores at the positions `visible`.
+pub(super) fn by_ids(stores: &Snapshots<'_>, request: &Request, visible: &[usize]) -> Outcome {
+    type Find = fn(&Snapshot<'_>, &Wanted, &str, Shown) -> Result<Option<Value>, Error>;
+    let (ids, find): (&[String], Find) = match &request.task {
+        Task::Chunks(ids) => (ids, chunk),
+        Task::Documents(ids) => (ids, document),
+        Task::Keys(ids) => (ids, key),
+        Task::Search(..) => (&[], key),
+    };
+    let mut missing: Vec<_> = ids.iter().collect();
+    let pairs = ids
+        .iter()
+        .flat_map(|id| visible.iter().map(move |at| (id, *at)));
+    let found = pairs.filter_map(|(id, at)| {
+        let found = stores.on(at, |store| {
+            find(store, &request.sources[at], id, request.shown)
+        });
+        let found = found.transpose()?;
+        missing.retain(|other| *other != id);
+        Some(found)
+    });
+    let list = collect(found, request.max_bytes)?;
+    Ok(list.map(|list| json!({request.list_name(): list, "missing": missing, "truncated": false})))
+}
+
+fn chunk(
+    store: &Snapshot<'_>,
+    of: &Wanted,
+    id: &str,
+    shown: Shown,
+) -> Result<Option<Value>, Error> {
+    let Some(chunk) = store.find_chunk(id)? else {
+        return Ok(None);
+    };
+    let mut item = item(of, store.passage(chunk)?, shown);
+    item["chunk_id"] = id.into();
+    Ok(Some(item))
+}
+
+fn document(
+    store: &Snapshot<'_>,
+    of: &Wanted,
+    id: &str,
+    shown: Shown,
+) -> Result<Option<Value>, Error> {
+    let found = store.key_of(id)?.map(|key| store.document(&key));
+    Ok(found.transpose()?.flatten().map(|document| {
+        let whole = Passage {
+            doc_id: document.doc_id,
+            title: document.title,
+            metadata: document.metadata,
+            text: document.body,
+        };
+        let mut item = item(of, whole, shown);
+        item["chunk_count"] = document.chunks.len().into();
+        item
+    }))
+}
+
+fn key(store: &Snapshot<'_>, of: &Wanted, id: &str, _: Shown) -> Result<Option<Value>, Error> {
+    let item = |key| json!({"doc_id": id, "source_id": of.id, "key": key});
+    Ok(store.key_of(id)?.map(item))
+}

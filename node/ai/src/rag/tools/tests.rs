@@ -1,0 +1,227 @@
+//! From arguments to results, on stores in files. `node/tests/ai/rag` has a model and a cluster.
+
+use quorumsql_proto::ai;
+use serde_json::json;
+
+use super::execute::{Embeddings, Step, answer};
+use super::*;
+use crate::rag::batch::{Batch, Document, Layout, Model};
+use crate::rag::config::Limits;
+use crate::rag::store::read_all;
+use crate::rag::store::tests::{Scratch, document, vector};
+
+/// `notes` has vectors, `mail` only words, and `moved` still has the rows of another target.
+struct Sources {
+    all: Vec<(Source, Scratch)>,
+    max_bytes: usize,
+    /// What the model makes of any text.
+    embedding: Result<Arc<[f32]>, String>,
+}
+
+impl Sources {
+    fn new() -> Self {
+        let model = Model {
+            id: "m".into(),
+            dim: 2,
+            endpoint: "e".into(),
+            name: String::new(),
+        };
+        let notes = Batch {
+            documents: vec![
+                Document {
+                    metadata: r#"{"tags": "disk,db"}"#.into(),
+                    ..document("1", "Disks", "the disk is full\nremove old logs")
+                },
+                document("2", "Space", "no storage left"),
+            ],
+            vectors: vec![
+                vector("m", "the disk is full", &[3.0, 4.0]),
+                vector("m", "no storage left", &[1.0, 0.0]),
+            ],
+            ..Batch::default()
+        };
+        let only = |key| Batch {
+            documents: vec![document(key, "", "a disk")],
+            ..Batch::default()
+        };
+        Self {
+            all: vec![
+                source(1, "notes", "t", Some(model), notes),
+                source(2, "mail", "t", None, only("3")),
+                source(3, "moved", "secret", None, only("4")),
+            ],
+            max_bytes: usize::MAX,
+            embedding: Ok([1.0, 0.0].into()),
+        }
+    }
+
+    fn call(&self, tool: &str, arguments: Value) -> Result<Value, String> {
+        self.try_call(tool, arguments)
+            .map_err(|error| error.to_string())
+    }
+
+    fn try_call(&self, tool: &str, arguments: Value) -> Result<Value, ToolError> {
+        let limits = Limits {
+            k_max: 50,
+            candidates_max: 500,
+            query_max_bytes: 20,
+            response_max_bytes: self.max_bytes,
+            ..Limits::default()
+        };
+        let parameters = TOOLS.iter().find(|it| it.name == tool).unwrap().parameters;
+        let arguments = Arguments::check(parameters, arguments.as_object().unwrap().clone())?;
+        let sources: Vec<_> = self.all.iter().map(|(source, _)| source).collect();
+        let caps = Caps::new(&limits, 99, usize::MAX);
+        let request = Request::parse(tool, &arguments, &sources, &caps)?;
+        // As a peer gets it.
+        let request: Request = serde_json::from_str(&json!(request).to_string()).unwrap();
+        let store = |id: i64| &self.all[id as usize - 1].1.store;
+        let stores: Vec<_> = request.sources.iter().map(|it| store(it.id)).collect();
+        let mut embeddings = Embeddings::new();
+        loop {
+            let step = read_all(&stores, &Arc::default(), |all| {
+                answer(all, &request, &embeddings)
+            });
+            match step.unwrap() {
+                Step::Done(result) => return result,
+                Step::Embed(models) => {
+                    embeddings.extend(models.into_iter().map(|it| (it, self.embedding.clone())));
+                }
+            }
+        }
+    }
+}
+
+fn source(
+    id: i64,
+    name: &str,
+    stored_target: &str,
+    active: Option<Model>,
+    mut batch: Batch,
+) -> (Source, Scratch) {
+    let row = ai::RagSource {
+        id,
+        name: name.into(),
+        target_id: "t".into(),
+        table_name: name.into(),
+        pk_column: "id".into(),
+        doc_map_json: r#"{"body": {"concat": [{"col": "body"}]}}"#.into(),
+        ..ai::RagSource::default()
+    };
+    batch.layout = Layout {
+        target_id: stored_target.into(),
+        active,
+        ..Layout::default()
+    };
+    let scratch = Scratch::new(u64::MAX);
+    scratch.apply(&batch);
+    (Source::parse(&row, &[]).unwrap(), scratch)
+}
+
+fn chunk_ids(result: &Value) -> Vec<&str> {
+    let hits = result["results"].as_array().unwrap().iter();
+    hits.map(|hit| hit["chunk_id"].as_str().unwrap()).collect()
+}
+
+#[test]
+fn a_hit_has_its_origin_its_ranks_and_the_parts_that_were_asked_for() {
+    let arguments = json!({
+        "query": "full",
+        "k": 1,
+        "filters": {"source_names": ["notes", "mail"], "source_ids": [1.0], "tags_any": []},
+        "return": {"include_snippets": true, "include_title": false},
+    });
+    let mut result = Sources::new().call(SEARCH_HYBRID, arguments).unwrap();
+    let hit = result["results"][0].as_object_mut().unwrap();
+    assert!(hit.remove("score_fts").unwrap().as_f64() > Some(0.0));
+    let score = 1.0 / 61.0 + 1.0 / 62.0;
+    let expected = json!({
+        "chunk_id": "t:1#0", "doc_id": "t:1", "source_id": 1, "source_name": "notes",
+        "metadata": {"tags": "disk,db"}, "snippet": "the disk is [full]",
+        "score": score, "score_fused": score, "rank_fts": 1, "rank_vec": 2, "score_vec": 0.6,
+    });
+    assert_eq!(result["results"], json!([expected]));
+    assert_eq!(result["degraded"], false);
+    assert_eq!(result["stats"]["index"]["kind"], "flat");
+}
+
+#[test]
+fn rows_of_a_former_target_are_never_shown() {
+    let sources = Sources::new();
+    let found = sources.call(SEARCH_FTS, json!({"query": "disk"})).unwrap();
+    let mut found = chunk_ids(&found);
+    found.sort_unstable();
+    assert_eq!(found, ["t:1#0", "t:1#1", "t:3#0"]);
+
+    let ids = json!({"chunk_ids": ["t:4#0", "t:1#1", "t:1#01", "t:1#1"]});
+    let chunks = sources.call(GET_CHUNKS, ids).unwrap();
+    assert_eq!(chunks["chunks"].as_array().unwrap().len(), 1);
+    assert_eq!(chunks["chunks"][0]["body"], "remove old logs");
+    assert_eq!(chunks["missing"], json!(["t:4#0", "t:1#01"]));
+
+    let docs = sources
+        .call(GET_DOCS, json!({"doc_ids": ["t:4", "t:1"]}))
+        .unwrap();
+    assert_eq!(docs["docs"][0]["body"], "the disk is full\nremove old logs");
+    assert_eq!(docs["missing"], json!(["t:4"]));
+}
+
+#[test]
+fn without_the_model_words_answer_and_say_so() {
+    let mut sources = Sources::new();
+    let meaning = json!({"query_text": "full"});
+    let found = sources.call(SEARCH_VECTOR, meaning.clone()).unwrap();
+    assert_eq!(chunk_ids(&found), ["t:2#0", "t:1#0"]);
+    assert_eq!(
+        found["degraded_reasons"],
+        json!(["mail is indexed by words only"])
+    );
+
+    sources.embedding = Err("HTTP 503".into());
+    for mode in ["fuse", "fts_then_vec"] {
+        let found = sources
+            .call(SEARCH_HYBRID, json!({"query": "full", "mode": mode}))
+            .unwrap();
+        assert_eq!(chunk_ids(&found), ["t:1#0"]);
+        assert_eq!(found["degraded"], true);
+        assert_eq!(found["degraded_reasons"][0], "HTTP 503");
+    }
+    assert_eq!(
+        sources.call(SEARCH_VECTOR, meaning).unwrap_err(),
+        "UPSTREAM_ERROR: HTTP 503"
+    );
+    let north = json!({"query_embedding": {"dim": 2, "values_b64": "AAAAAAAAgD8="}});
+    assert_eq!(
+        chunk_ids(&sources.call(SEARCH_VECTOR, north).unwrap()),
+        ["t:1#0", "t:2#0"]
+    );
+}
+
+#[test]
+fn what_does_not_fit_is_refused_by_name() {
+    let mut sources = Sources::new();
+    sources.max_bytes = 100;
+    let one = |dim| json!({"dim": dim, "values_b64": "AACAPw=="});
+    let filtered = |filters| json!({"query": "disk", "filters": filters});
+    #[rustfmt::skip]
+    let cases = [
+        (SEARCH_FTS, json!({"query": "x", "k": 51}), "LIMIT_EXCEEDED: k is 51; the limit is 50"),
+        (SEARCH_FTS, json!({"query": "x", "offset": 1001}), "LIMIT_EXCEEDED: offset"),
+        (SEARCH_FTS, json!({"query": "x".repeat(21)}), "LIMIT_EXCEEDED: the query's size"),
+        (SEARCH_FTS, json!({"query": "disk"}), "LIMIT_EXCEEDED: the result"),
+        (SEARCH_FTS, json!({"query": " "}), "INVALID_ARGUMENT: query"),
+        (SEARCH_HYBRID, json!({"query": "x", "fuse": {"vec_k": 501}}), "LIMIT_EXCEEDED: vec_k"),
+        (GET_DOCS, json!({"doc_ids": vec!["x"; 51]}), "LIMIT_EXCEEDED: the length of doc_ids"),
+        (SEARCH_FTS, filtered(json!({"tag": "x"})), "INVALID_ARGUMENT: filters: there is no parameter tag"),
+        (SEARCH_FTS, filtered(json!({"created_after": "May"})), "INVALID_ARGUMENT: created_after"),
+        (SEARCH_FTS, filtered(json!({"source_ids": [9]})), "NOT_FOUND: there is no source 9"),
+        (SEARCH_VECTOR, json!({}), "INVALID_ARGUMENT: query_text"),
+        (SEARCH_VECTOR, json!({"query_embedding": one(2)}), "INVALID_ARGUMENT: query_embedding"),
+        (SEARCH_VECTOR, json!({"query_embedding": one(1), "filters": {"source_ids": [1]}}),
+            "INVALID_ARGUMENT: notes has dimension 2, and the query 1"),
+    ];
+    for (tool, arguments, expected) in cases {
+        let error = sources.call(tool, arguments).unwrap_err();
+        assert!(error.starts_with(expected), "{error}");
+    }
+}
