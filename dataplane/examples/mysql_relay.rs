@@ -39,6 +39,7 @@ fn main() {
         transaction_persistent: true,
         hints: true,
         read_consistency: None,
+        workload_class: None,
         max_connections: 10_000,
     };
     let rows = if servers.len() > 1 {

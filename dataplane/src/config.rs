@@ -23,6 +23,7 @@ use crate::probe::ProbeAccount;
 use crate::rules::RuleSet;
 pub use crate::sharing::UserSharing;
 use crate::tls::{ClientTls, ServerTls};
+use crate::workload::{Class, WorkloadConfig};
 
 /// The version of a MySQL greeting where none is set and no server has told its own.
 pub const FALLBACK_VERSION: &str = "8.0.11";
@@ -73,6 +74,8 @@ pub struct ProtocolConfig {
     pub rules: Arc<RuleSet>,
     /// The firewall's rows. They count only if [`Variables::firewall_enabled`].
     pub firewall: Arc<Whitelist>,
+    /// Routes, limits, tenants and breakers; `None` = there is no active row.
+    pub workload: Option<Arc<WorkloadConfig>>,
     /// The writer and reader hostgroups of each domain: replication pairs, Galera clusters, replication groups.
     pub pairs: Vec<ReplicationPair>,
     /// Attributes by hostgroup.
@@ -86,6 +89,12 @@ pub struct ProtocolConfig {
 }
 
 impl ProtocolConfig {
+    /// Whether statements are timed: for their digests, or for the breakers.
+    #[inline]
+    pub(crate) fn times_statements(&self) -> bool {
+        self.variables.query_digests || self.workload.is_some()
+    }
+
     /// Whether `hostgroup` is the writer hostgroup of a domain.
     pub(crate) fn is_writer(&self, hostgroup: HostgroupId) -> bool {
         self.pairs.iter().any(|pair| pair.writer == hostgroup)
@@ -149,6 +158,8 @@ pub struct User {
     pub hints: bool,
     /// `attributes.read_consistency`; `None` = the variable.
     pub read_consistency: Option<ReadConsistency>,
+    /// `attributes.workload_class`; `None` = the text of each statement decides.
+    pub workload_class: Option<Class>,
     /// `max_connections` of clients.
     pub max_connections: u32,
 }

@@ -48,6 +48,7 @@ pub mod sharing;
 pub mod stats;
 pub mod tls;
 pub mod worker;
+pub mod workload;
 
 pub use consistency::PositionWatcher;
 pub use data_plane::{DataPlane, DataPlaneOptions};

@@ -6,6 +6,7 @@
 //!   (`pipeline/private.rs`);
 //! - shares no server connection with other clients, also not with those of the same account;
 //! - on MySQL keeps its server connection, which is reset when the session ends;
+//! - has the workload class `mcp` or `rag_ingest`;
 //! - can send one statement at a time, and cannot change its user.
 
 use std::collections::HashMap;
@@ -15,6 +16,10 @@ use arc_swap::ArcSwap;
 use quorumsql_io::Acceptor;
 
 use crate::config::{HostgroupId, Protocol, User, UserSharing};
+use crate::workload::Class;
+
+/// What the ids of the targets begin with that retrieval reads and writes through.
+const INGEST_PREFIX: &str = "rag/";
 
 /// A database account and the hostgroup in which it is used.
 #[derive(Clone, PartialEq, Eq)]
@@ -51,6 +56,11 @@ impl Target {
             transaction_persistent: true,
             hints: false,
             read_consistency: None,
+            workload_class: Some(if self.id.starts_with(INGEST_PREFIX) {
+                Class::RagIngest
+            } else {
+                Class::Mcp
+            }),
             max_connections: u32::MAX,
         })
     }

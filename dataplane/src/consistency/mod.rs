@@ -226,7 +226,8 @@ pub(crate) async fn acquire_for<D: Dialect>(
 
 /// [`Pool::acquire`] for a statement with this route. The connection is the writer's if no reader
 /// catches up in time, if those that have go out of service, or if one refuses the login: a new
-/// database or account may not have arrived there yet.
+/// database or account may not have arrived there yet. It is of the route's fallback, if it has one
+/// and no server can be reached.
 async fn acquire<D: Dialect>(
     ctx: &WorkerContext,
     pool: &Rc<Pool<D>>,
@@ -244,7 +245,8 @@ async fn acquire<D: Dialect>(
     }
     let is_ready = || {
         let outlook = || outlook(ctx.candidates().of(D::PROTOCOL, reader), read.since);
-        read.since == 0 || matches!(outlook(), ReaderChoice::Ready(_))
+        let has_server = read.fallback.is_none() || ctx.has_server(D::PROTOCOL, reader);
+        has_server && (read.since == 0 || matches!(outlook(), ReaderChoice::Ready(_)))
     };
     let none_left = async {
         while is_ready() {
@@ -256,14 +258,18 @@ async fn acquire<D: Dialect>(
         found = pool.acquire(config, ConnectionRequest { ..request }), if is_ready() => Some(found),
         () = none_left => None,
     };
+    let mut instead = writer;
     match found {
+        None | Some(Err(AcquireError::Failed { .. })) if read.fallback.is_some() => {
+            instead = read.fallback.unwrap_or(writer);
+        }
         Some(Err(AcquireError::Refused(_))) if read.may_rerun => {
             ctx.stats(D::PROTOCOL).refused_reads.add(1);
         }
         Some(found) => return found,
         None => count_on_writer(ctx, D::PROTOCOL, read.must_wait),
     }
-    (request.hostgroup, request.since) = (writer, 0);
+    (request.hostgroup, request.since) = (instead, 0);
     Box::pin(pool.acquire(config, request)).await
 }
 

@@ -30,6 +30,7 @@ use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
 use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
+use crate::workload::Workload;
 
 /// Time between two log lines about clients that cannot be accepted.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
@@ -182,6 +183,7 @@ impl DataPlane {
         let shared = &self.plane.shared;
         shared.rows.apply(&state);
         shared.domains.follow(&state, &shared.rows);
+        shared.workload.follow(&state);
         self.plane.shared.state.store(Arc::new(state));
         self.configure_names();
         self.configure_logs();
@@ -308,6 +310,12 @@ impl DataPlane {
     #[must_use]
     pub fn server_versions(&self) -> &ServerVersions {
         &self.plane.shared.logins.versions
+    }
+
+    /// Admission under the workload limits, and its counters.
+    #[must_use]
+    pub fn workload(&self) -> &Workload {
+        &self.plane.shared.workload
     }
 
     /// The configuration in force.

@@ -9,7 +9,7 @@ use quorumsql_io::TICK;
 use super::DataPlane;
 use crate::backend::mysql::Mysql;
 use crate::backend::pgsql::Pgsql;
-use crate::config::Protocol;
+use crate::config::{HostgroupId, Protocol};
 use crate::firewall::{self, Entry, UnlistedRow};
 use crate::mirror::{self, MirrorKey, MirrorRow};
 use crate::stats::digests::merge;
@@ -20,6 +20,7 @@ use crate::stats::inventory::{
 use crate::stats::{CommandRow, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
+use crate::workload::Class;
 
 impl DataPlane {
     /// Statements by digest, summed over the workers; `take` empties them.
@@ -157,6 +158,25 @@ impl DataPlane {
     /// Sums over the sessions, for each worker.
     pub async fn gauges(&self, protocol: Protocol) -> Vec<WorkerGauges> {
         self.gather(move |ctx| [gauges(ctx, protocol)]).await
+    }
+
+    /// The statements of clients that servers run now, by workload class and hostgroup.
+    pub async fn running_by_class(
+        &self,
+        protocol: Protocol,
+    ) -> BTreeMap<(Class, HostgroupId), u64> {
+        let running = move |entry: &SessionEntry| {
+            let session = (entry.protocol() == protocol).then(|| entry.view.summary())?;
+            session.running.zip(session.hostgroup)
+        };
+        let mut sums = BTreeMap::new();
+        for pair in self
+            .gather(move |ctx| ctx.sessions().collect(running))
+            .await
+        {
+            *sums.entry(pair).or_default() += 1;
+        }
+        sums
     }
 
     /// All sessions.

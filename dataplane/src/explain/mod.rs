@@ -9,6 +9,7 @@ mod logs;
 mod mirror;
 mod pins;
 mod steps;
+mod workload;
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
 
 use crate::config::{
-    HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuleId, RuntimeConfig,
-    RuntimeState, User,
+    HostgroupId, Placement, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuleId,
+    RuntimeConfig, RuntimeState, User,
 };
 use crate::consistency::{ReaderChoice, Refusals};
 use crate::firewall::Verdict;
@@ -27,11 +28,13 @@ use crate::pipeline::hints::HintResult;
 use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Route, RouteInput};
 use crate::pipeline::scan::{KnownStatement, StatementCache};
+use crate::pipeline::workload::RouteResult;
 use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
 use crate::rules::{RuleInput, RuleOutcome};
 use crate::session::mysql::affinity::is_vouched;
 use crate::sharing::Databases;
 use crate::stats::PoolRow;
+use crate::workload::Class;
 use steps::{answered, consistency, default, guard, parsed, refused, rule, servers};
 
 /// What is asked. The session that is imagined has just logged in: no transaction, no pin.
@@ -54,8 +57,9 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`, `answer`, `guard`,
-    /// `consistency`, `cache`, `delay`, `retries`, `mirror`, `pin`, `server`, `log`.
+    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`, `answer`, `class`,
+    /// `route`, `guard`, `consistency`, `cache`, `delay`, `retries`, `mirror`, `pin`, `tenant`,
+    /// `limit`, `breaker`, `server`, `log`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -96,6 +100,9 @@ pub(crate) fn explain(
     let recorder = Recorder {
         session: &session,
         refusals,
+        placement: &state.placement,
+        pool,
+        route: Cell::new(None),
         consistency: Cell::new(None),
         statements: RefCell::new(StatementCache::new(question.protocol)),
         steps: RefCell::default(),
@@ -126,6 +133,14 @@ pub(crate) fn explain(
             steps.extend(run.mirror.as_deref().map(mirror::step));
             let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
             steps.extend(pins);
+            if let Some(ticket) = &run.ticket {
+                steps.extend(workload::admission(
+                    side,
+                    &session.origin,
+                    ticket,
+                    hostgroup,
+                ));
+            }
             steps.extend(servers(
                 &state.placement,
                 pool,
@@ -191,6 +206,10 @@ impl SessionFacts for NewSession<'_> {
         &self.origin
     }
 
+    fn workload_class(&self) -> Option<Class> {
+        self.user?.workload_class
+    }
+
     fn answer_after_rules(
         &self,
         _sql: &[u8],
@@ -217,7 +236,9 @@ impl SessionFacts for NewSession<'_> {
             set_is_tracked: protocol == Protocol::Pgsql
                 && facts.class == StatementClass::Set
                 && facts.effects == Effects::SESSION_SETTING,
-            functions_may_write: facts.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched,
+            functions_may_write: facts.effects.contains(Effects::CALLS_UNKNOWN)
+                && !is_vouched
+                && !facts.calls_only_vectors,
             ..RouteInput::new(config.side(protocol), facts, rules, default_hostgroup)
         }
     }
@@ -234,6 +255,10 @@ impl SessionFacts for NewSession<'_> {
 struct Recorder<'a> {
     session: &'a NewSession<'a>,
     refusals: &'a Refusals,
+    placement: &'a Placement,
+    pool: &'a [PoolRow],
+    /// The step that precedes the guard's.
+    route: Cell<Option<ExplainStep>>,
     /// The step that follows the guard's.
     consistency: Cell<Option<ExplainStep>>,
     statements: RefCell<StatementCache>,
@@ -273,6 +298,15 @@ impl Context for Recorder<'_> {
             .push(firewall::step(origin, verdict));
     }
 
+    fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        let steps = servers(self.placement, self.pool, protocol, hostgroup);
+        steps.into_iter().any(|step| step.result == "eligible")
+    }
+
+    fn on_workload_route(&self, row: crate::workload::Route, result: RouteResult) {
+        self.route.set(Some(workload::route(row, result)));
+    }
+
     fn refusals(&self, _protocol: Protocol) -> &Refusals {
         self.refusals
     }
@@ -295,14 +329,19 @@ impl Context for Recorder<'_> {
     fn on_route(
         &self,
         _protocol: Protocol,
-        _side: &ProtocolConfig,
+        side: &ProtocolConfig,
         input: &RouteInput<'_>,
-        _facts: &KnownStatement,
+        facts: &KnownStatement,
         route: &Route,
     ) {
         let mut steps = self.steps.borrow_mut();
         if !input.rules.is_answer() && input.rules.destination.is_none() {
             steps.push(default(self.session.user, self.session.question));
+        }
+        if !input.rules.is_answer() {
+            let of_user = self.session.workload_class();
+            steps.extend(workload::class(side, of_user, facts, input.rules));
+            steps.extend(self.route.take());
         }
         if let Route::Server(destination) = route {
             steps.push(guard(input, *destination));

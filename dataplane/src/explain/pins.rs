@@ -47,7 +47,7 @@ pub(super) fn explain(
     if let Some(reason) = of_stored_code(databases, session, side.writer_of(hostgroup), facts) {
         reasons.push(reason);
         if side.variables.routing_guard != GuardMode::Off {
-            hostgroup = side.writer_of(hostgroup);
+            hostgroup = run.read.writer.unwrap_or(side.writer_of(hostgroup));
         }
     }
     let effect = format!(

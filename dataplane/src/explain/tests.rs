@@ -55,6 +55,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         transaction_persistent: true,
         hints: true,
         read_consistency: None,
+        workload_class: None,
         max_connections: 1,
     };
     let strong = User {

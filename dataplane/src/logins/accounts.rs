@@ -81,6 +81,7 @@ impl StandIns {
             transaction_persistent: true,
             hints: true,
             read_consistency: None,
+            workload_class: None,
             max_connections: 0,
         };
         Account {

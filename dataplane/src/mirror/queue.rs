@@ -14,6 +14,7 @@ use crate::backend::STOP_LIMIT;
 use crate::config::Protocol;
 use crate::pool::Dialect;
 use crate::worker::WorkerContext;
+use crate::workload::{Class, Entry, Standing, Ticket};
 
 /// Most memory of a node's waiting copies, per protocol.
 const MAX_BYTES: usize = 64 << 20;
@@ -96,14 +97,25 @@ impl<R: Request> Queue<R> {
         while let Some(job) = next {
             // Sessions that are ready come first, also if every copy fails without a wait.
             driver::yield_now().await;
-            let outcome = self.run(&ctx, &job).await;
             let protocol = R::Dialect::PROTOCOL;
-            let mut report = ctx.mirrored(protocol).borrow_mut();
-            report.add(ctx.stats(protocol), &job, &outcome);
+            let mut ticket = Self::ticket(&ctx, &job);
+            if admit(&ctx, &job, ticket.as_deref_mut()).await {
+                let outcome = self.run(&ctx, &job).await;
+                let mut report = ctx.mirrored(protocol).borrow_mut();
+                report.add(ctx.stats(protocol), &job, &outcome);
+            } else {
+                ctx.stats(protocol).mirror_dropped.add(1);
+            }
             let is_wanted = running(&ctx, protocol) <= concurrency(&ctx, protocol);
             next = is_wanted.then(|| self.pop(&ctx)).flatten();
         }
         ctx.stats(R::Dialect::PROTOCOL).mirror_running.sub(1);
+    }
+
+    fn ticket(ctx: &WorkerContext, job: &Job<R>) -> Option<Box<Ticket>> {
+        let (config, facts) = (ctx.config(), job.plan.facts_or(&job.facts));
+        let rows = config.side(R::Dialect::PROTOCOL).workload.as_ref()?;
+        Ticket::new(rows, Class::Mirror, facts.class, facts)
     }
 
     /// The copy's answer, or why it has none.
@@ -135,19 +147,36 @@ impl<R: Request> Queue<R> {
             self.connections.put(ctx, connection);
         }
         let config = ctx.config();
-        if config.variables(protocol).query_digests {
+        if config.side(protocol).times_statements() {
             let (origin, hostgroup) = (&job.client.origin, Some(plan.hostgroup));
             ctx.count(
                 &config,
                 protocol,
                 origin,
                 hostgroup,
-                facts,
+                (facts, Class::Mirror),
                 started,
                 answer.rows,
             );
         }
         Ok(answer)
+    }
+}
+
+/// Whether a copy may run under the workload limits and breakers, perhaps after a wait.
+async fn admit<R: Request>(
+    ctx: &Rc<WorkerContext>,
+    job: &Job<R>,
+    ticket: Option<&mut Ticket>,
+) -> bool {
+    let Some(ticket) = ticket else {
+        return true;
+    };
+    let gate = (ctx, R::Dialect::PROTOCOL);
+    match ticket.enter(gate, &job.client.origin, job.plan.hostgroup, Standing::Free) {
+        Entry::Run => true,
+        Entry::Wait => ticket.turn().await.is_ok(),
+        Entry::Divert(_) | Entry::Refuse(_) => false,
     }
 }
 

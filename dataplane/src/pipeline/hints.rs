@@ -99,6 +99,7 @@ fn as_outcome(hints: &Hints, variables: &Variables) -> RuleOutcome {
         mirror_hostgroup: hints.mirror.map(HostgroupId),
         max_lag: lag.filter(|_| !needs_gtid),
         new_connection: hints.new_connection.then_some(true),
+        hinted_class: hints.workload_class,
         ..RuleActions::default()
     };
     RuleOutcome {

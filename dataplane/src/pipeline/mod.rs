@@ -3,7 +3,8 @@
 //!
 //! ```text
 //! plan(configuration, session, text):
-//!     scan ─► rules ─► hints ─► rewrite ─► firewall ─► route ─► reader ─► cache ─► mirror ─► Plan
+//!     scan ─► rules ─► hints ─► rewrite ─► firewall ─► route ─► workload ─► reader ─► cache
+//!          ─► mirror ─► Plan
 //! ```
 //! Each step is a file here, and [`plan`] alone knows their order. It is synchronous, reads one
 //! configuration and changes nothing in the session, which carries the plan out afterwards. A step
@@ -20,6 +21,7 @@ pub(crate) mod rewrite;
 pub(crate) mod route;
 pub(crate) mod rules;
 pub(crate) mod scan;
+pub(crate) mod workload;
 
 use std::cell::RefMut;
 use std::rc::Rc;
@@ -28,11 +30,14 @@ use std::sync::Arc;
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
 use crate::cache::CachePolicy;
-use crate::config::{Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig};
+use crate::config::{
+    HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig,
+};
 use crate::consistency::{ReaderChoice, Refusals};
 use crate::firewall::Verdict;
 use crate::origin::Origin;
 use crate::rules::{Multiplex, RuleActions, RuleInput, RuleOutcome};
+use crate::workload::{Class, Ticket};
 use hints::HintResult;
 use mirror::MirrorPlan;
 use reader::{ReadRoute, ReaderFacts};
@@ -75,6 +80,9 @@ pub(crate) enum Action<L> {
 pub(crate) struct Run {
     pub(crate) destination: Destination,
     pub(crate) read: ReadRoute,
+    pub(crate) class: Class,
+    /// What it shows for admission, if it needs that.
+    pub(crate) ticket: Option<Box<Ticket>>,
     /// Its copy for another hostgroup.
     pub(crate) mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the rules.
@@ -104,6 +112,9 @@ pub(crate) trait SessionFacts {
     fn is_private(&self) -> bool {
         false
     }
+
+    /// The workload class of its user, if that has one. Asked after [`Self::route_input`].
+    fn workload_class(&self) -> Option<Class>;
 
     /// The flag at which the rules start.
     fn flag(&self) -> u32 {
@@ -165,6 +176,12 @@ pub(crate) trait Context {
 
     /// Observes what the firewall has found of a statement.
     fn on_firewall(&self, _protocol: Protocol, _origin: &Origin, _verdict: &Verdict<'_>) {}
+
+    /// Whether a hostgroup has a server that takes work.
+    fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool;
+
+    /// Observes what came of a row of `workload_routes`.
+    fn on_workload_route(&self, _row: crate::workload::Route, _result: workload::RouteResult) {}
 
     /// What readers have refused.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
@@ -286,9 +303,21 @@ fn decide<S: SessionFacts>(
     }
     let input = session.route_input(config, facts, &rules);
     let mut route = route::route(&input);
-    let read = match &mut route {
-        Route::Server(to) => reader::apply(context, side, session, &input, facts, to),
-        _ => ReadRoute::default(),
+    let class = workload::class(session.workload_class(), facts, &rules);
+    let (read, ticket) = match (&mut route, &side.workload) {
+        (Route::Server(to), None) => {
+            let read = reader::apply(context, side, session, &input, facts, to);
+            (read, None)
+        }
+        (route, Some(rows)) => workload::apply(
+            context,
+            (side, rows),
+            session,
+            &input,
+            (facts, class),
+            route,
+        ),
+        _ => Default::default(),
     };
     context.on_route(protocol, side, &input, facts, &route);
     match route {
@@ -297,6 +326,8 @@ fn decide<S: SessionFacts>(
         Route::Server(destination) => Action::Run(Run {
             destination,
             read,
+            class,
+            ticket,
             cache: rules.actions.as_deref().and_then(|actions| {
                 let decision = cache::apply(side, session, &input, facts, (actions, read))?;
                 context.on_cache(&decision);

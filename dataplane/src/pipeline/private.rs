@@ -7,9 +7,10 @@ use std::sync::Arc;
 use super::reader::ReadRoute;
 use super::route::{self, Route, RouteError, RouteInput};
 use super::scan::KnownStatement;
-use super::{Action, Context, Run, SessionFacts, firewall, rules};
+use super::{Action, Context, Run, SessionFacts, firewall, rules, workload};
 use crate::config::{GuardMode, Protocol, RuntimeConfig};
 use crate::rules::RuleOutcome;
+use crate::workload::Ticket;
 
 /// Returns `log` of the rules, too.
 #[cold]
@@ -58,12 +59,16 @@ fn decide<S: SessionFacts>(
         guard: GuardMode::Off,
         ..session.route_input(config, facts, &no_rules)
     };
+    let class = workload::class(session.workload_class(), facts, &no_rules);
     match route::route(&input) {
         Route::Answer(text) => Action::Answer(text),
         Route::Refuse(refusal) => Action::Refuse(refusal),
         Route::Server(destination) => Action::Run(Run {
             destination,
             read: ReadRoute::default(),
+            class,
+            ticket: (side.workload.as_ref())
+                .and_then(|rows| Ticket::new(rows, class, input.class, facts)),
             mirror: None,
             multiplex: None,
             timeout: of_rules.timeout,

@@ -29,6 +29,8 @@ pub(crate) struct ReaderFacts {
 pub(crate) struct ReadRoute {
     /// The writer hostgroup, if the statement goes to its readers.
     pub(crate) writer: Option<HostgroupId>,
+    /// Where it goes if the destination of its workload route loses its last server meanwhile.
+    pub(crate) fallback: Option<HostgroupId>,
     /// The reader must have what the writer had committed at this time; 0 = any reader will do.
     pub(crate) since: u64,
     /// No reader is known to have that yet.
@@ -118,11 +120,50 @@ pub(super) fn apply(
     destination.on_held &= since == 0;
     ReadRoute {
         writer: Some(pair.writer),
+        fallback: None,
         since,
         must_wait: choice == ReaderChoice::Awaited(since),
         may_rerun,
         may_write: false,
     }
+}
+
+/// Why a statement cannot be moved to `pair.reader`, a hostgroup of replicas that no rule has
+/// chosen; `None` = it can. Only the positions of a configured pair's readers are known.
+pub(super) fn keeps_from(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RouteInput<'_>,
+    facts: &KnownStatement,
+    pair: ReplicationPair,
+) -> Option<&'static str> {
+    if input
+        .held
+        .is_some_and(|held| held.affinity != Affinity::None)
+    {
+        return Some("a statement of a session that keeps its connection");
+    }
+    if input.class != StatementClass::Read {
+        return Some("a statement that is no plain read");
+    }
+    let (own, origin) = (session.reader_facts(), session.origin());
+    let refusals = context.refusals(session.protocol());
+    if refusals.has_statement(origin, facts.digest) {
+        return Some("a read that a reader has refused");
+    }
+    let level = input.rules.read_consistency.or(own.consistency);
+    let level = level.unwrap_or(side.variables.read_consistency);
+    let actions = input.rules.actions.as_deref();
+    let has_gtid = actions.is_some_and(|actions| actions.gtid_from_hostgroup.is_some());
+    let must_be_current = has_gtid
+        || level != ReadConsistency::Eventual && needed_time(level, actions, own.wrote) > 0;
+    if must_be_current && !input.pairs.contains(&pair) {
+        return Some("a read that must see earlier writes");
+    }
+    let is_serializable = own.is_serializable || refusals.has_account(origin);
+    (input.needs_writer())
+        .or_else(|| needs_writer(input, pair, is_serializable, own.keeps_connection))
 }
 
 /// The time up to which a reader must have the writer's commits; 0 = any reader will do.
@@ -180,7 +221,11 @@ fn sees_data(class: StatementClass) -> bool {
     }
 }
 
-fn move_to(destination: &mut Destination, input: &RouteInput<'_>, hostgroup: HostgroupId) {
+pub(super) fn move_to(
+    destination: &mut Destination,
+    input: &RouteInput<'_>,
+    hostgroup: HostgroupId,
+) {
     destination.hostgroup = hostgroup;
     destination.on_held = input.held.is_some_and(|held| held.hostgroup == hostgroup);
 }

@@ -7,6 +7,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
 use crate::rules::RuleOutcome;
+use crate::workload::Class;
 
 /// All that decides where a statement goes.
 #[derive(Clone, Copy, Debug)]
@@ -93,6 +94,11 @@ pub(crate) enum RouteError {
         reason: &'static str,
         pair: ReplicationPair,
     },
+    /// The destination of a workload route has no usable server, and its fallback is `error`.
+    NoServer {
+        class: Class,
+        hostgroup: HostgroupId,
+    },
 }
 
 impl fmt::Display for RouteError {
@@ -113,6 +119,11 @@ impl fmt::Display for RouteError {
                 f,
                 "routing guard: {reason} cannot go to reader hostgroup {}; a rule must send it to writer hostgroup {}",
                 pair.reader.0, pair.writer.0
+            ),
+            Self::NoServer { class, hostgroup } => write!(
+                f,
+                "No usable server in hostgroup {} (workload route {class})",
+                hostgroup.0
             ),
         }
     }
@@ -237,7 +248,7 @@ impl<'a> RouteInput<'a> {
     }
 
     /// Why the statement must not go to a reader; `None` = it may.
-    fn needs_writer(&self) -> Option<&'static str> {
+    pub(super) fn needs_writer(&self) -> Option<&'static str> {
         if self.class == StatementClass::Set && self.set_is_tracked {
             return None;
         }

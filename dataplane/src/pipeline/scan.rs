@@ -3,7 +3,6 @@
 
 use std::ops::Deref;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use quorumsql_wire::sql::{
     Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql, skeleton,
@@ -15,7 +14,7 @@ use crate::config::{Protocol, ProtocolConfig};
 use crate::intern::Recent;
 use crate::origin::OriginCache;
 use crate::rules::CandidateRules;
-use crate::stats::digests::DigestEntry;
+use crate::stats::digests::Counted;
 
 /// Texts that are surely remembered, unless they take more than [`MAX_BYTES`].
 const MAX_TEXTS: usize = 2048;
@@ -44,7 +43,7 @@ pub(crate) struct KnownStatement {
     /// The rules that its last execution had to try.
     pub(crate) rules: OriginCache<Rc<CandidateRules>>,
     /// Where its last execution was counted, and whose that was.
-    pub(crate) counted: OriginCache<Arc<DigestEntry>>,
+    pub(crate) counted: OriginCache<Counted>,
     /// Of a prepared statement that rules have rewritten: what its client has written.
     pub(crate) written: Option<Box<Written>>,
 }

@@ -216,6 +216,13 @@ impl WorkerResources {
         self.random.set(x);
         x.wrapping_mul(0x2545_F491_4F6C_DD1D)
     }
+
+    /// Whether a hostgroup has a server that takes work, or whose time of being shunned is over.
+    pub(crate) fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        let (config, candidates) = (self.config(), self.candidates());
+        let mut servers = candidates.of(protocol, hostgroup).iter();
+        servers.any(|server| server.is_open() && server.is_healthy(config.variables(protocol)))
+    }
 }
 
 impl fmt::Debug for WorkerResources {

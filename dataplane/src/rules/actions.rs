@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::ids::HostgroupId;
+use crate::workload::Class;
 
 /// Longest delay of a statement, in milliseconds.
 pub(crate) const MAX_DELAY: u64 = 3_600_000;
@@ -34,6 +35,10 @@ pub struct RuleActions {
     pub gtid_from_hostgroup: Option<HostgroupId>,
     /// `log`.
     pub log: Option<bool>,
+    /// `attributes.workload_class`.
+    pub workload_class: Option<Class>,
+    /// The hint `workload_class`.
+    pub hinted_class: Option<Class>,
     /// The hints `max_lag_ms` and `min_epoch_ms`: by how many milliseconds a reader may be behind.
     pub max_lag: Option<u64>,
     /// The hint `create_new_connection`.
@@ -61,6 +66,8 @@ impl RuleActions {
             mirror_flag_out: later.mirror_flag_out.or(self.mirror_flag_out),
             gtid_from_hostgroup: later.gtid_from_hostgroup.or(self.gtid_from_hostgroup),
             log: later.log.or(self.log),
+            workload_class: later.workload_class.or(self.workload_class),
+            hinted_class: later.hinted_class.or(self.hinted_class),
             max_lag: later.max_lag.or(self.max_lag),
             new_connection: later.new_connection.or(self.new_connection),
         };
@@ -88,6 +95,8 @@ impl fmt::Display for RuleActions {
             ("create_new_connection", self.new_connection.map(u64::from)),
         ];
         let set = columns.map(|(name, value)| Some(format!("{name}={}", value?)));
-        f.write_str(&set.into_iter().flatten().collect::<Vec<_>>().join(", "))
+        let class = self.workload_class.or(self.hinted_class);
+        let set = (set.into_iter()).chain([class.map(|class| format!("workload_class={class}"))]);
+        f.write_str(&set.flatten().collect::<Vec<_>>().join(", "))
     }
 }

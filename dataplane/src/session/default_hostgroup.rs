@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use crate::config::{HostgroupId, Protocol, ReadConsistency, RuntimeConfig, User};
+use crate::workload::Class;
 
 /// The default hostgroup of a session: that of its user's row in force. A session whose user is gone keeps the last one.
 #[derive(Debug)]
@@ -10,6 +11,8 @@ pub(crate) struct DefaultHostgroup {
     hostgroup: Cell<HostgroupId>,
     /// The read consistency of the same row.
     read_consistency: Cell<Option<ReadConsistency>>,
+    /// Its workload class.
+    workload_class: Cell<Option<Class>>,
     /// Log index of the configuration in which it was looked up.
     index: Cell<u64>,
     /// That of a private session: no user's row changes it, and no statement leaves it.
@@ -22,6 +25,7 @@ impl DefaultHostgroup {
         Self {
             hostgroup: Cell::new(user.default_hostgroup),
             read_consistency: Cell::new(user.read_consistency),
+            workload_class: Cell::new(user.workload_class),
             index: Cell::new(0),
             is_fixed: false,
         }
@@ -51,6 +55,7 @@ impl DefaultHostgroup {
         {
             self.hostgroup.set(user.default_hostgroup);
             self.read_consistency.set(user.read_consistency);
+            self.workload_class.set(user.workload_class);
         }
         self.hostgroup.get()
     }
@@ -58,6 +63,12 @@ impl DefaultHostgroup {
     /// The user's own read consistency, as of the last [`Self::under`].
     pub(crate) fn read_consistency(&self) -> Option<ReadConsistency> {
         self.read_consistency.get()
+    }
+
+    /// The user's own workload class, as of the last [`Self::under`].
+    #[inline]
+    pub(crate) fn workload_class(&self) -> Option<Class> {
+        self.workload_class.get()
     }
 }
 
@@ -80,6 +91,7 @@ mod tests {
             transaction_persistent: true,
             hints: true,
             read_consistency: None,
+            workload_class: None,
             max_connections: 1,
         }
     }

@@ -15,6 +15,8 @@ use super::histogram::{Histogram, Percentiles};
 use crate::ids::HostgroupId;
 use crate::intern::HashedMap;
 use crate::origin::Origin;
+use crate::workload::Class;
+use crate::workload::stats::ClassCells;
 
 /// Most entries of a node, per protocol.
 const MAX_ENTRIES: usize = 10_000;
@@ -67,6 +69,15 @@ pub(crate) struct RowCounts {
     pub(crate) sent: u64,
 }
 
+/// Where a statement is counted.
+#[derive(Debug)]
+pub(crate) struct Counted {
+    pub(crate) entry: Arc<DigestEntry>,
+    pub(crate) class: Class,
+    /// Those of its class; `None` = it was answered here.
+    pub(crate) cells: Option<Arc<ClassCells>>,
+}
+
 /// The cells of one digest on one worker.
 #[derive(Debug)]
 pub(crate) struct DigestEntry {
@@ -78,6 +89,8 @@ pub(crate) struct DigestEntry {
     text: Box<[u8]>,
     /// Its command class, set before its first execution is counted.
     pub(crate) command: Counter,
+    /// The workload class of its latest executions, by its position in [`Class::ALL`].
+    pub(crate) workload: Counter,
     first_tick: u64,
     last_tick: Counter,
     /// Executions, their microseconds, rows affected and sent.
@@ -101,6 +114,7 @@ impl DigestEntry {
             digest: key.digest,
             text: key.text.into(),
             command: Counter::default(),
+            workload: Counter::default(),
             first_tick: tick,
             last_tick,
             sums: Default::default(),
@@ -151,6 +165,7 @@ impl DigestEntry {
     }
 
     /// Counts one execution. Only the owning worker may call it.
+    #[inline]
     pub(crate) fn record(&self, tick: u64, micros: u64, rows: RowCounts) {
         self.add(tick, [1, micros, rows.affected, rows.sent], micros, micros);
         self.histogram.add(micros);
@@ -205,6 +220,7 @@ impl DigestEntry {
             rows_affected,
             rows_sent,
             percentiles,
+            workload: Class::ALL[self.workload.get() as usize],
         }
     }
 
@@ -370,6 +386,8 @@ pub struct DigestRow {
     pub rows_sent: u64,
     /// Durations, for percentiles.
     pub percentiles: Percentiles,
+    /// The workload class of the latest executions.
+    pub workload: Class,
 }
 
 /// The entries of several workers as rows, in the order of their keys; each worker with its own time in ticks.
@@ -405,6 +423,9 @@ impl DigestRow {
     }
 
     fn add(&mut self, other: &Self) {
+        if (other.last_seen_ago, self.workload) < (self.last_seen_ago, other.workload) {
+            self.workload = other.workload;
+        }
         self.count += other.count;
         self.first_seen_ago = self.first_seen_ago.max(other.first_seen_ago);
         self.last_seen_ago = self.last_seen_ago.min(other.last_seen_ago);

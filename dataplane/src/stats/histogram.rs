@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use super::Counter;
+
 /// Cells: 1 µs to 2^28 µs (four and a half minutes); what is longer counts in the last one.
 const CELLS: usize = 112;
 
@@ -44,6 +46,31 @@ impl Histogram {
     }
 }
 
+/// A histogram whose cells never fill up, so that two readings can be subtracted.
+#[derive(Debug)]
+pub(crate) struct WideHistogram([Counter; CELLS]);
+
+impl Default for WideHistogram {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Counter::default()))
+    }
+}
+
+impl WideHistogram {
+    /// Counts a duration in microseconds. Only the owning worker may call it.
+    #[inline]
+    pub(crate) fn add(&self, micros: u64) {
+        self.0[cell_of(micros)].add(1);
+    }
+
+    /// The counts now, summed with others of the same kind.
+    pub(crate) fn add_to(&self, sum: &mut Percentiles) {
+        for (total, cell) in sum.cells.iter_mut().zip(&self.0) {
+            *total += cell.get();
+        }
+    }
+}
+
 /// Summed histograms, to read percentiles from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Percentiles {
@@ -59,7 +86,36 @@ impl Default for Percentiles {
 }
 
 impl Percentiles {
-    pub(super) fn add(&mut self, other: &Self) {
+    /// Counts a duration in microseconds.
+    pub fn record(&mut self, micros: u64) {
+        self.cells[cell_of(micros)] += 1;
+    }
+
+    /// The number of durations.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        self.cells.iter().sum()
+    }
+
+    /// The number of durations up to `micros`, each taken as the middle of its cell.
+    #[must_use]
+    pub fn at_most(&self, micros: u64) -> u64 {
+        let cells = self.cells.iter().enumerate();
+        let below = cells.take_while(|(cell, _)| middle_of(*cell) <= micros);
+        below.map(|(_, count)| count).sum()
+    }
+
+    /// What was counted after an `earlier` reading.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        let pairs = self.cells.iter().zip(&earlier.cells);
+        Self {
+            cells: pairs.map(|(now, then)| now.saturating_sub(*then)).collect(),
+        }
+    }
+
+    /// Adds the counts of `other`.
+    pub fn add(&mut self, other: &Self) {
         self.cells
             .iter_mut()
             .zip(&other.cells)
@@ -70,8 +126,7 @@ impl Percentiles {
     /// off. 0 if nothing was counted.
     #[must_use]
     pub fn get(&self, per_mille: u64) -> u64 {
-        let total: u64 = self.cells.iter().sum();
-        let wanted = (total * per_mille).div_ceil(1000).max(1);
+        let wanted = (self.count() * per_mille).div_ceil(1000).max(1);
         let mut seen = 0;
         for (cell, count) in self.cells.iter().enumerate() {
             seen += count;
@@ -83,6 +138,7 @@ impl Percentiles {
     }
 }
 
+#[inline]
 fn cell_of(micros: u64) -> usize {
     if micros < 4 {
         return micros as usize;

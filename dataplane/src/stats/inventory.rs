@@ -23,6 +23,8 @@ pub(crate) fn shown(text: &[u8]) -> String {
 pub struct SessionSummary {
     /// The hostgroup that it uses or waits for.
     pub hostgroup: Option<HostgroupId>,
+    /// The class of the statement that a server runs for it.
+    pub running: Option<crate::workload::Class>,
     /// A transaction is open.
     pub in_transaction: bool,
     /// Session state ties it to its server connection.

@@ -13,6 +13,7 @@ pub use commands::CommandRow;
 pub use digests::{DigestKey, DigestRow};
 pub use errors::{ErrorKey, ErrorRow, ErrorSource};
 pub use histogram::Percentiles;
+pub(crate) use histogram::WideHistogram;
 
 use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus};
 

@@ -46,7 +46,9 @@ use crate::pool::snapshot::Snapshot;
 use crate::pool::{Dialect, Pool, Sweep, WorkerResources};
 use crate::rules::RuleCache;
 use crate::stats::commands::classify;
-use crate::stats::digests::{DigestEntry, DigestKey, Digests, RowCounts};
+use crate::stats::digests::{Counted, DigestKey, Digests, RowCounts};
+use crate::workload::stats::WorkerClasses;
+use crate::workload::{Accounts, Class};
 use sessions::Sessions;
 
 /// Everything that the sessions of one worker share. Derefs to what its pools share with them.
@@ -63,6 +65,8 @@ pub struct WorkerContext {
     statements: [RefCell<StatementCache>; 2],
     rules: [RefCell<RuleCache>; 2],
     digests: [RefCell<Digests>; 2],
+    pub(crate) classes: [WorkerClasses; 2],
+    pub(crate) accounts: [Accounts; 2],
     log_buffers: [RefCell<LogBuffers>; 2],
     unlisted: [RefCell<Unlisted>; 2],
     mirrored: [RefCell<Report>; 2],
@@ -104,6 +108,8 @@ impl WorkerContext {
                 .map(|protocol| RefCell::new(StatementCache::new(protocol))),
             rules: Default::default(),
             digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
+            classes: Default::default(),
+            accounts: Default::default(),
             log_buffers: Default::default(),
             unlisted: [0; 2].map(|_| RefCell::new(Unlisted::new(shared.seats.len()))),
             mirrored: [0; 2].map(|_| RefCell::new(Report::new(shared.seats.len()))),
@@ -115,20 +121,24 @@ impl WorkerContext {
     }
 
     /// Counts a statement that began at `started` (of [`ticker::micros`]) and ends now. It ran on `hostgroup`; `None` = it was answered here.
-    /// `scanned` is what its text scanned to.
+    /// `scanned` is what its text scanned to, and `class` its workload class.
     pub(crate) fn count(
         &self,
         config: &Snapshot,
         protocol: Protocol,
         origin: &Arc<Origin>,
         hostgroup: Option<HostgroupId>,
-        scanned: &KnownStatement,
+        (scanned, class): (&KnownStatement, Class),
         started: u64,
         rows: RowCounts,
     ) {
         let tick = self.ticker().now();
         let taken = ticker::micros().saturating_sub(started);
         let variables = config.variables(protocol);
+        let cells = || hostgroup.map(|hostgroup| self.class_cells(protocol, class, hostgroup));
+        if !variables.query_digests {
+            return cells().iter().for_each(|cells| cells.record(taken));
+        }
         let by_client = variables.query_digests_track_hostname;
         let entry = || {
             let text = &scanned.digest_text;
@@ -144,17 +154,26 @@ impl WorkerContext {
             if entry.is_new() {
                 entry.command.set(classify(protocol, scanned.class, text));
             }
-            entry
+            entry.workload.set(class as u64);
+            Counted {
+                entry,
+                class,
+                cells: cells(),
+            }
         };
-        let may_count = |entry: &Arc<DigestEntry>| entry.may_count(hostgroup, by_client);
-        let record = |entry: &Arc<DigestEntry>| {
+        let may_count =
+            |last: &Counted| last.class == class && last.entry.may_count(hostgroup, by_client);
+        let record = |Counted { entry, cells, .. }: &Counted| {
             entry.record(tick, taken, rows);
+            if let Some(cells) = cells {
+                cells.record(taken);
+            }
             self.cells.commands[protocol.index()].record(entry.command.get(), taken);
         };
         scanned.counted.with(
             origin,
             may_count,
-            |entry| entry.is_of(origin),
+            |last| last.entry.is_of(origin),
             entry,
             record,
         );

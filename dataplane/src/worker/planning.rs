@@ -5,7 +5,9 @@ use std::cell::RefMut;
 use quorumsql_wire::sql::StatementFacts;
 
 use super::WorkerContext;
-use crate::config::{HintOrder, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair};
+use crate::config::{
+    HintOrder, HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair,
+};
 use crate::consistency::{self, ReaderChoice, Refusals};
 use crate::firewall::{Mode, Verdict};
 use crate::origin::Origin;
@@ -61,6 +63,10 @@ impl Context for WorkerContext {
     #[inline]
     fn refusals(&self, protocol: Protocol) -> &Refusals {
         &self.shared.refusals[protocol.index()]
+    }
+
+    fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        self.resources.has_server(protocol, hostgroup)
     }
 
     #[inline]
@@ -122,6 +128,10 @@ impl Context for Preview<'_> {
 
     fn refusals(&self, protocol: Protocol) -> &Refusals {
         self.0.refusals(protocol)
+    }
+
+    fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        self.0.has_server(protocol, hostgroup)
     }
 
     fn choose_reader(

@@ -32,6 +32,7 @@ use crate::private::Targets;
 use crate::sharing::Databases;
 use crate::sharing::pins::PinCauses;
 use crate::stats::WorkerCells;
+use crate::workload::Workload;
 
 /// Accepted clients that may wait for a busy worker before its acceptors wait, too.
 const INBOX: usize = 1024;
@@ -63,6 +64,8 @@ pub(crate) struct SharedState {
     pub(crate) refusals: [Refusals; 2],
     /// MySQL's and PostgreSQL's. Only statements with a `cache_ttl` touch them.
     pub(crate) caches: [Arc<QueryCache>; 2],
+    /// Only statements that a workload limit, tenant or breaker concerns touch it.
+    pub(crate) workload: Workload,
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
     pub(crate) targets: Targets,
@@ -152,6 +155,8 @@ impl SharedState {
         rows.apply(&state);
         let domains = Domains::default();
         domains.follow(&state, &rows);
+        let workload = Workload::default();
+        workload.follow(&state);
         #[expect(clippy::cast_possible_truncation, reason = "random bits")]
         let first_id = random_u64() as u32;
         let shared = Self {
@@ -166,6 +171,7 @@ impl SharedState {
             domains,
             refusals: Default::default(),
             caches: Default::default(),
+            workload,
             limits: ClientLimits::default(),
             logins: Arc::default(),
             targets: Targets::default(),

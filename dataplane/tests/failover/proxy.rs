@@ -41,6 +41,7 @@ impl Proxy {
             transaction_persistent: true,
             hints: true,
             read_consistency: None,
+            workload_class: None,
             max_connections: 5000,
         };
         let rule = RuleRow {

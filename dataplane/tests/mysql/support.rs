@@ -158,6 +158,7 @@ fn user(name: &str, password: &str, sharing: UserSharing) -> (String, Arc<User>)
         transaction_persistent: true,
         hints: true,
         read_consistency: None,
+        workload_class: None,
         max_connections: 1000,
     };
     (name.into(), Arc::new(user))

@@ -165,6 +165,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
         transaction_persistent: true,
         hints: true,
         read_consistency: None,
+        workload_class: None,
         max_connections: 1000,
     }
 }

@@ -93,6 +93,7 @@ pub(crate) fn start_with(
             transaction_persistent: true,
             hints: true,
             read_consistency: None,
+            workload_class: None,
             max_connections: 100,
         };
         (name.to_owned(), Arc::new(user))

@@ -104,6 +104,7 @@ fn side(
             (variables.regex_backtracking, variables.rule_iterations),
         )?,
         firewall: Arc::clone(&side.firewall),
+        workload: None,
         pairs: side
             .servers
             .domains

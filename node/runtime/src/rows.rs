@@ -7,10 +7,11 @@ use quorumsql_dataplane::config::{
     HostgroupId, Protocol, ReadConsistency, ServerAddress, ServerStatus, User,
 };
 use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
+use quorumsql_dataplane::workload::Class;
 use quorumsql_documents::password_hashes;
 use quorumsql_raft::command::{TableRows, Value};
 
-use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY};
+use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY, WORKLOAD_CLASS};
 
 /// One row of `*_servers` as the operator wrote it.
 #[derive(Clone, PartialEq, Debug)]
@@ -111,6 +112,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
                 .get("hints")
                 .is_none_or(|hints| hints == true || hints == 1),
             read_consistency: read_consistency(&attributes),
+            workload_class: workload_class(&attributes),
             max_connections: row.number("max_connections")?,
         }))
     })?;
@@ -177,7 +179,10 @@ pub(crate) fn rules(
                 .optional_number::<u64>("timeout")?
                 .map(|millis| u32::try_from(millis).unwrap_or(u32::MAX)),
             multiplex: row.optional_number("multiplex")?,
-            actions: rule_actions(&row, &mut warnings),
+            actions: RuleActions {
+                workload_class: workload_class(&attributes),
+                ..rule_actions(&row, &mut warnings)
+            },
             read_consistency: read_consistency(&attributes),
         }))
     })?;
@@ -224,6 +229,10 @@ fn read_consistency(attributes: &serde_json::Value) -> Option<ReadConsistency> {
     attributes.get(READ_CONSISTENCY)?.as_str()?.parse().ok()
 }
 
+fn workload_class(attributes: &serde_json::Value) -> Option<Class> {
+    Class::parse(attributes.get(WORKLOAD_CLASS)?.as_str()?)
+}
+
 /// `Null` where a rule has none.
 fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
     if !row.has("attributes") {
@@ -241,6 +250,21 @@ pub(crate) fn check_read_consistency(table: &TableRows) -> Result<(), String> {
         if attributes.get(READ_CONSISTENCY).is_some() && read_consistency(&attributes).is_none() {
             let text = "has a read_consistency that is not eventual, session or strong";
             return Err(row.error("attributes", text));
+        }
+        Ok(())
+    });
+    checked.map(drop)
+}
+
+/// Refuses a LOAD of users or rules whose `workload_class` is no class. In rows that are in force
+/// it counts as none.
+pub(crate) fn check_workload_class(table: &TableRows) -> Result<(), String> {
+    let checked = each(table, |row| {
+        let attributes = attributes_of(&row)?;
+        if attributes.get(WORKLOAD_CLASS).is_some() && workload_class(&attributes).is_none() {
+            let classes = Class::ALL.map(Class::name).join(", ");
+            let text = format!("has a workload_class that is none of {classes}");
+            return Err(row.error("attributes", &text));
         }
         Ok(())
     });

@@ -5,7 +5,10 @@ use serde_json::Value;
 
 /// The key of users' and rules' `attributes` that overrides the variable.
 pub(crate) const READ_CONSISTENCY: &str = "read_consistency";
+/// The key of users' and rules' `attributes` that names the class of their statements.
+pub(crate) const WORKLOAD_CLASS: &str = "workload_class";
 const FLAG_OUTS: &str = "flagOUTs";
+const KNOWN: [&str; 3] = [READ_CONSISTENCY, WORKLOAD_CLASS, FLAG_OUTS];
 /// Most entries of `flagOUTs`; a draw reads them all.
 const MAX_FLAGS: usize = 1000;
 
@@ -34,9 +37,9 @@ pub(crate) fn warning(attributes: &Value) -> Option<String> {
     let Some(keys) = attributes.as_object().map(serde_json::Map::keys) else {
         return (!attributes.is_null()).then(|| "is no JSON object, and has no effect".into());
     };
-    let mut unknown = keys.filter(|key| ![READ_CONSISTENCY, FLAG_OUTS].contains(&key.as_str()));
+    let mut unknown = keys.filter(|key| !KNOWN.contains(&key.as_str()));
     let key = unknown.next()?;
     Some(format!(
-        "has the key {key:?}, which has no effect; known are {READ_CONSISTENCY} and {FLAG_OUTS}"
+        "has the key {key:?}, which has no effect; known are {READ_CONSISTENCY}, {WORKLOAD_CLASS} and {FLAG_OUTS}"
     ))
 }

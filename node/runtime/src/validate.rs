@@ -48,6 +48,7 @@ impl Validator for RowValidator {
                 Some("users") => {
                     warnings.extend(check_users(table)?);
                     rows::check_read_consistency(table)?;
+                    rows::check_workload_class(table)?;
                 }
                 Some("firewall_whitelist_rules") => {
                     warnings.extend(super::firewall::parse(tables)?.1)
@@ -55,6 +56,7 @@ impl Validator for RowValidator {
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
                     rows::check_read_consistency(table)?;
+                    rows::check_workload_class(table)?;
                     rows::check_flag_outs(table)?;
                     warnings.extend(without_effect);
                     let routes = rows::fast_routes(tables)?.into();

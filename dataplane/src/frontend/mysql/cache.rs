@@ -102,7 +102,7 @@ impl MysqlSession {
                 Protocol::Mysql,
                 origin,
                 None,
-                &unit.facts,
+                (&unit.facts, unit.workload),
                 started,
                 rows,
             );

@@ -22,7 +22,7 @@ impl MysqlSession {
 impl Inspect for MysqlSession {
     fn summary(&self) -> SessionSummary {
         let hostgroup = if let Phase::Dialogue(task) = &self.phase
-            && let Task::Run(unit, _) = &**task
+            && let Task::Run(unit, _) | Task::AwaitTurn(unit) = &**task
         {
             Some(unit.hostgroup)
         } else {
@@ -34,6 +34,12 @@ impl Inspect for MysqlSession {
         );
         SessionSummary {
             hostgroup,
+            running: match &self.phase {
+                Phase::Running(running) if running.unit.command.runs() => {
+                    Some(running.unit.workload)
+                }
+                _ => None,
+            },
             in_transaction: affinity.transaction,
             is_pinned: affinity.beyond_transaction(),
             statements,

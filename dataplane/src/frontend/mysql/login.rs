@@ -265,6 +265,7 @@ impl ClientLogin {
             last_write: LastWrite::default(),
             sharing: crate::sharing::Lookup::new(identity.user.sharing),
             parked: Vec::new(),
+            transaction_slot: None,
             identity,
             capabilities,
             held: None,

@@ -9,6 +9,7 @@
 //! One command at a time: what a client sends behind it stays unread. [`Phase`] owns what belongs to each step; what takes several waits in a
 //! row is a [`Task`].
 
+mod admission;
 mod cache;
 mod commands;
 mod connection;
@@ -60,6 +61,7 @@ use crate::session::mysql::state::SessionState;
 use crate::sharing::{Lookup, View};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
+use crate::workload::Ticket;
 use lost::LossCause;
 use packet::CommandReader;
 use relay::RunningCommand;
@@ -103,6 +105,8 @@ struct MysqlSession {
     kept_until: u64,
     sharing: Lookup,
     parked: Vec<sharing::Parked>,
+    /// The admission of the open transaction, if it has one of its own.
+    transaction_slot: Option<Box<Ticket>>,
     phase: Phase,
 }
 
@@ -135,6 +139,8 @@ enum Task {
     AwaitCatalog(PendingCommand, Rc<View>),
     /// Waits for the result of another session's equal statement.
     AwaitResult(PendingCommand),
+    /// Waits until the workload limits have room for a command.
+    AwaitTurn(PendingCommand),
     /// Asks a server what its answer could not tell.
     Ask(Box<RunningCommand>, SessionChanges),
     /// Asks a server whether the session still has a lock.
@@ -223,6 +229,7 @@ impl Session for MysqlSession {
             Task::Delay(unit, millis) => self.delay(unit, millis).await,
             Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
             Task::AwaitResult(unit) => self.await_result(unit).await,
+            Task::AwaitTurn(unit) => self.await_turn(unit).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
             Task::AskForLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,
@@ -263,6 +270,9 @@ impl MysqlSession {
     /// Runs the commands that have come until one has to wait, or there is none.
     fn go_on(&mut self, mut next: Next) -> Next {
         while next == Next::Wait && self.is_idle() {
+            if self.transaction_slot.is_some() && !self.state.affinity.transaction {
+                self.transaction_slot = None;
+            }
             if self.session.log.is_tracing() {
                 self.session.log.rest();
             }

@@ -50,6 +50,11 @@ impl MysqlSession {
                 &error.code,
                 &error.message,
             );
+            let (class, hostgroup) = (running.unit.workload, running.unit.hostgroup);
+            if running.unit.started.is_some() {
+                let cells = self.ctx.class_cells(Protocol::Mysql, class, hostgroup);
+                cells.errors.add(1);
+            }
         }
         if (running.scanner.answer().error.is_some() || self.state.affinity.writes)
             && let Some(remedy) = running.remedy(&self.state, is_start)
@@ -74,6 +79,11 @@ impl MysqlSession {
         } else {
             Vec::new()
         };
+        // The slot is free before the client can send its next statement by another session.
+        if running.unit.ticket.is_some() && is_done && spare.is_empty() {
+            let for_transaction = (running.unit.ticket.take()).filter(|it| it.is_for_transaction);
+            self.transaction_slot = self.transaction_slot.take().or(for_transaction);
+        }
         if spare.is_empty() && !chunk.is_empty() {
             self.ctx
                 .stats(Protocol::Mysql)

@@ -34,6 +34,7 @@ use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
+use crate::workload::{Class, Ticket};
 
 /// What the client hears whose statement asks for counts that no connection of its has any more.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
@@ -65,6 +66,9 @@ pub(super) struct PendingCommand {
     /// The server that has failed it.
     pub(super) avoid: Option<pool::Avoid>,
     pub(super) read: ReadRoute,
+    pub(super) workload: Class,
+    /// Its place under the workload limits, if any may concern it.
+    pub(super) ticket: Option<Box<Ticket>>,
     /// What is kept of its answer, if it is to be copied.
     pub(super) mirrored: Option<Box<Mirrored>>,
     /// Its way through the query cache.
@@ -184,8 +188,17 @@ impl ServerCommand {
 }
 
 impl MysqlSession {
-    /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
+    /// Runs a command on a server, if the workload limits let it.
+    #[inline]
     pub(super) fn dispatch(&mut self, unit: PendingCommand) -> Next {
+        if unit.ticket.is_some() {
+            return self.admit(unit);
+        }
+        self.dispatch_admitted(unit)
+    }
+
+    /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
+    pub(super) fn dispatch_admitted(&mut self, unit: PendingCommand) -> Next {
         if let Some(changes) = unit
             .changes()
             .filter(|changes| unit.hostgroup_ignores(changes))
@@ -310,6 +323,8 @@ impl MysqlSession {
             self.session.log.enter(logs::Phase::Connect);
             if unit.read.writer == Some(server.hostgroup()) {
                 unit.move_to_writer(server.hostgroup());
+            } else if unit.read.fallback == Some(server.hostgroup()) {
+                (unit.hostgroup, unit.read.fallback) = (server.hostgroup(), None);
             }
             // Close connections that cannot take the session's settings; the pool then opens a new
             // one.

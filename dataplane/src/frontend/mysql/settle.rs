@@ -213,7 +213,7 @@ impl MysqlSession {
                 Protocol::Mysql,
                 &self.state.origin,
                 Some(unit.hostgroup),
-                &unit.facts,
+                (&unit.facts, unit.workload),
                 started,
                 rows,
             );

@@ -101,6 +101,10 @@ impl MysqlSession {
             Judgement::default()
         };
         unit.pin = view.catalog().judge(schema, &unit.facts, calls).pin;
+        // Vector functions only read, and these are proved to leave nothing in the session.
+        if unit.facts.calls_only_vectors && unit.pin.is_none() {
+            unit.traits.effects = unit.traits.effects.without(Effects::CALLS_UNKNOWN);
+        }
     }
 
     #[inline]
@@ -115,7 +119,7 @@ impl MysqlSession {
             && side.variables.routing_guard != GuardMode::Off
             && !self.default_hostgroup.is_fixed()
         {
-            let writer = side.writer_of(unit.hostgroup);
+            let writer = (unit.read.writer).unwrap_or(side.writer_of(unit.hostgroup));
             unit.move_to_writer(writer);
             unit.on_held = self
                 .held
@@ -202,7 +206,8 @@ impl MysqlSession {
             return false;
         }
         let side = &unit.config.mysql;
-        let is_on_reader = side.writer_of(server.hostgroup()) != server.hostgroup()
+        let writer = (unit.read.writer).unwrap_or(side.writer_of(server.hostgroup()));
+        let is_on_reader = writer != server.hostgroup()
             && side.variables.routing_guard != GuardMode::Off
             && !self.default_hostgroup.is_fixed();
         if !is_on_reader || unit.traits.class != StatementClass::Read || unit.traits.tells_all() {

@@ -25,6 +25,7 @@ use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
 use crate::session::mysql::affinity::StatementTraits;
 use crate::stats::digests::RowCounts;
+use crate::workload::Class;
 
 /// Effects of statements that no server may see, whatever their route is.
 const UNSUPPORTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
@@ -74,7 +75,7 @@ impl MysqlSession {
     ) -> Next {
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
-        let started = (command.runs() && variables.query_digests).then(micros);
+        let started = (command.runs() && config.mysql.times_statements()).then(micros);
         let Plan {
             facts,
             action,
@@ -131,6 +132,8 @@ impl MysqlSession {
             repeats: 0,
             avoid: None,
             read: run.read,
+            workload: run.class,
+            ticket: run.ticket,
             mirrored: None,
             cache: None,
         };
@@ -214,10 +217,29 @@ impl MysqlSession {
         if facts.command.is_some() || facts.class == StatementClass::LockingRead {
             self.count_kind(facts, true);
         }
+        self.count_unsent(config, facts, facts.workload, started);
+    }
+
+    /// Counts a statement that no server has seen under its digest.
+    #[cold]
+    pub(super) fn count_unsent(
+        &self,
+        config: &Snapshot,
+        facts: &KnownStatement,
+        class: Class,
+        started: Option<u64>,
+    ) {
         if let Some(started) = started {
             let (origin, rows) = (&self.state.origin, RowCounts::default());
-            self.ctx
-                .count(config, Protocol::Mysql, origin, None, facts, started, rows);
+            self.ctx.count(
+                config,
+                Protocol::Mysql,
+                origin,
+                None,
+                (facts, class),
+                started,
+                rows,
+            );
         }
     }
 
@@ -294,6 +316,8 @@ impl MysqlSession {
             repeats: 0,
             avoid: None,
             read: ReadRoute::default(),
+            workload: Class::Oltp,
+            ticket: None,
             mirrored: None,
             cache: None,
         })
@@ -340,6 +364,11 @@ impl SessionFacts for Sender<'_> {
     #[inline]
     fn is_private(&self) -> bool {
         self.session.default_hostgroup.is_fixed()
+    }
+
+    #[inline]
+    fn workload_class(&self) -> Option<Class> {
+        self.session.default_hostgroup.workload_class()
     }
 
     #[inline]
@@ -429,7 +458,7 @@ impl SessionFacts for Sender<'_> {
             writes: facts.writes || *set == MysqlSet::Global,
             set_is_tracked: *set != MysqlSet::Untracked,
             read_opens_transaction: !session.state.settings.autocommit,
-            functions_may_write: traits.is_opaque(),
+            functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
         }
     }
@@ -482,5 +511,6 @@ fn error_of(refusal: &RouteError) -> ErrorCode {
         }
         RouteError::ReadOnlyTransaction => error_code::READ_ONLY_TRANSACTION,
         RouteError::Locked { .. } => error_code::LOCKED,
+        RouteError::NoServer { .. } => error_code::CONNECT_TIMEOUT,
     }
 }

@@ -121,8 +121,8 @@ impl PgsqlSession {
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
-        let run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
-        unit.follow(&run, &first.scanned);
+        let mut run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
+        unit.follow(&mut run, &first.scanned);
         unit.mirror = run.mirror;
         unit.begins = first.scanned.begins();
         unit.sets_context = [&first]
@@ -132,6 +132,8 @@ impl PgsqlSession {
         (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
         if runs {
             unit.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
+        } else {
+            unit.ticket = None;
         }
         unit.actions = run.actions;
         if others.is_empty() {
@@ -144,6 +146,7 @@ impl PgsqlSession {
             self.route_by_all(config, &mut unit, &others);
             if runs {
                 self.delay_by_all(config, &mut unit, &others);
+                self.admit_by_all(config, &mut unit, &others);
             }
         }
         for text in [&first].into_iter().chain(&others) {

@@ -172,7 +172,9 @@ impl PgsqlSession {
             return Continue(unit);
         };
         match cached.read.step(&self.ctx) {
-            CacheStep::Hit(result) => Break(self.send_cached(config, cached, &result)),
+            CacheStep::Hit(result) => {
+                Break(self.send_cached(config, cached, unit.workload, &result))
+            }
             CacheStep::Wait => {
                 self.phase = Phase::Waiting(Box::new(unit));
                 Break(MessageStep::Dialogue)
@@ -185,6 +187,7 @@ impl PgsqlSession {
         &mut self,
         config: &Snapshot,
         cached: &CachedUnit,
+        workload: crate::workload::Class,
         result: &CachedResult,
     ) -> MessageStep {
         match &cached.unnamed {
@@ -201,7 +204,7 @@ impl PgsqlSession {
             sent: result.rows,
         };
         self.guard.log.with(|trace| trace.answer(rows));
-        if let Some(mut timer) = timer(config, &cached.facts) {
+        if let Some(mut timer) = timer(config, &cached.facts, workload) {
             timer.rows = rows;
             self.count(config, &timer);
         }

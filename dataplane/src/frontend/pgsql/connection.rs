@@ -61,10 +61,12 @@ impl PgsqlSession {
     }
 
     fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
-        if let Phase::Waiting(unit) = &mut self.phase
-            && unit.read.writer == Some(conn.hostgroup())
-        {
-            unit.move_to_writer(conn.hostgroup());
+        if let Phase::Waiting(unit) = &mut self.phase {
+            if unit.read.writer == Some(conn.hostgroup()) {
+                unit.move_to_writer(conn.hostgroup());
+            } else if unit.read.fallback == Some(conn.hostgroup()) {
+                (unit.hostgroup, unit.read.fallback) = (conn.hostgroup(), None);
+            }
         }
         let (sequences, login) = (self.state.sequences, &self.identity.login);
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
@@ -117,6 +119,9 @@ impl PgsqlSession {
             {
                 return self.wait_for(wait).await;
             }
+            if let Some(ticket) = unit.ticket.take_if(|ticket| ticket.is_waiting()) {
+                return self.await_turn(ticket).await;
+            }
         }
         if let Some(server) = &mut self.server {
             if let Some(request) = server.conn.cancel.take() {
@@ -161,8 +166,9 @@ impl PgsqlSession {
         Ok(())
     }
 
-    /// The unit at the front waits for its delay, the catalog by which it is judged, or an equal unit.
-    async fn wait_for(&mut self, ready: impl Future<Output = ()>) -> Result<(), End> {
+    /// The unit at the front waits for its delay, the catalog by which it is judged, an equal unit,
+    /// or admission.
+    pub(super) async fn wait_for(&mut self, ready: impl Future<Output = ()>) -> Result<(), End> {
         let ready = pin!(ready);
         if self.has_said_goodbye() {
             ready.await;

@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
-use super::reply::{has_reserved_name, reserved_name_error, timer};
+use super::reply::{has_reserved_name, reserved_name_error};
 use super::statement::{SentAs, run_or_error};
 use super::{Exchange, PgsqlSession, Portal};
 use crate::logs::EventKind;
@@ -255,6 +255,7 @@ impl PgsqlSession {
             text,
             changes,
             multiplex: server.unit.multiplex,
+            workload: server.unit.workload,
             logged,
             mirrored: Cell::default(),
         });
@@ -265,6 +266,7 @@ impl PgsqlSession {
             text,
             changes,
             multiplex,
+            workload,
             logged,
             mirrored,
             ..
@@ -277,14 +279,14 @@ impl PgsqlSession {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
         let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
-        let mirrored = mirrored.take();
+        let (mirrored, workload) = (mirrored.take(), *workload);
         let is_logged = self.log_execute(logged.as_deref());
         let config = self.config();
-        let timer = timer(&config, &text.scanned);
         let on_success = self.text_effects(&config, &text.scanned, changes, multiplex);
         let Some(server) = &mut self.server else {
             return;
         };
+        let timer = server.timer(&config, &text.scanned, workload);
         server.conn.due.push(PendingResponse {
             timer,
             on_success,
@@ -341,11 +343,15 @@ impl PgsqlSession {
         );
         let action = self.plan_prepared(config, text, sent_as, runs);
         let Run {
-            multiplex, mirror, ..
+            multiplex,
+            mirror,
+            class,
+            ..
         } = run_or_error(action, facts)?;
         if let Some(server) = &mut self.server {
             server.unit.multiplex = multiplex;
             server.unit.mirror = mirror;
+            server.unit.workload = class;
             server.pins.follow_rule(multiplex);
         }
         Ok(())

@@ -23,6 +23,9 @@ impl Inspect for PgsqlSession {
             hostgroup: server
                 .map(|server| server.conn.hostgroup())
                 .or(self.phase.waiting().map(|unit| unit.hostgroup)),
+            running: server
+                .filter(|server| server.conn.due.running().is_some())
+                .map(|server| server.unit.workload),
             in_transaction: self.status() != TransactionStatus::Idle,
             is_pinned: server.is_some_and(|server| !server.pins.is_empty()),
             statements: self.state.statements.len() as u32,

@@ -8,6 +8,7 @@
 //! A session decides and never waits: [`drive`] waits for it. What changes in a session changes with the server's answers
 //! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
 
+mod admission;
 mod batch;
 mod cache;
 mod connection;
@@ -74,6 +75,7 @@ use crate::sharing::pins::PinTickets;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
+use crate::workload::{Class, Ticket};
 use deadline::Deadline;
 use lost::LostTransaction;
 use messages::ClientInput;
@@ -289,6 +291,8 @@ struct TransactionChanges {
     has_ddl: bool,
     /// It has changed what new sessions begin with.
     redefines: bool,
+    /// Its admission, if it has one of its own.
+    slot: Option<Box<Ticket>>,
 }
 
 /// What was bound to a portal.
@@ -299,6 +303,7 @@ struct Portal {
     changes: Option<Vec<SessionChange>>,
     /// What a rule says of its statement.
     multiplex: Option<Multiplex>,
+    workload: Class,
     /// Its statement as the logs get it.
     logged: Option<Box<Statement>>,
     /// The copy of its statement, until it is executed.

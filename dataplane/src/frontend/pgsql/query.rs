@@ -16,7 +16,7 @@ use super::PgsqlSession;
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
-use super::reply::{LocalAnswer, empty_tag, reserved_name_error, timer};
+use super::reply::{LocalAnswer, empty_tag, reserved_name_error};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
 use crate::config::Protocol;
@@ -61,7 +61,8 @@ impl PgsqlSession {
             .then(|| self.capture_query(&text, sql))
             .flatten();
         let on_success = self.text_effects(config, &text, None, multiplex);
-        let timer = timer(config, &text);
+        let timer = (self.server.as_mut())
+            .and_then(|server| server.timer(config, &text, server.unit.workload));
         self.server
             .iter_mut()
             .for_each(|server| server.conn.begin_write(text.class));
@@ -99,7 +100,7 @@ impl PgsqlSession {
             ..
         } = self.plan(config, Text { sql, scanned: None }, SentAs::Query);
         self.state.flags.next = next_flag;
-        let run = match action {
+        let mut run = match action {
             Action::Local(LocalAnswer::ReservedName) => {
                 return Break(self.refuse(&reserved_name_error(), header));
             }
@@ -134,7 +135,7 @@ impl PgsqlSession {
         };
         (unit.begins, unit.sets_context) = (facts.begins(), facts.sets_context());
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
-        unit.follow(&run, &facts);
+        unit.follow(&mut run, &facts);
         unit.mirror = run.mirror;
         unit.actions = run.actions;
         self.place_set(&mut unit, &facts);

@@ -65,9 +65,10 @@ pub(super) fn describes_sequence(body: &[u8]) -> bool {
 
 impl Unit {
     /// Takes over the plan of its first statement.
-    pub(super) fn follow(&mut self, run: &Run, facts: &StatementFacts) {
+    pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts) {
         (self.hostgroup, self.read, self.digest) =
             (run.destination.hostgroup, run.read, facts.digest);
+        (self.workload, self.ticket) = (run.class, run.ticket.take());
         if run.read.may_write {
             self.assume_write();
         }

@@ -15,6 +15,7 @@ use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
 use super::{End, Exchange, PgsqlSession, Phase};
 use crate::backend::pgsql::ends_connection;
+use crate::config::Protocol;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::renamed;
@@ -246,6 +247,11 @@ impl PgsqlSession {
             && !server.conn.due.has_client_sync()
         {
             self.phase = Phase::SkipToSync;
+        }
+        if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
+            let (class, hostgroup) = (timer.workload, server.conn.hostgroup());
+            let cells = self.ctx.class_cells(Protocol::Pgsql, class, hostgroup);
+            cells.errors.add(1);
         }
         let is_whole = server.conn.scanner.pending() == 0;
         server.is_doubtful = true;

@@ -12,13 +12,14 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange};
 
 use super::messages::{Handled, MessageStep, decode, drop_message};
-use super::{PgsqlSession, Phase};
+use super::{AttachedServer, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::StatementTimer;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
+use crate::workload::Class;
 
 /// What a session answers to a Query from its own state.
 pub(super) enum LocalAnswer {
@@ -199,7 +200,7 @@ impl PgsqlSession {
         self.guard
             .log
             .with(|trace| trace.answer(RowCounts::default()));
-        if let Some(timer) = timer(config, facts) {
+        if let Some(timer) = timer(config, facts, facts.workload) {
             self.count(config, &timer);
         }
     }
@@ -212,18 +213,40 @@ impl PgsqlSession {
             Protocol::Pgsql,
             &self.identity.origin,
             hostgroup,
-            &timer.facts,
+            (&timer.facts, timer.workload),
             timer.started,
             timer.rows,
         );
     }
 }
 
-/// Times a statement that begins now; `None` = `pgsql-query_digests` is off.
-pub(super) fn timer(config: &Snapshot, facts: &Rc<KnownStatement>) -> Option<StatementTimer> {
-    let is_on = config.variables(Protocol::Pgsql).query_digests;
-    is_on.then(|| StatementTimer {
+impl AttachedServer {
+    /// Times a statement that is sent now, together with its unit's wait for admission.
+    #[inline]
+    pub(super) fn timer(
+        &mut self,
+        config: &Snapshot,
+        facts: &Rc<KnownStatement>,
+        workload: Class,
+    ) -> Option<StatementTimer> {
+        let mut timer = timer(config, facts, workload)?;
+        if let Some(ticket) = &mut self.unit.ticket {
+            timer.started = timer.started.saturating_sub(ticket.take_wait());
+        }
+        Some(timer)
+    }
+}
+
+/// Times a statement that begins now; `None` = statements are not timed.
+#[inline]
+pub(super) fn timer(
+    config: &Snapshot,
+    facts: &Rc<KnownStatement>,
+    workload: Class,
+) -> Option<StatementTimer> {
+    config.pgsql.times_statements().then(|| StatementTimer {
         facts: Rc::clone(facts),
+        workload,
         started: micros(),
         rows: RowCounts::default(),
     })

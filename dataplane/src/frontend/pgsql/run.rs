@@ -27,12 +27,17 @@ use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::settings::{encode, means_literals};
 use crate::sharing::View;
+use crate::workload::{Class, Ticket};
 
 /// What is known of a unit before it is sent.
 #[derive(Debug, Default)]
 pub(super) struct Unit {
     pub(super) hostgroup: HostgroupId,
     pub(super) read: ReadRoute,
+    /// The workload class of its latest statement.
+    pub(super) workload: Class,
+    /// Its place under the workload limits, if any may concern it.
+    pub(super) ticket: Option<Box<Ticket>>,
     /// Its way through the query cache.
     pub(super) cache: Option<Box<CachedUnit>>,
     /// The digest of its first statement.
@@ -124,12 +129,13 @@ impl PgsqlSession {
             .unwrap_or_else(|| self.ctx.config())
     }
 
-    /// Lets go of the last unit's configuration if everything is answered.
+    /// Lets go of the last unit's configuration and of its slot if everything is answered.
     pub(super) fn release_config(&mut self) {
         if let Some(server) = &mut self.server
             && server.conn.due.is_empty()
         {
             (server.unit.config, server.unit.cache) = (None, None);
+            server.end_admission();
         }
     }
 
@@ -171,6 +177,9 @@ impl PgsqlSession {
         }
         if unit.cache.is_some() {
             unit = self.run_cached(config, unit)?;
+        }
+        if unit.ticket.is_some() {
+            unit = self.admit(config, unit, header)?;
         }
         self.pass_fence(&mut unit, header)?;
         if let Some(server) = self

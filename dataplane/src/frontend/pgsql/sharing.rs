@@ -53,12 +53,14 @@ impl PgsqlSession {
         effects: Effects,
     ) -> bool {
         effects.contains(Effects::CALLS_UNKNOWN)
-            && config.pgsql.writer_of(hostgroup) != hostgroup
+            // A workload route may take it from the writer to a replica.
+            && (config.pgsql.writer_of(hostgroup) != hostgroup || config.pgsql.workload.is_some())
             && (effects != facts.effects
-                || self
-                    .identity
-                    .view(&self.ctx, config, hostgroup)
-                    .is_none_or(|view| self.judge_calls(&view, facts).calls_write))
+                || !facts.calls_only_vectors
+                    && self
+                        .identity
+                        .view(&self.ctx, config, hostgroup)
+                        .is_none_or(|view| self.judge_calls(&view, facts).calls_write))
     }
 
     fn judge_calls(&self, view: &View, facts: &StatementFacts) -> Judgement {
@@ -144,7 +146,8 @@ impl PgsqlSession {
             && config.pgsql.variables.routing_guard != GuardMode::Off
             && !self.identity.default_hostgroup.is_fixed()
         {
-            unit.move_to_writer(config.pgsql.writer_of(unit.hostgroup));
+            let writer = config.pgsql.writer_of(unit.hostgroup);
+            unit.move_to_writer(unit.read.writer.unwrap_or(writer));
         }
         true
     }

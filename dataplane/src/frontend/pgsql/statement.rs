@@ -21,6 +21,7 @@ use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::prepared::StatementText;
 use crate::worker::Preview;
+use crate::workload::Class;
 
 /// How a statement has come.
 #[derive(Clone, Copy)]
@@ -163,6 +164,11 @@ impl SessionFacts for Sender<'_> {
     }
 
     #[inline]
+    fn workload_class(&self) -> Option<Class> {
+        self.session.identity.default_hostgroup.workload_class()
+    }
+
+    #[inline]
     fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
         match self.sent_as {
             // Its messages are judged one by one as they are sent.
@@ -249,6 +255,7 @@ fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
     let code = match refusal {
         RouteError::Rule(_) | RouteError::Firewall(_) => sqlstate::INSUFFICIENT_PRIVILEGE,
         RouteError::Guard { .. } => sqlstate::READ_ONLY_SQL_TRANSACTION,
+        RouteError::NoServer { .. } => sqlstate::UNABLE_TO_CONNECT,
         RouteError::Locked { .. } => sqlstate::INVALID_TRANSACTION_STATE,
         RouteError::ReadOnlyTransaction => {
             let verb = if facts.statements > 1 {

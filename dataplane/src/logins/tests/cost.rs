@@ -35,6 +35,7 @@ fn workers(password: &str) -> Workers {
         transaction_persistent: true,
         hints: true,
         read_consistency: None,
+        workload_class: None,
         max_connections: 1,
     };
     let side = Arc::new(ProtocolConfig {

@@ -78,4 +78,6 @@ codes! {
     CONNECT_FAILURE = 9002 b"HY000";
     /// A statement for another hostgroup while locked.
     LOCKED = 9006 b"Y0000";
+    /// A workload limit or breaker has refused the statement. This number is our own.
+    WORKLOAD_LIMITED = 9030 b"HY000";
 }

@@ -56,6 +56,34 @@ pub(crate) fn find(text: &[u8], from: usize, needle: u8) -> usize {
         .map_or(text.len(), |offset| from + offset)
 }
 
+/// Index of the first of `needles` at or after `from`. Long stretches without any, such as the
+/// digits of a vector, are skipped in blocks, which the compiler compares as a whole.
+#[inline]
+pub(crate) fn find_any<const N: usize>(
+    text: &[u8],
+    from: usize,
+    needles: [u8; N],
+) -> Option<usize> {
+    const BLOCK: usize = 32;
+    let is_needle = |byte: u8| {
+        needles
+            .iter()
+            .fold(false, |is, needle| is | (byte == *needle))
+    };
+    let has_needle = |block: &[u8; BLOCK]| {
+        let found = block.iter().map(|byte| u8::from(is_needle(*byte)));
+        found.fold(0, |all, found| all | found) != 0
+    };
+    let mut rest = text.get(from..)?;
+    while let Some((block, behind)) = rest.split_first_chunk()
+        && !has_needle(block)
+    {
+        rest = behind;
+    }
+    let offset = rest.iter().position(|byte| is_needle(*byte))?;
+    Some(text.len() - rest.len() + offset)
+}
+
 /// Index just behind the first `*/` at or after `from`, or the end of the text; and whether it was there.
 #[inline]
 pub(crate) fn comment_end(text: &[u8], from: usize) -> (usize, bool) {
@@ -70,18 +98,35 @@ pub(crate) fn comment_end(text: &[u8], from: usize) -> (usize, bool) {
 #[inline]
 pub(crate) fn quoted_end(text: &[u8], start: usize, backslash: bool) -> Option<(usize, usize)> {
     let quote = *text.get(start)?;
+    let escape = if backslash { b'\\' } else { quote };
     let mut at = start + 1;
     loop {
-        let byte = *text.get(at)?;
-        if byte == quote {
-            if text.get(at + 1) != Some(&quote) {
-                return Some((at, at + 1));
+        at = find_any(text, at, [quote, escape])?;
+        if text[at] == quote && text.get(at + 1) != Some(&quote) {
+            return Some((at, at + 1));
+        }
+        at += 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_constant_ends_wherever_its_escapes_stand_in_a_block() {
+        for length in 0..100 {
+            let digits = "7".repeat(length);
+            for escape in ["", "''", "\\'", "\\\\"] {
+                let text = format!("'{digits}{escape}{digits}' AND a = 'b'");
+                let close = 1 + 2 * length + escape.len();
+                let end = quoted_end(text.as_bytes(), 0, true);
+                assert_eq!(end, Some((close, close + 1)), "{text}");
+                assert_eq!(quoted_end(&text.as_bytes()[..close], 0, true), None);
             }
-            at += 2;
-        } else if byte == b'\\' && backslash {
-            at += 2;
-        } else {
-            at += 1;
+            let text = format!("'{digits}\\' ");
+            let end = quoted_end(text.as_bytes(), 0, false);
+            assert_eq!(end, Some((length + 2, length + 3)));
         }
     }
 }

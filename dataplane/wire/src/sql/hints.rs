@@ -1,5 +1,7 @@
 //! Hints in the first comment of a statement: `/* hostgroup=1 */ SELECT …`.
 
+use super::WorkloadClass;
+
 /// A longer comment has no hints.
 const MAX_COMMENT: usize = 1023;
 
@@ -31,6 +33,8 @@ pub struct Hints {
     pub has_min_gtid: bool,
     /// `create_new_connection=1`.
     pub new_connection: bool,
+    /// `workload_class=`.
+    pub workload_class: Option<WorkloadClass>,
     /// Unknown keys, and those with a value that is not allowed; in lower case.
     pub ignored: Vec<Box<str>>,
 }
@@ -78,6 +82,7 @@ impl Hints {
             "min_epoch_ms" => self.min_epoch = Some(large?),
             "min_gtid" if !value.is_empty() => self.has_min_gtid = true,
             "create_new_connection" => self.new_connection = small.filter(|flag| *flag <= 1)? == 1,
+            "workload_class" => self.workload_class = Some(WorkloadClass::parse(value)?),
             _ => return None,
         }
         Some(())

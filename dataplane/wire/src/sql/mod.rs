@@ -26,6 +26,7 @@ mod skeleton;
 mod spooky;
 mod strict;
 mod token;
+mod workload;
 
 #[cfg(test)]
 mod properties;
@@ -51,6 +52,7 @@ pub use pgsql::{
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
 pub use strict::strict_digest;
+pub use workload::WorkloadClass;
 
 /// How digests are made and strings are read; the `*-query_digests_*` variables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -134,6 +136,12 @@ pub struct StatementFacts {
     /// their schema if the text names it. An empty name stands for what has none, and for those
     /// that are too many.
     pub calls: Vec<Box<str>>,
+    /// It is one statement, and all of `calls` have the names of vector functions, which only read.
+    pub calls_only_vectors: bool,
+    /// The workload class that its text shows; of several statements, that of the lowest priority.
+    pub workload: WorkloadClass,
+    /// The contents of a string have had a say in `workload`.
+    pub workload_reads_strings: bool,
     /// MySQL: the names before a dot and behind USE, in lower case. An empty name stands for those
     /// that are too many.
     pub qualifiers: Vec<Box<str>>,
@@ -167,6 +175,9 @@ impl StatementFacts {
         self.needs_select = false;
         self.names_table = false;
         self.calls.clear();
+        self.calls_only_vectors = false;
+        self.workload = WorkloadClass::Oltp;
+        self.workload_reads_strings = false;
         self.qualifiers.clear();
         self.command = None;
         self.changes.clear();

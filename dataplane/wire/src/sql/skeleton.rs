@@ -5,7 +5,7 @@
 //! [`StatementFacts`] of the earlier one can be used again. It knows only what all readings of a text agree on, and says
 //! `false` to everything else: comments, escapes, doubled quotes, variables, hexadecimal numbers, names beyond ASCII.
 
-use super::{Effects, StatementClass, StatementFacts};
+use super::{Effects, StatementClass, StatementFacts, bytes};
 
 /// Whose text it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,10 +129,7 @@ fn number_end(sql: &[u8], start: usize) -> Option<usize> {
 
 /// A string without anything that could be an escape.
 fn string_end(sql: &[u8], start: usize) -> Option<usize> {
-    let length = sql[start + 1..]
-        .iter()
-        .position(|byte| matches!(byte, b'\'' | b'\\' | 0))?;
-    let close = start + 1 + length;
+    let close = bytes::find_any(sql, start + 1, [b'\'', b'\\', 0])?;
     (sql[close] == b'\'' && sql.get(close + 1) != Some(&b'\'')).then_some(close + 1)
 }
 
@@ -170,6 +167,7 @@ impl StatementFacts {
             )
             && !self.effects.contains(Effects::SET_CONFIG)
             && !self.effects.contains(Effects::NAMES_SETTING)
+            && !self.workload_reads_strings
     }
 }
 

@@ -162,7 +162,8 @@ impl ToolError {
             error["hint"] = hint.into();
         }
         if self.code == ErrorCode::Busy {
-            error["retry_after_ms"] = RETRY_AFTER_MS.into();
+            let told = self.details.get("retry_after_ms").cloned();
+            error["retry_after_ms"] = told.unwrap_or(RETRY_AFTER_MS.into());
         }
         if !self.details.is_empty() {
             error["details"] = self.details.clone().into();

@@ -127,7 +127,10 @@ pub fn history_tables() -> &'static [HistoryTable] {
             .map(|columns| spell(columns, Protocol::Mysql));
         history::describe(
             &pool,
-            digests.split(" , PRIMARY KEY").next().unwrap_or_default(),
+            digests
+                .split(" , workload_class")
+                .next()
+                .unwrap_or_default(),
             statements::EVENT_COLUMNS,
         )
     });

@@ -11,13 +11,13 @@ use rusqlite::types::Value;
 use super::{IntoValue, NULL, RowsResult, TableReading, TableTemplate};
 use crate::unix_seconds;
 
-/// The percentiles are columns of our own.
+/// The percentiles and the class are columns of our own. History has all but the class.
 pub(super) const DIGEST_COLUMNS: &str = "hostgroup INT , {schemaname|database} VARCHAR NOT NULL , username VARCHAR NOT NULL , client_address VARCHAR NOT \
         NULL , digest VARCHAR NOT NULL , digest_text VARCHAR NOT NULL , count_star INTEGER NOT NULL , first_seen INTEGER \
         NOT NULL , last_seen INTEGER NOT NULL , sum_time INTEGER NOT NULL , min_time INTEGER NOT NULL , max_time INTEGER \
         NOT NULL , sum_rows_affected INTEGER NOT NULL , sum_rows_sent INTEGER NOT NULL , p50_time INTEGER NOT NULL , \
-        p95_time INTEGER NOT NULL , p99_time INTEGER NOT NULL , PRIMARY KEY (hostgroup, {schemaname|database}, username, \
-        client_address, digest)";
+        p95_time INTEGER NOT NULL , p99_time INTEGER NOT NULL , workload_class VARCHAR NOT NULL , PRIMARY KEY (hostgroup, \
+        {schemaname|database}, username, client_address, digest)";
 pub(super) const EVENT_COLUMNS: &str = "id INTEGER PRIMARY KEY AUTOINCREMENT , thread_id INTEGER , username TEXT , schemaname TEXT , start_time INTEGER , \
         end_time INTEGER , query_digest TEXT , query TEXT , server TEXT , client TEXT , event_type INTEGER , hid INTEGER , \
         extra_info TEXT , affected_rows INTEGER , last_insert_id INTEGER , rows_sent INTEGER , client_stmt_id INTEGER , \
@@ -53,12 +53,16 @@ pub(super) static TABLES: &[TableTemplate] = &[
 ];
 
 fn digests(read: &mut TableReading<'_>) -> RowsResult {
-    Ok(digest_rows(read.wait(
-        read.of.dataplane.digests(read.protocol, read.resets),
-    )))
+    let digests = read.wait(read.of.dataplane.digests(read.protocol, read.resets));
+    let classes: Vec<_> = digests.iter().map(|row| row.workload.name()).collect();
+    let mut rows = digest_rows(digests);
+    for (row, class) in rows.iter_mut().zip(classes) {
+        row.push(class.value());
+    }
+    Ok(rows)
 }
 
-/// In the columns of `stats_*_query_digest`.
+/// In the columns that `stats_*_query_digest` and its history have in common.
 pub(crate) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
     let now = unix_seconds(SystemTime::now());
     let row = |row: DigestRow| {

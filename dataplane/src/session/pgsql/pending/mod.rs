@@ -129,6 +129,7 @@ impl TextEffects {
 #[derive(Debug)]
 pub(crate) struct StatementTimer {
     pub(crate) facts: Rc<KnownStatement>,
+    pub(crate) workload: crate::workload::Class,
     /// Of [`quorumsql_io::ticker::micros`].
     pub(crate) started: u64,
     pub(crate) rows: RowCounts,

@@ -9,6 +9,7 @@ pub(super) mod lexer;
 mod named;
 mod questions;
 mod set;
+mod similarity;
 
 pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};

@@ -12,6 +12,7 @@ mod literal;
 mod questions;
 mod session;
 mod set_config;
+mod similarity;
 
 pub use classify::RESERVED_PREFIX;
 pub use code::{is_pgsql_builtin, note_pgsql_call, read_pgsql_code};

@@ -67,6 +67,22 @@ impl From<quorumsql_wire::pgsql::WireError> for Failure {
 }
 
 impl ServerError {
+    /// When to try again, if a workload limit or breaker of the data plane has refused the
+    /// statement. On PostgreSQL only the text tells that from a cancel.
+    fn retry_after_ms(&self) -> Option<u64> {
+        let code = (self.errno, self.sqlstate.as_str());
+        let is_limited = matches!(code, (Some(9030), _) | (None, "57014"));
+        let text = self
+            .message
+            .strip_prefix("Workload class '")
+            .filter(|_| is_limited)?;
+        text.rsplit_once("; retry after ")?
+            .1
+            .strip_suffix("ms")?
+            .parse()
+            .ok()
+    }
+
     fn code(&self) -> ErrorCode {
         match (self.errno, self.sqlstate.as_str()) {
             (Some(1907 | 1969 | 3024), _) => ErrorCode::Timeout,
@@ -80,6 +96,11 @@ impl ServerError {
     }
 
     fn into_error(self, limit: Duration) -> ToolError {
+        if let Some(millis) = self.retry_after_ms() {
+            return ToolError::new(ErrorCode::Busy, shortened(&self.message))
+                .detail("admission", "workload")
+                .detail("retry_after_ms", millis);
+        }
         let code = self.code();
         if code == ErrorCode::Timeout {
             return ToolError::timeout(limit);

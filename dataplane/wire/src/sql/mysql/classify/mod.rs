@@ -5,6 +5,7 @@ mod words;
 use super::functions;
 use super::lexer::Lexer;
 use super::questions::Questions;
+use super::similarity::Similarity;
 use crate::sql::code::lower;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
@@ -138,6 +139,7 @@ struct Statement<'a> {
     /// Parentheses hold columns so far, and what stands before them is a table, an index or a type.
     defines: bool,
     questions: Questions,
+    similarity: Similarity<'a>,
 }
 
 /// `SELECT RELEASE_ALL_LOCKS()` or `DO RELEASE_ALL_LOCKS()`: as a part of more it may stand there without being called.
@@ -168,6 +170,9 @@ impl<'a> Statement<'a> {
     fn on_token(&mut self, token: Token<'a>) {
         self.release = self.release.next(token);
         self.note_name(token);
+        if !self.defines_routine() {
+            self.similarity.on_token(token);
+        }
         if self.class != StatementClass::Write {
             self.questions.on_token(token, self.lead == Lead::Show);
         }
@@ -439,6 +444,8 @@ impl<'a> Statement<'a> {
             self.effects |= self.questions.effects;
         }
         self.tell_names(scan);
+        scan.workload = scan.workload.max(self.similarity.class(self.class));
+        scan.calls_only_vectors = scan.statements == 0 && self.similarity.knows_all(&scan.calls);
         if self.release != Release::All {
             self.effects = self.effects.without(Effects::RELEASE_LOCKS);
         }

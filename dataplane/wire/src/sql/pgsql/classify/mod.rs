@@ -7,6 +7,7 @@ use super::body::Body;
 use super::lexer::Lexer;
 use super::questions::Questions;
 use super::session::SessionChange;
+use super::similarity::{self, Similarity};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 use crate::sql::{Effects, Hints, StatementClass, StatementFacts};
@@ -51,6 +52,7 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
         // Of a function, or of the schema of temporary objects.
         scan.effects |= Effects::AMBIGUOUS | Effects::CALLS_UNKNOWN | Effects::TEMP_TABLE;
         scan.calls.push("".into());
+        scan.calls_only_vectors = false;
     }
     if scan.effects.contains(Effects::AMBIGUOUS) {
         scan.class = StatementClass::Other;
@@ -123,6 +125,7 @@ struct Statement<'a> {
     /// The body of a routine.
     body: Body,
     questions: Questions,
+    similarity: Similarity<'a>,
 }
 
 impl<'a> Statement<'a> {
@@ -130,6 +133,7 @@ impl<'a> Statement<'a> {
         let mut keyword = Keyword::Unknown;
         let mut name = None;
         self.questions.on_token(token);
+        self.similarity.on_token(token);
         self.note_temporary_schema(token);
         match token {
             Token::Word(word, text) => {
@@ -253,6 +257,9 @@ impl<'a> Statement<'a> {
         {
             self.effects |= Effects::SESSION_SETTING;
         }
+        scan.workload = scan.workload.max(self.similarity.class(self.class));
+        scan.workload_reads_strings |= self.similarity.reads_strings;
+        scan.calls_only_vectors = scan.statements == 0 && similarity::knows_all(&self.calls);
         // `COPY … TO STDOUT` shows late that it reads.
         let writes = scan.writes || self.writes && self.class != StatementClass::Read;
         scan.add(self.class, self.effects);

@@ -1,0 +1,336 @@
+//! A statement's side of admission. Its [`Ticket`] owns its place in the queue and then its slot,
+//! so whatever ends the statement or its session gives them back.
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_io::driver;
+use quorumsql_io::ticker::micros;
+use quorumsql_wire::sql::{StatementClass, StatementFacts, Transaction};
+
+use super::gate::{Grant, Outcome, Queued};
+use super::limits::{Account, Criteria, Policy};
+use super::refusal::{Cause, Refusal, Verdict};
+use super::stats::ClassCells;
+use super::{Class, Side, WorkloadConfig};
+use crate::ids::{HostgroupId, Protocol};
+use crate::origin::Origin;
+use crate::worker::WorkerContext;
+
+/// Origins whose accounts a worker remembers, before it forgets all.
+const MAX_ACCOUNTS: usize = 4096;
+
+/// What a session holds when its statement arrives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    /// Nothing that others wait for.
+    Free,
+    /// A transaction or locks. The statement counts, but it neither waits nor is shed: those that
+    /// hold the slots may be waiting for its session.
+    Holding,
+    /// A transaction that has a slot for all its statements.
+    Admitted,
+}
+
+/// What a session does with a statement that has shown its ticket.
+pub(crate) enum Entry {
+    Run,
+    /// Run it in this hostgroup instead, which may have to be waited for, too.
+    Divert(HostgroupId),
+    /// Await [`Ticket::turn`].
+    Wait,
+    Refuse(Box<Refusal>),
+}
+
+/// A statement that a limit, a tenant or a breaker may concern.
+#[derive(Debug)]
+pub(crate) struct Ticket {
+    class: Class,
+    digest: u64,
+    /// Its text is a similarity search, whatever class it was given.
+    searches: bool,
+    /// It is a read that any replica can answer.
+    pub(crate) may_divert: bool,
+    /// It is a BEGIN of a class that may be shed. The slot is its transaction's, since none of the
+    /// statements that follow can be made to wait.
+    pub(crate) is_for_transaction: bool,
+    state: State,
+}
+
+#[derive(Debug)]
+enum State {
+    New,
+    Waiting(Wait),
+    /// Without a slot if no row matches.
+    Admitted(Option<Slot>),
+}
+
+/// The gate of one protocol, as a worker reaches it.
+#[derive(Clone)]
+struct Access {
+    ctx: Rc<WorkerContext>,
+    protocol: Protocol,
+}
+
+impl Access {
+    fn side(&self) -> &Side {
+        self.ctx.shared().workload.side(self.protocol)
+    }
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.protocol.fmt(f)
+    }
+}
+
+#[derive(Debug)]
+struct Slot {
+    access: Access,
+    /// `None` only while it is dropped.
+    grant: Option<Grant>,
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        if let Some(grant) = self.grant.take() {
+            self.access.side().gate.lock().release(grant, micros());
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Wait {
+    access: Access,
+    hostgroup: HostgroupId,
+    cells: Arc<ClassCells>,
+    queued: Queued,
+    is_answered: bool,
+}
+
+impl Wait {
+    async fn answer(&mut self) -> Option<Result<Grant, Cause>> {
+        loop {
+            let pause = self.access.side().gate.lock().look(&self.queued, micros());
+            tokio::select! {
+                biased;
+                answer = &mut self.queued.answer => {
+                    self.is_answered = true;
+                    return answer.ok();
+                }
+                () = driver::sleep(pause.unwrap_or_default()) => {}
+            }
+        }
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        self.cells.queued.sub(1);
+        if !self.is_answered {
+            let mut gate = self.access.side().gate.lock();
+            gate.leave(&mut self.queued, micros());
+        }
+    }
+}
+
+impl Ticket {
+    /// `None` = the statement needs no admission. `kind` is its own, or that of its batch.
+    pub(crate) fn new(
+        config: &WorkloadConfig,
+        class: Class,
+        kind: StatementClass,
+        facts: &StatementFacts,
+    ) -> Option<Box<Self>> {
+        use StatementClass::{Empty, Kill, Neutral, Set, Use};
+        let begins = matches!(kind, StatementClass::Transaction(Transaction::Begin { .. }));
+        // These cost a server nothing, and a session must be able to end what it has begun.
+        let is_free = matches!(kind, Empty | Neutral | Set | Use | Kill)
+            || matches!(kind, StatementClass::Transaction(_)) && !begins;
+        let is_free = is_free && facts.workload == Class::Oltp;
+        (!is_free && config.concerns(class)).then(|| {
+            Box::new(Self {
+                class,
+                digest: facts.digest,
+                searches: facts.workload == Class::Vector || class == Class::Vector,
+                may_divert: false,
+                is_for_transaction: begins && class.may_be_shed(),
+                state: State::New,
+            })
+        })
+    }
+
+    pub(crate) fn class(&self) -> Class {
+        self.class
+    }
+
+    /// Whether it is a similarity search of the class of `other`, and that is none.
+    pub(crate) fn searches_unlike(&self, other: &Self) -> bool {
+        self.class == other.class && self.searches && !other.searches
+    }
+
+    /// What limits tell it apart by.
+    pub(crate) fn criteria(&self, hostgroup: HostgroupId) -> Criteria {
+        Criteria {
+            class: self.class,
+            hostgroup,
+            digest: self.digest,
+        }
+    }
+
+    /// Why its tenant may not send it at all.
+    pub(crate) fn prohibition(&self, config: &WorkloadConfig, account: &Account) -> Option<String> {
+        let tenant = account.tenant(config, self.class)?;
+        (self.searches && !tenant.vector_enabled).then(|| {
+            let name = &tenant.name;
+            format!("Vector searches are not allowed for tenant '{name}': vector_enabled is 0")
+        })
+    }
+
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Waiting(_))
+    }
+
+    /// The microseconds that it has waited; 0 when asked again.
+    pub(crate) fn take_wait(&mut self) -> u64 {
+        let State::Admitted(Some(slot)) = &mut self.state else {
+            return 0;
+        };
+        (slot.grant.as_mut()).map_or(0, |grant| std::mem::take(&mut grant.waited))
+    }
+
+    /// Asks for admission to `hostgroup`. A statement that has it keeps it, also if it runs again.
+    pub(crate) fn enter(
+        &mut self,
+        (ctx, protocol): (&Rc<WorkerContext>, Protocol),
+        origin: &Arc<Origin>,
+        hostgroup: HostgroupId,
+        standing: Standing,
+    ) -> Entry {
+        match self.state {
+            State::New => {}
+            State::Waiting(_) => return Entry::Wait,
+            State::Admitted(_) => return Entry::Run,
+        }
+        let side = ctx.shared().workload.side(protocol);
+        let policy = side.policy.load();
+        let account = ctx.accounts[protocol.index()].of(&policy, origin);
+        let demand = policy.demand(&account, self.criteria(hostgroup));
+        let cells = || ctx.class_cells(protocol, self.class, hostgroup);
+        if let Some((text, demand)) = self
+            .prohibition(&policy.config, &account)
+            .zip(demand.as_ref())
+        {
+            side.gate.lock().forbid(demand);
+            let cause = Cause {
+                verdict: Verdict::Forbidden,
+                text,
+                retry_after: Duration::ZERO,
+            };
+            return Entry::Refuse(self.refusal(&cells(), hostgroup, cause));
+        }
+        let Some(demand) = demand.filter(|_| standing != Standing::Admitted) else {
+            self.state = State::Admitted(None);
+            return Entry::Run;
+        };
+        let outcome = (side.gate.lock()).arrive(demand, standing, self.may_divert, micros());
+        let access = Access {
+            ctx: Rc::clone(ctx),
+            protocol,
+        };
+        match outcome {
+            Outcome::Run(grant) => {
+                let grant = Some(grant);
+                self.state = State::Admitted(Some(Slot { access, grant }));
+                Entry::Run
+            }
+            Outcome::Refuse(cause) => Entry::Refuse(self.refusal(&cells(), hostgroup, cause)),
+            Outcome::Divert(other) => {
+                let cells = cells();
+                self.may_divert = false;
+                if other == hostgroup || !ctx.has_server(protocol, other) {
+                    return self.enter((ctx, protocol), origin, hostgroup, standing);
+                }
+                cells.diverted.add(1);
+                Entry::Divert(other)
+            }
+            Outcome::Wait(queued) => {
+                let cells = cells();
+                cells.queued.add(1);
+                self.state = State::Waiting(Wait {
+                    access,
+                    hostgroup,
+                    cells,
+                    queued,
+                    is_answered: false,
+                });
+                Entry::Wait
+            }
+        }
+    }
+
+    /// Waits for its turn. Dropping the future gives up the place, and the ticket is as new.
+    pub(crate) async fn turn(&mut self) -> Result<(), Box<Refusal>> {
+        let mut wait = match std::mem::replace(&mut self.state, State::New) {
+            State::Waiting(wait) => wait,
+            state => {
+                self.state = state;
+                return Ok(());
+            }
+        };
+        match wait.answer().await {
+            Some(Ok(grant)) => {
+                wait.cells.record_wait(grant.waited);
+                let (access, grant) = (wait.access.clone(), Some(grant));
+                self.state = State::Admitted(Some(Slot { access, grant }));
+                Ok(())
+            }
+            Some(Err(cause)) => Err(self.refusal(&wait.cells, wait.hostgroup, cause)),
+            // The gate has dropped the place without a word, so the statement asks again.
+            None => Ok(()),
+        }
+    }
+
+    /// Counts its refusal.
+    fn refusal(&self, cells: &ClassCells, hostgroup: HostgroupId, cause: Cause) -> Box<Refusal> {
+        let counter = match cause.verdict {
+            Verdict::Rejected | Verdict::Forbidden => &cells.rejected,
+            Verdict::Shed => &cells.shed,
+            Verdict::TimedOut => &cells.queue_timeouts,
+        };
+        counter.add(1);
+        Box::new(Refusal {
+            class: self.class,
+            hostgroup,
+            cause,
+        })
+    }
+}
+
+/// An account with its origin, which is kept so that its address stays its own.
+type KnownAccount = (Arc<Origin>, Rc<Account>);
+
+/// A worker's memory of which rows each origin can match, so that a statement tries no pattern.
+#[derive(Debug, Default)]
+pub(crate) struct Accounts(RefCell<(Arc<Policy>, HashMap<usize, KnownAccount>)>);
+
+impl Accounts {
+    fn of(&self, policy: &Arc<Policy>, origin: &Arc<Origin>) -> Rc<Account> {
+        let (of_policy, known) = &mut *self.0.borrow_mut();
+        if !Arc::ptr_eq(of_policy, policy) || known.len() >= MAX_ACCOUNTS {
+            *of_policy = Arc::clone(policy);
+            known.clear();
+        }
+        let find = || (Arc::clone(origin), Rc::new(policy.config.account(origin)));
+        Rc::clone(
+            &known
+                .entry(Arc::as_ptr(origin).addr())
+                .or_insert_with(find)
+                .1,
+        )
+    }
+}

@@ -1,0 +1,346 @@
+//! One protocol's admission: who runs, who waits and who is refused. It is given the time, in
+//! microseconds.
+//!
+//! After each change [`Gate::dispatch`] admits all waiting statements that have room. So a
+//! newcomer that finds room overtakes nobody.
+
+mod settings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+
+use super::limits::{Demand, Policy};
+use super::meter::{Meter, MeterId, Meters};
+use super::queue::{Place, Queue, Shares, Waiter};
+use super::refusal::{Cause, Verdict};
+use super::shedding::{self, Watched};
+use super::{Class, OverAction, Shedding, Standing};
+use crate::ids::HostgroupId;
+
+/// Idle pairs of class and hostgroup are forgotten beyond so many: a hint can name any hostgroup.
+const MAX_WATCHED: usize = 4096;
+/// Least time between two looks of a statement that waits for a token. The bucket holds a second's
+/// worth, so a late look loses none.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+#[derive(Debug, Default)]
+pub(super) struct Gate {
+    policy: Arc<Policy>,
+    meters: Meters,
+    shares: Shares,
+    queue: Queue,
+    open: Vec<Shedding>,
+    watched: BTreeMap<(Class, HostgroupId), Watched>,
+    /// Live nodes; 0 counts as 1.
+    nodes: u32,
+    /// The sum of `max_connections` of each hostgroup.
+    connections: BTreeMap<HostgroupId, u64>,
+    /// How long a statement waits for an adaptive limit.
+    patience: Duration,
+    /// The last number that was given to a meter, a wait or a grant.
+    count: u64,
+}
+
+/// The right of one statement to run, until [`Gate::release`].
+#[derive(Debug)]
+pub(super) struct Grant {
+    number: u64,
+    demand: Demand,
+    began: u64,
+    /// The time before that in a queue.
+    pub(super) waited: u64,
+}
+
+/// A statement's place in the queue, until it is answered or [`Gate::leave`]s.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub(super) number: u64,
+    pub(super) deadline: u64,
+    pub(super) answer: oneshot::Receiver<Result<Grant, Cause>>,
+}
+
+/// What becomes of a statement that arrives.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Run(Grant),
+    Wait(Queued),
+    Divert(HostgroupId),
+    Refuse(Cause),
+}
+
+impl Gate {
+    fn next_number(&mut self) -> u64 {
+        self.count += 1;
+        self.count
+    }
+
+    pub(super) fn arrive(
+        &mut self,
+        mut demand: Demand,
+        standing: Standing,
+        may_divert: bool,
+        now: u64,
+    ) -> Outcome {
+        self.dispatch(now);
+        if self.policy.config.is_watched(demand.class) {
+            let meter = self.watch(demand.class, demand.hostgroup);
+            // Before the adaptive limit, whose queue has no bound of its own.
+            let is_adaptive = |id| self.meters.get(id).is_some_and(|it| it.adaptive.is_some());
+            let position = demand.meters.iter().position(is_adaptive);
+            demand
+                .meters
+                .insert(position.unwrap_or(demand.meters.len()), meter);
+            if standing == Standing::Free
+                && let Some(cause) = self.shed(&demand, now)
+            {
+                return self.refuse(&demand, meter, cause);
+            }
+        }
+        advance(&mut self.meters, &demand, now);
+        let lacking = || {
+            let known = demand
+                .meters
+                .iter()
+                .filter_map(|id| Some((*id, self.meters.get(id)?)));
+            known.filter(|(_, meter)| !meter.has_room())
+        };
+        // Within a transaction only a row refuses, and only what is not OLTP.
+        let rejects = |meter: &Meter| {
+            meter.over_action == OverAction::Reject
+                && (standing == Standing::Free
+                    || demand.class.may_be_shed() && meter.breaker_retry.is_none())
+        };
+        if let Some((id, meter)) = lacking().find(|(_, meter)| rejects(meter)) {
+            let cause = meter.cause(Verdict::Rejected, "limit reached");
+            return self.refuse(&demand, id, cause);
+        }
+        let diverts = |(_, meter): (_, &Meter)| match meter.over_action {
+            OverAction::Divert(hostgroup) if may_divert => Some(hostgroup),
+            _ => None,
+        };
+        let (home, other) = (
+            lacking().next().map(|(id, _)| id),
+            lacking().find_map(diverts),
+        );
+        match (home.filter(|_| standing == Standing::Free), other) {
+            (None, _) => Outcome::Run(self.grant(demand, now, now)),
+            (Some(_), Some(hostgroup)) => Outcome::Divert(hostgroup),
+            (Some(home), None) => self.enqueue(demand, home, now),
+        }
+    }
+
+    /// The meter of a class that breakers watch.
+    fn watch(&mut self, class: Class, hostgroup: HostgroupId) -> MeterId {
+        if let Some(watched) = self.watched.get(&(class, hostgroup)) {
+            return watched.meter;
+        }
+        if self.watched.len() >= MAX_WATCHED {
+            let meters = &mut self.meters;
+            self.watched.retain(|_, watched| {
+                let is_busy = |meter: &Meter| meter.running + meter.queued > 0;
+                meters.get(&watched.meter).is_some_and(is_busy)
+                    || meters.remove(&watched.meter).is_none()
+            });
+        }
+        let meter = self.next_number();
+        self.meters.insert(meter, Meter::default());
+        self.watched.insert((class, hostgroup), Watched::new(meter));
+        self.limit_watched(class, hostgroup);
+        meter
+    }
+
+    /// Why an open breaker refuses a statement at once.
+    fn shed(&mut self, demand: &Demand, now: u64) -> Option<Cause> {
+        let open = shedding::strictest(&self.open, demand.class, demand.hostgroup)?;
+        let watched = self.watched.get_mut(&(demand.class, demand.hostgroup))?;
+        let most = self.meters.get(&watched.meter)?.allowance.max_concurrency;
+        watched.judge(open, demand, (most, &self.shares), now)
+    }
+
+    fn enqueue(&mut self, demand: Demand, home: MeterId, now: u64) -> Outcome {
+        let meter = &self.meters[&home];
+        let (most, timeout) = (meter.allowance.max_queue, meter.allowance.queue_timeout);
+        if meter.queued >= most {
+            let cause = meter.cause(
+                Verdict::Rejected,
+                &format!("queue full {}/{most}", meter.queued),
+            );
+            match self.queue.victim(home, &demand, &self.shares) {
+                Some(victim) => self.evict(victim, cause),
+                None => return self.refuse(&demand, home, cause),
+            }
+        }
+        if let Some(meter) = self.meters.get_mut(&home) {
+            meter.queued += 1;
+            if let Some(adaptive) = &mut meter.adaptive {
+                adaptive.sample.was_full = true;
+            }
+        }
+        let (number, (sender, answer)) = (self.next_number(), oneshot::channel());
+        let waiter = Waiter {
+            number,
+            arrived: now,
+            answer: sender,
+        };
+        self.queue.push(demand, home, waiter);
+        Outcome::Wait(Queued {
+            number,
+            deadline: now.saturating_add(timeout.as_micros().try_into().unwrap_or(u64::MAX)),
+            answer,
+        })
+    }
+
+    /// Counts a statement that meter `by` refuses.
+    fn count_refusal(&mut self, demand: &Demand, by: MeterId, verdict: Verdict) {
+        self.shares.get_mut(demand.tenant).refused.add(verdict);
+        if let Some(meter) = self.meters.get_mut(&by) {
+            meter.refused.add(verdict);
+        }
+    }
+
+    fn refuse(&mut self, demand: &Demand, by: MeterId, cause: Cause) -> Outcome {
+        self.count_refusal(demand, by, cause.verdict);
+        Outcome::Refuse(cause)
+    }
+
+    /// Counts a statement that its tenant may not send.
+    pub(super) fn forbid(&mut self, demand: &Demand) {
+        let refused = &mut self.shares.get_mut(demand.tenant).refused;
+        refused.add(Verdict::Forbidden);
+    }
+
+    fn take_out(&mut self, place: Place) -> Option<(Waiter, Demand, MeterId)> {
+        let (waiter, demand, home) = self.queue.remove(place)?;
+        if let Some(meter) = self.meters.get_mut(&home) {
+            meter.queued -= 1;
+        }
+        Some((waiter, demand, home))
+    }
+
+    /// Refuses a statement that waits.
+    fn evict(&mut self, place: Place, cause: Cause) {
+        if let Some((waiter, demand, home)) = self.take_out(place) {
+            self.count_refusal(&demand, home, cause.verdict);
+            // Nobody listens only if the waiter is gone.
+            let _ = waiter.answer.send(Err(cause));
+        }
+    }
+
+    fn grant(&mut self, demand: Demand, arrived: u64, now: u64) -> Grant {
+        let (number, waited) = (self.next_number(), now.saturating_sub(arrived));
+        for id in &demand.meters {
+            if let Some(meter) = self.meters.get_mut(id) {
+                meter.take(number, now);
+            }
+        }
+        if let Some(watched) = self.watched_by(&demand) {
+            watched.take(demand.tenant, now);
+        }
+        let share = self.shares.get_mut(demand.tenant);
+        share.admitted += 1;
+        share.wait_micros += waited;
+        Grant {
+            number,
+            demand,
+            began: now,
+            waited,
+        }
+    }
+
+    fn watched_by(&mut self, demand: &Demand) -> Option<&mut Watched> {
+        let watched = self.watched.get_mut(&(demand.class, demand.hostgroup));
+        watched.filter(|watched| demand.meters.contains(&watched.meter))
+    }
+
+    /// A statement has ended.
+    pub(super) fn release(&mut self, grant: Grant, now: u64) {
+        self.give_back(&grant, now);
+        self.dispatch(now);
+    }
+
+    fn give_back(&mut self, grant: &Grant, now: u64) {
+        let micros = now.saturating_sub(grant.began);
+        for id in &grant.demand.meters {
+            if let Some(meter) = self.meters.get_mut(id) {
+                meter.give_back(grant.number, micros);
+            }
+        }
+        if let Some(watched) = self.watched_by(&grant.demand) {
+            watched.give_back(grant.demand.tenant);
+        }
+        self.shares.get_mut(grant.demand.tenant).sum_micros += micros;
+    }
+
+    /// Admits waiting statements as long as one has room.
+    fn dispatch(&mut self, now: u64) {
+        for lane in &self.queue.lanes {
+            advance(&mut self.meters, &lane.demand, now);
+        }
+        while !self.queue.lanes.is_empty() {
+            let has_room = |demand: &Demand| {
+                let mut meters = demand.meters.iter().filter_map(|id| self.meters.get(id));
+                meters.all(Meter::has_room)
+            };
+            let next = self.queue.next(&mut self.shares, has_room);
+            let Some((waiter, demand, _)) = next.and_then(|place| self.take_out(place)) else {
+                return;
+            };
+            let grant = self.grant(demand, waiter.arrived, now);
+            if let Err(Ok(grant)) = waiter.answer.send(Ok(grant)) {
+                self.give_back(&grant, now);
+            }
+        }
+    }
+
+    /// A waiting statement looks whether time has made room, or has run out. Returns when it
+    /// should look again; `None` = it has its answer.
+    pub(super) fn look(&mut self, queued: &Queued, now: u64) -> Option<Duration> {
+        self.dispatch(now);
+        let place @ (index, position) = self.queue.find(queued.number)?;
+        let lane = &self.queue.lanes[index];
+        let meters = || {
+            lane.demand
+                .meters
+                .iter()
+                .filter_map(|id| self.meters.get(id))
+        };
+        if now >= queued.deadline {
+            let waited = queued.deadline - lane.waiters[position].arrived;
+            let what = format!("queue timeout {}ms", waited / 1000);
+            // It has no room, or it would have been admitted.
+            let cause = meters()
+                .find(|meter| !meter.has_room())?
+                .cause(Verdict::TimedOut, &what);
+            self.evict(place, cause);
+            return None;
+        }
+        let for_tokens = meters()
+            .filter_map(|meter| meter.time_for(position + 1))
+            .max();
+        let left = Duration::from_micros(queued.deadline - now);
+        Some(for_tokens.map_or(left, |time| time.max(LOOK_AGAIN).min(left)))
+    }
+
+    /// A statement stops waiting. What it has been granted meanwhile is given back.
+    pub(super) fn leave(&mut self, queued: &mut Queued, now: u64) {
+        if let Some(place) = self.queue.find(queued.number) {
+            self.take_out(place);
+        } else if let Ok(Ok(grant)) = queued.answer.try_recv() {
+            self.release(grant, now);
+        }
+    }
+}
+
+fn advance(meters: &mut Meters, demand: &Demand, now: u64) {
+    for id in &demand.meters {
+        if let Some(meter) = meters.get_mut(id) {
+            meter.advance(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

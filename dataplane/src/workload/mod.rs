@@ -1,0 +1,178 @@
+//! Workload control: classes of statements, routes for them, and their admission under limits.
+//!
+//! ```text
+//! plan: class ─► route ─► Ticket ─► gate: breakers ─► meters ─► (queue) ─► connection
+//! ```
+//! Every statement is counted by class in its worker's own cells (`stats`). Only a statement that
+//! a limit, a tenant or a breaker concerns takes the lock of its protocol's `gate`, which decides
+//! without I/O or a clock of its own. `admission` is a session's side of that.
+
+mod admission;
+mod config;
+mod gate;
+mod limits;
+mod meter;
+mod queue;
+mod refusal;
+mod shedding;
+pub(crate) mod stats;
+mod tenants;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use quorumsql_io::ticker::micros;
+
+pub(crate) use admission::{Accounts, Entry, Standing, Ticket};
+pub use config::{
+    Allowance, Breaker, Fallback, Limit, OverAction, Route, Scope, Tenant, WorkloadConfig,
+};
+pub use quorumsql_wire::sql::WorkloadClass as Class;
+pub(crate) use refusal::Refusal;
+pub use stats::{ClassRow, LimitRow, TenantRow};
+
+use crate::config::RuntimeState;
+use crate::ids::{HostgroupId, Protocol};
+use crate::stats::Percentiles;
+use gate::Gate;
+use limits::Policy;
+use stats::ClassRegistry;
+
+/// What an open breaker asks of admission.
+///
+/// | level | `rag_ingest`, `vector_admin`, `mirror` | `mcp` | `vector` | `analytic` |
+/// |---|---|---|---|---|
+/// | 1 | refused | half | half | as ever |
+/// | 2 | refused | refused | a tenth, and no tenant above its share | half |
+/// | 3 | refused | refused | refused | refused |
+///
+/// The fractions are of the class's `max_concurrency`, or without one of what ran when the breaker
+/// opened.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Shedding {
+    /// `breaker_id`.
+    pub breaker: Arc<str>,
+    /// 1 to 3.
+    pub level: u8,
+    /// While it is half open: this many of 100 statements that the level refuses run all the same.
+    pub trial_pct: u8,
+    /// What it sheds. OLTP and `vector_write` never are.
+    pub classes: Vec<Class>,
+    /// Where; empty = in every hostgroup.
+    pub hostgroups: Vec<HostgroupId>,
+    /// Why, for clients: `OLTP p99 48ms > 20ms`.
+    pub reason: Arc<str>,
+    /// When clients should try again.
+    pub retry_after: Duration,
+}
+
+/// How many statements of a hostgroup's adaptive limit run at once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct AdaptiveLimit {
+    /// At least 1. The row's `max_concurrency` still holds.
+    pub concurrency: u32,
+    /// A statement that has run for longer, such as one that waits for a lock, no longer counts.
+    pub long: Duration,
+}
+
+/// What has passed a hostgroup's adaptive limit since the last sample.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AdaptiveSample {
+    /// The hostgroup.
+    pub hostgroup: HostgroupId,
+    /// Statements that run now and count.
+    pub running: u32,
+    /// Those that run and no longer count, because they are long.
+    pub long: u32,
+    /// Those that wait now.
+    pub queued: u32,
+    /// Most that counted at once.
+    pub peak: u32,
+    /// Whether a statement has had to wait.
+    pub was_full: bool,
+    /// From admission to end, of the statements that have ended.
+    pub times: Percentiles,
+    /// The sum of those times in microseconds.
+    pub sum_micros: u64,
+}
+
+/// A node's admission, as the control plane steers and reads it: [`crate::DataPlane::workload`].
+#[derive(Debug, Default)]
+pub struct Workload {
+    /// MySQL's and PostgreSQL's.
+    sides: [Side; 2],
+}
+
+#[derive(Debug, Default)]
+struct Side {
+    gate: Mutex<Gate>,
+    /// Which meters of the gate a statement needs. Workers read it without the lock.
+    policy: ArcSwap<Policy>,
+    classes: ClassRegistry,
+}
+
+impl Workload {
+    fn side(&self, protocol: Protocol) -> &Side {
+        &self.sides[protocol.index()]
+    }
+
+    /// Puts the rows of `state` in force. Statements that run go on counting in rows that stay.
+    pub(crate) fn follow(&self, state: &RuntimeState) {
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let (side, config) = (self.side(protocol), state.config.side(protocol));
+            let rows = config.workload.clone().unwrap_or_default();
+            let mut gate = side.gate.lock();
+            if side.policy.load().config != rows {
+                side.policy.store(gate.configure(rows));
+            }
+            let servers = state.placement.servers(protocol);
+            let patience = config.variables.connect_timeout_server_max;
+            gate.set_pools(limits::connections(servers), patience, micros());
+        }
+    }
+
+    /// Replaces the open breakers of a protocol.
+    pub fn set_shedding(&self, protocol: Protocol, open: Vec<Shedding>) {
+        self.side(protocol).gate.lock().set_shedding(open, micros());
+    }
+
+    /// Sets the adaptive limit of a hostgroup. Call it with every sample, also with an unchanged
+    /// limit: statements that have become long make room then.
+    pub fn set_adaptive(&self, protocol: Protocol, hostgroup: HostgroupId, limit: AdaptiveLimit) {
+        let mut gate = self.side(protocol).gate.lock();
+        gate.set_adaptive(hostgroup, limit, micros());
+    }
+
+    /// Takes a sample of each adaptive limit, and begins the next.
+    pub fn take_adaptive_samples(&self, protocol: Protocol) -> Vec<AdaptiveSample> {
+        self.side(protocol).gate.lock().take_samples(micros())
+    }
+
+    /// Sets the number of nodes among which limits of the scope `cluster` are divided.
+    pub fn set_live_nodes(&self, nodes: u32) {
+        for side in &self.sides {
+            side.gate.lock().set_nodes(nodes, micros());
+        }
+    }
+
+    /// The counters of each class in each hostgroup that has had it, since the start. It waits for
+    /// no worker; [`crate::DataPlane::running_by_class`] tells what runs.
+    #[must_use]
+    pub fn classes(&self, protocol: Protocol) -> Vec<ClassRow> {
+        self.side(protocol).classes.rows()
+    }
+
+    /// The counters of each tenant.
+    #[must_use]
+    pub fn tenants(&self, protocol: Protocol) -> Vec<TenantRow> {
+        self.side(protocol).gate.lock().tenant_rows()
+    }
+
+    /// The state of each row of `workload_limits`.
+    #[must_use]
+    pub fn limits(&self, protocol: Protocol) -> Vec<LimitRow> {
+        self.side(protocol).gate.lock().limit_rows()
+    }
+}

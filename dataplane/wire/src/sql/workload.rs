@@ -1,0 +1,80 @@
+//! The workload classes of statements.
+
+use std::fmt;
+
+/// What kind of work a statement is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub enum WorkloadClass {
+    /// Everything that is of no other class.
+    #[default]
+    Oltp,
+    /// Statements that store vectors.
+    VectorWrite,
+    /// Similarity searches.
+    Vector,
+    /// Reports. Only a rule, a user or a hint names this class.
+    Analytic,
+    /// The SQL of MCP tools.
+    Mcp,
+    /// Builds and loads of vector indexes.
+    VectorAdmin,
+    /// Reads that fill a retrieval index.
+    RagIngest,
+    /// Mirrored copies.
+    Mirror,
+}
+
+impl WorkloadClass {
+    /// All classes, the one with the highest priority first.
+    pub const ALL: [Self; 8] = [
+        Self::Oltp,
+        Self::VectorWrite,
+        Self::Vector,
+        Self::Analytic,
+        Self::Mcp,
+        Self::VectorAdmin,
+        Self::RagIngest,
+        Self::Mirror,
+    ];
+
+    /// Its name in tables, attributes and hints.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Oltp => "oltp",
+            Self::VectorWrite => "vector_write",
+            Self::Vector => "vector",
+            Self::Analytic => "analytic",
+            Self::Mcp => "mcp",
+            Self::VectorAdmin => "vector_admin",
+            Self::RagIngest => "rag_ingest",
+            Self::Mirror => "mirror",
+        }
+    }
+
+    /// The class of this name, in any case.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL
+            .into_iter()
+            .find(|class| class.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Whether its waiting statements go before those of `other`.
+    #[must_use]
+    pub const fn outranks(self, other: Self) -> bool {
+        (self as u8) < (other as u8)
+    }
+
+    /// Whether a breaker may shed it.
+    #[must_use]
+    pub const fn may_be_shed(self) -> bool {
+        !matches!(self, Self::Oltp | Self::VectorWrite)
+    }
+}
+
+impl fmt::Display for WorkloadClass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
