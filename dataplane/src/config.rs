@@ -306,6 +306,8 @@ pub struct Variables {
     pub wait_timeout: Duration,
     /// `max_transaction_idle_time`; zero = never.
     pub max_transaction_idle_time: Duration,
+    /// `max_transaction_time`.
+    pub max_transaction_time: Duration,
     /// `max_connections` of clients, all listeners of the protocol together.
     pub max_connections: u32,
     /// `free_connections_pct`: share of `max_connections` of a server that may stay idle.
@@ -424,6 +426,7 @@ impl Default for Variables {
             default_query_timeout: Duration::from_millis(86_400_000),
             wait_timeout: Duration::from_millis(28_800_000),
             max_transaction_idle_time: Duration::from_millis(14_400_000),
+            max_transaction_time: Duration::from_millis(14_400_000),
             max_connections: 2048,
             free_connections_pct: 10,
             connection_max_age: Duration::from_secs(60),

@@ -249,6 +249,8 @@ fn follow(
             .supervise(&member.consensus, is_needed)
             .await
     });
+    let (steered, seen) = (node.clone(), observed.clone());
+    tasks.spawn(async move { steered.runtime.steer(&steered.dataplane, seen).await });
     following.spawn(monitor.clone().probe_suspects(node.dataplane.suspects()));
     following.spawn(async move { node.runtime.follow(&node.dataplane, observed).await });
     following

@@ -17,6 +17,7 @@ pub(crate) mod rig;
 mod rules;
 mod snapshot;
 mod usage;
+mod workload;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,6 +42,8 @@ enum Part {
     FullPool,
     /// Point selects with the query cache, with 10,000 rules and a million fast routes, and with mirroring to a silent server.
     Rules,
+    /// A vector flood, a noisy tenant and 256 clients, with and without workload control.
+    Workload,
     /// Idle clients, big results, rules that do not match.
     Memory,
     /// The four parts that follow.
@@ -167,6 +170,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         Part::Pgsql,
         Part::FullPool,
         Part::Rules,
+        Part::Workload,
         Part::Memory,
         Part::AiMcp,
         Part::AiScifact,
@@ -202,6 +206,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
                 .filter(|protocol| generator(*protocol))
                 .map(|protocol| runtime.block_on(rules::run(protocol, extent.seconds, args.routes)))
                 .collect(),
+            Part::Workload => vec![runtime.block_on(workload::run(extent.seconds))],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),

@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 use quorumsql_io::Acceptor;
 use tokio::sync::broadcast;
 
-use crate::config::{HostgroupId, Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
+use crate::config::{
+    HostgroupId, Placement, Protocol, RuntimeConfig, RuntimeState, Server, ServerAddress,
+};
 use crate::consistency::PositionWatcher;
 use crate::explain::{self, ExplainQuery, ExplainStep};
 use crate::fence::Fence;
@@ -30,7 +32,7 @@ use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
 use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
-use crate::workload::Workload;
+use crate::workload::{Scene, Workload};
 
 /// Time between two log lines about clients that cannot be accepted.
 const TELL_AGAIN: Duration = Duration::from_secs(10);
@@ -316,6 +318,21 @@ impl DataPlane {
     #[must_use]
     pub fn workload(&self) -> &Workload {
         &self.plane.shared.workload
+    }
+
+    /// Moves breakers and adaptive limits. Call it ten times a second while there are any, and once
+    /// after the last is gone. `lag` is a replica's, as far as the monitor knows it.
+    pub fn steer_workload(&self, lag: impl Fn(Protocol, &Server) -> Option<Duration>) {
+        let state = self.plane.shared.state.load_full();
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            self.workload().steer(&Scene {
+                protocol,
+                side: state.config.side(protocol),
+                servers: state.placement.servers(protocol),
+                waits: &|| self.connection_waits(protocol),
+                lag: &|server| lag(protocol, server),
+            });
+        }
     }
 
     /// The configuration in force.

@@ -17,10 +17,12 @@ use crate::stats::errors::ServerErrors;
 use crate::stats::inventory::{
     IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges, shown,
 };
-use crate::stats::{CommandRow, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands};
+use crate::stats::{
+    CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands,
+};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
-use crate::workload::Class;
+use crate::workload::ClassRow;
 
 impl DataPlane {
     /// Statements by digest, summed over the workers; `take` empties them.
@@ -143,6 +145,21 @@ impl DataPlane {
         sum
     }
 
+    /// The waits for server connections since the start.
+    #[must_use]
+    pub fn connection_waits(&self, protocol: Protocol) -> BTreeMap<HostgroupId, ConnectionWaits> {
+        let mut sums = BTreeMap::<_, ConnectionWaits>::new();
+        for seat in &self.plane.shared.seats {
+            for (hostgroup, waits) in &*seat.cells.waits[protocol.index()].lock() {
+                let sum = sums.entry(*hostgroup).or_default();
+                sum.times.add(&waits.times);
+                sum.sum_micros += waits.sum_micros;
+                sum.failed += waits.failed;
+            }
+        }
+        sums
+    }
+
     /// Client connections by user; a user without any may be absent.
     #[must_use]
     pub fn clients_by_user(&self, protocol: Protocol) -> HashMap<String, u32> {
@@ -160,23 +177,34 @@ impl DataPlane {
         self.gather(move |ctx| [gauges(ctx, protocol)]).await
     }
 
-    /// The statements of clients that servers run now, by workload class and hostgroup.
-    pub async fn running_by_class(
-        &self,
-        protocol: Protocol,
-    ) -> BTreeMap<(Class, HostgroupId), u64> {
+    /// The counters of each workload class in each hostgroup, with the number of its statements
+    /// that servers run now.
+    pub async fn classes(&self, protocol: Protocol) -> Vec<(ClassRow, u64)> {
         let running = move |entry: &SessionEntry| {
             let session = (entry.protocol() == protocol).then(|| entry.view.summary())?;
             session.running.zip(session.hostgroup)
         };
-        let mut sums = BTreeMap::new();
-        for pair in self
+        let counted = self.workload().classes(protocol).into_iter();
+        let mut rows: BTreeMap<_, _> = counted
+            .map(|it| ((it.class, it.hostgroup), (it, 0)))
+            .collect();
+        for (class, hostgroup) in self
             .gather(move |ctx| ctx.sessions().collect(running))
             .await
         {
-            *sums.entry(pair).or_default() += 1;
+            let new = || {
+                (
+                    ClassRow {
+                        class,
+                        hostgroup,
+                        ..ClassRow::default()
+                    },
+                    0,
+                )
+            };
+            rows.entry((class, hostgroup)).or_insert_with(new).1 += 1;
         }
-        sums
+        rows.into_values().collect()
     }
 
     /// All sessions.
@@ -263,6 +291,8 @@ fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
         client: entry.view.client.get(),
         summary,
         time: ctx.ticker().since(*since),
+        transaction_time: (summary.in_transaction)
+            .then(|| ctx.ticker().since(entry.transaction_began.get())),
         statement: statement.as_ref().map(|facts| shown(&facts.digest_text)),
         ..SessionRow::default()
     };

@@ -128,6 +128,7 @@ impl<D: Dialect> Pool<D> {
             .acquired_later
             .add(u64::from(matches!(found, Ok(Ok(_)))));
         stats.acquire_timeouts.add(u64::from(found.is_err()));
+        self.count_wait(request.hostgroup, started, !matches!(found, Ok(Ok(_))));
         let timeout = |_| {
             Err(AcquireError::Timeout {
                 hostgroup: request.hostgroup,
@@ -140,6 +141,25 @@ impl<D: Dialect> Pool<D> {
             Rc::clone(request.holder),
             found.unwrap_or_else(timeout)?,
         ))
+    }
+
+    fn count_wait(&self, hostgroup: HostgroupId, started: Instant, has_failed: bool) {
+        let mut all = self.worker.cells.waits[D::PROTOCOL.index()].lock();
+        // A hint can name any hostgroup, so only those with servers get an entry.
+        let exists = || {
+            !self
+                .worker
+                .candidates()
+                .of(D::PROTOCOL, hostgroup)
+                .is_empty()
+        };
+        if all.contains_key(&hostgroup) || exists() {
+            let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
+            let waits = all.entry(hostgroup).or_default();
+            waits.times.record(micros);
+            waits.sum_micros += micros;
+            waits.failed += u64::from(has_failed);
+        }
     }
 
     /// Opens and waits until there is a connection or no sense in going on.

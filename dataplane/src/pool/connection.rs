@@ -7,6 +7,7 @@ use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorumsql_io::{IdleCheck, Link};
 
@@ -34,7 +35,7 @@ pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(super) epoch: u64,
     /// By how many 1024ths of the greatest age it ends earlier, so that connections that were opened together do not end together.
     pub(super) age_jitter: u64,
-    /// When a session had it last.
+    /// When a session had it last; while one has it, since when.
     pub(super) last_used: u64,
     /// When its server was last known to be well.
     pub(super) last_heard: u64,
@@ -141,8 +142,9 @@ impl<D: Dialect> PooledConnection<D> {
     pub(super) fn new(
         pool: Rc<Pool<D>>,
         holder: Rc<Cell<u64>>,
-        connection: Box<ServerConnection<D>>,
+        mut connection: Box<ServerConnection<D>>,
     ) -> Self {
+        connection.last_used = pool.worker.ticker().now();
         let cells = pool.worker.row_cells(&connection.slot);
         cells.used.add(1);
         cells.max_used.raise_to(cells.used.get());
@@ -215,6 +217,11 @@ impl<D: Dialect> PooledConnection<D> {
         self.holder.set(self.row().id);
     }
 
+    /// For how long its session has had it.
+    pub(crate) fn held_for(&self) -> Duration {
+        self.pool.worker.ticker().since(self.inner().last_used)
+    }
+
     /// Whether somebody waits for a connection of its server.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
@@ -246,6 +253,7 @@ impl<D: Dialect> PooledConnection<D> {
             return false;
         };
         std::mem::swap(&mut others[at], mine);
+        mine.last_used = others[at].last_used;
         others[at].last_used = pool.worker.ticker().now();
         others[at].last_heard = pool.worker.ticker().now();
         others[at..].rotate_left(1);

@@ -1,13 +1,15 @@
 //! The counters of one worker. Only the worker writes them, so adding is a load and a store, no locked instruction;
 //! other threads read them when statistics are asked for.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::ConnectionWaits;
 use super::commands::CommandCells;
 use super::errors::ServerErrors;
-use crate::ids::Protocol;
+use crate::ids::{HostgroupId, Protocol};
 
 /// A counter with one writing thread.
 #[derive(Debug, Default)]
@@ -145,6 +147,8 @@ session_counters! {
     released,
     /// Server connections that sessions have closed instead.
     discarded,
+    /// Sessions that were ended for `max_transaction_time`.
+    long_transactions,
     /// Statements whose server went out of service under them.
     cut_off,
     /// Attempts to open a server connection that the throttle put off.
@@ -234,6 +238,8 @@ pub struct WorkerCells {
     pub(crate) commands: [CommandCells; 2],
     /// Locked by the worker when a server answers with an error, and by readers.
     pub(crate) errors: [Mutex<ServerErrors>; 2],
+    /// Locked by the worker when a statement has had to wait, and by readers.
+    pub(crate) waits: [Mutex<BTreeMap<HostgroupId, ConnectionWaits>>; 2],
     /// Session tasks that ended by a panic.
     pub panics: Counter,
 }

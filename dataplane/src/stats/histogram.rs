@@ -105,6 +105,15 @@ impl Percentiles {
         below.map(|(_, count)| count).sum()
     }
 
+    /// The number and the sum of the same.
+    #[must_use]
+    pub fn sum_up_to(&self, micros: u64) -> (u64, u64) {
+        let cells = self.cells.iter().enumerate();
+        let below = cells.take_while(|(cell, _)| middle_of(*cell) <= micros);
+        let sum = below.map(|(cell, count)| middle_of(cell) * count).sum();
+        (self.at_most(micros), sum)
+    }
+
     /// What was counted after an `earlier` reading.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {

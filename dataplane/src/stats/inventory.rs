@@ -52,6 +52,10 @@ pub struct SessionRow {
     pub command: &'static str,
     /// For how long.
     pub time: Duration,
+    /// For how long it has held its server connection.
+    pub held: Duration,
+    /// The age of its transaction.
+    pub transaction_time: Option<Duration>,
     /// Digest text of the running statement.
     pub statement: Option<String>,
     /// Why it keeps its connection, in ProxySQL's bits.

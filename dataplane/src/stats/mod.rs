@@ -28,6 +28,17 @@ pub struct RuleHits {
     pub guarded: u64,
 }
 
+/// The statements of a hostgroup that found no idle connection, and opened one or waited.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ConnectionWaits {
+    /// How long that took.
+    pub times: Percentiles,
+    /// The sum of those times.
+    pub sum_micros: u64,
+    /// Those that got none.
+    pub failed: u64,
+}
+
 /// A row of `stats_*_connection_pool`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolRow {

@@ -20,6 +20,7 @@ pub mod session;
 mod sessions;
 #[cfg(test)]
 pub(crate) mod testing;
+mod transactions;
 pub mod vacate;
 
 use std::any::{Any, TypeId};

@@ -334,6 +334,7 @@ impl WorkerContext {
             self.swept.set((generation, tick));
             self.sweep_pools();
             self.sweep_caches();
+            self.end_long_transactions();
         } else {
             self.serve_waiters();
         }

@@ -90,6 +90,10 @@ pub struct SessionEntry {
     origin: RefCell<Option<Arc<Origin>>>,
     /// For process lists: the tick since which it runs a statement or is idle, and that statement (MySQL).
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
+    /// The tick at which its last transaction began.
+    pub(crate) transaction_began: Cell<u64>,
+    /// It is killed because that is older than `max_transaction_time`.
+    pub(crate) is_overdue: Cell<bool>,
     pub(crate) view: SessionView,
     pub(crate) log: SessionLog,
     /// Ends its statement for whoever has it (PostgreSQL).
@@ -109,6 +113,8 @@ impl SessionEntry {
             timer: ticker.timer(),
             origin: RefCell::default(),
             activity: RefCell::new((ticker.now(), None)),
+            transaction_began: Cell::new(ticker.now()),
+            is_overdue: Cell::new(false),
             view: SessionView::default(),
             log: SessionLog::new(),
             cancel_key: Cell::new(None),

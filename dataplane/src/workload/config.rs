@@ -1,9 +1,11 @@
 //! The active rows of the four `workload_*` tables of one protocol, as a LOAD has checked them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Class;
+use crate::config::ReplicationPair;
 use crate::ids::HostgroupId;
 
 /// One protocol's part of the module WORKLOAD.
@@ -64,8 +66,7 @@ pub struct Limit {
     pub max_connections_pct: Option<u32>,
     /// `over_action`.
     pub over_action: OverAction,
-    /// `adaptive`: [`Workload::set_adaptive`](super::Workload::set_adaptive) lowers the number that
-    /// runs at once. Only for a row with a hostgroup.
+    /// `adaptive`: the number that runs at once follows their latency. Only for a row with a hostgroup.
     pub is_adaptive: bool,
 }
 
@@ -172,4 +173,16 @@ pub struct Breaker {
     pub max_level: u8,
     /// `half_open_pct`.
     pub half_open_pct: u8,
+}
+
+impl Breaker {
+    /// The hostgroups that it watches: a writer stands for its readers, too.
+    #[must_use]
+    pub fn protected_with_readers(&self, pairs: &[ReplicationPair]) -> BTreeSet<HostgroupId> {
+        let pairs = pairs
+            .iter()
+            .filter(|pair| self.protected.contains(&pair.writer));
+        let readers = pairs.map(|pair| pair.reader);
+        readers.chain(self.protected.iter().copied()).collect()
+    }
 }

@@ -5,9 +5,12 @@
 //! ```
 //! Every statement is counted by class in its worker's own cells (`stats`). Only a statement that
 //! a limit, a tenant or a breaker concerns takes the lock of its protocol's `gate`, which decides
-//! without I/O or a clock of its own. `admission` is a session's side of that.
+//! without I/O or a clock of its own. `admission` is a session's side of that. `breaker` and
+//! `adaptive` steer the gate by what they measure, outside the query path.
 
+mod adaptive;
 mod admission;
+mod breaker;
 mod config;
 mod gate;
 mod limits;
@@ -18,6 +21,7 @@ mod shedding;
 pub(crate) mod stats;
 mod tenants;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +30,8 @@ use parking_lot::Mutex;
 use quorumsql_io::ticker::micros;
 
 pub(crate) use admission::{Accounts, Entry, Standing, Ticket};
+pub(crate) use breaker::Scene;
+pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Trigger};
 pub use config::{
     Allowance, Breaker, Fallback, Limit, OverAction, Route, Scope, Tenant, WorkloadConfig,
 };
@@ -36,6 +42,8 @@ pub use stats::{ClassRow, LimitRow, TenantRow};
 use crate::config::RuntimeState;
 use crate::ids::{HostgroupId, Protocol};
 use crate::stats::Percentiles;
+use adaptive::Governor;
+use breaker::Breakers;
 use gate::Gate;
 use limits::Policy;
 use stats::ClassRegistry;
@@ -111,6 +119,8 @@ struct Side {
     /// Which meters of the gate a statement needs. Workers read it without the lock.
     policy: ArcSwap<Policy>,
     classes: ClassRegistry,
+    breakers: Mutex<Breakers>,
+    governors: Mutex<BTreeMap<HostgroupId, Governor>>,
 }
 
 impl Workload {
@@ -133,21 +143,26 @@ impl Workload {
         }
     }
 
-    /// Replaces the open breakers of a protocol.
-    pub fn set_shedding(&self, protocol: Protocol, open: Vec<Shedding>) {
-        self.side(protocol).gate.lock().set_shedding(open, micros());
+    /// Moves the breakers and the adaptive limits of a protocol.
+    pub(crate) fn steer(&self, scene: &Scene<'_>) {
+        let side = self.side(scene.protocol);
+        let open = (side.breakers.lock()).advance(scene, || side.classes.rows(), micros());
+        let (mut governors, mut gate) = (side.governors.lock(), side.gate.lock());
+        gate.set_shedding(open, micros());
+        let earlier = std::mem::take(&mut *governors);
+        for sample in gate.take_samples(micros()) {
+            let governor = earlier.get(&sample.hostgroup).copied();
+            // The first sample was taken without a limit.
+            let governor = governor.map_or_else(Governor::default, |it| it.after(&sample));
+            gate.set_adaptive(sample.hostgroup, governor.limit(), micros());
+            governors.insert(sample.hostgroup, governor);
+        }
     }
 
-    /// Sets the adaptive limit of a hostgroup. Call it with every sample, also with an unchanged
-    /// limit: statements that have become long make room then.
-    pub fn set_adaptive(&self, protocol: Protocol, hostgroup: HostgroupId, limit: AdaptiveLimit) {
-        let mut gate = self.side(protocol).gate.lock();
-        gate.set_adaptive(hostgroup, limit, micros());
-    }
-
-    /// Takes a sample of each adaptive limit, and begins the next.
-    pub fn take_adaptive_samples(&self, protocol: Protocol) -> Vec<AdaptiveSample> {
-        self.side(protocol).gate.lock().take_samples(micros())
+    /// The breakers of a protocol, and their moves.
+    #[must_use]
+    pub fn breakers(&self, protocol: Protocol) -> BreakerReport {
+        self.side(protocol).breakers.lock().report()
     }
 
     /// Sets the number of nodes among which limits of the scope `cluster` are divided.
@@ -158,7 +173,7 @@ impl Workload {
     }
 
     /// The counters of each class in each hostgroup that has had it, since the start. It waits for
-    /// no worker; [`crate::DataPlane::running_by_class`] tells what runs.
+    /// no worker; [`crate::DataPlane::classes`] tells what runs.
     #[must_use]
     pub fn classes(&self, protocol: Protocol) -> Vec<ClassRow> {
         self.side(protocol).classes.rows()

@@ -33,6 +33,8 @@ pub(super) type AttributeRows = BTreeMap<HostgroupId, AttributeRow>;
 pub(super) struct AttributeRow {
     pub(super) max_online_servers: usize,
     pub(super) lag_when_null: Option<u32>,
+    /// `max_connections_scope` is `cluster`.
+    pub(super) shares_connections: bool,
     pub(super) servers_defaults: ServerDefaults,
     /// `None` = the variable.
     init_connect: Option<ConnectionSetup>,
@@ -76,6 +78,14 @@ pub(super) fn parse(
             numbers(&row, SETTINGS, &mut settings, keys)?;
         let choice =
             choice::parse(&mut settings, times).map_err(|why| row.error(SETTINGS, &why))?;
+        let shares_connections = match settings.remove("max_connections_scope") {
+            None => false,
+            Some(scope) if scope == "node" || scope == "cluster" => scope == "cluster",
+            Some(_) => {
+                let why = r#"key max_connections_scope must be "node" or "cluster""#;
+                return Err(row.error(SETTINGS, why));
+            }
+        };
         warnings.extend(unknown_keys(&row, SETTINGS, &settings));
         let keys = [
             ("weight", 0..=10_000_000),
@@ -88,6 +98,7 @@ pub(super) fn parse(
         let attributes = AttributeRow {
             max_online_servers: row.number("max_num_online_servers")?,
             lag_when_null,
+            shares_connections,
             servers_defaults: ServerDefaults {
                 weight,
                 max_connections,

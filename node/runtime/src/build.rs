@@ -104,7 +104,7 @@ fn side(
             (variables.regex_backtracking, variables.rule_iterations),
         )?,
         firewall: Arc::clone(&side.firewall),
-        workload: None,
+        workload: side.workload.clone(),
         pairs: side
             .servers
             .domains

@@ -34,6 +34,7 @@ mod validate;
 pub mod validate_variables;
 mod variables;
 mod warnings;
+mod workload;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -114,6 +115,8 @@ pub struct Runtime {
     predecessor: Mutex<Option<u64>>,
     /// The index of the configuration that the MCP server has; `None` = nobody waits for it.
     mcp_live: Mutex<Option<u64>>,
+    /// The nodes among which the limits of the cluster are divided.
+    live_nodes: watch::Sender<u32>,
 }
 
 impl Runtime {
@@ -124,7 +127,9 @@ impl Runtime {
         certificates: Arc<Certificates>,
         overrides: LocalOverrides,
     ) -> (Arc<Self>, RuntimeState) {
+        let members = u32::try_from(consensus.status().members.len()).unwrap_or(u32::MAX);
         let runtime = Arc::new(Self {
+            live_nodes: watch::Sender::new(members.max(1)),
             consensus,
             certificates,
             effective: ArcSwap::default(),
@@ -142,7 +147,7 @@ impl Runtime {
             tracing::error!(error, "starting without a configuration");
             RuntimeConfig::default()
         });
-        let placement = place(&mut effective, &Observations::default());
+        let placement = place(&mut effective, &Observations::default(), members.max(1));
         runtime.publish(effective);
         (
             runtime,
@@ -159,7 +164,7 @@ impl Runtime {
         let (mut certificates, mut overrides) =
             (self.certificates.watch(), self.overrides.list.subscribe());
         let (mut failed_at, mut generation, mut observed_anew) = (None::<Instant>, 0, true);
-        let mut config = dataplane.config();
+        let (mut config, mut live_nodes) = (dataplane.config(), self.live_nodes.subscribe());
         self.consensus.runtime_live(config.index);
         loop {
             let Applied {
@@ -225,6 +230,7 @@ impl Runtime {
                 changed = observed.changed() => if changed.is_err() { return } else { true },
                 changed = certificates.changed() => if changed.is_err() { return } else { troubled },
                 Ok(()) = overrides.changed() => troubled,
+                Ok(()) = live_nodes.changed() => true,
                 () = tokio::time::sleep(RETRY_INTERVAL), if troubled || failed_at.is_some() => true,
             };
         }
@@ -244,7 +250,7 @@ impl Runtime {
         if has_new_roles {
             effective.states = Arc::new(tokio::task::block_in_place(|| self.read(States::read))?);
         }
-        let placement = place(&mut effective, observations);
+        let placement = place(&mut effective, observations, *self.live_nodes.borrow());
         dataplane.swap(RuntimeState {
             config: Arc::clone(config),
             placement: Arc::new(placement),
@@ -416,14 +422,14 @@ impl Runtime {
 }
 
 /// Places the servers of `effective`, and notes there where they are.
-fn place(effective: &mut Effective, observations: &Observations) -> Placement {
+fn place(effective: &mut Effective, observations: &Observations, live_nodes: u32) -> Placement {
     let mut demotions = Vec::new();
     let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
         let (tls, before) = (
             &effective.server_tls[protocol.index()],
             &mut effective.servers[protocol.index()],
         );
-        let (servers, demoted, shown) = servers::place(
+        let (mut servers, demoted, shown) = servers::place(
             &effective.committed,
             &effective.states,
             &effective.overrides,
@@ -431,6 +437,8 @@ fn place(effective: &mut Effective, observations: &Observations) -> Placement {
             observations,
             tls,
         );
+        let rows = &effective.committed.side(protocol).servers.attributes;
+        servers::divide_connections(&mut servers, rows, live_nodes);
         for writers in shown
             .several_writers
             .iter()

@@ -442,6 +442,8 @@ impl Row<'_> {
     pub(super) fn error(&self, column: &str, message: &str) -> String {
         let width = match self.table.table.as_str() {
             "failover_domains" => 2,
+            "workload_routes" | "workload_tenants" => 3,
+            "workload_limits" => 6,
             name if name.ends_with("_servers") || name.ends_with("_fast_routing") => 3,
             _ => 1,
         };

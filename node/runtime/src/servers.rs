@@ -127,6 +127,20 @@ pub(super) fn place(
     (in_force, layout.demotions, shown)
 }
 
+/// Gives this node its part of each `max_connections` that holds for the cluster. It rounds down,
+/// since the server has no more, but every node may have one.
+pub(super) fn divide_connections(servers: &mut [Server], rows: &AttributeRows, nodes: u32) {
+    for server in servers {
+        if rows
+            .get(&server.hostgroup)
+            .is_some_and(|row| row.shares_connections)
+        {
+            let all = server.max_connections;
+            server.max_connections = (all / nodes).max(all.min(1));
+        }
+    }
+}
+
 /// `max_num_online_servers`: a hostgroup with more takes no statements at all, because nobody knows which server is the right one.
 fn close_overfull(
     layout: &mut ServerLayout<'_>,

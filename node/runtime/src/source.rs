@@ -6,8 +6,9 @@ use std::sync::Arc;
 use quorumsql_dataplane::config::{Protocol, User};
 use quorumsql_dataplane::firewall::Whitelist;
 use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
+use quorumsql_dataplane::workload::WorkloadConfig;
 use quorumsql_raft::command::{TableRows, Value};
-use quorumsql_raft::tables::MCP_PROFILES;
+use quorumsql_raft::tables::{MCP_PROFILES, WORKLOAD};
 use quorumsql_topology::Domain;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
@@ -38,6 +39,8 @@ pub struct Side {
     pub rules: Arc<Vec<RuleRow>>,
     pub(crate) fast_routes: Arc<FastRoutes>,
     pub(crate) firewall: Arc<Whitelist>,
+    /// `None` = module WORKLOAD has no active row for it.
+    pub(crate) workload: Option<Arc<WorkloadConfig>>,
 }
 
 /// Module `… SERVERS`.
@@ -218,6 +221,10 @@ impl Side {
             let tables = existing_tables(connection, &[&names[0], &names[1]])?;
             let (whitelist, _) = super::firewall::parse(&tables).map_err(SourceError::Row)?;
             side.firewall = Arc::new(whitelist);
+        }
+        if changed(WORKLOAD) {
+            let tables = existing_tables(connection, &super::workload::TABLES)?;
+            side.workload = super::workload::parse(&tables, protocol).map_err(SourceError::Row)?;
         }
         Ok(side)
     }

@@ -4,12 +4,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, ServerStatus};
+use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerStatus};
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
 
 use super::Effective;
+use super::source::Side;
 use super::variables::VariableMap;
 
 /// Every server of a domain, and every other one that is not OFFLINE_HARD.
@@ -26,7 +27,7 @@ pub struct Target {
     pub domains: Vec<DomainId>,
     /// `None` = it is in no domain.
     pub role: Option<RoleCheck>,
-    /// One of its rows has a `max_replication_lag`.
+    /// One of its rows has a `max_replication_lag`, or a breaker watches its lag.
     pub lag: bool,
     /// Account and schedules of its checks.
     pub settings: Arc<MonitorSettings>,
@@ -130,6 +131,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
     let domains: HashMap<_, &Domain> = domains
         .flat_map(|domain| domain.hostgroups().into_iter().map(move |id| (id, domain)))
         .collect();
+    let watched = watched_for_lag(committed.side(protocol));
     let mut targets = HashMap::new();
     for row in &committed.side(protocol).servers.rows {
         let domain = domains.get(&row.hostgroup);
@@ -149,8 +151,8 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             DomainKind::GroupReplication(_) => RoleCheck::Group,
         });
         // Galera and Group Replication have queues instead, which the role check reads.
-        target.lag |=
-            row.max_replication_lag > 0 && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
+        target.lag |= (row.max_replication_lag > 0 || watched.contains(&row.hostgroup))
+            && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
         target.domains.extend(
             domain
@@ -159,6 +161,19 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
         );
     }
     targets
+}
+
+/// The hostgroups whose lag a breaker needs. Any member of a domain may become its reader.
+fn watched_for_lag(side: &Side) -> Vec<HostgroupId> {
+    let breakers = side.workload.iter().flat_map(|rows| &rows.breakers);
+    let breakers = breakers.filter(|breaker| !breaker.lag_limit.is_zero());
+    let mut watched: Vec<_> = breakers.flat_map(|it| it.protected.clone()).collect();
+    for domain in &side.servers.domains {
+        if watched.contains(&domain.id.writer) || watched.contains(&domain.reader) {
+            watched.extend([domain.id.writer, domain.reader]);
+        }
+    }
+    watched
 }
 
 impl Target {

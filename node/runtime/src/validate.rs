@@ -17,6 +17,7 @@ pub struct RowValidator;
 impl Validator for RowValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
         let mut warnings = super::mcp::validate(tables)?;
+        warnings.extend(super::workload::check(tables)?);
         for table in tables {
             warnings.extend(super::unbuilt::check(table)?);
             warnings.extend(super::unbuilt::ignored_values(table));
@@ -95,6 +96,15 @@ impl Validator for RowValidator {
             }
         }
         Ok(warnings)
+    }
+
+    fn check_references(
+        &self,
+        _module: &str,
+        tables: &[TableRows],
+        referred: &[TableRows],
+    ) -> Result<(), String> {
+        super::workload::check_hostgroups(tables, referred)
     }
 
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {

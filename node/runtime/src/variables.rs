@@ -177,6 +177,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         wait_timeout: from.millis("wait_timeout", d.wait_timeout),
         max_transaction_idle_time: from
             .millis("max_transaction_idle_time", d.max_transaction_idle_time),
+        max_transaction_time: from.millis("max_transaction_time", d.max_transaction_time),
         max_connections: from.number("max_connections", d.max_connections),
         free_connections_pct: from.number("free_connections_pct", d.free_connections_pct),
         connection_max_age: from.millis("connection_max_age_ms", d.connection_max_age),

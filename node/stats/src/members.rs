@@ -38,6 +38,9 @@ pub(super) enum StatsRequest {
     /// Answered by an [`Excerpt`] of [`processes::list`].
     MysqlProcesses,
     PgsqlProcesses,
+    /// Answered by an [`Excerpt`] of [`processes::holders`].
+    MysqlHolders,
+    PgsqlHolders,
     /// Answered by [`NodeTotals`].
     Totals,
     /// Answered by a list of [`ModuleChecksum`].
@@ -130,6 +133,8 @@ impl Statistics {
         let list = |protocol, sessions| {
             serde_json::to_string(&processes::list(protocol, sessions).cut(max_bytes))
         };
+        let holders =
+            |sessions| serde_json::to_string(&processes::holders(sessions).cut(max_bytes));
         let answer = async {
             match request {
                 StatsRequest::MysqlProcesses => list(
@@ -140,6 +145,12 @@ impl Statistics {
                     Protocol::Pgsql,
                     self.dataplane.sessions(Protocol::Pgsql).await,
                 ),
+                StatsRequest::MysqlHolders => {
+                    holders(self.dataplane.sessions(Protocol::Mysql).await)
+                }
+                StatsRequest::PgsqlHolders => {
+                    holders(self.dataplane.sessions(Protocol::Pgsql).await)
+                }
                 StatsRequest::Checksums => {
                     let modules = self
                         .consensus

@@ -17,6 +17,48 @@ pub(super) fn list(protocol: Protocol, mut sessions: Vec<SessionRow>) -> Excerpt
     )
 }
 
+/// The sessions that hold a server connection, the longest first, in the columns of
+/// `stats_*_connection_holders` without `node`.
+pub(super) fn holders(mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
+    sessions.sort_by_key(|session| std::cmp::Reverse(session.held));
+    Excerpt::whole(sessions.iter().filter_map(holder).collect())
+}
+
+fn holder(session: &SessionRow) -> Option<Vec<Value>> {
+    let (origin, server) = session.origin.as_deref().zip(session.server.as_ref())?;
+    let is_idle = session.command == "Sleep";
+    let activity = match (session.summary.in_transaction, is_idle) {
+        (true, true) => Some("idle in transaction"),
+        (true, false) => Some("transaction"),
+        (false, false) => Some("statement"),
+        (false, true) => session
+            .pins
+            .is_empty()
+            .then_some("kept for the next statement"),
+    };
+    let pin = |(reason, digest): &(&str, u64)| format!("pinned: {reason} by 0x{digest:016X}");
+    let reasons = activity
+        .map(String::from)
+        .into_iter()
+        .chain(session.pins.iter().map(pin));
+    Some(vec![
+        json!(session.id),
+        json!(&*origin.user),
+        json!(&*origin.schema),
+        json!(session.client.host()),
+        json!(session.client.port()),
+        json!(session.summary.hostgroup.map(|hostgroup| hostgroup.0)),
+        json!(&*server.address.host),
+        json!(server.address.port),
+        json!(server.id),
+        json!(session.held.as_millis()),
+        json!(session.transaction_time.map(|time| time.as_millis())),
+        json!(is_idle.then_some(session.time.as_millis())),
+        json!(reasons.collect::<Vec<_>>().join("; ")),
+        json!(session.statement),
+    ])
+}
+
 fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
     let (origin, server, summary) = (
         session.origin.as_deref(),
@@ -49,13 +91,16 @@ fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
         };
         row.extend([json!(server.and_then(|server| server.id)), json!(state)]);
     }
+    let pin = |(reason, digest): &(&str, u64)| {
+        let digest = format!("0x{digest:016X}");
+        json!({ "reason": reason, "digest": digest })
+    };
     let extended = server.map(|server| {
         let mut info = json!({ "backend_id": server.id, "in_transaction": summary.in_transaction });
-if !session.pins.is_empty() {
-let pin = |(reason, digest): &(&str, u64)| json!({ "reason": reason, "digest": format!("0x{digest:016X}") });
-info["pins"] = session.pins.iter().map(pin).collect();
-}
-info.to_string()
+        if !session.pins.is_empty() {
+            info["pins"] = session.pins.iter().map(pin).collect();
+        }
+        info.to_string()
     });
     row.extend([
         json!(session.command),

@@ -2,7 +2,7 @@
 //!
 //! | what | names |
 //! |---|---|
-//! | tables of the database `demo` | `items (id, embedding)`: 200 vectors of 3 dimensions, `[id,1,0]`; `accounts (id, balance)`: 10 rows |
+//! | tables of the database `demo` | `items (id, embedding)`: 200 vectors of 3 dimensions, `[id,1,0]`; `accounts (id, balance)`: 10 rows; `turns (id, who)`: empty |
 //! | users | `demo`, `ann` and `bob`; the password is the name |
 //!
 //! In admin statements, `{p}` stands for `mysql` or `pgsql`.
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{MariaDb, Postgres};
+use tokio::task::JoinHandle;
 
 use crate::client::{Client, Error, Rows};
 
@@ -34,7 +35,8 @@ const PATIENT: [(&str, &str); 3] = [
 ];
 
 const TABLES: &str = "CREATE TABLE items (id INT PRIMARY KEY, embedding VECTOR(3) NOT NULL); \
-    CREATE TABLE accounts (id INT PRIMARY KEY, balance INT NOT NULL)";
+    CREATE TABLE accounts (id INT PRIMARY KEY, balance INT NOT NULL); \
+    CREATE TABLE turns (id SERIAL, who VARCHAR(9))";
 
 /// One of a protocol's two servers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -265,6 +267,52 @@ impl Lab<'_> {
     pub(crate) async fn set(&self, name: &str, value: &str) -> String {
         let set = format!("SET {{p}}-{name} = '{value}'");
         self.load("{p} VARIABLES", &[&set]).await
+    }
+
+    /// Makes statements on a table of the primary wait, until the client that is returned is dropped.
+    pub(crate) async fn lock(&self, table: &str) -> Client {
+        let mut holder = self.direct(Role::Primary).await;
+        let sql = self.pick(
+            format!("LOCK TABLES {table} WRITE"),
+            format!("BEGIN; LOCK TABLE {table}"),
+        );
+        holder.query(&sql).await.unwrap();
+        holder
+    }
+
+    /// Waits until the primary's own process list has so many statements of `demo` that begin with `start`.
+    pub(crate) async fn await_on_server(&self, start: &str, count: usize) {
+        let list = self.pick(
+            "information_schema.processlist WHERE info",
+            "pg_stat_activity WHERE state = 'active' AND query",
+        );
+        let sql = format!("SELECT count(*) FROM {list} LIKE '{start}%'");
+        await_values(
+            &mut self.direct(Role::Primary).await,
+            &sql,
+            &count.to_string(),
+        )
+        .await;
+    }
+
+    /// Runs a statement in the background.
+    pub(crate) async fn send(
+        &self,
+        node: usize,
+        user: &str,
+        sql: &str,
+    ) -> JoinHandle<Result<Rows, Error>> {
+        let (mut client, sql) = (self.login(node, user).await, sql.to_owned());
+        tokio::spawn(async move { client.query(&sql).await })
+    }
+
+    /// The code of a statement that admission refuses.
+    pub(crate) fn limited(&self) -> &'static str {
+        self.pick("9030", "57014")
+    }
+
+    pub(crate) fn metrics(&self, node: usize) -> String {
+        self.demo.http(node, "/metrics").unwrap().1
     }
 
     pub(crate) async fn add_server(&self, hostgroup: u32, role: Role) {

@@ -8,11 +8,17 @@
     reason = "a step that fails is the test's failure"
 )]
 
+mod adaptive;
+mod breakers;
 #[path = "../rules/client.rs"]
 #[allow(dead_code, reason = "the tests of rules use the rest")]
 mod client;
 mod lab;
+mod leaks;
+mod limits;
 mod module;
+mod routes;
+mod tenants;
 
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
@@ -45,5 +51,11 @@ async fn workloads_are_kept_apart_on_three_nodes() {
         };
     }
     check!(module);
+    check!(routes);
+    check!(limits);
+    check!(tenants);
+    check!(adaptive);
+    check!(breakers);
+    check!(leaks);
     assert!(failed.is_empty(), "failed: {failed:?}");
 }

@@ -41,4 +41,21 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     let rollback = format!("ROLLBACK CONFIG TO {revision} FOR WORKLOAD");
     lab.admin(2, &rollback).await;
     lab.await_admin(3, IN_FORCE, "1,7,shop,0.8").await;
+
+    let routes = "routes (protocol, class, source_hostgroup, destination_hostgroup) VALUES";
+    for (row, reason) in [
+        (
+            format!("{routes} ('{{p}}', 'vector', 20, 30), ('{{p}}', 'vector', 30, 20)"),
+            "workload_routes ({p}, vector, 20): destination_hostgroup leads in a circle: 20 -> 30 -> 20",
+        ),
+        (format!("{routes} ('{{p}}', 'vector', 20, 77)"), "hostgroup 77, which does not exist"),
+        (
+            "breakers (breaker_id, protocol, protected_hostgroups, classes) VALUES ('b', '{p}', '10', 'oltp')".into(),
+            "workload_breakers (b): classes names oltp, which is never shed",
+        ),
+    ] {
+        let error = lab.try_workload(&[&row]).await.unwrap_err();
+        assert!(error.message.contains(&lab.expand(reason)), "{error:?}");
+        assert_eq!(lab.admin(2, IN_FORCE).await, [["1", "7", "shop", "0.8"]]);
+    }
 }

@@ -63,6 +63,7 @@ impl Inspect for MysqlSession {
             local: *server.link.local_addr(),
             id: Some(server.state.thread_id),
         });
+        row.held = server.held_for();
         row.pins = ties.tickets.causes().collect();
         let flags = [
             (ties.tables, 0x10),

@@ -289,7 +289,11 @@ impl MysqlSession {
         let may_be_open = failed == Failed::Yes
             && !autocommit
             && (affinity.transaction || unit.schema().is_none());
-        affinity.in_transaction(server.state.in_transaction() || may_be_open);
+        let is_open = server.state.in_transaction() || may_be_open;
+        if is_open && (!affinity.transaction || sent.ends_transaction()) {
+            self.session.transaction_began.set(self.ctx.ticker().now());
+        }
+        affinity.in_transaction(is_open);
         // With `sql_select_limit = 0` a SELECT calls nothing.
         let uncalled = if answer.last_rows == Some(0) {
             Effects::RELEASE_LOCKS

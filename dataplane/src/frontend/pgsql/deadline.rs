@@ -107,6 +107,13 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
+            Signal::Kill if self.guard.is_overdue.get() => {
+                let text = "terminating connection due to transaction timeout";
+                return Err(End::Fatal(ErrorFields::fatal(
+                    sqlstate::TRANSACTION_TIMEOUT,
+                    text,
+                )));
+            }
             Signal::Kill | Signal::Drain => return Err(End::Fatal(shutdown())),
             Signal::KillQuery if self.phase.waiting().is_none() => {
                 self.cancel_statement(CANCELLED)?

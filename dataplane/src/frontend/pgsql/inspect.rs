@@ -62,6 +62,7 @@ impl Inspect for PgsqlSession {
             local: *conn.link.local_addr(),
             id,
         });
+        row.held = conn.held_for();
         row.pins = tickets.causes().collect();
         let flags = [
             (pins.has(Pin::Prepare), 0x8),

@@ -4,6 +4,7 @@ use std::error::Error;
 
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::sql::{StatementClass, Transaction};
 
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
@@ -166,7 +167,21 @@ impl PgsqlSession {
                     has_early_sync: false,
                 }
             }
-            tag::READY => server.conn.status = TransactionStatus::decode(body)?,
+            tag::READY => {
+                let status = TransactionStatus::decode(body)?;
+                let was = std::mem::replace(&mut server.conn.status, status);
+                // A BEGIN within a transaction only warns here.
+                let is_chained = || {
+                    let ends = [Transaction::Commit, Transaction::Rollback];
+                    ends.map(StatementClass::Transaction)
+                        .contains(&server.unit.class)
+                };
+                if status != TransactionStatus::Idle
+                    && (was == TransactionStatus::Idle || is_chained())
+                {
+                    self.guard.transaction_began.set(self.ctx.ticker().now());
+                }
+            }
             _ => {}
         }
         let Some(server) = &mut self.server else {

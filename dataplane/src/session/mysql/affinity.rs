@@ -128,6 +128,16 @@ pub(crate) fn is_vouched(multiplex: Option<Multiplex>) -> bool {
 }
 
 impl StatementTraits {
+    /// Whether it ends an open transaction; a BEGIN commits one.
+    pub(crate) fn ends_transaction(self) -> bool {
+        matches!(
+            self.class,
+            StatementClass::Transaction(
+                Transaction::Begin { .. } | Transaction::Commit | Transaction::Rollback
+            )
+        )
+    }
+
     /// Of a text, and the rule that matches it.
     pub(crate) fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
         let StatementFacts {
@@ -323,12 +333,7 @@ impl ConnectionAffinity {
     /// could expect, unless there were others before it.
     pub(crate) fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
         let StatementTraits { class, effects, .. } = sent;
-        let ends = matches!(
-            class,
-            StatementClass::Transaction(
-                Transaction::Begin { .. } | Transaction::Commit | Transaction::Rollback
-            )
-        );
+        let ends = sent.ends_transaction();
         if autocommit || ends && failed == Failed::No {
             self.needs_commit = false;
         } else if !ends && class != StatementClass::Set && !sent.is_single_plain() {

@@ -26,6 +26,8 @@ pub const READ_ONLY_SQL_TRANSACTION: &str = "25006";
 pub const IN_FAILED_SQL_TRANSACTION: &str = "25P02";
 /// `idle_in_transaction_session_timeout`.
 pub const IDLE_IN_TRANSACTION_SESSION_TIMEOUT: &str = "25P03";
+/// `transaction_timeout`.
+pub const TRANSACTION_TIMEOUT: &str = "25P04";
 /// `invalid_sql_statement_name`.
 pub const INVALID_SQL_STATEMENT_NAME: &str = "26000";
 /// `invalid_authorization_specification`.

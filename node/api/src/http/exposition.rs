@@ -3,6 +3,14 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
+use quorumsql_dataplane::stats::Percentiles;
+
+/// The upper bounds of a histogram's buckets, in microseconds.
+const BUCKETS: [u64; 14] = [
+    250, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
+    2_500_000, 10_000_000,
+];
+
 /// Collects families in order.
 #[derive(Debug, Default)]
 pub(super) struct Exposition {
@@ -18,6 +26,8 @@ pub(super) enum MetricKind {
     Gauge,
     /// A number of events and the sum of their durations.
     Summary,
+    /// The same with the events counted by duration.
+    Histogram,
 }
 
 /// Adds samples to one family.
@@ -38,6 +48,7 @@ impl Exposition {
             MetricKind::Counter => "counter",
             MetricKind::Gauge => "gauge",
             MetricKind::Summary => "summary",
+            MetricKind::Histogram => "histogram",
         };
         self.push(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         self.resume(name)
@@ -84,6 +95,26 @@ impl Family<'_> {
     pub(super) fn summary(&mut self, labels: &[(&str, &str)], count: u64, sum: Duration) {
         self.line("_count", labels, count);
         self.line("_sum", labels, sum.as_secs_f64());
+    }
+
+    /// The lines of a histogram.
+    pub(super) fn histogram(
+        &mut self,
+        labels: &[(&str, &str)],
+        times: &Percentiles,
+        sum_micros: u64,
+    ) {
+        for micros in BUCKETS {
+            let bound = Duration::from_micros(micros).as_secs_f64().to_string();
+            let labels = [labels, &[("le", &bound)]].concat();
+            self.line("_bucket", &labels, times.at_most(micros));
+        }
+        self.line(
+            "_bucket",
+            &[labels, &[("le", "+Inf")]].concat(),
+            times.count(),
+        );
+        self.summary(labels, times.count(), Duration::from_micros(sum_micros));
     }
 
     fn line(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {

@@ -19,7 +19,7 @@ use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
 
 /// If a worker takes longer to answer, the gauges are absent and the rest is shown.
-const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
+pub const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Name, series and value.
 type FigureDescription<Of, Value> = (&'static str, &'static str, fn(&Of) -> Value);

@@ -15,6 +15,7 @@ mod servers;
 mod sessions;
 mod sharing;
 mod statements;
+mod workload;
 
 use std::sync::LazyLock;
 
@@ -105,6 +106,7 @@ pub static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
         sessions::TABLES,
         sharing::TABLES,
         statements::TABLES,
+        workload::TABLES,
     ];
     all.into_iter()
         .flatten()

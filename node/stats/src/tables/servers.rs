@@ -21,6 +21,13 @@ pub(super) const POOL_COLUMNS: &str = "hostgroup INT , srv_host VARCHAR , srv_po
 pub(super) static TABLES: &[TableTemplate] = &[
     TableTemplate::new("stats_{mysql|pgsql}_connection_pool", pool, POOL_COLUMNS).with_twin(),
     TableTemplate::new(
+        "stats_{mysql|pgsql}_connection_waits",
+        waits,
+        "hostgroup INT NOT NULL , waits INT NOT NULL , failed INT NOT NULL , sum_time_us INT NOT NULL , \
+        p50_us INT NOT NULL , p95_us INT NOT NULL , p99_us INT NOT NULL , cnt_1ms INT NOT NULL , cnt_10ms INT NOT NULL , \
+        cnt_100ms INT NOT NULL , cnt_1s INT NOT NULL , cnt_10s INT NOT NULL , cnt_INFs INT NOT NULL",
+    ),
+    TableTemplate::new(
         "stats_{mysql|pgsql}_free_connections",
         free_connections,
         "fd INT NOT NULL , hostgroup INT NOT NULL , srv_host VARCHAR NOT NULL , srv_port INT NOT NULL , user VARCHAR NOT \
@@ -100,6 +107,31 @@ fn pool_row(row: &PoolRow, at_reset: Option<&PoolRow>) -> Vec<Value> {
         );
     }
     values
+}
+
+/// A `cnt_` column has what is longer than the one before it, as in `stats_*_commands_counters`.
+fn waits(read: &mut TableReading<'_>) -> RowsResult {
+    const BOUNDS: [u64; 6] = [1000, 10_000, 100_000, 1_000_000, 10_000_000, u64::MAX];
+    let all = read
+        .of
+        .dataplane
+        .connection_waits(read.protocol)
+        .into_iter();
+    let rows = all.map(|(hostgroup, waits)| {
+        let mut values = row![
+            hostgroup.0,
+            waits.times.count(),
+            waits.failed,
+            waits.sum_micros
+        ];
+        values.extend([500, 950, 990].map(|per_mille| waits.times.get(per_mille).value()));
+        let mut shorter = 0;
+        for count in BOUNDS.map(|bound| waits.times.at_most(bound)) {
+            values.push((count - std::mem::replace(&mut shorter, count)).value());
+        }
+        values
+    });
+    Ok(rows.collect())
 }
 
 fn free_connections(read: &mut TableReading<'_>) -> RowsResult {

@@ -22,6 +22,13 @@ pub(super) static TABLES: &[TableTemplate] = &[
         command VARCHAR , duration_ms INT , query VARCHAR , status_flags INT , extended_info VARCHAR , node VARCHAR",
     ),
     TableTemplate::new(
+        "stats_{mysql|pgsql}_connection_holders",
+        holders,
+        "SessionID INTEGER , user VARCHAR , {db|database} VARCHAR , cli_host VARCHAR , cli_port INT , hostgroup INT , \
+        srv_host VARCHAR , srv_port INT , backend_id INT , held_ms INT NOT NULL , transaction_ms INT , idle_ms INT , \
+        reason VARCHAR NOT NULL , info VARCHAR , node VARCHAR NOT NULL",
+    ),
+    TableTemplate::new(
         "stats_{mysql|pgsql}_users",
         users,
         "username VARCHAR , frontend_connections INT NOT NULL , frontend_max_connections INT NOT NULL , PRIMARY KEY \
@@ -40,6 +47,18 @@ fn processes(read: &mut TableReading<'_>) -> RowsResult {
         read,
         [StatsRequest::MysqlProcesses, StatsRequest::PgsqlProcesses][read.protocol.index()],
     ))
+}
+
+/// Who has held a connection longest comes first.
+fn holders(read: &mut TableReading<'_>) -> RowsResult {
+    const HELD_MS: usize = 9;
+    let request = [StatsRequest::MysqlHolders, StatsRequest::PgsqlHolders][read.protocol.index()];
+    let mut rows = of_all_members(read, request);
+    rows.sort_by_key(|row| match row.get(HELD_MS) {
+        Some(Value::Integer(millis)) => -millis,
+        _ => 0,
+    });
+    Ok(rows)
 }
 
 /// The PostgreSQL process list under the names of `pg_stat_activity`, where the database stands before id and user.

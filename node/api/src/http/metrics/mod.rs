@@ -3,6 +3,7 @@
 mod consensus;
 mod mcp;
 mod traffic;
+mod workload;
 
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_host::telemetry;
@@ -47,6 +48,7 @@ pub async fn render(facts: &HealthFacts) -> String {
         &facts.runtime.effective().committed.domains,
     );
     rules(&mut out, &stats);
+    workload::render(&mut out, &facts.dataplane, &stats).await;
     super::failover::render(&mut out, facts);
     mcp::render(&mut out, &facts.statistics.mcp.state());
     out.finish() + &super::proxysql::render(facts, &stats.pool).await

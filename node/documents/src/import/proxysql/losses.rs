@@ -47,13 +47,12 @@ const ATTRIBUTES: [(&str, &str); 2] = [
 ];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 14] = [
+const VARIABLES: [(&str, &str); 13] = [
     ("automatic_detect_sqli", "SQL injection is not detected"),
     (
         "client_host_error_counts",
         "addresses are not blocked after failed logins",
     ),
-    ("max_transaction_time", "long transactions are not ended"),
     (
         "throttle_max_bytes_per_second_to_client",
         "results are not throttled",

@@ -1,0 +1,254 @@
+//! Workload control in front of PostgreSQL with pgvector: a vector flood, a noisy tenant, and
+//! adaptive concurrency. Each is measured with and without its rows, in turns.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use mysql_async::Conn;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{HaProxy, Postgres};
+use tokio::task::JoinSet;
+use tokio_postgres::{Client, NoTls};
+
+use super::clients::{admin, execute};
+use super::compare::PASSES;
+use super::report::{Table, figure, fine, median, percentile};
+use super::rig::{HAPROXY, wanted};
+
+const SCHEMA: &str = "CREATE EXTENSION vector; CREATE ROLE noisy LOGIN PASSWORD 'noisy' IN ROLE demo; SET ROLE demo; \
+    CREATE TABLE accounts AS SELECT id, id % 100 AS balance FROM generate_series(1, 10000) id; \
+    ALTER TABLE accounts ADD PRIMARY KEY (id); \
+    CREATE TABLE items AS SELECT id, (SELECT array_agg(random()) FROM generate_series(1, 128) WHERE id > 0)::vector AS embedding \
+    FROM generate_series(1, 20000) id; ANALYZE";
+const POINT: &str = "SELECT balance FROM accounts WHERE id = 77";
+const RANGE: &str = "SELECT sum(balance) FROM accounts WHERE id < 4000";
+const SEARCH: &str =
+    "SELECT id FROM items ORDER BY embedding <=> array_fill(0.5, ARRAY[128])::vector LIMIT 10";
+
+/// Clients that send one statement over and over.
+#[derive(Clone, Copy)]
+struct Crowd {
+    user: &'static str,
+    clients: usize,
+    sql: &'static str,
+}
+
+/// One row of a table: the crowd that is measured comes first.
+struct Case<'a> {
+    name: &'static str,
+    address: &'a str,
+    crowds: &'a [Crowd],
+    /// What follows `INSERT INTO workload_`.
+    rows: &'a [&'a str],
+}
+
+pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
+    let postgres = Postgres::start_with_pgvector(&["max_connections=900"]);
+    let _quiet = postgres.root("demo", SCHEMA);
+    let demo = Demo::start(1, &["--pgsql", &postgres.address()]);
+    let (node, mut admin) = (
+        format!("{}:6133", demo.host(1)),
+        admin(&demo.host(1)).await?,
+    );
+    let user = "INSERT INTO pgsql_users (username, password, default_hostgroup) VALUES ('noisy', 'noisy', 10)";
+    let rules = "DELETE FROM pgsql_query_rules";
+    execute(
+        &mut admin,
+        &[user, rules, "LOAD ALL TO RUNTIME"].map(String::from),
+    )
+    .await?;
+    let crowd = |user, clients, sql| Crowd { user, clients, sql };
+    let case = |name, crowds, rows| Case {
+        name,
+        address: &node,
+        crowds,
+        rows,
+    };
+
+    let flood = [crowd("demo", 2, POINT), crowd("noisy", 32, SEARCH)];
+    let cases = [
+        case("alone", &flood[..1], &[]),
+        case("flood", &flood, &[]),
+        case(
+            "flood, max_concurrency 1",
+            &flood,
+            &["limits (protocol, class, max_concurrency) VALUES ('pgsql', 'vector', 1)"],
+        ),
+        case(
+            "flood, max_concurrency 1, max_rps 10",
+            &flood,
+            &[
+                "limits (protocol, class, max_concurrency, max_rps) VALUES ('pgsql', 'vector', 1, 10)",
+            ],
+        ),
+        case(
+            "flood, breaker",
+            &flood,
+            &[
+                "breakers (breaker_id, protocol, protected_hostgroups, p99_limit_ms, window_ms, step_ms, close_windows) \
+             VALUES ('b', 'pgsql', '10', 1, 100, 100, 100)",
+            ],
+        ),
+    ];
+    compare(
+        "Point selects of 2 clients beside 32 that search vectors",
+        &mut admin,
+        &cases,
+        seconds,
+    )
+    .await?;
+
+    let quiet = crowd("demo", 4, RANGE);
+    let (fair, noisy) = (
+        [quiet, crowd("noisy", 4, RANGE)],
+        [quiet, crowd("noisy", 40, RANGE)],
+    );
+    let tenants = [
+        "tenants (protocol, username, tenant) VALUES ('pgsql', 'demo', 'a'), ('pgsql', 'noisy', 'b')",
+        "limits (protocol, max_concurrency) VALUES ('pgsql', 4)",
+    ];
+    let cases = [
+        case("beside 4, tenants", &fair, &tenants),
+        case("beside 4", &fair, &[]),
+        case("beside 40", &noisy, &[]),
+        case("beside 40, tenants", &noisy, &tenants),
+    ];
+    compare(
+        "A tenant of 4 clients beside another",
+        &mut admin,
+        &cases,
+        seconds,
+    )
+    .await?;
+
+    let haproxy =
+        wanted("haproxy", HAPROXY).then(|| HaProxy::start(&[(postgres.address(), String::new())]));
+    let peer = haproxy
+        .as_ref()
+        .map(|peer| format!("127.0.0.1:{}", peer.port));
+    let many = [crowd("demo", 256, RANGE)];
+    let peer = peer.as_deref().map(|address| Case {
+        address,
+        ..case(HAPROXY, &many, &[])
+    });
+    let own = [
+        case("node", &many, &[]),
+        case(
+            "node, adaptive",
+            &many,
+            &["limits (protocol, hostgroup, adaptive) VALUES ('pgsql', 10, 1)"],
+        ),
+    ];
+    compare(
+        "256 clients",
+        &mut admin,
+        &Vec::from_iter(peer.into_iter().chain(own)),
+        seconds,
+    )
+    .await
+}
+
+/// Prints the cases in relation to the first.
+async fn compare(
+    title: &str,
+    admin: &mut Conn,
+    cases: &[Case<'_>],
+    seconds: u64,
+) -> anyhow::Result<()> {
+    let mut passes = vec![Vec::new(); cases.len()];
+    for _ in 0..PASSES {
+        for (case, passes) in cases.iter().zip(&mut passes) {
+            passes.push(measure(admin, case, seconds).await.context(case.name)?);
+        }
+    }
+    let columns = [
+        "case",
+        "q/s",
+        "p99 ms",
+        "others' q/s",
+        "q/s to first",
+        "p99 to first",
+    ];
+    let mut table = Table::new(format!("### {title}"), &columns);
+    let medians =
+        |passes: &[[f64; 3]]| [0, 1, 2].map(|at| median(passes.iter().map(|pass| pass[at])));
+    let first = medians(&passes[0]);
+    for (case, passes) in cases.iter().zip(&passes) {
+        let [rate, p99, others] = medians(passes);
+        let cells = [
+            figure(rate),
+            fine(p99),
+            figure(others),
+            fine(rate / first[0]),
+            fine(p99 / first[1]),
+        ];
+        table.row([case.name.to_owned()].into_iter().chain(cells).collect());
+    }
+    println!("{table}");
+    Ok(())
+}
+
+/// The first crowd's statements a second and p99, and the others' statements a second.
+async fn measure(admin: &mut Conn, case: &Case<'_>, seconds: u64) -> anyhow::Result<[f64; 3]> {
+    let empty =
+        ["limits", "tenants", "breakers"].map(|table| format!("DELETE FROM workload_{table}"));
+    let rows = case
+        .rows
+        .iter()
+        .map(|row| format!("INSERT INTO workload_{row}"));
+    let load = ["LOAD WORKLOAD TO RUNTIME FORCE".to_owned()];
+    execute(
+        admin,
+        &Vec::from_iter(empty.into_iter().chain(rows).chain(load)),
+    )
+    .await?;
+    let mut clients = Vec::new();
+    for (position, crowd) in case.crowds.iter().enumerate() {
+        for _ in 0..crowd.clients {
+            let url = format!("postgres://{0}:{0}@{1}/demo", crowd.user, case.address);
+            let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
+            tokio::spawn(connection);
+            clients.push((position, client, crowd.sql));
+        }
+    }
+    // Pools fill and breakers open before the time counts.
+    let start = Instant::now() + Duration::from_secs(2);
+    let (end, mut running) = (start + Duration::from_secs(seconds), JoinSet::new());
+    for (position, client, sql) in clients {
+        running.spawn(async move { (position, repeat(&client, sql, start, end).await) });
+    }
+    let (mut own, mut others) = (Vec::new(), Vec::new());
+    for (position, times) in running.join_all().await {
+        if position == 0 { &mut own } else { &mut others }.extend(times?);
+    }
+    let rate = |times: &[f64]| times.len() as f64 / seconds as f64;
+    Ok([
+        rate(&own),
+        percentile(own.iter().copied(), 0.99),
+        rate(&others),
+    ])
+}
+
+/// The milliseconds of the statements that succeed between `start` and `end`.
+async fn repeat(
+    client: &Client,
+    sql: &str,
+    start: Instant,
+    end: Instant,
+) -> anyhow::Result<Vec<f64>> {
+    let mut times = Vec::new();
+    while Instant::now() < end {
+        let sent = Instant::now();
+        match client.simple_query(sql).await {
+            Ok(_) if (start..end).contains(&Instant::now()) => {
+                times.push(sent.elapsed().as_secs_f64() * 1000.0)
+            }
+            Ok(_) => {}
+            Err(error) if error.code().is_some_and(|code| code.code() == "57014") => {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(times)
+}

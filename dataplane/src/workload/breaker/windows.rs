@@ -1,0 +1,120 @@
+//! From counters that only grow to the reading of a window.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::Reading;
+use crate::stats::Percentiles;
+
+/// A window with too few statements takes in earlier ones, up to so many in all.
+const MAX_WINDOWS: usize = 10;
+/// The baseline is the median p99 of at least and at most so many good windows.
+const BASELINE_WINDOWS: [usize; 2] = [30, 3600];
+
+/// OLTP in the protected hostgroups since the start.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) latency: Percentiles,
+    /// Of those that have waited, for admission or for a connection.
+    pub(super) waits: Percentiles,
+    pub(super) errors: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Windows {
+    /// At the ends of the last windows, the newest first.
+    earlier: VecDeque<Traffic>,
+    usual: VecDeque<Duration>,
+}
+
+impl Windows {
+    /// Ends a window.
+    pub(super) fn read(&mut self, now: Traffic, min_samples: u64) -> Reading {
+        let mut reading = Reading {
+            baseline: self.baseline(),
+            ..Reading::default()
+        };
+        for then in &self.earlier {
+            let (latency, waits) = (
+                now.latency.since(&then.latency),
+                now.waits.since(&then.waits),
+            );
+            reading.samples = latency.count();
+            if reading.samples >= min_samples {
+                let errors = now.errors.saturating_sub(then.errors);
+                reading.p99 = Some(Duration::from_micros(latency.get(990)));
+                reading.queue_p99 = Some(p99_among(&waits, reading.samples));
+                reading.error_rate = Some(errors as f64 / reading.samples as f64);
+                break;
+            }
+        }
+        self.earlier.truncate(MAX_WINDOWS - 1);
+        self.earlier.push_front(now);
+        reading
+    }
+
+    /// The p99 of a window in which OLTP was well.
+    pub(super) fn learn(&mut self, p99: Duration) {
+        self.usual.truncate(BASELINE_WINDOWS[1] - 1);
+        self.usual.push_front(p99);
+    }
+
+    fn baseline(&self) -> Option<Duration> {
+        let mut all = Vec::from(self.usual.clone());
+        let middle = all.len() / 2;
+        (all.len() >= BASELINE_WINDOWS[0]).then(|| *all.select_nth_unstable(middle).1)
+    }
+}
+
+/// The 99th percentile of the waits of so many `statements`, of which the others have not waited.
+fn p99_among(waits: &Percentiles, statements: u64) -> Duration {
+    let (waited, longest) = (waits.count(), statements.max(waits.count()) / 100);
+    if waited <= longest {
+        return Duration::ZERO;
+    }
+    Duration::from_micros(waits.get((waited - longest) * 1000 / waited))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thin_window_takes_in_earlier_ones() {
+        let (mut windows, mut traffic) = (Windows::default(), Traffic::default());
+        let mut window = |count: u64, waits: u64| {
+            (0..count).for_each(|_| traffic.latency.record(5));
+            (0..waits).for_each(|_| traffic.waits.record(7));
+            let reading = windows.read(traffic.clone(), 50);
+            let micros = |time: Option<Duration>| time.map(|time| time.as_micros());
+            (
+                reading.samples,
+                micros(reading.p99),
+                micros(reading.queue_p99),
+            )
+        };
+        assert_eq!(
+            window(999, 999),
+            (0, None, None),
+            "what came before is no window"
+        );
+        assert_eq!(window(30, 0), (30, None, None));
+        assert_eq!(window(30, 0), (60, Some(5), Some(0)));
+        assert_eq!(window(200, 2), (200, Some(5), Some(0)));
+        assert_eq!(window(200, 3), (200, Some(5), Some(7)));
+        let last = (0..MAX_WINDOWS)
+            .map(|_| window(0, 0))
+            .fold(None, |_, it| Some(it));
+        assert_eq!(last, Some((0, None, None)));
+    }
+
+    #[test]
+    fn the_baseline_is_a_median_of_enough_windows() {
+        let mut windows = Windows::default();
+        for millis in (1..=29).chain([9000]) {
+            assert_eq!(windows.baseline(), None);
+            windows.learn(Duration::from_millis(millis));
+        }
+        assert_eq!(windows.baseline(), Some(Duration::from_millis(16)));
+    }
+}

@@ -1,0 +1,88 @@
+//! Tells the data plane what its admission cannot see itself: the time, replicas' lag, and how many
+//! nodes share the limits of the cluster.
+
+use std::time::Duration;
+
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::config::{Protocol, Server};
+use quorumsql_raft::MemberStatus;
+use quorumsql_topology::{Observations, Vote};
+use tokio::sync::watch;
+
+use crate::Runtime;
+use crate::source::Committed;
+
+/// Between two steps while there are breakers or adaptive limits, and otherwise.
+const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+
+impl Runtime {
+    /// Steers for as long as it is polled.
+    pub async fn steer(&self, dataplane: &DataPlane, observed: watch::Receiver<Observations>) {
+        let mut changes = self.watch();
+        loop {
+            let committed = changes.borrow_and_update().committed.clone();
+            let nodes = sharing_nodes(&self.consensus.status().members);
+            dataplane.workload().set_live_nodes(nodes);
+            self.live_nodes
+                .send_if_modified(|known| std::mem::replace(known, nodes) != nodes);
+            dataplane.steer_workload(|protocol, server| {
+                lag(&committed, &observed.borrow(), protocol, server)
+            });
+            let mut rows = [&committed.mysql, &committed.pgsql]
+                .into_iter()
+                .flat_map(|it| &it.workload);
+            if rows.any(|it| !it.breakers.is_empty() || it.limits.iter().any(|row| row.is_adaptive))
+            {
+                tokio::time::sleep(STEPS[0]).await;
+            } else {
+                let loaded = changes.wait_for(|now| now.committed.index != committed.index);
+                drop(tokio::time::timeout(STEPS[1], loaded).await);
+            }
+        }
+    }
+}
+
+/// The nodes among which a limit is divided. A node that hears no majority cannot tell dead nodes
+/// from those behind a partition, and leaves all their parts.
+fn sharing_nodes(members: &[MemberStatus]) -> u32 {
+    let is_live = |member: &&MemberStatus| member.role != "unreachable";
+    let live = members.iter().filter(is_live).count();
+    let nodes = if live * 2 > members.len() {
+        live
+    } else {
+        members.len()
+    };
+    u32::try_from(nodes).unwrap_or(u32::MAX).max(1)
+}
+
+fn lag(
+    committed: &Committed,
+    observations: &Observations,
+    protocol: Protocol,
+    server: &Server,
+) -> Option<Duration> {
+    let seen = observations.get(&(protocol, server.address.clone()));
+    let newest = *seen
+        .filter(|seen| seen.vote == Vote::Up)?
+        .local
+        .lag
+        .first()?;
+    // Only of a pair's reader is it known that it should be replicating.
+    let when_null = || {
+        let servers = &committed.side(protocol).servers;
+        servers
+            .domains
+            .iter()
+            .find(|domain| domain.reader == server.hostgroup)?;
+        let own = servers
+            .attributes
+            .get(&server.hostgroup)
+            .and_then(|row| row.lag_when_null);
+        let variables = committed.variables.of(protocol);
+        Some(own.map_or_else(
+            || variables.number("monitor_slave_lag_when_null", 60),
+            u64::from,
+        ))
+    };
+    newest.or_else(when_null).map(Duration::from_secs)
+}

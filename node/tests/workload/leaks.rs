@@ -1,0 +1,65 @@
+//! Transactions that last too long are found, and ended.
+
+use crate::client::{Client, Form};
+use crate::lab::{Lab, Role, await_values, eventually};
+
+const LONG: &str = "14400000";
+
+pub(crate) async fn check(lab: &Lab<'_>) {
+    let mut leak = begin(lab, 3, "ann").await;
+    let mut pinned = lab.login(2, "bob").await;
+    pinned
+        .query("CREATE TEMPORARY TABLE mine (id INT)")
+        .await
+        .unwrap();
+    let holders = "SELECT user, substr(reason, 1, 7), transaction_ms IS NULL, node \
+                   FROM stats_{p}_connection_holders WHERE held_ms > 0 AND user <> 'demo' ORDER BY user";
+    lab.await_admin(1, holders, "ann,idle in,0,node3,bob,pinned:,1,node2")
+        .await;
+
+    lab.set("max_transaction_time", "1500").await;
+    let mut chained = lab.client(3).await;
+    chained.query("BEGIN").await.unwrap();
+    eventually("the end of a busy transaction", async || {
+        chained.query("COMMIT AND CHAIN").await.unwrap();
+        leak.query("SELECT id FROM accounts").await.is_err()
+    })
+    .await;
+    chained.query("COMMIT").await.unwrap();
+    await_rollback(lab).await;
+    let sleep = lab.pick("SELECT SLEEP(600)", "SELECT pg_sleep(600)");
+    let error = begin(lab, 3, "demo").await.query(sleep).await.unwrap_err();
+    assert_eq!(error.code, lab.pick("", "25P04"), "{error:?}");
+    lab.await_on_server(sleep, 0).await;
+    assert!(
+        lab.demo
+            .logs(3)
+            .contains("because of (possible) transaction running for")
+    );
+    assert_eq!(
+        pinned.values(Form::Text, "SELECT count(*) FROM mine").await,
+        "0"
+    );
+    lab.set("max_transaction_time", LONG).await;
+
+    lab.set("max_transaction_idle_time", "1000").await;
+    let mut idle = begin(lab, 1, "ann").await;
+    await_rollback(lab).await;
+    assert!(idle.query("COMMIT").await.is_err());
+    lab.set("max_transaction_idle_time", LONG).await;
+}
+
+async fn begin(lab: &Lab<'_>, node: usize, user: &str) -> Client {
+    let mut client = lab.login(node, user).await;
+    client.query("BEGIN").await.unwrap();
+    client
+        .query("UPDATE accounts SET balance = 0 WHERE id = 7")
+        .await
+        .unwrap();
+    client
+}
+
+async fn await_rollback(lab: &Lab<'_>) {
+    let sql = "SELECT balance FROM accounts WHERE id = 7 FOR UPDATE SKIP LOCKED";
+    await_values(&mut lab.direct(Role::Primary).await, sql, "100").await;
+}
