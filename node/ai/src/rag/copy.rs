@@ -69,10 +69,13 @@ struct Offer {
 /// A copy whose file has no name any more, so nothing is left of it after a crash.
 type Made = Result<(Offer, Arc<File>), Status>;
 
+/// When a copy was last asked for, and the copy once it is made.
+type Open = (Instant, watch::Receiver<Option<Made>>);
+
 /// The copies that this worker gives, by ticket.
 pub(super) struct Copies {
     directory: PathBuf,
-    open: Mutex<HashMap<u64, (Instant, watch::Receiver<Option<Made>>)>>,
+    open: Mutex<HashMap<u64, Open>>,
     opened: Notify,
 }
 

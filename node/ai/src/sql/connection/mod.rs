@@ -178,7 +178,10 @@ impl Connection {
     pub(super) async fn describe(&mut self, sql: &str) -> Result<RowSet, ToolError> {
         let deadline = self.deadline;
         let run = async {
-            let mut collector = Collector::new(DESCRIPTION);
+            let mut collector = Collector::new(Reading {
+                all_text: false,
+                ..DESCRIPTION
+            });
             match self.idle_client(usize::MAX).await? {
                 Client::Mysql(client) => {
                     let prepared = client.prepare(sql, Some(&mut collector)).await?;
