@@ -6,6 +6,7 @@
 pub mod batch;
 pub mod binlog;
 pub mod config;
+pub mod control;
 pub mod copy;
 pub mod embed;
 pub mod ingest;
@@ -38,6 +39,7 @@ pub struct Rag {
     pub ingest: ingest::Ingest,
     configs: watch::Sender<Arc<RagConfig>>,
     copies: copy::Copies,
+    runs: control::Runs,
 }
 
 impl Rag {
@@ -50,6 +52,7 @@ impl Rag {
             replica: Replica::start(channel.clone(), &first.data_dir, config.clone()),
             embedder: embed::Embedder::default(),
             ingest: ingest::Ingest::default(),
+            runs: control::Runs::default(),
             config,
             configs,
         }

@@ -10,7 +10,7 @@ use tokio::net::UnixListener;
 use tonic::transport::{Channel, Server};
 use tonic::{Code, Request, Response, Status};
 
-use super::{copy, tools};
+use super::{control, copy, tools};
 use crate::worker::Worker;
 
 /// The largest question or answer.
@@ -93,7 +93,7 @@ impl worker_server::Worker for Service {
         let body = match question.topic() {
             Topic::Copy => copy::answer(worker, &question.body).await?,
             Topic::Search => tools::answer_peer(worker, &question.body).await?,
-            other => return Err(Status::unimplemented(other.as_str_name())),
+            other => control::answer(worker, other, &question.body).await?,
         };
         Ok(Response::new(ai::Answer { body }))
     }

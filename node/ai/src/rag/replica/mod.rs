@@ -189,6 +189,12 @@ impl Replica {
         self.list(FEED_PREFIX.into()).await
     }
 
+    /// A source's batch with this index of the log, while its feed has it.
+    pub async fn batch(&self, source_id: i64, index: u64) -> Result<Option<feed::Batch>, Error> {
+        let batches = self.list(feed_name(source_id)).await?.of(source_id);
+        Ok(batches.into_iter().find(|batch| batch.index == index))
+    }
+
     /// Waits until the store has applied the head that this node knows, and returns that.
     pub async fn catch_up(&self, source_id: i64) -> Result<Option<feed::Batch>, Error> {
         let listing = self.list(feed_name(source_id)).await?;

@@ -3,6 +3,7 @@
 //! A call's arguments become a `Request`, which names the sources that its caller may use.
 //! `dispatch` decides whether this node or a peer answers it, and `execute` makes the result.
 
+mod admin;
 mod dispatch;
 mod execute;
 mod fetch;
@@ -138,6 +139,8 @@ pub const TOOLS: &[Tool] = &[
             |call| Box::pin(fetch::rows(call)),
         )
     },
+    admin::STATS,
+    admin::SYNC,
 ];
 
 /// The configuration, if retrieval is switched on.

@@ -1,0 +1,185 @@
+//! Runs by hand. They live in the leader's worker, and go on when their caller leaves.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorumsql_proto::admin::{GetIngestRequest, IngestRun, StartIngestRequest};
+use quorumsql_proto::ai::Topic;
+use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::{decode, encode};
+use crate::rag::config::RagConfig;
+use crate::rag::ingest::{self, IngestError, Progress, hex};
+use crate::rag::peers::{self, LEADER};
+use crate::worker::Worker;
+
+/// Runs that have ended and can still be asked for. Ingest limits those that wait.
+const KEPT_RUNS: usize = 256;
+/// How long a question waits for the end of a run.
+const FOLLOW_TIME: Duration = Duration::from_secs(1);
+/// How long a worker may take to learn of an election, or of a LOAD on another node.
+const NEWS_TIME: Duration = Duration::from_secs(3);
+/// For one question to the leader.
+const ANSWER_TIME: Duration = Duration::from_secs(15);
+
+enum Outcome {
+    Running,
+    Done(Progress),
+    Failed(IngestError),
+    Cancelled,
+}
+
+struct Run {
+    id: String,
+    source: String,
+    progress: watch::Receiver<Progress>,
+    outcome: watch::Sender<Outcome>,
+    cancel: Notify,
+}
+
+impl Run {
+    fn is_running(&self) -> bool {
+        matches!(*self.outcome.borrow(), Outcome::Running)
+    }
+
+    fn describe(&self) -> IngestRun {
+        let so_far = *self.progress.borrow();
+        let (state, progress, error) = match &*self.outcome.borrow() {
+            Outcome::Running => ("running", so_far, String::new()),
+            Outcome::Done(all) if all.is_partial => ("partial", *all, String::new()),
+            Outcome::Done(all) => ("done", *all, String::new()),
+            Outcome::Failed(error) => ("failed", so_far, error.to_string()),
+            Outcome::Cancelled => ("cancelled", so_far, String::new()),
+        };
+        let fields = json!(progress);
+        let count = |(name, value): (&String, &Value)| Some((name.clone(), value.as_u64()?));
+        let counts = fields.as_object().into_iter().flatten().filter_map(count);
+        IngestRun {
+            run_id: self.id.clone(),
+            source: self.source.clone(),
+            state: state.into(),
+            error,
+            counts: counts.collect(),
+        }
+    }
+}
+
+/// The runs of this worker, oldest first.
+#[derive(Default)]
+pub(in crate::rag) struct Runs(Mutex<VecDeque<Arc<Run>>>);
+
+impl Runs {
+    fn add(&self, run: Arc<Run>) {
+        let mut runs = self.0.lock();
+        let ended = runs.iter().filter(|run| !run.is_running()).count();
+        let mut surplus = ended.saturating_sub(KEPT_RUNS);
+        runs.retain(|run| {
+            let goes = surplus > 0 && !run.is_running();
+            surplus -= usize::from(goes);
+            !goes
+        });
+        runs.push_back(run);
+    }
+
+    pub(super) async fn follow(&self, request: &GetIngestRequest) -> Result<IngestRun, Status> {
+        let is_wanted = |run: &&Arc<Run>| run.id == request.run_id;
+        let found = self.0.lock().iter().find(is_wanted).cloned();
+        let run = found.ok_or_else(|| {
+            Status::not_found("the run is unknown: it has ended with its leader or its ai-worker")
+        })?;
+        if request.cancel {
+            run.cancel.notify_one();
+        }
+        let mut outcome = run.outcome.subscribe();
+        let end = outcome.wait_for(|outcome| !matches!(outcome, Outcome::Running));
+        let _still_running = timeout(FOLLOW_TIME, end).await.is_err();
+        Ok(run.describe())
+    }
+}
+
+pub(super) async fn start(
+    worker: &Arc<Worker>,
+    request: &StartIngestRequest,
+) -> Result<IngestRun, Status> {
+    let mut configs = worker.rag.config.clone();
+    let is_ready = configs.wait_for(|config| source_id(config, &request.source).is_ok());
+    let _refused_below = timeout(NEWS_TIME, is_ready).await.is_err();
+    let source_id = source_id(&worker.rag.current(), &request.source)?;
+    let options = ingest::Run {
+        full: request.full,
+        dry_run: request.dry_run,
+        limit: Some(request.limit).filter(|limit| *limit > 0),
+        no_embed: request.no_embed,
+    };
+    let mut id = [0; 16];
+    getrandom::fill(&mut id).map_err(|error| Status::internal(error.to_string()))?;
+    let (reports, progress) = watch::channel(Progress::default());
+    let run = Arc::new(Run {
+        id: hex(&id),
+        source: request.source.clone(),
+        progress,
+        outcome: watch::Sender::new(Outcome::Running),
+        cancel: Notify::new(),
+    });
+    worker.rag.runs.add(run.clone());
+    let (worker, described) = (worker.clone(), run.describe());
+    tokio::spawn(async move {
+        let outcome = tokio::select! {
+            ended = worker.rag.ingest.run(&worker, source_id, options, reports) => {
+                ended.map_or_else(Outcome::Failed, Outcome::Done)
+            }
+            () = run.cancel.notified() => Outcome::Cancelled,
+        };
+        run.outcome.send_replace(outcome);
+    });
+    Ok(described)
+}
+
+fn source_id(config: &RagConfig, name: &str) -> Result<i64, Status> {
+    match config.source_named(name) {
+        _ if !config.is_enabled => Err(Status::failed_precondition("genai-rag_enabled is false")),
+        _ if !config.is_leader => Err(Status::unavailable("the leader is changing")),
+        Some(source) if source.is_enabled => Ok(source.id),
+        Some(_) => Err(Status::failed_precondition(format!(
+            "the source {name} is not enabled"
+        ))),
+        None => Err(Status::invalid_argument(
+            "runtime_rag_sources has no source of that name",
+        )),
+    }
+}
+
+/// Has the leader's worker start a run.
+pub(in crate::rag) async fn start_at_leader(
+    worker: &Worker,
+    request: &StartIngestRequest,
+) -> Result<IngestRun, Status> {
+    ask_leader(worker, Topic::StartIngest, request).await
+}
+
+/// Asks the leader's worker for a run. It answers at its end, or after a second.
+pub(in crate::rag) async fn follow_at_leader(
+    worker: &Worker,
+    run_id: &str,
+) -> Result<IngestRun, Status> {
+    let request = GetIngestRequest {
+        run_id: run_id.into(),
+        cancel: false,
+    };
+    ask_leader(worker, Topic::GetIngest, &request).await
+}
+
+async fn ask_leader(
+    worker: &Worker,
+    topic: Topic,
+    request: &impl Serialize,
+) -> Result<IngestRun, Status> {
+    let body = encode(request)?;
+    decode(&peers::ask(&worker.channel, LEADER, topic, body, ANSWER_TIME).await?)
+}

@@ -1,0 +1,283 @@
+//! How the sources stand on this node: its stores, and what the leader knows of their ingest.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorumsql_proto::admin::SourceStatus;
+use quorumsql_proto::ai::Topic;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::decode;
+use crate::rag::batch::{Layout, Model};
+use crate::rag::config::{Mode, Source};
+use crate::rag::ingest::{self, Cursor};
+use crate::rag::peers::{self, LEADER};
+use crate::rag::replica::{Listing, Replica};
+use crate::rag::store::{Counts, Position, Snapshot};
+use crate::worker::Worker;
+
+/// How long the leader may take to answer.
+const LEADER_TIME: Duration = Duration::from_secs(2);
+/// How long a store may take to reach the leader's head before it counts as behind.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
+/// How long it may take to open a store and count its rows.
+const COUNT_TIME: Duration = Duration::from_secs(5);
+
+/// A source as the leader sees it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Indexing {
+    status: ingest::Status,
+    /// Its errors are for the users of this target only.
+    target_id: String,
+    /// The log index of the last batch.
+    head: u64,
+}
+
+/// The active sources by id. Only the leader has any.
+pub(super) async fn indexing(worker: &Worker) -> Result<HashMap<i64, Indexing>, Status> {
+    let config = worker.rag.current();
+    let status = |source: &Source| worker.rag.ingest.status(source.id);
+    let statuses: Vec<_> = config.active().map(|it| (it, status(it))).collect();
+    // After the statuses, so that the heads include all that those report as done.
+    let listing = listing(worker).await?;
+    let known = statuses.into_iter().filter_map(|(source, status)| {
+        let indexing = Indexing {
+            status: status?,
+            target_id: source.target_id.clone(),
+            head: listing.head(source.id).map_or(0, |head| head.index),
+        };
+        Some((source.id, indexing))
+    });
+    Ok(known.collect())
+}
+
+async fn listing(worker: &Worker) -> Result<Listing, Status> {
+    let listing = worker.rag.replica.listing().await;
+    listing.map_err(|error| Status::unavailable(error.to_string()))
+}
+
+/// The sources that `is_shown` accepts, by id.
+pub(in crate::rag) async fn sources(
+    worker: &Worker,
+    is_shown: impl Fn(&Source) -> bool,
+) -> Result<Vec<SourceStatus>, Status> {
+    let config = worker.rag.current();
+    let asked = peers::ask(
+        &worker.channel,
+        LEADER,
+        Topic::Indexing,
+        Vec::new(),
+        LEADER_TIME,
+    );
+    let leader = asked
+        .await
+        .and_then(|body| decode::<HashMap<i64, Indexing>>(&body));
+    let mut looks = Vec::new();
+    for source in config.sources.iter().filter(|source| is_shown(source)) {
+        let indexing = match &leader {
+            Ok(all) => {
+                let known = all.get(&source.id).cloned();
+                let known = known.filter(|it| it.target_id == source.target_id);
+                known.ok_or_else(|| "the leader has not begun to index it".to_owned())
+            }
+            Err(why) => Err(format!("the leader cannot be asked: {}", why.message())),
+        };
+        looks.push(look(worker, source, indexing, config.is_enabled));
+    }
+    join_all(looks).await.into_iter().collect()
+}
+
+/// What the configuration says of a source, with the state `unknown` or `disabled`.
+#[must_use]
+pub fn configured(source: &Source, is_rag_enabled: bool) -> SourceStatus {
+    let mode = match source.watermark.mode {
+        Mode::Column(_) => "column",
+        Mode::Pk => "pk",
+        Mode::Hash => "hash",
+        Mode::Binlog => "binlog",
+    };
+    let is_active = is_rag_enabled && source.is_enabled;
+    SourceStatus {
+        source_id: source.id,
+        name: source.name.clone(),
+        target_id: source.target_id.clone(),
+        mode: mode.into(),
+        state: if is_active { "unknown" } else { "disabled" }.into(),
+        ..SourceStatus::default()
+    }
+}
+
+/// What this node has of a source.
+#[derive(Default)]
+struct Index {
+    counts: Counts,
+    layout: Layout,
+    position: Position,
+    /// Of the batch at `position`.
+    cursor: Cursor,
+    /// Why it lacks a committed batch.
+    lag: Option<String>,
+}
+
+async fn look(
+    worker: &Worker,
+    source: &Source,
+    indexing: Result<Indexing, String>,
+    is_rag_enabled: bool,
+) -> Result<SourceStatus, Status> {
+    let configured = configured(source, is_rag_enabled);
+    if !(is_rag_enabled && source.is_enabled) {
+        return Ok(configured);
+    }
+    let head = indexing.as_ref().map_or(0, |it| it.head);
+    let mut index = read_index(&worker.rag.replica, source.id, head).await;
+    let batch = worker
+        .rag
+        .replica
+        .batch(source.id, index.position.index)
+        .await;
+    let batch = batch.map_err(|error| Status::unavailable(error.to_string()))?;
+    index.cursor = batch.map_or_else(Cursor::default, |it| Cursor::decode(&it.cursor));
+    Ok(describe(configured, index, indexing))
+}
+
+async fn read_index(replica: &Replica, source_id: i64, head: u64) -> Index {
+    let _seen_below = timeout(CATCH_UP_TIME, replica.wait_for_index(source_id, head)).await;
+    let read = |store: &Snapshot<'_>| {
+        Ok(Index {
+            counts: store.counts()?,
+            layout: store.layout().clone(),
+            position: store.position().clone(),
+            ..Index::default()
+        })
+    };
+    let read = match timeout(COUNT_TIME, replica.read(source_id, read)).await {
+        Ok(read) => read.map_err(|error| error.to_string()),
+        Err(_) => Err("it is being opened or filled".into()),
+    };
+    match read {
+        Ok(index) => {
+            let is_behind = index.position.index < head;
+            let lag = is_behind.then(|| "it has not applied the last batch".into());
+            let lag = replica.failure(source_id).or(lag);
+            Index { lag, ..index }
+        }
+        Err(why) => Index {
+            lag: Some(why),
+            ..Index::default()
+        },
+    }
+}
+
+fn describe(
+    configured: SourceStatus,
+    mut index: Index,
+    indexing: Result<Indexing, String>,
+) -> SourceStatus {
+    let lag = index.lag.take();
+    // After a change of the target, the store has the old one's rows for a while.
+    if index.layout.target_id != configured.target_id {
+        index = Index::default();
+    }
+    let (mut synced_ms, mut errors) = (index.cursor.synced_ms, Vec::new());
+    let state = match indexing {
+        Ok(Indexing { status, .. }) => {
+            if lag.is_none() {
+                synced_ms = synced_ms.max(status.last_ok_ms);
+            }
+            errors.push(status.last_error);
+            if !status.sink_error.is_empty() {
+                errors.push(format!("the sink is behind: {}", status.sink_error));
+            }
+            status.state.name()
+        }
+        Err(why) => {
+            errors.extend([why, index.cursor.error]);
+            "unknown"
+        }
+    };
+    errors.extend(
+        lag.iter()
+            .map(|why| format!("this node's index is behind: {why}")),
+    );
+    errors.retain(|error| !error.is_empty());
+    let name = |model: Option<Model>| match model {
+        Some(model) if !model.name.is_empty() => model.name,
+        Some(model) if !model.endpoint.is_empty() => model.endpoint,
+        Some(_) => "a column".into(),
+        None => String::new(),
+    };
+    let Counts {
+        mut skipped,
+        refused,
+        ..
+    } = index.counts;
+    if refused > 0 {
+        skipped.insert("refused_by_model".into(), refused);
+    }
+    SourceStatus {
+        state: lag.map_or(state, |_| "behind").into(),
+        docs: index.counts.docs,
+        chunks: index.counts.chunks,
+        embedded: index.counts.embedded,
+        skipped: skipped.into_iter().collect(),
+        file_bytes: index.counts.file_bytes,
+        model: name(index.layout.active),
+        next_model: name(index.layout.next),
+        next_embedded: index.counts.next_embedded,
+        batch: index.position.number,
+        synced_ms,
+        last_error: errors.join("; "),
+        ..configured
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown(stored_target: &str, lag: Option<&str>, indexing: Result<u64, &str>) -> SourceStatus {
+        let configured = SourceStatus {
+            target_id: "docs".into(),
+            ..SourceStatus::default()
+        };
+        let mut index = Index {
+            lag: lag.map(Into::into),
+            ..Index::default()
+        };
+        (index.layout.target_id, index.counts.docs) = (stored_target.into(), 3);
+        (index.cursor.synced_ms, index.cursor.error) = (10, "no column pin".into());
+        let indexing = indexing.map_err(Into::into).map(|last_ok_ms| {
+            let mut indexing = Indexing::default();
+            indexing.status.last_ok_ms = last_ok_ms;
+            indexing
+        });
+        describe(configured, index, indexing)
+    }
+
+    #[test]
+    fn a_node_is_only_as_fresh_as_its_own_index() {
+        let current = shown("docs", None, Ok(20));
+        assert_eq!(
+            (&*current.state, current.synced_ms, &*current.last_error),
+            ("idle", 20, "")
+        );
+        let behind = shown("docs", Some("disk full"), Ok(20));
+        assert_eq!((&*behind.state, behind.synced_ms), ("behind", 10));
+        let alone = shown("docs", None, Err("no leader"));
+        assert_eq!(
+            (&*alone.state, &*alone.last_error),
+            ("unknown", "no leader; no column pin")
+        );
+    }
+
+    #[test]
+    fn nothing_of_a_former_target_is_shown() {
+        let status = shown("payroll", None, Err("no leader"));
+        assert_eq!((status.docs, &*status.last_error), (0, "no leader"));
+    }
+}

@@ -1,0 +1,101 @@
+//! `rag.admin.stats` and `rag.admin.sync`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use quorumsql_proto::admin::{SourceStatus, StartIngestRequest};
+use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+
+use super::{enabled, is_visible, searchable, tool};
+use crate::mcp::{Call, Effect, ErrorCode, Kind, Output, Parameter, Scope, Tool, ToolError};
+use crate::rag::config::{RagConfig, Source};
+use crate::rag::control;
+
+/// How long a call waits for the end of a run.
+const RUN_TIME: Duration = Duration::from_secs(10);
+
+pub(super) const STATS: Tool = Tool {
+    scope: Scope::RagAdmin,
+    ..tool(
+        "rag.admin.stats",
+        "Each source's state, size, freshness and last error. The index has all changes that are older than lag_ms.",
+        &[],
+        |call| Box::pin(stats(call)),
+    )
+};
+
+pub(super) const SYNC: Tool = Tool {
+    scope: Scope::RagAdmin,
+    effect: Effect::Sets,
+    ..tool(
+        "rag.admin.sync",
+        "Read a source now, named by source_id or name. While state is running, call again with only the run_id. dry_run counts, and changes nothing.",
+        &[
+            Parameter::optional("source_id", Kind::Integer(i64::MIN, i64::MAX)),
+            Parameter::optional("name", Kind::NAME),
+            Parameter::optional("mode", Kind::Choice(&["incremental", "full", "dry_run"])),
+            Parameter::optional("run_id", Kind::NAME),
+        ],
+        |call| Box::pin(sync(call)),
+    )
+};
+
+async fn stats(call: &Call) -> Result<Output, ToolError> {
+    let config = enabled(&call.worker)?;
+    let is_shown = |source: &Source| is_visible(&config, &call.user, source);
+    let sources = control::sources(&call.worker, is_shown).await?;
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let show = |source: &SourceStatus| {
+        let mut shown = json!(source);
+        let lag_ms = now_ms.saturating_sub(source.synced_ms);
+        shown["lag_ms"] = (source.synced_ms > 0).then_some(lag_ms).into();
+        shown
+    };
+    let shown: Vec<_> = sources.iter().map(show).collect();
+    Ok(Output::data(json!({"sources": shown})).rows(sources.len(), false))
+}
+
+async fn sync(call: &Call) -> Result<Output, ToolError> {
+    let (config, worker) = (enabled(&call.worker)?, &call.worker);
+    // The caller needs the run's id before its time is up.
+    let until = Instant::now() + RUN_TIME.min(call.limits.time / 2);
+    let mut run = match call.arguments.text("run_id") {
+        Some(run_id) => control::follow_at_leader(worker, run_id).await?,
+        None => control::start_at_leader(worker, &request(call, &config)?).await?,
+    };
+    let sources = searchable(&config, &call.user);
+    if sources.iter().all(|source| source.name != run.source) {
+        return Err(ToolError::new(ErrorCode::NotFound, "the run is unknown"));
+    }
+    while run.state == "running" {
+        let later = timeout_at(until, control::follow_at_leader(worker, &run.run_id)).await;
+        let Ok(later) = later else { break };
+        run = later?;
+    }
+    Ok(Output::data(json!(run)))
+}
+
+fn request(call: &Call, config: &RagConfig) -> Result<StartIngestRequest, ToolError> {
+    let (id, name) = (
+        call.arguments.integer("source_id"),
+        call.arguments.text("name"),
+    );
+    if id.is_none() && name.is_none() {
+        return Err(ToolError::argument("name", "given, or source_id or run_id"));
+    }
+    let is_meant = |source: &&Source| {
+        id.is_none_or(|id| id == source.id) && name.is_none_or(|name| name == source.name)
+    };
+    let source = searchable(config, &call.user).into_iter().find(is_meant);
+    let source = source.ok_or_else(|| {
+        let error = ToolError::new(ErrorCode::NotFound, "there is no such enabled source");
+        error.hint("rag.admin.stats lists the sources")
+    })?;
+    let mode = call.arguments.text("mode");
+    Ok(StartIngestRequest {
+        source: source.name.clone(),
+        full: mode == Some("full"),
+        dry_run: mode == Some("dry_run"),
+        ..StartIngestRequest::default()
+    })
+}
