@@ -186,19 +186,19 @@ impl Reader {
         let server = found.server;
         let mut dump = in_time(&server, CONNECT_TIME, start(found.connection, request)).await?;
         let relay = async {
-            let mut message = Events {
-                server: Some(found.description),
-                events: Vec::new(),
-            };
-            while sender.send(Ok(message)).await.is_ok() {
+            // It goes with the first events, since only these show that the server has accepted.
+            let mut description = Some(found.description);
+            loop {
                 let read = timeout(SILENCE, dump.read()).await;
                 let events = read.unwrap_or(Err(ConnectError::Timeout));
-                message = Events {
-                    server: None,
+                let message = Events {
+                    server: description.take(),
                     events: events.map_err(|error| self.dump_failure(&server, &error))?,
                 };
+                if sender.send(Ok(message)).await.is_err() {
+                    return Err(Status::cancelled("the worker has left"));
+                }
             }
-            Err(Status::cancelled("the worker has left"))
         };
         tokio::select! {
             end = relay => end,

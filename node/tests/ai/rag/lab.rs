@@ -2,6 +2,7 @@
 //!
 //! | what | names |
 //! |---|---|
+//! | servers | MariaDB 11.8, and PostgreSQL that can `CREATE EXTENSION vector` |
 //! | accounts | `indexer` on MariaDB, which may read `demo` and the binary log |
 //! | targets | `docs`: MariaDB, as `indexer`. `pg` may read the tables that come later, too |
 //! | MCP users | `ann` has the scopes `rag` and `rag:admin`, `bob` has `rag` |
@@ -26,7 +27,10 @@ pub(super) fn start() -> Lab {
         "--binlog-format=ROW",
         "--log-slave-updates",
     ];
-    let lab = Lab::start_on(MariaDb::start(1, &log), Postgres::start(&[]));
+    let lab = Lab::start_on(
+        MariaDb::start_newer(1, &log),
+        Postgres::start_with_pgvector(&[]),
+    );
     lab.on_mariadb(
         "CREATE USER indexer@'%' IDENTIFIED BY 'indexer'; GRANT SELECT ON demo.* TO indexer@'%'; \
          GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO indexer@'%'",

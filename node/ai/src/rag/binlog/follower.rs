@@ -70,8 +70,11 @@ impl Follower {
             mysql_gtids: from.gtids.for_mysql(),
         };
         let mut events = client(channel, target)?.dump(request).await?.into_inner();
-        let first = events.message().await?;
-        let server = first.and_then(|first| first.server).ok_or_else(ended)?;
+        let first = match events.message().await {
+            Ok(first) => first.ok_or_else(ended)?,
+            Err(status) => return Ok(Self(Err(gap_in(status)?))),
+        };
+        let server = first.server.ok_or_else(ended)?;
         if let Some(gap) = gap(&server, &from) {
             return Ok(Self(Err(gap)));
         }
@@ -83,6 +86,7 @@ impl Follower {
         } else if server.server_id != from.server_id {
             decoder.ask_for_pass(Urgency::Late, PassReason::OtherServer);
         }
+        first.events.iter().for_each(|event| decoder.push(event));
         Ok(Self(Ok(Box::new(Stream {
             events,
             decoder,
@@ -103,10 +107,7 @@ impl Follower {
         };
         match stream.gather().await {
             Ok(()) => Ok(stream.item()),
-            Err(status) if status.code() == Code::OutOfRange => {
-                Ok(Item::Pass(PassReason::Gap(status.message().into())))
-            }
-            Err(status) => Err(status.into()),
+            Err(status) => gap_in(status).map(Item::Pass),
         }
     }
 }
@@ -172,6 +173,14 @@ fn gap(server: &Server, from: &Position) -> Option<PassReason> {
     let has_all = gtids.is_some_and(|gtids| gtids.contains(&from.gtids));
     let address = &server.address;
     (!has_all).then(|| PassReason::Gap(format!("{address} lacks transactions that were indexed")))
+}
+
+/// The server's refusal of a position is a gap. Any other end of the stream is an error.
+fn gap_in(status: Status) -> Result<PassReason, BinlogError> {
+    match status.code() {
+        Code::OutOfRange => Ok(PassReason::Gap(status.message().into())),
+        _ => Err(status.into()),
+    }
 }
 
 fn ended() -> Status {

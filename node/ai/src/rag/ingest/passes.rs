@@ -143,10 +143,15 @@ impl Task {
         };
         if is_complete
             && !self.index.is_dry
-            && !std::mem::replace(&mut self.reading.has_synced, true)
+            && !self.reading.has_synced
+            && let Some(sink) = self.sink.clone()
         {
-            // A former leader may have left the sink behind. Only now is the store fit to judge it.
-            self.sink.as_ref().inspect(|sink| sink.compare_all());
+            // A former leader may have left the sink behind. Only a store with all rows can judge it.
+            if self.index.has_news() {
+                self.commit().await?;
+            }
+            self.reading.has_synced = true;
+            sink.compare_all();
         }
         Ok(is_complete)
     }

@@ -74,6 +74,8 @@ pub(super) struct Sink {
     source_id: i64,
     name: String,
     reconcile: Option<Duration>,
+    /// `embedding_json.dim`; `None` for a source of words only.
+    dim: Option<u32>,
     login: Result<Target, String>,
     statements: Statements,
     backlog: Mutex<Backlog>,
@@ -88,6 +90,7 @@ impl Sink {
             source_id: source.id,
             name: source.name.clone(),
             reconcile: source.watermark.reconcile,
+            dim: source.embedding.as_ref().map(|it| it.dim as u32),
             login,
             backlog: Mutex::default(),
             wake: Notify::new(),
@@ -225,7 +228,14 @@ impl Sink {
     async fn write(&self, replica: &Replica, mut keys: Vec<String>) -> Result<(), Error> {
         while !keys.is_empty() {
             let (source_id, asked) = (self.source_id, keys.clone());
-            let entries = replica.read(source_id, move |store| load(store, source_id, &asked));
+            let has_vectors = self.dim.is_some();
+            let entries = replica.read(source_id, move |store| {
+                // The table takes no row without a vector.
+                if has_vectors && store.layout().active.is_none() {
+                    return Err(store::Error::NoVectors);
+                }
+                load(store, source_id, &asked)
+            });
             let mut entries = entries.await?;
             keys.drain(..entries.len());
             let mut writer = self.begin().await?;
@@ -251,7 +261,9 @@ impl Sink {
 
     async fn create_table(&self, replica: &Replica) -> Result<(), Error> {
         let model = replica.read(self.source_id, |it| Ok(it.layout().active.clone()));
-        let dim = model.await?.map(|model| model.dim);
+        // While the model is being changed, the former one's vectors are written.
+        let active = model.await?.map(|model| model.dim);
+        let dim = self.dim.map(|wanted| active.unwrap_or(wanted));
         let mut writer = self.begin().await?;
         writer.execute(&self.statements.create(dim)).await?;
         Ok(writer.commit().await?)

@@ -37,7 +37,11 @@ impl Entry {
         vectors.retain(|_, values| !values.is_empty());
         let is_ready =
             |at: &usize| model.is_none() || vectors.contains_key(&document.chunks[*at].text_hash);
-        let written: Vec<_> = (0..document.chunks.len()).filter(is_ready).collect();
+        let mut written: Vec<_> = (0..document.chunks.len()).filter(is_ready).collect();
+        // PostgreSQL's text cannot hold it, and a row that is refused would hold up all others.
+        if key.contains('\0') {
+            written.clear();
+        }
         let model_id = model.map_or("", |model| &model.id);
         Self {
             row_id: hex(&digest([&source_id.to_le_bytes()[..], key.as_bytes()])),
@@ -87,19 +91,21 @@ impl Statements {
             // MyVector adds eight bytes of its own to a vector.
             SinkFormat::Myvector => format!("embedding VARBINARY({}) NOT NULL, ", 4 * dim + 8),
         });
-        let (hash, long, options) = match self.syntax {
+        // The type JSON of MariaDB and MySQL would refuse a deeply nested value.
+        let (hash, long, json, options) = match self.syntax {
             Syntax::Mysql => (
                 "CHAR(32) CHARACTER SET ascii",
                 "MEDIUMTEXT",
+                "MEDIUMTEXT",
                 " CHARACTER SET utf8mb4",
             ),
-            _ => ("VARCHAR(32) COLLATE \"C\"", "TEXT", ""),
+            _ => ("VARCHAR(32) COLLATE \"C\"", "TEXT", "JSON", ""),
         };
         format!(
             "CREATE TABLE IF NOT EXISTS {} (row_id {hash} NOT NULL, chunk_index INT NOT NULL, \
              row_version {hash} NOT NULL, source_id BIGINT NOT NULL, source_key TEXT NOT NULL, \
              doc_id TEXT NOT NULL, chunk_id TEXT NOT NULL, title TEXT NOT NULL, \
-             body {long} NOT NULL, metadata JSON, {}PRIMARY KEY (row_id, chunk_index)){options}",
+             body {long} NOT NULL, metadata {json}, {}PRIMARY KEY (row_id, chunk_index)){options}",
             self.table,
             embedding.unwrap_or_default()
         )
@@ -175,7 +181,9 @@ impl Statements {
     }
 
     fn vector(&self, values: &[f32]) -> String {
-        let numbers: Vec<_> = values.iter().map(f32::to_string).collect();
+        // MySQL refuses a number below 1e-38.
+        let number = |value: &f32| if value.is_normal() { *value } else { 0.0 }.to_string();
+        let numbers: Vec<_> = values.iter().map(number).collect();
         let text = format!("'[{}]'", numbers.join(","));
         match self.format {
             SinkFormat::Pgvector => text,

@@ -1,0 +1,208 @@
+//! Sinks on MariaDB 11.8, MySQL 9 and pgvector. Three sources index one table, which has the vectors.
+
+use quorumsql_harness::process::wait_for;
+use quorumsql_harness::servers::Mysql9;
+use serde_json::json;
+
+use super::lab::insert;
+use super::watch::await_equal;
+use crate::lab::{Lab, PATIENCE};
+
+const PASSWORD: &str = "only-for-sinks";
+const FORMATS: [&str; 3] = ["mariadb", "mysql", "pgvector"];
+/// Row 2 has two chunks, and row 3 no vector yet. Row 4 has what a server might refuse.
+const NOTES: &str = r"
+    CREATE TABLE notes (v VECTOR(3), id INT PRIMARY KEY, body TEXT);
+    INSERT INTO notes VALUES
+        (VEC_FromText('[1,0,0]'), 1, 'It''s größer'),
+        (VEC_FromText('[0,1,0]'), 2, 'The first half. The other half.'),
+        (NULL, 3, 'Waits'),
+        (VEC_FromText('[0,1e-40,1]'), 4, 'A \\'' b')";
+
+struct Sinks<'a> {
+    lab: &'a Lab,
+    mysql: Mysql9,
+}
+
+pub(super) fn check(lab: &mut Lab) {
+    let mut sinks = Sinks::start(lab);
+    sinks.chunks_arrive_and_are_searched();
+    sinks.no_tool_has_the_account();
+    sinks.a_sink_that_is_down_catches_up();
+    sinks.a_table_is_mended_and_made_again();
+    lab.load_rag("DELETE FROM rag_sources");
+    lab.admin(
+        1,
+        "DELETE FROM mcp_target_profiles WHERE auth_profile_id = 'sink'; \
+         DELETE FROM mcp_auth_profiles WHERE auth_profile_id = 'sink'; \
+         DELETE FROM mysql_servers WHERE hostgroup_id = 50; \
+         LOAD MCP PROFILES TO RUNTIME WAIT ALL; LOAD MYSQL SERVERS TO RUNTIME FORCE WAIT ALL",
+    );
+}
+
+fn source(id: usize, format: &str) -> String {
+    let hostgroup = if format == "mysql" { 50 } else { 10 };
+    let row = json!({
+        "source_id": id, "name": format, "target_id": "docs", "table_name": "notes", "pk_column": "id",
+        "doc_map_json": {
+            "doc_id": {"format": format!("{format}:{{id}}")},
+            "body": {"concat": [{"col": "body"}]},
+            "metadata": {"pick": ["id"]},
+        },
+        "chunking_json": {"chunk_size": 16, "overlap": 0, "min_chunk_size": 1},
+        "embedding_json": {"column": "v", "dim": 3},
+        "watermark_json": {"mode": "binlog"}, "refresh_sec": 3600,
+        "sink_json": {
+            "format": format, "hostgroup_id": hostgroup, "auth_profile_id": "sink", "table": "chunks",
+        },
+    });
+    insert("rag_sources", &row)
+}
+
+impl<'a> Sinks<'a> {
+    fn start(lab: &'a Lab) -> Self {
+        let mysql = Mysql9::start(1, &[]);
+        let account = format!(
+            "CREATE USER sink@'%' IDENTIFIED BY '{PASSWORD}'; \
+             GRANT CREATE, SELECT, INSERT, DELETE ON demo.chunks TO sink@'%'"
+        );
+        let _quiet = mysql.root(&account);
+        lab.on_mariadb(&format!("{account}; {NOTES}"));
+        lab.on_postgres(&format!(
+            "CREATE EXTENSION IF NOT EXISTS vector; CREATE ROLE sink LOGIN PASSWORD '{PASSWORD}'; \
+             GRANT CREATE ON SCHEMA public TO sink"
+        ));
+        let profile = json!({
+            "auth_profile_id": "sink", "db_username": "sink", "db_password": PASSWORD,
+            "default_schema": "demo",
+        });
+        let sources: Vec<_> = (51..).zip(FORMATS).map(|(id, it)| source(id, it)).collect();
+        lab.load_rag(&format!(
+            "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (50, '127.0.0.1', {}); \
+             LOAD MYSQL SERVERS TO RUNTIME WAIT ALL; {}; LOAD MCP PROFILES TO RUNTIME WAIT ALL; {}",
+            mysql.port,
+            insert("mcp_auth_profiles", &profile),
+            sources.join("; ")
+        ));
+        Self { lab, mysql }
+    }
+
+    fn run(&self, format: &str, sql: &str) -> String {
+        let in_demo = format!("SET NAMES utf8mb4; USE demo; {sql}");
+        // MySQL's clients double a backslash.
+        match format {
+            "mariadb" => self.lab.mariadb.root(&in_demo).replace(r"\\", r"\"),
+            "mysql" => self.mysql.root(&in_demo).replace(r"\\", r"\"),
+            _ => self.lab.postgres.root("demo", sql),
+        }
+    }
+
+    /// Waits until the table has these chunks: key, number, text and vector.
+    fn await_chunks(&self, format: &str, expected: &[&str]) {
+        let tables = "SELECT count(*) FROM information_schema.tables WHERE table_name = 'chunks'";
+        wait_for(&format!("the table on {format}"), PATIENCE, || {
+            (self.run(format, tables) == "1\n").then_some(())
+        });
+        let vector = match format {
+            "mariadb" => "VEC_ToText(embedding)",
+            "mysql" => "REGEXP_REPLACE(VECTOR_TO_STRING(embedding), '[.]00000e[+]00', '')",
+            _ => "embedding",
+        };
+        let sql = format!(
+            "SELECT CONCAT_WS(' ', source_key, chunk_index, TRIM(body), {vector}) FROM chunks ORDER BY 1"
+        );
+        await_equal(format, &expected.join("\n"), || {
+            self.run(format, &sql).trim_end().to_owned()
+        });
+    }
+
+    fn chunks_arrive_and_are_searched(&self) {
+        let expected = [
+            "1 0 It's größer [1,0,0]",
+            "2 0 The first half. [0,1,0]",
+            "2 1 The other half. [0,1,0]",
+            r"4 0 A \' b [0,0,1]",
+        ];
+        for format in FORMATS {
+            self.await_chunks(format, &expected);
+        }
+        for (format, id, distance) in [
+            (
+                "mariadb",
+                "JSON_VALUE(metadata, '$.id')",
+                "VEC_DISTANCE_COSINE(embedding, VEC_FromText('[9,1,1]'))",
+            ),
+            ("pgvector", "metadata->>'id'", "embedding <=> '[9,1,1]'"),
+        ] {
+            let sql = format!(
+                "SELECT CONCAT(chunk_id, ' ', {id}) FROM chunks ORDER BY {distance} LIMIT 1"
+            );
+            assert_eq!(self.run(format, &sql), format!("{format}:1#0 1\n"));
+        }
+    }
+
+    fn no_tool_has_the_account(&self) {
+        let lab = self.lab;
+        let targets = lab.call(1, &lab.ann, "list_targets", json!({})).unwrap();
+        assert!(!targets.to_string().contains("sink"), "{targets}");
+        for id in 51..=53 {
+            let refusal = lab.sql(1, &format!("rag/sink/{id}"), "SELECT 1");
+            assert!(refusal.unwrap_err().contains("rag/sink"));
+        }
+        let target = |id: &str| {
+            let row = json!({
+                "target_id": id, "protocol": "mysql", "hostgroup_id": 10, "auth_profile_id": "sink",
+            });
+            let add = insert("mcp_target_profiles", &row);
+            lab.try_admin(1, &format!("{add}; LOAD MCP PROFILES TO RUNTIME WAIT ALL"))
+        };
+        target("borrowed").unwrap();
+        let refusal = lab.sql(1, "borrowed", "SELECT 1").unwrap_err();
+        assert!(refusal.contains("account can write"), "{refusal}");
+        let refusal = target("rag/sink/51").unwrap_err();
+        assert!(refusal.contains("target_id"), "{refusal}");
+        lab.admin(
+            1,
+            "DELETE FROM mcp_target_profiles WHERE auth_profile_id = 'sink'",
+        );
+    }
+
+    fn a_sink_that_is_down_catches_up(&mut self) {
+        self.mysql.process.kill();
+        self.lab.on_mariadb(
+            "UPDATE notes SET v = VEC_FromText('[1,1,0]') WHERE id IN (1, 3); \
+             UPDATE notes SET body = 'Shorter' WHERE id = 2; DELETE FROM notes WHERE id = 4",
+        );
+        let expected = [
+            "1 0 It's größer [1,1,0]",
+            "2 0 Shorter [0,1,0]",
+            "3 0 Waits [1,1,0]",
+        ];
+        self.await_chunks("mariadb", &expected);
+        self.await_chunks("pgvector", &expected);
+        let documents = "1\tIt's größer\n2\tShorter\n3\tWaits\n";
+        self.lab.await_documents("mysql", documents);
+        self.lab.await_error("mysql", "the sink");
+        self.mysql.restart();
+        self.await_chunks("mysql", &expected);
+        self.lab.await_error("mysql", "");
+    }
+
+    fn a_table_is_mended_and_made_again(&self) {
+        self.run("pgvector", "DROP TABLE chunks");
+        self.run(
+            "mariadb",
+            "DELETE FROM chunks WHERE source_key = '2'; INSERT INTO chunks VALUES \
+             ('stray', 0, '', 51, '9', '', '', '', 'Stray', NULL, VEC_FromText('[1,0,0]')), \
+             ('foreign', 0, '', 99, '8', '', '', '', 'Of another source', NULL, VEC_FromText('[1,0,0]'))",
+        );
+        self.lab.on_mariadb("DELETE FROM notes WHERE id = 1");
+        let mut expected = vec!["2 0 Shorter [0,1,0]", "3 0 Waits [1,1,0]"];
+        self.await_chunks("pgvector", &expected);
+        // A source that starts anew compares all keys, as a new leader does.
+        self.lab
+            .load_rag("UPDATE rag_sources SET refresh_sec = 3000 WHERE name = 'mariadb'");
+        expected.push("8 0 Of another source [1,0,0]");
+        self.await_chunks("mariadb", &expected);
+    }
+}
