@@ -188,7 +188,7 @@ fn rows_are_fetched_as_they_are_now(lab: &Lab) {
     );
 
     let rule = json!({"rule_id": 21, "active": 1, "target_id": "pg", "error_msg": "closed"});
-    let load = "LOAD MCP QUERY RULES TO RUNTIME WAIT ALL";
+    let load = "LOAD MCP QUERY RULES TO RUNTIME FORCE WAIT ALL";
     lab.admin(1, &format!("{}; {load}", insert("mcp_query_rules", &rule)));
     for (arguments, expected) in [
         (of_postgres, "BLOCKED_BY_RULE: closed"),
