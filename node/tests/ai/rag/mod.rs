@@ -3,7 +3,10 @@
 //! Each part has tables, sources and endpoints of its own, and removes its sources at its end.
 
 mod binlog;
+mod ingest;
 mod lab;
+#[cfg(feature = "local-model")]
+mod local;
 mod module;
 mod sink;
 mod tools;
@@ -16,6 +19,10 @@ const PARTS: &[Part] = &[
     ("rag_tools", tools::check),
     ("rag_binlog", binlog::check),
     ("rag_sink", sink::check),
+    ("rag_refusals", ingest::refusals::check),
+    #[cfg(feature = "local-model")]
+    ("rag_models", ingest::models::check),
+    ("rag_changes", ingest::changes::check),
 ];
 
 #[test]

@@ -2,7 +2,13 @@
 
 mod answer;
 mod cache;
+#[cfg(feature = "local-model")]
+mod local;
+#[cfg(not(feature = "local-model"))]
+mod no_local;
 mod service;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -13,6 +19,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use self::cache::Cache;
+#[cfg(feature = "local-model")]
+use self::local::Folders;
+#[cfg(not(feature = "local-model"))]
+use self::no_local::Folders;
 use self::service::{Purpose, Service};
 pub use super::batch::Model;
 use super::config::{Embedding, Endpoint, Location, RagConfig};
@@ -101,6 +111,7 @@ pub type Vectors = Vec<Option<Vec<f32>>>;
 #[derive(Default)]
 pub struct Embedder {
     services: Mutex<HashMap<String, Arc<Service>>>,
+    folders: Folders,
     queries: Mutex<Cache>,
 }
 
@@ -178,11 +189,16 @@ impl Embedder {
         self.embed(call, texts, Purpose::Ingest).await
     }
 
-    /// Forgets what `config` no longer has. Loads the local models of its sources, which would
+    /// Forgets what `config` no longer has. Loads the local models of its endpoints, which would
     /// take longer than a query may wait.
     pub fn prepare(&self, config: &RagConfig) {
         let is_current = |service: &Service| config.endpoints.iter().any(|it| service.is_for(it));
         self.services.lock().retain(|_, it| is_current(it));
+        let folders = config.endpoints.iter().filter_map(|it| match &it.location {
+            Location::Folder(folder) if config.is_enabled => Some(folder.as_path()),
+            Location::Folder(_) | Location::Url(_) => None,
+        });
+        self.folders.prepare(&folders.collect::<Vec<_>>());
     }
 
     async fn embed(
@@ -191,11 +207,11 @@ impl Embedder {
         texts: &[String],
         purpose: Purpose,
     ) -> Result<Vectors, EmbedError> {
-        let folder = call.model.name.strip_prefix(FOLDER_PREFIX);
+        let folder = call.model.name.strip_prefix(FOLDER_PREFIX).map(Path::new);
         let mut vectors = match (folder, &call.endpoint.location) {
-            (Some(folder), _) => self.in_folder(call, Path::new(folder), texts).await?,
+            (Some(folder), _) => self.folders.embed(call, folder, texts, purpose).await?,
             (None, Location::Folder(folder)) if call.model.dim == 0 => {
-                self.in_folder(call, folder, texts).await?
+                self.folders.embed(call, folder, texts, purpose).await?
             }
             (None, Location::Folder(_)) => {
                 let name = &call.model.name;
@@ -223,15 +239,6 @@ impl Embedder {
         let service = Arc::new(service);
         self.services.lock().insert(id.clone(), service.clone());
         Ok(service)
-    }
-
-    async fn in_folder(
-        &self,
-        call: Call<'_>,
-        _: &Path,
-        _: &[String],
-    ) -> Result<Vectors, EmbedError> {
-        Err(call.unusable("this build has no local models: build it with the feature local-model"))
     }
 }
 

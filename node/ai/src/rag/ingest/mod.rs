@@ -17,6 +17,8 @@ mod passes;
 mod progress;
 mod table;
 mod task;
+#[cfg(test)]
+mod tests;
 mod vectors;
 
 use std::collections::HashMap;

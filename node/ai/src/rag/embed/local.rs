@@ -1,0 +1,277 @@
+//! The models in folders. Each has a thread that loads it and embeds one text after another, so
+//! its memory does not depend on the number of callers.
+
+mod network;
+mod tokens;
+
+use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+use std::{fs, io, thread};
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::time::timeout;
+
+use self::network::Network;
+use self::tokens::Tokens;
+use super::service::Purpose;
+use super::{Call, EmbedError, Vectors};
+
+const NETWORK_FILE: &str = "model.onnx";
+const TOKENS_FILE: &str = "tokenizer.json";
+/// The files of all models may take one of so many parts of the worker's memory. Loading and
+/// running them takes about as much again.
+const MEMORY_PARTS: u64 = 3;
+/// A parsed vocabulary takes about so many times the size of its file.
+const TOKENS_FACTOR: u64 = 10;
+/// How long a model outlives its last use once no endpoint names it. Searches still need it while
+/// its successor fills the next index.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// Why a folder's model cannot be used.
+#[derive(Debug, thiserror::Error)]
+enum Defect {
+    #[error("{0} cannot be read: {1}")]
+    Unreadable(&'static str, io::Error),
+    #[error("{0} is damaged or of a kind that is not supported: {1}")]
+    Damaged(&'static str, String),
+    #[error(
+        "the model takes {0} MiB, and only {1} MiB are left for models: raise genai-memory_mb, \
+         of which they may take a third"
+    )]
+    TooLarge(u64, usize),
+    #[error("the model has failed: {0}")]
+    Failed(String),
+}
+
+/// The models that are loaded, or are being loaded.
+pub(super) struct Folders {
+    models: Mutex<HashMap<PathBuf, Arc<Folder>>>,
+    /// One permit for each MiB.
+    memory: Arc<Semaphore>,
+}
+
+struct Folder {
+    jobs: SyncSender<Job>,
+    /// One job for each [`Purpose`] at a time, so that a query waits for one text of ingest at most.
+    turns: [Arc<Semaphore>; 2],
+    /// `None` while it is being loaded. It is closed when the thread has ended.
+    loaded: watch::Receiver<Option<Result<(), String>>>,
+    is_named: Arc<AtomicBool>,
+}
+
+struct Job {
+    text: String,
+    answer: oneshot::Sender<Result<Option<Vec<f32>>, Defect>>,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl Default for Folders {
+    fn default() -> Self {
+        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+        let bytes = data_limit(&limits).unwrap_or(u64::MAX) / MEMORY_PARTS;
+        Self {
+            models: Mutex::default(),
+            memory: Arc::new(Semaphore::new((bytes >> 20).min(1 << 24) as usize)),
+        }
+    }
+}
+
+impl Folders {
+    /// Begins to load `named`, and lets the other models end.
+    pub(super) fn prepare(&self, named: &[&Path]) {
+        for folder in self.models.lock().values() {
+            folder.is_named.store(false, Ordering::Relaxed);
+        }
+        for path in named {
+            // Whoever needs the model gets the error.
+            if let Ok(folder) = self.folder(path) {
+                folder.is_named.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// `call.timeout` applies to the loading, and to each text.
+    pub(super) async fn embed(
+        &self,
+        call: Call<'_>,
+        path: &Path,
+        texts: &[String],
+        purpose: Purpose,
+    ) -> Result<Vectors, EmbedError> {
+        let unusable = |why: String| call.unusable(format!("{}: {why}", path.display()));
+        let ended = || call.unavailable("its model has ended");
+        let folder = self.folder(path);
+        let folder = folder.map_err(|error| call.unavailable(error.to_string()))?;
+        let mut loaded = folder.loaded.clone();
+        let outcome = async { loaded.wait_for(Option::is_some).await.ok()?.clone() };
+        let outcome = timeout(call.timeout, outcome).await;
+        let outcome = outcome.map_err(|_| call.unavailable("its model is being loaded"))?;
+        outcome.ok_or_else(ended)?.map_err(unusable)?;
+        call.counters.calls.fetch_add(1, Ordering::Relaxed);
+        let mut vectors = Vec::new();
+        for text in texts {
+            let answer = timeout(call.timeout, folder.ask(text, purpose)).await;
+            let answer = answer.map_err(|_| call.timed_out())?.ok_or_else(ended)?;
+            vectors.push(answer.map_err(|defect| unusable(defect.to_string()))?);
+        }
+        Ok(vectors)
+    }
+
+    /// A model that could not be loaded is tried again, since its files may have been mended.
+    fn folder(&self, path: &Path) -> io::Result<Arc<Folder>> {
+        let mut models = self.models.lock();
+        let known = models.get(path);
+        if let Some(folder) = known.filter(|folder| folder.is_alive()) {
+            return Ok(folder.clone());
+        }
+        let is_named = known.map(|it| it.is_named.clone()).unwrap_or_default();
+        let folder = Arc::new(Folder::start(path, self.memory.clone(), is_named)?);
+        models.retain(|_, it| it.is_alive() || it.is_named.load(Ordering::Relaxed));
+        models.insert(path.into(), folder.clone());
+        Ok(folder)
+    }
+}
+
+impl Folder {
+    fn start(path: &Path, memory: Arc<Semaphore>, is_named: Arc<AtomicBool>) -> io::Result<Self> {
+        let turns = [(); 2].map(|()| Arc::new(Semaphore::new(1)));
+        let (jobs, queue) = sync_channel(turns.len());
+        let (outcome, loaded) = watch::channel(None);
+        let (path, stays) = (path.to_owned(), is_named.clone());
+        thread::Builder::new().name("model".into()).spawn(move || {
+            match Loaded::new(&path, memory) {
+                Ok(model) => {
+                    outcome.send_replace(Some(Ok(())));
+                    model.serve(&queue, &stays);
+                }
+                Err(defect) => drop(outcome.send_replace(Some(Err(defect.to_string())))),
+            }
+        })?;
+        Ok(Self {
+            jobs,
+            turns,
+            loaded,
+            is_named,
+        })
+    }
+
+    fn is_alive(&self) -> bool {
+        self.loaded.has_changed().is_ok() && !matches!(*self.loaded.borrow(), Some(Err(_)))
+    }
+
+    /// `None` if the thread has ended.
+    async fn ask(&self, text: &str, purpose: Purpose) -> Option<Result<Option<Vec<f32>>, Defect>> {
+        let turn = self.turns[purpose as usize].clone().acquire_owned().await;
+        let (answer, vector) = oneshot::channel();
+        let job = Job {
+            text: tokens::head(text).into(),
+            answer,
+            _turn: turn.ok()?,
+        };
+        self.jobs.try_send(job).ok()?;
+        vector.await.ok()
+    }
+}
+
+/// A model in its thread, which it cannot leave.
+struct Loaded {
+    tokens: Tokens,
+    network: Network,
+    _memory: OwnedSemaphorePermit,
+}
+
+impl Loaded {
+    fn new(folder: &Path, memory: Arc<Semaphore>) -> Result<Self, Defect> {
+        let (wanted, left) = (size(folder)?.div_ceil(1 << 20), memory.available_permits());
+        let permit = memory.try_acquire_many_owned(wanted.try_into().unwrap_or(u32::MAX));
+        let permit = permit.map_err(|_| Defect::TooLarge(wanted, left))?;
+        let json = fs::read_to_string(folder.join(TOKENS_FILE));
+        let json = json.map_err(|error| Defect::Unreadable(TOKENS_FILE, error))?;
+        let tokens = contained(|| Tokens::parse(&json));
+        let tokens = tokens.map_err(|why| Defect::Damaged(TOKENS_FILE, why))?;
+        let network = contained(|| Network::load(&folder.join(NETWORK_FILE)));
+        Ok(Self {
+            tokens,
+            network: network.map_err(|why| Defect::Damaged(NETWORK_FILE, why))?,
+            _memory: permit,
+        })
+    }
+
+    fn serve(&self, queue: &Receiver<Job>, is_named: &AtomicBool) {
+        loop {
+            match queue.recv_timeout(IDLE_TIME) {
+                Ok(job) if job.answer.is_closed() => {}
+                Ok(job) => drop(job.answer.send(self.embed(&job.text))),
+                Err(RecvTimeoutError::Timeout) if is_named.load(Ordering::Relaxed) => {}
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// `None` for a text that the tokenizer makes nothing of.
+    fn embed(&self, text: &str) -> Result<Option<Vec<f32>>, Defect> {
+        let Ok(Some(ids)) = contained(|| Ok(self.tokens.encode(text))) else {
+            return Ok(None);
+        };
+        let vector = contained(|| self.network.run(&ids));
+        vector.map(Some).map_err(Defect::Failed)
+    }
+}
+
+/// The libraries panic on some input that they do not expect.
+fn contained<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err("see the log".into()))
+}
+
+/// The bytes that the model in `folder` takes in memory.
+fn size(folder: &Path) -> Result<u64, Defect> {
+    let length = |name| {
+        let length = fs::metadata(folder.join(name)).and_then(|file| match file.is_file() {
+            true => Ok(file.len()),
+            false => Err(io::Error::other("it is not a file")),
+        });
+        length.map_err(|error| Defect::Unreadable(name, error))
+    };
+    // A large model has its weights beside it.
+    let weights = ["model.onnx_data", "model.onnx.data"].map(|name| length(name).unwrap_or(0));
+    let network = length(NETWORK_FILE)? + weights.iter().sum::<u64>();
+    Ok(network + TOKENS_FACTOR * length(TOKENS_FILE)?)
+}
+
+/// The limit that `genai-memory_mb` has become, from the text of `/proc/self/limits`.
+fn data_limit(limits: &str) -> Option<u64> {
+    let (_, rest) = limits.split_once("Max data size")?;
+    rest.split_whitespace().next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_model_beyond_its_share_of_the_memory_is_not_read() {
+        let limits =
+            "Max file size  unlimited  unlimited  bytes\nMax data size  268435456  9  bytes";
+        assert_eq!(data_limit(limits), Some(256 << 20));
+        assert_eq!(data_limit("Max data size  unlimited  unlimited"), None);
+
+        let folder = tempfile::tempdir().unwrap();
+        for (name, megabytes) in [
+            (NETWORK_FILE, 50),
+            ("model.onnx_data", 30),
+            (TOKENS_FILE, 1),
+        ] {
+            let file = fs::File::create(folder.path().join(name)).unwrap();
+            file.set_len(megabytes << 20).unwrap();
+        }
+        let load = |left| Loaded::new(folder.path(), Arc::new(Semaphore::new(left))).err();
+        assert!(matches!(load(85), Some(Defect::TooLarge(90, 85))));
+        assert!(matches!(load(90), Some(Defect::Damaged(TOKENS_FILE, _))));
+    }
+}
