@@ -41,6 +41,8 @@ pub struct HostgroupAttributes {
     pub query_timeout: Option<Duration>,
     /// `handle_warnings` (MySQL): a connection is kept for SHOW WARNINGS.
     pub handle_warnings: bool,
+    /// `vector_mode` is `emulate` (MySQL): an index answers `DISTANCE()`.
+    pub emulates_distance: bool,
     /// `balance`, `zones` and `slow_start_ms`; `None` = servers are chosen by weight alone.
     pub choice: Option<Arc<ServerChoice>>,
 }
@@ -55,6 +57,7 @@ impl Default for HostgroupAttributes {
             connections_per_second: 1_000_000,
             query_timeout: None,
             handle_warnings: true,
+            emulates_distance: false,
             choice: None,
         }
     }

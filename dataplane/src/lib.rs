@@ -47,6 +47,7 @@ pub(crate) mod session;
 pub mod sharing;
 pub mod stats;
 pub mod tls;
+pub mod vector;
 pub mod worker;
 pub mod workload;
 

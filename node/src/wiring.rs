@@ -135,6 +135,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         config.node.data_dir.join(&config.node.import_dir),
     );
     let link = ai::Link::new(consensus.clone());
+    let index = ai::WorkerIndex::new(link.clone(), runtime.clone());
+    dataplane.find_nearest_by(Arc::new(index));
     serve_grpc(
         &config,
         operator.clone(),

@@ -28,6 +28,7 @@ use crate::pool::WriteStall;
 use crate::private::{PrivateListener, Target};
 use crate::probe::Prober;
 use crate::stats::Stats;
+use crate::vector::VectorIndex;
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
@@ -288,6 +289,11 @@ impl DataPlane {
     /// Gives the data plane its way to the pools of other nodes, for `DROP DATABASE` and the like. The first call counts.
     pub fn vacate_elsewhere_by(&self, remote: RemoteVacate) {
         let _ = self.plane.shared.other_pools.vacate.set(remote);
+    }
+
+    /// Gives the data plane the index by which it emulates `DISTANCE()`. The first call counts.
+    pub fn find_nearest_by(&self, index: Arc<dyn VectorIndex>) {
+        let _ = self.plane.shared.vector_index.set(index);
     }
 
     /// Closes idle connections to a PostgreSQL database, as another node asks.

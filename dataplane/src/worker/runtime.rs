@@ -3,8 +3,8 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ use crate::private::Targets;
 use crate::sharing::Databases;
 use crate::sharing::pins::PinCauses;
 use crate::stats::WorkerCells;
+use crate::vector::VectorIndex;
 use crate::workload::Workload;
 
 /// Accepted clients that may wait for a busy worker before its acceptors wait, too.
@@ -72,6 +73,7 @@ pub(crate) struct SharedState {
     pub(crate) logs: Logs,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
+    pub(crate) vector_index: OnceLock<Arc<dyn VectorIndex>>,
     pub(crate) notifiers: Arc<Notifiers>,
     pub(crate) databases: Databases,
     /// Judges catalogs, one at a time.
@@ -178,6 +180,7 @@ impl SharedState {
             logs: Logs::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
+            vector_index: OnceLock::new(),
             notifiers: Arc::default(),
             databases: Databases::default(),
             catalog_work: Hashing::default(),

@@ -86,6 +86,15 @@ pub(super) fn parse(
                 return Err(row.error(SETTINGS, why));
             }
         };
+        let emulates_distance = match settings.remove("vector_mode") {
+            None => false,
+            Some(mode) if mode == "off" => false,
+            Some(mode) if mode == "emulate" && protocol == Protocol::Mysql => true,
+            Some(_) => {
+                let why = r#"key vector_mode must be "off", or for MySQL "emulate""#;
+                return Err(row.error(SETTINGS, why));
+            }
+        };
         warnings.extend(unknown_keys(&row, SETTINGS, &settings));
         let keys = [
             ("weight", 0..=10_000_000),
@@ -114,6 +123,7 @@ pub(super) fn parse(
                 warming: row.flag("connection_warming")?,
                 connections_per_second: row.number("throttle_connections_per_sec")?,
                 query_timeout: timeout.map(|millis| Duration::from_millis(millis.into())),
+                emulates_distance,
                 choice,
                 ..HostgroupAttributes::default()
             },

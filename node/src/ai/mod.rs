@@ -13,6 +13,7 @@ mod binlog;
 pub(crate) mod child;
 mod feeds;
 mod link;
+mod nearest;
 mod port;
 mod process;
 mod rag;
@@ -31,6 +32,7 @@ use quorumsql_stats::mcp::McpStats;
 
 pub(crate) use self::feeds::Feeds;
 pub(crate) use self::link::Link;
+pub(crate) use self::nearest::WorkerIndex;
 pub(crate) use self::supervisor::{Parts, Supervisor};
 
 /// The checks of a LOAD, with those of MCP rules and of the module RAG by the worker's own code.

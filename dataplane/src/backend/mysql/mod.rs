@@ -7,6 +7,7 @@ pub(crate) mod login;
 pub(crate) mod packets;
 pub(crate) mod prepared;
 mod reset;
+pub(crate) mod rows;
 pub(crate) mod settings;
 
 use std::fmt;

@@ -18,7 +18,8 @@ use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 pub(super) const LOST: &str = "Lost connection to MySQL server during query";
-const INTERRUPTED: &str = "Query execution was interrupted";
+pub(super) const INTERRUPTED: &str = "Query execution was interrupted";
+pub(super) const TIMED_OUT: &str = "Query execution was interrupted, query_timeout exceeded";
 
 /// Why a command does not come to its end on its connection, which is of no use any more.
 #[derive(Debug)]
@@ -209,10 +210,7 @@ impl MysqlSession {
             }
             LossCause::TimedOut => {
                 self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
-                Some((
-                    error_code::QUERY_TIMEOUT,
-                    "Query execution was interrupted, query_timeout exceeded",
-                ))
+                Some((error_code::QUERY_TIMEOUT, TIMED_OUT))
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {

@@ -23,6 +23,7 @@ mod log;
 mod login;
 mod lost;
 mod mirror;
+mod nearest;
 mod packet;
 mod proof;
 mod reader;

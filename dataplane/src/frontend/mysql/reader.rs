@@ -76,7 +76,13 @@ impl MysqlSession {
     }
 
     /// The command is answered, and may have written.
-    pub(super) fn note_write(&self, unit: &PendingCommand) {
+    pub(super) fn note_write(&mut self, unit: &PendingCommand) {
+        let (affinity, sent) = (&mut self.state.affinity, unit.traits);
+        if unit.command.runs() {
+            affinity.has_written &= !sent.ends_transaction();
+            affinity.has_written |= unit.facts.writes || sent.class == StatementClass::Call;
+            affinity.has_written &= affinity.transaction;
+        }
         let side = (Protocol::Mysql, &*unit.config.mysql);
         let own = self.default_hostgroup.read_consistency();
         self.last_write.note(&self.ctx, side, unit.hostgroup, own);

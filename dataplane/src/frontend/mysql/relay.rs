@@ -14,7 +14,7 @@ use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
-const KILLS: usize = 3;
+pub(super) const KILLS: usize = 3;
 
 /// A command that a server is answering.
 pub(super) struct RunningCommand {

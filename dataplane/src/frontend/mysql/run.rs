@@ -82,7 +82,7 @@ impl PendingCommand {
     }
 
     /// How long it may run on its server.
-    fn time_limit(&self) -> Duration {
+    pub(super) fn time_limit(&self) -> Duration {
         self.config
             .mysql
             .query_timeout(self.timeout, self.hostgroup)
@@ -233,7 +233,7 @@ impl MysqlSession {
             is_ready(&server)
                 || server.prefer(|other| is_ready(other) && Mysql::fits(other, &self.server_login))
         };
-        if is_fit {
+        if is_fit && !unit.may_need_index() {
             self.send_to_server(server, unit)
         } else {
             self.begin(Task::Run(unit, Some(server)))
@@ -334,6 +334,7 @@ impl MysqlSession {
             unfit = Some(server);
         };
         match self.align(&mut server, &unit).await {
+            Ok(Ok(())) if unit.may_need_index() => Box::pin(self.send_nearest(server, unit)).await,
             Ok(Ok(())) => self.send_to_server(server, unit),
             // A new schema or table may not have arrived on a reader yet.
             Ok(Err(AlignError::Refused(_))) if unit.read.may_rerun => {

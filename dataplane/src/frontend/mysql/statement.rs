@@ -59,7 +59,7 @@ impl MysqlSession {
         })
     }
 
-    fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+    pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
         options.backslash_escapes = !self.state.no_backslash_escapes();
         options.ansi_quotes = self.state.settings.ansi_quotes();
         self.state.settings.encoding(sql)

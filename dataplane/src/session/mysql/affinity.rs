@@ -15,6 +15,8 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) transaction: bool,
     /// The statement that was sent last is a write to a fence, or its transaction has had one.
     pub(crate) writes: bool,
+    /// The open transaction has had a statement that changes rows, or a CALL.
+    pub(crate) has_written: bool,
     /// With autocommit off: a savepoint or a metadata lock may be there until the next COMMIT, though the server reports no transaction.
     pub(crate) needs_commit: bool,
     /// A rule with `multiplex = 0`; until one with `multiplex = 1`.

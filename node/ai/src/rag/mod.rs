@@ -10,6 +10,7 @@ pub mod control;
 pub mod copy;
 pub mod embed;
 pub mod ingest;
+pub mod nearest;
 pub mod peers;
 pub mod replica;
 pub mod search;

@@ -92,6 +92,7 @@ impl worker_server::Worker for Service {
         let (worker, question) = (&self.0, request.into_inner());
         let body = match question.topic() {
             Topic::Copy => copy::answer(worker, &question.body).await?,
+            Topic::Nearest => super::nearest::answer(worker, &question.body).await?,
             Topic::Search => tools::answer_peer(worker, &question.body).await?,
             other => control::answer(worker, other, &question.body).await?,
         };

@@ -7,6 +7,7 @@ mod digest;
 mod functions;
 pub(super) mod lexer;
 mod named;
+mod nearest;
 mod questions;
 mod set;
 mod similarity;
@@ -15,6 +16,7 @@ pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
 pub(super) use lexer::Lexer;
 pub use named::{TableName, TemporaryTables, lock_names, temporary_tables};
+pub use nearest::{DistanceCall, NearestRows, SelectedDistance, nearest_rows};
 pub use set::{
     ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting,
 };

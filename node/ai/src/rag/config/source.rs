@@ -86,6 +86,13 @@ impl Source {
             pk_column,
         })
     }
+
+    /// Stands for what gives keys their meaning, if the table is read through `target`.
+    #[must_use]
+    pub fn origin(&self, target: Option<&ai::Target>) -> String {
+        let database = target.map(|it| (it.protocol, &it.default_schema));
+        serde_json::json!([database, self.schema, self.table, self.pk_column]).to_string()
+    }
 }
 
 /// A column, which need not exist, whose `DISTANCE()` a source's vectors answer.

@@ -75,9 +75,7 @@ impl Reading {
 impl Definition {
     /// What gives keys their meaning. A change empties the index.
     pub(super) fn origin(&self) -> String {
-        let (source, target) = (&self.source, self.reader.as_ref().ok());
-        let database = target.map(|it| (it.protocol, &it.default_schema));
-        json!([database, source.schema, source.table, source.pk_column]).to_string()
+        self.source.origin(self.reader.as_ref().ok())
     }
 
     /// Stands for the settings that shape a document.

@@ -1,0 +1,326 @@
+//! The dialogue that turns a statement with `DISTANCE()` into one that its server can run.
+//!
+//! It has the statement's own connection, so the server answers each question with the client's
+//! rights, settings and snapshot. Rules, the firewall and logs have seen the client's text. A retry
+//! or a mirror gets the new one, which has no call left. The query cache takes neither, since the
+//! statement calls a function that is not built in.
+
+use std::collections::HashSet;
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::scanner::ResponseKind;
+use quorumsql_wire::mysql::{ErrPacket, error_code};
+use quorumsql_wire::sql::{Encoding, NearestRows, ScanOptions, nearest_rows};
+
+use super::MysqlSession;
+use super::kill::KillTarget;
+use super::lost::{INTERRUPTED, LossCause, TIMED_OUT};
+use super::relay::KILLS;
+use super::run::{PendingCommand, ServerCommand};
+use crate::backend::mysql::Mysql;
+use crate::backend::mysql::call::BrokenBackend;
+use crate::backend::mysql::rows::Selected;
+use crate::frontend::drive::Next;
+use crate::mirror::MAX_STATEMENT;
+use crate::pool::PooledConnection;
+use crate::vector::keys::KeyType;
+use crate::vector::statements::{Rewriter, is_lasting};
+use crate::vector::{
+    IndexError, Indexed, MAX_BYTES, MAX_CANDIDATES, MAX_LISTED, MAX_ROWS, Neighbor, Refusal, Reply,
+    Search, VectorIndex, is_repeatable,
+};
+use crate::workload::Class;
+
+/// Rows beyond those that are wanted, for those that are deleted before the statement runs.
+const SPARE_ROWS: usize = 32;
+/// `SHOW CREATE TABLE` is denied for a table or a view, which it never is for a temporary table.
+const SHOW_DENIED: [u16; 3] = [1142, 1143, 1345];
+
+type Server = PooledConnection<Mysql>;
+
+/// Why the statement is not sent.
+enum Failure {
+    Refused(Refusal),
+    /// The payload of the server's error.
+    Server(Vec<u8>),
+    /// KILL QUERY, and nothing runs on the connection.
+    Stopped,
+    /// Its time is over, and nothing runs on the connection.
+    TimedOut,
+    /// The connection is of no use any more.
+    Lost(LossCause),
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<BrokenBackend> for Failure {
+    fn from(error: BrokenBackend) -> Self {
+        Self::Lost(LossCause::Server(error.to_string()))
+    }
+}
+
+impl PendingCommand {
+    /// It compares vectors, in a hostgroup whose servers cannot.
+    #[inline]
+    pub(super) fn may_need_index(&self) -> bool {
+        self.facts.workload == Class::Vector && self.is_emulated()
+    }
+
+    #[cold]
+    fn is_emulated(&self) -> bool {
+        let attributes = self.config.mysql.hostgroups.of(self.hostgroup);
+        let has_text = matches!(
+            self.command,
+            ServerCommand::Query | ServerCommand::Prepare { .. }
+        );
+        attributes.emulates_distance && has_text && is_repeatable(&self.facts)
+    }
+}
+
+impl MysqlSession {
+    /// Sends a command for which [`PendingCommand::may_need_index`] holds, rewritten if it can be.
+    pub(super) async fn send_nearest(
+        &mut self,
+        mut server: Server,
+        mut unit: PendingCommand,
+    ) -> Next {
+        self.session.timer.arm(unit.time_limit());
+        let failure = match self.rewrite_nearest(&mut server, &unit).await {
+            Ok(None) => return self.send_to_server(server, unit),
+            Ok(Some(sql)) => {
+                unit.request.set_text(&sql);
+                unit.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
+                return self.send_to_server(server, unit);
+            }
+            Err(failure) => failure,
+        };
+        let (code, text) = match failure {
+            Failure::Lost(cause) => return self.lose(server, unit, cause, None),
+            Failure::Server(payload) => {
+                self.follow_transaction(&server);
+                let hostgroups = &unit.config.mysql.hostgroups;
+                self.state.affinity.warnings |= hostgroups.of(unit.hostgroup).handle_warnings;
+                return self.fail_on(server, unit, |client, sequence| {
+                    client.send_payload(sequence, &payload)
+                });
+            }
+            Failure::Refused(refusal) => (refusal.code(), refusal.to_string()),
+            Failure::Stopped => (error_code::INTERRUPTED, INTERRUPTED.into()),
+            Failure::TimedOut => (error_code::QUERY_TIMEOUT, TIMED_OUT.into()),
+        };
+        self.follow_transaction(&server);
+        self.fail_on(server, unit, |client, sequence| {
+            client.send_error(sequence, code, text)
+        })
+    }
+
+    /// A question may have begun a transaction, with autocommit off, or ended one by a deadlock.
+    fn follow_transaction(&mut self, server: &Server) {
+        let affinity = &mut self.state.affinity;
+        let is_open = server.state.in_transaction()
+            || affinity.transaction && !self.state.settings.autocommit;
+        if is_open && !affinity.transaction {
+            self.session.transaction_began.set(self.ctx.ticker().now());
+        }
+        affinity.in_transaction(is_open);
+    }
+
+    /// The text that answers the command; `None` = it goes to the server as it is.
+    async fn rewrite_nearest(
+        &mut self,
+        server: &mut Server,
+        unit: &PendingCommand,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let (sql, mut options) = (&unit.request.payload()[1..], ScanOptions::MYSQL);
+        let plain = self.text_mode(sql, &mut options).plain(sql);
+        let index = self.ctx.shared().vector_index.get().map(Arc::clone);
+        let (Some(shape), Some(index)) = (nearest_rows(&plain, &options), index) else {
+            return Ok(None);
+        };
+        let schema = shape.schema.as_ref().unwrap_or(&self.state.settings.schema);
+        let (table, column) = (shape.table.clone(), shape.call.column.clone());
+        let described = index.describe(schema.clone(), table, column);
+        let Some(indexed) = self.await_index(described).await? else {
+            return Ok(None);
+        };
+        let (wanted, search) = self.search_of(unit, &shape, &indexed)?;
+        let key_type = self.check_rights(server, unit, &indexed).await?;
+        let rewriter = Rewriter::new(sql, &shape, &indexed.key, key_type);
+        let found = self.find_rows(server, &*index, &rewriter, search, wanted);
+        let mut rows = found.await?;
+        rows.truncate(wanted + SPARE_ROWS);
+        let sql = rewriter.answering(&rows);
+        if sql.len() > MAX_BYTES {
+            return Err(Refusal::Length.into());
+        }
+        Ok(Some(sql))
+    }
+
+    /// How many rows the statement wants, and the first question for them.
+    fn search_of(
+        &self,
+        unit: &PendingCommand,
+        shape: &NearestRows,
+        indexed: &Indexed,
+    ) -> Result<(usize, Search), Refusal> {
+        if !unit.command.runs() {
+            return Err(Refusal::Prepared);
+        }
+        if self.state.affinity.transaction && self.state.affinity.has_written {
+            return Err(Refusal::Written);
+        }
+        let wanted = usize::try_from(shape.rows).ok();
+        let wanted = wanted
+            .filter(|rows| *rows <= MAX_ROWS)
+            .ok_or(Refusal::Rows)?;
+        let search = Search {
+            source_id: indexed.source_id,
+            vector: shape.call.values().ok_or(Refusal::Vector)?,
+            metric: shape.call.metric.clone().unwrap_or(indexed.metric.clone()),
+            rows: (4 * wanted).max(100),
+            among: None,
+        };
+        Ok((wanted, search))
+    }
+
+    /// Has the server confirm that the client may read what was indexed. Returns the key's type.
+    async fn check_rights(
+        &mut self,
+        server: &mut Server,
+        unit: &PendingCommand,
+        indexed: &Indexed,
+    ) -> Result<KeyType, Failure> {
+        let check = indexed.rights_check();
+        if self.state.settings.encoding(check.as_bytes()) != Encoding::Plain {
+            return Err(Refusal::Names.into());
+        }
+        // A client has all rights to a temporary table, and may give it the indexed table's name.
+        if unit.on_held {
+            let is_denied = |payload: &[u8]| {
+                ErrPacket::decode(payload).is_ok_and(|error| SHOW_DENIED.contains(&error.code))
+            };
+            match self
+                .select(server, indexed.definition().as_bytes(), 1)
+                .await
+            {
+                Ok(shown) if shown.values.first().is_some_and(|it| is_lasting(it)) => {}
+                Ok(_) => return Err(Refusal::Hidden.into()),
+                Err(Failure::Server(payload)) if is_denied(&payload) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        let row = self.select(server, check.as_bytes(), 0).await?;
+        let key = row.types.get(1).zip(row.values.first());
+        let key_type = key.and_then(|(column_type, charset)| KeyType::of(*column_type, charset));
+        Ok(key_type.ok_or(Refusal::KeyType)?)
+    }
+
+    /// The nearest rows that exist and meet the condition: at least `wanted`, or all there are.
+    async fn find_rows(
+        &mut self,
+        server: &mut Server,
+        index: &dyn VectorIndex,
+        rewriter: &Rewriter<'_>,
+        mut search: Search,
+        wanted: usize,
+    ) -> Result<Vec<Neighbor>, Failure> {
+        loop {
+            let mut rows = self.await_index(index.nearest(search.clone())).await?;
+            let is_all = rows.len() < search.rows;
+            let sql = rewriter.qualifying(Some(&rows), MAX_LISTED + 1);
+            let keys = self.select_keys(server, rewriter, &sql).await?;
+            let keys: HashSet<_> = keys.ok_or(Refusal::Filter)?.into_iter().collect();
+            rows.retain(|row| keys.contains(&row.key));
+            if rows.len() >= wanted || is_all {
+                return Ok(rows);
+            }
+            if search.rows == MAX_CANDIDATES {
+                return Err(Refusal::Filter.into());
+            }
+            // The condition keeps few of the nearest rows, so it probably keeps few at all.
+            let sql = rewriter.qualifying(None, MAX_LISTED + 1);
+            search.among = self.select_keys(server, rewriter, &sql).await?;
+            if search.among.is_some() {
+                return self.await_index(index.nearest(search)).await;
+            }
+            search.rows = MAX_CANDIDATES;
+        }
+    }
+
+    /// The keys that a statement selects; `None` = they are too many.
+    async fn select_keys(
+        &mut self,
+        server: &mut Server,
+        rewriter: &Rewriter<'_>,
+        sql: &[u8],
+    ) -> Result<Option<Vec<String>>, Failure> {
+        let Selected { values, is_cut, .. } = self.select(server, sql, 0).await?;
+        if is_cut || values.len() > MAX_LISTED {
+            return Ok(None);
+        }
+        let text = |value| rewriter.key_type.text(value);
+        Ok(Some(values.into_iter().filter_map(text).collect()))
+    }
+
+    /// Runs a statement of our own for one `column` of its result. KILL QUERY is passed on to the
+    /// server, so that the session keeps its connection and its transaction.
+    async fn select(
+        &mut self,
+        server: &mut Server,
+        sql: &[u8],
+        column: usize,
+    ) -> Result<Selected, Failure> {
+        if sql.len() > MAX_BYTES {
+            return Err(Refusal::Length.into());
+        }
+        let mut selection = server.select(sql, column, MAX_BYTES);
+        let answer = loop {
+            match self.await_step(server.selected(&mut selection)).await {
+                Ok(answer) => break answer?,
+                Err(LossCause::Stopped) if server.state.kills.len() < KILLS => {
+                    let kill = self.kill_on_server(server, KillTarget::Statement, None);
+                    server.state.kills.push(kill);
+                }
+                Err(LossCause::Stopped) => {}
+                Err(cause) => return Err(Failure::Lost(cause)),
+            }
+        };
+        if answer.is_err() {
+            // An error does not tell whether a transaction is open.
+            let ping = server.call(ResponseKind::Simple, &[byte::PING]);
+            let _status = self.await_step(ping).await.map_err(Failure::Lost)??;
+        }
+        match answer {
+            Ok(_) if !server.state.kills.is_empty() => Err(Failure::Stopped),
+            answer => answer.map_err(Failure::Server),
+        }
+    }
+
+    async fn await_index<T>(&mut self, reply: Reply<T>) -> Result<T, Failure> {
+        let reply: Result<T, IndexError> = match self.await_step(reply).await {
+            Ok(reply) => reply,
+            Err(LossCause::Stopped) => return Err(Failure::Stopped),
+            Err(LossCause::TimedOut) => return Err(Failure::TimedOut),
+            Err(cause) => return Err(Failure::Lost(cause)),
+        };
+        Ok(reply.map_err(Refusal::Index)?)
+    }
+
+    /// Waits for `step` until the session is interrupted, or the statement's time is over.
+    async fn await_step<T>(&mut self, step: impl Future<Output = T>) -> Result<T, LossCause> {
+        let (mut step, timer) = (pin!(step), &self.session.timer);
+        let timed = poll_fn(|cx| match step.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Ok(done)),
+            Poll::Pending => timer.poll_expired(cx).map(|()| Err(LossCause::TimedOut)),
+        });
+        self.session.watch(&mut self.link, timed).await?
+    }
+}

@@ -1,0 +1,91 @@
+//! Keys between the index and SQL. A literal has only digits between its quotes, so that no
+//! `sql_mode` and no character set reads it otherwise.
+
+use quorumsql_wire::mysql::column::kind;
+
+/// What the key column holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum KeyType {
+    /// Never quoted: a server would compare it as a double, which a large key does not fit.
+    Number,
+    /// `CHAR`, which one `sql_mode` fills up with blanks.
+    Padded,
+    Text,
+    Binary,
+}
+
+impl KeyType {
+    /// Of a column's type in the protocol, and its `CHARSET()`. The text of a `TIMESTAMP` depends
+    /// on the session's time zone, so it is no key.
+    pub(crate) fn of(column_type: u8, charset: &[u8]) -> Option<Self> {
+        use kind::{
+            BLOB, DATE, DATETIME, INT24, LONG, LONGLONG, NEWDECIMAL, SHORT, STRING, TIME, TINY,
+            VAR_STRING, YEAR,
+        };
+        Some(match column_type {
+            TINY | SHORT | INT24 | LONG | LONGLONG | NEWDECIMAL | YEAR => Self::Number,
+            STRING | VAR_STRING | BLOB if charset == b"binary" => Self::Binary,
+            STRING => Self::Padded,
+            VAR_STRING | BLOB | DATE | DATETIME | TIME => Self::Text,
+            _ => return None,
+        })
+    }
+
+    /// What to put around the column to select it as bytes, whatever the character set of results.
+    pub(crate) fn selection(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Binary => ("", ""),
+            Self::Padded => ("CAST(RTRIM(CONVERT(", " USING utf8mb4)) AS BINARY)"),
+            Self::Number | Self::Text => ("CAST(CONVERT(", " USING utf8mb4) AS BINARY)"),
+        }
+    }
+
+    /// A value that was selected so, as the index has it.
+    pub(crate) fn text(self, value: Vec<u8>) -> Option<String> {
+        match self {
+            Self::Binary => Some(hex(&value)),
+            Self::Number | Self::Padded | Self::Text => String::from_utf8(value).ok(),
+        }
+    }
+
+    /// A key of the index as a literal. One that no row can have is `NULL`, which equals nothing.
+    pub(crate) fn literal(self, key: &str) -> String {
+        let digits = key.strip_prefix('-').unwrap_or(key).replacen('.', "", 1);
+        let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
+        let is_hex = key.len().is_multiple_of(2) && key.bytes().all(|it| it.is_ascii_hexdigit());
+        match self {
+            Self::Number if is_number => key.to_owned(),
+            Self::Binary if is_hex => format!("X'{key}'"),
+            Self::Padded | Self::Text => format!("_utf8mb4 X'{}'", hex(key.as_bytes())),
+            Self::Number | Self::Binary => "NULL".to_owned(),
+        }
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    let digit = |half: u8| char::from(b"0123456789ABCDEF"[usize::from(half)]);
+    halves.map(digit).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KeyType::{Binary, Number, Text};
+
+    #[test]
+    fn no_key_becomes_more_than_a_literal() {
+        for (key_type, key, literal) in [
+            (Number, "18446744073709551615", "18446744073709551615"),
+            (Number, "-1.50", "-1.50"),
+            (Number, "1 OR 1", "NULL"),
+            (Number, "--1", "NULL"),
+            (Number, ".", "NULL"),
+            (Binary, "ff00", "X'ff00'"),
+            (Binary, "f'", "NULL"),
+            (Binary, "f", "NULL"),
+            (Text, "'\\é", "_utf8mb4 X'275CC3A9'"),
+        ] {
+            assert_eq!(key_type.literal(key), literal);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! The statements that a server gets in the place of one with `DISTANCE()`.
+
+use quorumsql_wire::sql::NearestRows;
+
+use super::keys::KeyType;
+use super::{Indexed, Neighbor};
+
+fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+impl Indexed {
+    fn path(&self) -> String {
+        format!("{}.{}", quoted(&self.schema), quoted(&self.table))
+    }
+
+    /// Fails unless the account may read all that was indexed. It reads no row of the table, and
+    /// gives one that begins with the key's character set and the key.
+    pub(crate) fn rights_check(&self) -> String {
+        let table = self.path();
+        let column = |name: &String| format!(", {table}.{}", quoted(name));
+        let names = [&self.key].into_iter().chain(&self.columns);
+        let (key, columns) = (quoted(&self.key), names.map(column).collect::<String>());
+        format!(
+            "SELECT CAST(CHARSET({table}.{key}) AS BINARY){columns} \
+             FROM (SELECT 1) AS one_row_to_join LEFT JOIN {table} ON 0 = 1 LIMIT 1"
+        )
+    }
+
+    /// Its second column tells whether the name means a temporary table.
+    pub(crate) fn definition(&self) -> String {
+        format!("SHOW CREATE TABLE {}", self.path())
+    }
+}
+
+/// Whether a result of [`Indexed::definition`] is surely that of a lasting table or a view.
+pub(crate) fn is_lasting(definition: &[u8]) -> bool {
+    // Results may be in UTF-16 or UTF-32.
+    let letters = definition.iter().copied().filter(|byte| *byte != 0);
+    let start: Vec<u8> = letters.take(16).collect();
+    start.starts_with(b"CREATE ") && start != b"CREATE TEMPORARY"
+}
+
+/// A client's statement, and the key of its table.
+pub(crate) struct Rewriter<'a> {
+    sql: &'a [u8],
+    shape: &'a NearestRows,
+    /// Qualified, so that no alias of the select list is taken for it.
+    key: Vec<u8>,
+    pub(crate) key_type: KeyType,
+}
+
+impl<'a> Rewriter<'a> {
+    pub(crate) fn new(sql: &'a [u8], shape: &'a NearestRows, key: &str, key_type: KeyType) -> Self {
+        let key = [&sql[shape.qualifier.clone()], b".", quoted(key).as_bytes()].concat();
+        Self {
+            sql,
+            shape,
+            key,
+            key_type,
+        }
+    }
+
+    /// Selects up to `limit` keys of the rows that meet the condition, of all or `among` some.
+    pub(crate) fn qualifying(&self, among: Option<&[Neighbor]>, limit: usize) -> Vec<u8> {
+        let (before, behind) = self.key_type.selection();
+        let parts: [&[u8]; 8] = [
+            b"SELECT ",
+            before.as_bytes(),
+            &self.key,
+            behind.as_bytes(),
+            b" FROM ",
+            &self.sql[self.shape.from.clone()],
+            &self.filter(among),
+            &format!(" LIMIT {limit}").into_bytes(),
+        ];
+        parts.concat()
+    }
+
+    /// The client's statement for these rows only. It orders by their ranks, not their distances,
+    /// so that pages agree about rows that are equally near.
+    pub(crate) fn answering(&self, rows: &[Neighbor]) -> Vec<u8> {
+        let (sql, shape) = (self.sql, self.shape);
+        let (mut text, mut copied) = (Vec::new(), 0);
+        if let Some((first, others)) = shape.selected.split_first() {
+            let distances = self.case(rows, |_, row| format!("{:e}", row.distance));
+            for call in [first].into_iter().chain(others) {
+                // The caller refuses what is too long; a long list must not fill the memory first.
+                if text.len() > super::MAX_BYTES {
+                    return text;
+                }
+                text.extend(&sql[copied..call.span.start]);
+                text.extend(&distances);
+                if call.is_unnamed {
+                    text.extend(b"AS `distance` ");
+                }
+                copied = call.span.end;
+            }
+        }
+        text.extend(&sql[copied..shape.from.end]);
+        text.extend(self.filter(Some(rows)));
+        text.extend(b" ORDER BY");
+        text.extend(self.case(rows, |rank, _| rank.to_string()));
+        text.extend(&sql[shape.order.end..]);
+        text
+    }
+
+    fn filter(&self, among: Option<&[Neighbor]>) -> Vec<u8> {
+        let test = match among {
+            None => " IS NOT NULL".to_owned(),
+            Some([]) => " IN (NULL)".to_owned(),
+            Some(rows) => {
+                let keys = rows.iter().map(|row| self.key_type.literal(&row.key));
+                format!(" IN ({})", keys.collect::<Vec<_>>().join(","))
+            }
+        };
+        let mut text = [b" WHERE ", &self.key[..], test.as_bytes()].concat();
+        if let Some(condition) = self.shape.condition.clone() {
+            text.extend([b" AND (", &self.sql[condition], b")"].concat());
+        }
+        text
+    }
+
+    fn case(&self, rows: &[Neighbor], value: impl Fn(usize, &Neighbor) -> String) -> Vec<u8> {
+        let arm = |(rank, row): (usize, &Neighbor)| {
+            let key = self.key_type.literal(&row.key);
+            format!(" WHEN {key} THEN {}", value(rank, row))
+        };
+        let arms = match rows {
+            [] => " WHEN NULL THEN 0e0".to_owned(),
+            _ => rows.iter().enumerate().map(arm).collect(),
+        };
+        [b" (CASE ", &self.key[..], arms.as_bytes(), b" END) "].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::{ScanOptions, nearest_rows};
+
+    use super::*;
+
+    #[test]
+    fn the_condition_stays_whole_and_the_result_has_no_shape() {
+        let sql = b"SELECT DISTANCE(v, TO_VECTOR('[1]'), 'DOT') d FROM t x WHERE a OR b # c\n\
+                    ORDER BY d LIMIT 1";
+        let shape = nearest_rows(sql, &ScanOptions::MYSQL).unwrap();
+        let rewriter = Rewriter::new(sql, &shape, "id", KeyType::Number);
+        let rows = [Neighbor {
+            key: "7".into(),
+            distance: -0.5,
+        }];
+        let text = rewriter.answering(&rows);
+        assert_eq!(
+            String::from_utf8_lossy(&text),
+            "SELECT  (CASE x.`id` WHEN 7 THEN -5e-1 END)  d FROM t x WHERE x.`id` IN (7) \
+             AND (a OR b) ORDER BY (CASE x.`id` WHEN 7 THEN 0 END)  LIMIT 1"
+        );
+        assert_eq!(nearest_rows(&text, &ScanOptions::MYSQL), None);
+    }
+}

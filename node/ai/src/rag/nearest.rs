@@ -1,0 +1,219 @@
+//! The worker's part of `DISTANCE()` on port 6033: which source answers for a column, and which
+//! rows are nearest. Whether the client may know that is for its database server to say.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use quorumsql_proto::ai::Topic;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::config::{RagConfig, Source};
+use super::store::{self, Metric, Snapshot};
+use super::{peers, replica};
+use crate::worker::Worker;
+
+/// How long a store may take to catch up before a peer is asked.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+const METRICS: [(&str, Metric); 5] = [
+    ("COSINE", Metric::Cosine),
+    ("DOT", Metric::Dot),
+    ("EUCLIDEAN", Metric::Euclidean),
+    ("EUCLIDEAN_SQUARED", Metric::EuclideanSquared),
+    ("MANHATTAN", Metric::Manhattan),
+];
+
+/// The body of a question of [`Topic::Nearest`], as JSON. A mistake of the client's is answered
+/// with `INVALID_ARGUMENT`.
+#[derive(Serialize, Deserialize)]
+pub enum Question {
+    /// For an `Option<Indexed>`.
+    Describe {
+        /// The schema of the statement's table.
+        schema: String,
+        /// That table.
+        table: String,
+        /// The column that the call names.
+        column: String,
+    },
+    /// For [`Neighbors`].
+    Search(Search),
+    /// The same from a member whose store lacks the batch with this index. It is never passed on.
+    SearchAt(Search, u64),
+}
+
+/// The table from which a column's vectors were made.
+#[derive(Serialize, Deserialize)]
+pub struct Indexed {
+    /// Its source.
+    pub source_id: i64,
+    /// Its schema.
+    pub schema: String,
+    /// Its name.
+    pub table: String,
+    /// Its key.
+    pub key: String,
+    /// All that the source reads.
+    pub columns: Vec<String>,
+    /// For a call that names none.
+    pub metric: String,
+}
+
+/// A question for the nearest rows.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Search {
+    /// The source.
+    pub source_id: i64,
+    /// The vector.
+    pub vector: Vec<f32>,
+    /// In capitals.
+    pub metric: String,
+    /// The most rows.
+    pub rows: usize,
+    /// The keys to choose from; `None` = all.
+    pub among: Option<Vec<String>>,
+}
+
+/// Keys with their distances, the nearest first.
+pub type Neighbors = Vec<(String, f64)>;
+
+pub(super) async fn answer(worker: &Worker, body: &[u8]) -> Result<Vec<u8>, Status> {
+    let config = worker.rag.current();
+    let question = serde_json::from_slice(body).map_err(unavailable)?;
+    match question {
+        Question::Describe {
+            schema,
+            table,
+            column,
+        } => encode(&describe(&config, &schema, &table, &column)?),
+        Question::Search(search) => search_anywhere(worker, &config, search).await,
+        Question::SearchAt(search, head) => {
+            let ready = worker.rag.replica.wait_for_index(search.source_id, head);
+            match timeout(PATIENCE, ready).await {
+                Ok(Ok(())) => search_here(worker, &config, search).await,
+                _ => Err(unavailable("its index is behind, too")),
+            }
+        }
+    }
+}
+
+fn unavailable(why: impl ToString) -> Status {
+    Status::unavailable(why.to_string())
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, Status> {
+    serde_json::to_vec(value).map_err(unavailable)
+}
+
+fn active_source(config: &RagConfig, id: i64) -> Result<&Source, Status> {
+    let source = config.active().find(|source| source.id == id);
+    let disabled = || unavailable(format!("the source {id} is not enabled"));
+    Ok(source.ok_or_else(disabled)?)
+}
+
+fn describe(
+    config: &RagConfig,
+    schema: &str,
+    table: &str,
+    column: &str,
+) -> Result<Option<Indexed>, Status> {
+    let mut columns = config.vector_columns.iter();
+    let Some(found) = columns.find(|one| {
+        one.schema == schema && one.table == table && one.column.to_lowercase() == column
+    }) else {
+        return Ok(None);
+    };
+    let source = active_source(config, found.source_id)?;
+    let target = config.reader(source).map_err(unavailable)?;
+    let vectors = source
+        .embedding
+        .iter()
+        .filter_map(|it| it.column.as_deref());
+    let columns = source.doc_map.columns().into_iter().chain(vectors);
+    Ok(Some(Indexed {
+        source_id: source.id,
+        schema: source.schema.clone().unwrap_or(target.default_schema),
+        table: source.table.clone(),
+        key: source.pk_column.clone(),
+        columns: columns.map(str::to_owned).collect(),
+        metric: found.metric.clone(),
+    }))
+}
+
+/// This node answers once its store has the head that it knows, or else a peer.
+async fn search_anywhere(
+    worker: &Worker,
+    config: &RagConfig,
+    search: Search,
+) -> Result<Vec<u8>, Status> {
+    let replica = &worker.rag.replica;
+    let listing = replica.listing().await.map_err(unavailable)?;
+    let head = listing.head(search.source_id).map(|head| head.index);
+    let head = head.ok_or_else(|| unavailable("the source is not indexed yet"))?;
+    let ask_peer = async || {
+        let question = encode(&Question::SearchAt(search.clone(), head))?;
+        let limit = config.limits.timeout;
+        peers::ask_any(&worker.channel, Topic::Nearest, question, limit).await
+    };
+    let mut ready = pin!(replica.wait_for_index(search.source_id, head));
+    let outcome = match timeout(PATIENCE, &mut ready).await {
+        Ok(outcome) => outcome,
+        Err(_) => tokio::select! {
+            outcome = ready => outcome,
+            Ok(answer) = ask_peer() => return Ok(answer),
+        },
+    };
+    match outcome {
+        Ok(()) => search_here(worker, config, search.clone()).await,
+        Err(_) => ask_peer().await,
+    }
+}
+
+async fn search_here(
+    worker: &Worker,
+    config: &RagConfig,
+    search: Search,
+) -> Result<Vec<u8>, Status> {
+    let (metric, source) = (
+        metric_of(&search)?,
+        active_source(config, search.source_id)?,
+    );
+    let target = config.reader(source).map_err(unavailable)?;
+    let wanted = (source.target_id.clone(), source.origin(Some(&target)));
+    let work = move |store: &Snapshot<'_>| {
+        // After a change of the source, the store has another table's rows for a while, and the
+        // client's rights to that table are not known.
+        let layout = store.layout();
+        if (&layout.target_id, &layout.origin) != (&wanted.0, &wanted.1) {
+            return Err(store::Error::NoVectors);
+        }
+        let among = search.among.as_deref();
+        store.nearest_documents(&search.vector, metric, search.rows, among)
+    };
+    match worker.rag.replica.read(source.id, work).await {
+        Ok(rows) => {
+            let rows = rows.into_iter().map(|row| (row.key, row.distance));
+            encode(&rows.collect::<Neighbors>())
+        }
+        Err(replica::Error::Store(error @ store::Error::Dimension { .. })) => {
+            Err(Status::invalid_argument(error.to_string()))
+        }
+        Err(error) => Err(unavailable(error)),
+    }
+}
+
+fn metric_of(search: &Search) -> Result<Metric, Status> {
+    match METRICS.iter().find(|(name, _)| *name == search.metric) {
+        Some((_, Metric::Cosine)) if search.vector.iter().all(|value| *value == 0.0) => Err(
+            Status::invalid_argument("a vector of zeros has no cosine distance"),
+        ),
+        Some((_, metric)) => Ok(*metric),
+        None => {
+            let names = METRICS.map(|(name, _)| name).join(", ");
+            let message = format!("the metric must be one of {names}");
+            Err(Status::invalid_argument(message))
+        }
+    }
+}
