@@ -17,18 +17,27 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     lab.await_admin(1, holders, "ann,idle in,0,node3,bob,pinned:,1,node2")
         .await;
 
-    lab.set("max_transaction_time", "1500").await;
-    let mut chained = lab.client(3).await;
+    let (sleep, mut sleeper) = (
+        lab.pick("SELECT SLEEP(600)", "SELECT pg_sleep(600)"),
+        lab.client(3).await,
+    );
+    sleeper.query("BEGIN").await.unwrap();
+    let sleeping = tokio::spawn(async move { sleeper.query(sleep).await });
+    lab.await_on_server(sleep, 1).await;
+    lab.set("max_transaction_time", "3000").await;
+    // The first would be ended before the second if a chain were one transaction.
+    let (mut chained, mut busy) = (lab.client(3).await, lab.client(3).await);
     chained.query("BEGIN").await.unwrap();
+    busy.query("BEGIN").await.unwrap();
     eventually("the end of a busy transaction", async || {
         chained.query("COMMIT AND CHAIN").await.unwrap();
-        leak.query("SELECT id FROM accounts").await.is_err()
+        busy.query("SELECT id FROM accounts").await.is_err()
     })
     .await;
     chained.query("COMMIT").await.unwrap();
     await_rollback(lab).await;
-    let sleep = lab.pick("SELECT SLEEP(600)", "SELECT pg_sleep(600)");
-    let error = begin(lab, 3, "demo").await.query(sleep).await.unwrap_err();
+    assert!(leak.query("COMMIT").await.is_err());
+    let error = sleeping.await.unwrap().unwrap_err();
     assert_eq!(error.code, lab.pick("", "25P04"), "{error:?}");
     lab.await_on_server(sleep, 0).await;
     assert!(
@@ -42,8 +51,9 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     );
     lab.set("max_transaction_time", LONG).await;
 
-    lab.set("max_transaction_idle_time", "1000").await;
     let mut idle = begin(lab, 1, "ann").await;
+    lab.set("max_transaction_idle_time", "1000").await;
+    idle.query("SELECT id FROM accounts").await.unwrap();
     await_rollback(lab).await;
     assert!(idle.query("COMMIT").await.is_err());
     lab.set("max_transaction_idle_time", LONG).await;

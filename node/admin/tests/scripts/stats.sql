@@ -19,8 +19,10 @@ stats_memory_metrics
 stats_mysql_client_host_cache
 stats_mysql_client_host_cache_reset
 stats_mysql_commands_counters
+stats_mysql_connection_holders
 stats_mysql_connection_pool
 stats_mysql_connection_pool_reset
+stats_mysql_connection_waits
 stats_mysql_errors
 stats_mysql_errors_reset
 stats_mysql_firewall
@@ -42,8 +44,10 @@ stats_mysql_users
 stats_pgsql_client_host_cache
 stats_pgsql_client_host_cache_reset
 stats_pgsql_commands_counters
+stats_pgsql_connection_holders
 stats_pgsql_connection_pool
 stats_pgsql_connection_pool_reset
+stats_pgsql_connection_waits
 stats_pgsql_errors
 stats_pgsql_errors_reset
 stats_pgsql_firewall
@@ -68,6 +72,11 @@ stats_proxysql_servers_checksums
 stats_proxysql_servers_clients_status
 stats_proxysql_servers_metrics
 stats_proxysql_servers_status
+stats_workload_breakers
+stats_workload_classes
+stats_workload_events
+stats_workload_limits
+stats_workload_tenants
 
 SELECT * FROM stats_mysql_connection_pool
 ----
