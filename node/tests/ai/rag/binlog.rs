@@ -12,6 +12,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::lab::insert;
+use super::watch::await_equal;
 use crate::lab::{Lab, NODES, PATIENCE};
 
 const ACCOUNTS: &str = "\
@@ -248,6 +249,7 @@ impl<'a> Pair<'a> {
         self.promote();
         self.replica.follow(&self.writer);
         self.write("INSERT INTO $ (id, body) VALUES (6, 'after'); DELETE FROM $ WHERE id = 2");
+        self.await_writer(|| ());
         self.await_index();
         assert_eq!(self.passes(GAP), gaps, "{}", self.name);
     }
@@ -263,10 +265,26 @@ impl<'a> Pair<'a> {
         for id in 8..=10 {
             self.write(&format!("INSERT INTO $ (id, body) VALUES ({id}, 'new')"));
         }
+        // If the monitor has seen the lost transactions, an operator has to accept the loss.
+        let (port, id) = (self.writer.port(), self.id);
+        let accept = format!("FAILOVER PROMOTE '127.0.0.1:{port}' IN MYSQL HOSTGROUP {id} FORCE");
+        self.await_writer(|| drop(self.lab.try_admin(1, &accept)));
         self.await_index();
         self.write("UPDATE $ SET body = 'goes on' WHERE id = 8");
         self.await_index();
         self.lab.await_error(self.name, "");
+    }
+
+    /// Waits until the nodes have the new writer in its hostgroup.
+    fn await_writer(&self, urge: impl Fn()) {
+        let (port, id) = (self.writer.port().to_string(), self.id);
+        let sql = format!(
+            "SELECT port FROM runtime_mysql_servers WHERE hostgroup_id = {id} AND status = 'ONLINE'"
+        );
+        await_equal("the writer", &vec![vec![port]], || {
+            urge();
+            self.lab.admin(1, &sql)
+        });
     }
 
     fn promote(&mut self) {

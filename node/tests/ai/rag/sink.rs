@@ -1,8 +1,9 @@
 //! Sinks on MariaDB 11.8, MySQL 9 and pgvector. Three sources index one table, which has the vectors.
 
+use quorumsql_harness::depth;
 use quorumsql_harness::process::wait_for;
-use quorumsql_harness::servers::Mysql9;
-use serde_json::json;
+use quorumsql_harness::servers::{Embeddings, Mysql9};
+use serde_json::{Value, json};
 
 use super::lab::insert;
 use super::watch::await_equal;
@@ -28,9 +29,10 @@ pub(super) fn check(lab: &mut Lab) {
     let mut sinks = Sinks::start(lab);
     sinks.chunks_arrive_and_are_searched();
     sinks.no_tool_has_the_account();
-    sinks.a_sink_that_is_down_catches_up();
+    sinks.sinks_that_are_down_or_refuse_catch_up();
     sinks.a_table_is_mended_and_made_again();
-    lab.load_rag("DELETE FROM rag_sources");
+    sinks.chunks_wait_for_their_model();
+    lab.load_rag("DELETE FROM rag_sources; DELETE FROM genai_endpoints");
     lab.admin(
         1,
         "DELETE FROM mcp_target_profiles WHERE auth_profile_id = 'sink'; \
@@ -40,20 +42,22 @@ pub(super) fn check(lab: &mut Lab) {
     );
 }
 
-fn source(id: usize, format: &str) -> String {
+/// A source of the table `notes`. The three with the sink `chunks` have the name of their format.
+fn source(id: usize, format: &str, table: &str, embedding: &Value) -> String {
+    let name = if table == "chunks" { format } else { table };
     let hostgroup = if format == "mysql" { 50 } else { 10 };
     let row = json!({
-        "source_id": id, "name": format, "target_id": "docs", "table_name": "notes", "pk_column": "id",
+        "source_id": id, "name": name, "target_id": "docs", "table_name": "notes", "pk_column": "id",
         "doc_map_json": {
-            "doc_id": {"format": format!("{format}:{{id}}")},
+            "doc_id": {"format": format!("{name}:{{id}}")},
             "body": {"concat": [{"col": "body"}]},
             "metadata": {"pick": ["id"]},
         },
         "chunking_json": {"chunk_size": 16, "overlap": 0, "min_chunk_size": 1},
-        "embedding_json": {"column": "v", "dim": 3},
+        "embedding_json": embedding,
         "watermark_json": {"mode": "binlog"}, "refresh_sec": 3600,
         "sink_json": {
-            "format": format, "hostgroup_id": hostgroup, "auth_profile_id": "sink", "table": "chunks",
+            "format": format, "hostgroup_id": hostgroup, "auth_profile_id": "sink", "table": table,
         },
     });
     insert("rag_sources", &row)
@@ -76,7 +80,8 @@ impl<'a> Sinks<'a> {
             "auth_profile_id": "sink", "db_username": "sink", "db_password": PASSWORD,
             "default_schema": "demo",
         });
-        let sources: Vec<_> = (51..).zip(FORMATS).map(|(id, it)| source(id, it)).collect();
+        let add = |(id, format)| source(id, format, "chunks", &json!({"column": "v", "dim": 3}));
+        let sources: Vec<_> = (51..).zip(FORMATS).map(add).collect();
         lab.load_rag(&format!(
             "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (50, '127.0.0.1', {}); \
              LOAD MYSQL SERVERS TO RUNTIME WAIT ALL; {}; LOAD MCP PROFILES TO RUNTIME WAIT ALL; {}",
@@ -97,12 +102,16 @@ impl<'a> Sinks<'a> {
         }
     }
 
+    fn await_table(&self, format: &str, table: &str) {
+        let sql = format!("SELECT 1 FROM information_schema.tables WHERE table_name = '{table}'");
+        wait_for(&format!("{table} on {format}"), PATIENCE, || {
+            (self.run(format, &sql) == "1\n").then_some(())
+        });
+    }
+
     /// Waits until the table has these chunks: key, number, text and vector.
     fn await_chunks(&self, format: &str, expected: &[&str]) {
-        let tables = "SELECT count(*) FROM information_schema.tables WHERE table_name = 'chunks'";
-        wait_for(&format!("the table on {format}"), PATIENCE, || {
-            (self.run(format, tables) == "1\n").then_some(())
-        });
+        self.await_table(format, "chunks");
         let vector = match format {
             "mariadb" => "VEC_ToText(embedding)",
             "mysql" => "REGEXP_REPLACE(VECTOR_TO_STRING(embedding), '[.]00000e[+]00', '')",
@@ -167,25 +176,59 @@ impl<'a> Sinks<'a> {
         );
     }
 
-    fn a_sink_that_is_down_catches_up(&mut self) {
+    fn sinks_that_are_down_or_refuse_catch_up(&mut self) {
+        let lab = self.lab;
         self.mysql.process.kill();
-        self.lab.on_mariadb(
-            "UPDATE notes SET v = VEC_FromText('[1,1,0]') WHERE id IN (1, 3); \
+        lab.on_mariadb(
+            "REVOKE INSERT ON demo.chunks FROM sink@'%'; \
+             UPDATE notes SET v = VEC_FromText('[1,1,0]') WHERE id IN (1, 3); \
              UPDATE notes SET body = 'Shorter' WHERE id = 2; DELETE FROM notes WHERE id = 4",
         );
+        for source in ["mysql", "mariadb"] {
+            lab.await_documents(source, "1\tIt's größer\n2\tShorter\n3\tWaits\n");
+        }
+        lab.await_error("mariadb", "INSERT command denied");
+        lab.on_mariadb("GRANT INSERT ON demo.chunks TO sink@'%'");
+        // The data plane waits ten seconds for a server.
+        if depth(false, true) {
+            lab.await_error("mysql", "no server of the hostgroup is ONLINE");
+        }
+        self.mysql.restart();
         let expected = [
             "1 0 It's größer [1,1,0]",
             "2 0 Shorter [0,1,0]",
             "3 0 Waits [1,1,0]",
         ];
-        self.await_chunks("mariadb", &expected);
-        self.await_chunks("pgvector", &expected);
-        let documents = "1\tIt's größer\n2\tShorter\n3\tWaits\n";
-        self.lab.await_documents("mysql", documents);
-        self.lab.await_error("mysql", "the sink");
-        self.mysql.restart();
-        self.await_chunks("mysql", &expected);
-        self.lab.await_error("mysql", "");
+        for format in FORMATS {
+            self.await_chunks(format, &expected);
+            lab.await_error(format, "");
+        }
+    }
+
+    /// Also a source of words only, whose table has no vectors.
+    fn chunks_wait_for_their_model(&self) {
+        let (lab, model) = (self.lab, Embeddings::start());
+        let endpoint = json!({
+            "endpoint_id": "sink", "base_url": model.base_url(), "model": Embeddings::MODEL,
+            "is_cloud": 0, "active": 0,
+        });
+        let embedding = json!({"endpoint": "sink", "dim": Embeddings::DIM});
+        lab.load_rag(&format!(
+            "{}; {}; {}",
+            insert("genai_endpoints", &endpoint),
+            source(54, "pgvector", "meanings", &embedding),
+            source(55, "pgvector", "words", &json!({})),
+        ));
+        lab.await_error("meanings", "the sink waits");
+        lab.load_rag("UPDATE genai_endpoints SET active = 1");
+        for (table, column, expected) in [
+            ("words", "body", "Shorter\nWaits\n"),
+            ("meanings", "vector_dims(embedding)", "384\n384\n"),
+        ] {
+            self.await_table("pgvector", table);
+            let sql = format!("SELECT {column} FROM {table} ORDER BY source_key");
+            await_equal(table, &expected.to_owned(), || self.run("pgvector", &sql));
+        }
     }
 
     fn a_table_is_mended_and_made_again(&self) {
