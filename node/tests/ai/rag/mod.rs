@@ -3,6 +3,7 @@
 //! Each part has tables, sources and endpoints of its own, and removes its sources at its end.
 
 mod binlog;
+mod distance;
 mod ingest;
 mod lab;
 #[cfg(feature = "local-model")]
@@ -19,6 +20,7 @@ const PARTS: &[Part] = &[
     ("rag_tools", tools::check),
     ("rag_binlog", binlog::check),
     ("rag_sink", sink::check),
+    ("rag_distance", distance::check),
     ("rag_refusals", ingest::refusals::check),
     #[cfg(feature = "local-model")]
     ("rag_models", ingest::models::check),
