@@ -1,6 +1,7 @@
 //! The command line: what can be typed, and which function answers.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 use quorumsql_ai::stdio::StdioArgs;
@@ -17,6 +18,20 @@ pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub(crate) command: CliCommand,
+}
+
+impl Cli {
+    /// Reads the arguments. Through a link named `rag_ingest`, they are those of `ctl rag`.
+    pub(crate) fn of_process() -> Self {
+        let mut words: Vec<OsString> = std::env::args_os().collect();
+        if words
+            .first()
+            .is_some_and(|name| Path::new(name).ends_with("rag_ingest"))
+        {
+            words.splice(..1, ["quorumsql", "ctl", "rag"].map(OsString::from));
+        }
+        Self::parse_from(words)
+    }
 }
 
 /// One verb each.

@@ -63,6 +63,7 @@ pub(crate) fn serve_grpc(
     config: &NodeConfig,
     operator: Operator,
     admin: AdminServer,
+    retrieval: Arc<crate::ai::Retrieval>,
     certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
@@ -86,6 +87,7 @@ pub(crate) fn serve_grpc(
             consensus,
             operator,
             admin,
+            retrieval,
             credentials,
         )
         .await

@@ -19,7 +19,6 @@ mod wiring;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::Parser as _;
 use quorumsql_ctl::args::TokenVerb;
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
@@ -38,7 +37,7 @@ use crate::cli::{
 const BUILD: &str = env!("QUORUMSQL_BUILD");
 
 fn main() -> ExitCode {
-    match answer(Cli::parse().command) {
+    match answer(Cli::of_process().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");

@@ -137,10 +137,12 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let link = ai::Link::new(consensus.clone());
     let index = ai::WorkerIndex::new(link.clone(), runtime.clone());
     dataplane.find_nearest_by(Arc::new(index));
+    let retrieval = ai::Retrieval::start(&link, &runtime, &statistics, &mut tasks);
     serve_grpc(
         &config,
         operator.clone(),
         admin.clone(),
+        retrieval,
         &certificates,
         &mut sockets,
         &mut tasks,

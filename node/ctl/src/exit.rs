@@ -13,6 +13,13 @@ pub struct ExitError {
 }
 
 impl ExitError {
+    pub(super) fn new(exit_code: u8, message: &str) -> Self {
+        Self {
+            exit_code,
+            message: one_line(message).into_owned(),
+        }
+    }
+
     /// The command worked, and found something that the caller wanted to be stopped by.
     pub(super) fn differences(message: &str) -> Self {
         Self {

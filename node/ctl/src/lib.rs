@@ -8,6 +8,7 @@ pub mod exit;
 mod failover;
 mod members;
 mod pxc_handler;
+mod rag;
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -78,6 +79,7 @@ pub async fn ctl(args: &CtlArgs, build: &str) -> anyhow::Result<()> {
             );
         }
         CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
+        CtlVerb::Rag(command) => rag::run(&args.connection, command).await?,
         CtlVerb::Config(command) => config::run(&args.connection, command).await?,
     }
     Ok(())

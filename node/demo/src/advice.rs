@@ -93,6 +93,7 @@ mod tests {
             pgsql: vec![],
             user: ("demo".into(), "demo".into()),
             no_mcp: false,
+            model: Default::default(),
         };
         let text = text(Path::new("/q"), &layout, &args);
         for expected in [

@@ -26,9 +26,30 @@ pub struct DemoArgs {
     /// User that clients and nodes log in with; must exist on real servers.
     #[arg(long, value_name = "NAME:PASSWORD", default_value = "demo:demo", value_parser = parse_user)]
     pub user: (String, String),
-    /// Leaves the MCP server off, as it is anyway in front of real servers.
+    /// Leaves the MCP server and retrieval off, as they are anyway in front of real servers.
     #[arg(long, env = "QUORUMSQL_DEMO_NO_MCP")]
     pub(crate) no_mcp: bool,
+    #[command(flatten)]
+    pub(crate) model: ModelArgs,
+}
+
+/// The embedding model for the sample runbooks.
+#[derive(Args, Debug, Default)]
+pub(crate) struct ModelArgs {
+    /// Searches the sample runbooks by meaning too: an OpenAI-compatible endpoint, or file:/folder with an ONNX model.
+    #[arg(long, value_name = "URL", conflicts_with_all = ["mysql", "pgsql"])]
+    pub(crate) model: Option<String>,
+    /// The name by which the endpoint knows the model.
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "all-minilm",
+        requires = "model"
+    )]
+    pub(crate) model_name: String,
+    /// The length of its vectors.
+    #[arg(long, value_name = "N", default_value_t = 384, requires = "model")]
+    pub(crate) model_dim: u32,
 }
 
 fn parse_node_count(text: &str) -> Result<u8, String> {

@@ -11,6 +11,7 @@ mod layout;
 mod load;
 mod mcp;
 mod nodes;
+mod rag;
 mod ready;
 mod rules;
 
@@ -28,6 +29,10 @@ use self::nodes::{Ended, Nodes};
 
 /// Runs until Ctrl-C or SIGTERM.
 pub async fn run(args: &DemoArgs) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        args.model.model.is_none() || !args.no_mcp,
+        "--model needs retrieval, which --no-mcp leaves off"
+    );
     // Installed before the first child, so that none is left behind by an early Ctrl-C.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -84,10 +89,11 @@ async fn serve(
     ready::wait(layout, &args.user, nodes).await?;
     // Nobody's own database is opened to agents unasked.
     if args.mysql.is_empty() && args.pgsql.is_empty() && !args.no_mcp {
-        let token = mcp::enable(layout)
+        let token = mcp::enable(layout, &args.model)
             .await
             .context("enabling the MCP server")?;
         print!("{}", mcp::advice(nodes.program(), layout, &token));
+        print!("{}", rag::advice(nodes.program(), layout, &args.model));
     }
     print!("{}", advice::text(nodes.program(), layout, args));
     println!("ready");

@@ -8,23 +8,33 @@ use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
+use super::args::ModelArgs;
 use super::layout::{self, Layout};
-use super::load;
+use super::{load, rag};
 
-const CONFIGURATION: [&str; 10] = [
+const CONFIGURATION: [&str; 8] = [
     "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) VALUES ('agent', 'agent', 'agent', 'demo')",
     "INSERT INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id, description) VALUES \
      ('shop', 'mysql', 20, 'agent', 'Customers, products and orders'), \
      ('shop_pg', 'pgsql', 20, 'agent', 'The same tables, by the protocol of PostgreSQL')",
     "INSERT INTO mcp_users (name, targets, scopes) VALUES ('demo', '*', \
-     'query:meta query:sql catalog:write stats config:read config:propose admin:read cache:read')",
+     'query:meta query:sql catalog:write stats config:read config:propose admin:read cache:read rag rag:admin')",
     "UPDATE global_variables SET variable_value = 'true' WHERE variable_name = 'mcp-enabled'",
     "LOAD MCP PROFILES TO RUNTIME",
     "SAVE MCP PROFILES TO DISK",
-    "LOAD MCP USERS TO RUNTIME",
-    "SAVE MCP USERS TO DISK",
     "LOAD MCP VARIABLES TO RUNTIME",
     "SAVE MCP VARIABLES TO DISK",
+];
+/// After the statements of retrieval, which need the target.
+const LAST_LOADS: [&str; 8] = [
+    "BEGIN",
+    "LOAD MCP USERS TO RUNTIME",
+    "LOAD RAG TO RUNTIME",
+    "LOAD GENAI VARIABLES TO RUNTIME",
+    "COMMIT",
+    "SAVE MCP USERS TO DISK",
+    "SAVE RAG TO DISK",
+    "SAVE GENAI VARIABLES TO DISK",
 ];
 
 /// The node that clients are sent to. The advice has node 1 killed.
@@ -36,19 +46,22 @@ fn token_file(layout: &Layout) -> PathBuf {
     layout.root.join("mcp-token")
 }
 
-/// Enables the server, and gives a token. The node answers each statement when its own server has
+/// Enables the server and retrieval, and gives a token. The node answers each statement when its own server has
 /// the change, so the token works at once there.
-pub(super) async fn enable(layout: &Layout) -> anyhow::Result<String> {
+pub(super) async fn enable(layout: &Layout, model: &ModelArgs) -> anyhow::Result<String> {
     let host = layout.host(node(layout));
     let mut admin = load::connect(host, layout::ADMIN_MYSQL, ("admin", "admin")).await?;
-    for statement in CONFIGURATION {
+    let retrieval = rag::configuration(model);
+    let retrieval: Vec<_> = retrieval.iter().map(String::as_str).collect();
+    for statement in [&CONFIGURATION[..], &retrieval, &LAST_LOADS].concat() {
         load::execute(&mut admin, statement)
             .await
-            .context(statement)?;
+            .with_context(|| statement.to_owned())?;
     }
     let created: Option<(String, String)> =
         admin.query_first("MCP TOKEN CREATE FOR 'demo'").await?;
     let (_, token) = created.context("MCP TOKEN CREATE gave no token")?;
+    rag::await_index(&mut admin).await?;
     admin.disconnect().await?;
     let mut options = std::fs::File::options();
     let mut file = options

@@ -20,16 +20,30 @@ pub(crate) struct Link {
     consensus: Consensus,
     /// The connection to this node's worker, or why there is none.
     own: Mutex<Result<Channel, String>>,
+    /// When and how this node's worker last ended by itself.
+    last_end: Mutex<String>,
 }
 
 impl Link {
     pub(crate) fn new(consensus: Consensus) -> Arc<Self> {
         let own = Mutex::new(Err("ai-worker has not started yet".into()));
-        Arc::new(Self { consensus, own })
+        Arc::new(Self {
+            consensus,
+            own,
+            last_end: Mutex::default(),
+        })
     }
 
     pub(super) fn set_own(&self, own: Result<Channel, String>) {
         *self.own.lock() = own;
+    }
+
+    pub(super) fn set_last_end(&self, end: String) {
+        *self.last_end.lock() = end;
+    }
+
+    pub(super) fn last_end(&self) -> String {
+        self.last_end.lock().clone()
     }
 
     /// Asks this node's worker. The caller limits the time.

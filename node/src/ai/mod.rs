@@ -6,6 +6,7 @@
 //!                        └─► service: configuration, admin reads, reports ◄── gRPC ───┘
 //! ```
 //! `feeds` carries what the workers of all nodes share, and `link` their questions to each other.
+//! `retrieval` brings them the calls of operators.
 //!
 //! While `mcp-enabled` and `genai-rag_enabled` are off there is no process, no socket and no timer.
 
@@ -17,6 +18,7 @@ mod nearest;
 mod port;
 mod process;
 mod rag;
+mod retrieval;
 mod service;
 mod supervisor;
 mod targets;
@@ -33,6 +35,7 @@ use quorumsql_stats::mcp::McpStats;
 pub(crate) use self::feeds::Feeds;
 pub(crate) use self::link::Link;
 pub(crate) use self::nearest::WorkerIndex;
+pub(crate) use self::retrieval::Retrieval;
 pub(crate) use self::supervisor::{Parts, Supervisor};
 
 /// The checks of a LOAD, with those of MCP rules and of the module RAG by the worker's own code.

@@ -9,6 +9,7 @@ use quorumsql_host::process::own_program;
 use serde_json::{Map, Value};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, Command};
+use tokio::sync::watch;
 
 use crate::handover::channel::Channel;
 
@@ -22,6 +23,8 @@ const INHERITED: [&str; 5] = [
     "SSL_CERT_FILE",
     "TMPDIR",
 ];
+/// How long the rest of its log may take after its end.
+const LAST_WORDS_TIME: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// The end of a worker that has run for so long is no sign of a loop.
@@ -40,6 +43,8 @@ pub(super) struct Process {
     pub(super) launch: Launch,
     pub(super) started: Instant,
     child: Child,
+    /// Whether its log has told of a failed allocation. Closed at the end of the log.
+    lacked_memory: watch::Receiver<bool>,
     /// The worker ends when this is closed, also by the node's death.
     _channel: Channel,
 }
@@ -70,8 +75,9 @@ impl Process {
             .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
+        let (lack, lacked_memory) = watch::channel(false);
         if let Some(log) = child.stderr.take() {
-            tokio::spawn(relay_log(log));
+            tokio::spawn(relay_log(log, lack));
         }
         let addresses = launch.addresses.join(";");
         tracing::info!(pid = child.id(), addresses, "ai-worker starts");
@@ -79,16 +85,23 @@ impl Process {
             launch,
             started: Instant::now(),
             child,
+            lacked_memory,
             _channel: channel,
         })
     }
 
     /// Waits for its end, and says how it has ended. Cancel-safe.
     pub(super) async fn ended(&mut self) -> String {
-        match self.child.wait().await {
+        let how = match self.child.wait().await {
             Ok(status) => status.to_string(),
             Err(error) => error.to_string(),
+        };
+        let last_words = self.lacked_memory.wait_for(|lacked| *lacked);
+        if let Ok(Ok(_)) = tokio::time::timeout(LAST_WORDS_TIME, last_words).await {
+            let limit = self.launch.memory_mb;
+            return format!("it ran out of memory; genai-memory_mb is {limit}");
         }
+        how
     }
 
     /// Kills it, and waits until it has let go of its sockets and files.
@@ -105,13 +118,17 @@ pub(super) fn back_off(last: Duration, ran_for: Duration) -> Duration {
     (last * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE)
 }
 
-async fn relay_log(log: ChildStderr) {
+async fn relay_log(log: ChildStderr, lacked_memory: watch::Sender<bool>) {
     let (mut log, mut line) = (BufReader::new(log), Vec::new());
     while let Ok(1..) = (&mut log)
         .take(MAX_LINE_BYTES)
         .read_until(b'\n', &mut line)
         .await
     {
+        // What Rust prints before it aborts.
+        if line.starts_with(b"memory allocation of ") {
+            lacked_memory.send_replace(true);
+        }
         relay_line(String::from_utf8_lossy(&line).trim_end());
         line.clear();
     }

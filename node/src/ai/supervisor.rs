@@ -417,6 +417,9 @@ impl Supervisor {
         let ran_for = self.process.as_ref().map(|one| one.started.elapsed());
         let last = self.last_end.as_ref().map(|(_, pause, _)| *pause);
         let pause = back_off(last.unwrap_or_default(), ran_for.unwrap_or_default());
+        tracing::warn!("ai-worker has ended: {how}");
+        let at = quorumsql_stats::mcp::time(now_ms() * 1000);
+        self.parts.link.set_last_end(format!("{at}: {how}"));
         self.stop_worker().await;
         self.last_end = Some((how, pause, Instant::now() + pause));
     }

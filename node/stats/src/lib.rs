@@ -18,6 +18,7 @@ mod masking;
 pub mod mcp;
 pub mod members;
 mod processes;
+pub mod rag;
 pub mod sampler;
 pub mod spelling;
 pub mod tables;
@@ -63,6 +64,8 @@ pub struct Statistics {
     pub audit: Audit,
     /// Calls of the MCP server.
     pub mcp: mcp::McpStats,
+    /// The sources of retrieval.
+    pub rag: rag::RagStats,
 }
 
 impl Statistics {
@@ -90,6 +93,7 @@ impl Statistics {
             dumps: Dumps::new(data_dir),
             audit: Audit::default(),
             mcp: mcp::McpStats::default(),
+            rag: rag::RagStats::default(),
         });
         statistics.answer_members();
         statistics

@@ -80,6 +80,17 @@ fn the_printed_mcp_settings_work(demo: &Demo) {
     let arguments: String = arguments.map(|word| format!(" {word}")).collect();
     let call = r#"{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"sample_rows","arguments":{"target_id":"shop_pg","table":"orders","limit":3}}}"#;
     let bridge = format!("echo '{call}' | {}{arguments}", server["command"]);
+    let search = log
+        .lines()
+        .find(|line| line.contains(" rag query "))
+        .expect("a search");
+    let hits = quorumsql_harness::process::run(&["sh", "-c", search]);
+    assert!(
+        hits.lines()
+            .nth(1)
+            .is_some_and(|best| best.contains("Disk full")),
+        "{hits}"
+    );
     for command in [line("curl -s --cacert"), &bridge] {
         let answer = quorumsql_harness::process::run(&["env", "no_proxy=*", "sh", "-c", command]);
         assert!(answer.contains(r#""row_count":3"#), "{command}: {answer}");

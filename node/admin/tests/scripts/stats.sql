@@ -72,6 +72,7 @@ stats_proxysql_servers_checksums
 stats_proxysql_servers_clients_status
 stats_proxysql_servers_metrics
 stats_proxysql_servers_status
+stats_rag_sources
 stats_workload_breakers
 stats_workload_classes
 stats_workload_events

@@ -1,4 +1,4 @@
-//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, health, reflection.
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, Retrieval, health, reflection.
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
@@ -12,6 +12,7 @@ mod errors;
 mod failover;
 mod health;
 mod reflection;
+mod retrieval;
 mod sessions;
 mod sql;
 
@@ -25,6 +26,7 @@ use quorumsql_host::config::is_loopback;
 use quorumsql_proto::admin::cluster_admin_server::ClusterAdminServer;
 use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
+use quorumsql_proto::admin::retrieval_server::{Retrieval, RetrievalServer};
 use quorumsql_proto::admin::sql_server::SqlServer;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use quorumsql_raft::{Consensus, StreamLimits};
@@ -39,12 +41,15 @@ use self::cluster_admin::ClusterAdminService;
 use self::config::ConfigService;
 use self::credentials::{Credentials, Right};
 use self::failover::FailoverService;
+use self::retrieval::RetrievalService;
 use self::sessions::Sessions;
 use self::sql::{MAX_SQL_BYTES, SqlService};
 use crate::preauth::PreauthListener;
 
 /// Largest request: it is read before the account that makes it is checked.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+/// The same for a search: the largest `genai-rag_query_max_bytes`, and its filters.
+const MAX_QUERY_BYTES: usize = 64 * 1024 + MAX_MESSAGE_BYTES;
 /// Bytes of requests that a connection may have under way; HTTP/2 knows no less.
 const WINDOW_BYTES: u32 = 65_535;
 /// Calls at once on a connection.
@@ -72,6 +77,7 @@ pub async fn serve(
     consensus: Consensus,
     operator: Operator,
     admin: AdminServer,
+    retrieval: Arc<dyn Retrieval>,
     credentials: Credentials,
 ) -> anyhow::Result<()> {
     let server = Server::builder()
@@ -87,6 +93,10 @@ pub async fn serve(
         operator,
         credentials: credentials.clone(),
     };
+    let retrieval = RetrievalServer::new(RetrievalService {
+        node: retrieval,
+        credentials: credentials.clone(),
+    });
     let sessions = |right| Sessions {
         admin: admin.clone(),
         credentials: credentials.clone(),
@@ -114,6 +124,7 @@ pub async fn serve(
         }))
         .add_service(ClusterAdminServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(FailoverServer::new(failover).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(retrieval.max_decoding_message_size(MAX_QUERY_BYTES))
         .add_service(config)
         .add_service(sql)
         .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))

@@ -3,6 +3,7 @@
 pub(crate) mod config;
 pub(crate) mod failover;
 pub(crate) mod members;
+pub(crate) mod rag;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -76,6 +77,8 @@ pub enum CtlVerb {
     Upgrade(UpgradeArgs),
     /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
     Failover(Box<failover::FailoverArgs>),
+    /// Retrieval over rows: status, ingest, search (docs/retrieval.md).
+    Rag(Box<rag::RagArgs>),
     /// Configuration, imports and SQL.
     #[command(flatten)]
     Config(Box<config::ConfigCommand>),

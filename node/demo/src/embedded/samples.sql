@@ -61,4 +61,21 @@ INSERT INTO order_items
 SELECT o.id, p.id, 1 + (o.id + p.id) % iif(p.category = 'equipment', 2, 6)
 FROM orders o, products p
 WHERE p.id = 1 + o.id % 6 OR (o.id * 7 + p.id * p.id) % 11 = 0;
+
+-- For retrieval.
+CREATE TABLE runbooks (
+  id INT PRIMARY KEY,
+  title VARCHAR(80) NOT NULL,
+  team VARCHAR(20) NOT NULL,
+  body TEXT NOT NULL
+);
+INSERT INTO runbooks VALUES
+  (1, 'Replica lags', 'dba', 'Look for a long transaction on the writer. Take the replica out of service until it has caught up.'),
+  (2, 'Disk full', 'dba', 'When the disk is full, writes fail. Purge old binary logs, then enlarge the volume.'),
+  (3, 'Too many connections', 'dba', 'Find the application that leaks sessions, and lower the size of its pool.'),
+  (4, 'Certificate expired', 'web', 'Browsers refuse the shop. Renew the certificate, and reload the web servers.'),
+  (5, 'Checkout is slow', 'web', 'Find the slowest query in the digests, read its plan, and add the missing index.'),
+  (6, 'Rows deleted by mistake', 'dba', 'Restore the last backup on a spare server, replay the log up to the mistake, and copy the rows back.'),
+  (7, 'Password leaked', 'security', 'Lock the account, give it a new password, and read the audit log for its logins.'),
+  (8, 'Parcel lost', 'support', 'Ask the carrier to trace it. After five days, send the order again or refund the customer.');
 COMMIT;

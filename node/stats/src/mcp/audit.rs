@@ -77,7 +77,7 @@ pub(crate) fn phase_name(phase: Phase) -> &'static str {
 }
 
 /// RFC 3339, in UTC.
-pub(crate) fn time(micros: u64) -> String {
+pub fn time(micros: u64) -> String {
     quorumsql_dataplane::logs::timestamp(micros).replace(' ', "T") + "Z"
 }
 

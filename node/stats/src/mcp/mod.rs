@@ -12,8 +12,8 @@ use parking_lot::{Mutex, MutexGuard};
 use quorumsql_proto::ai::{Phase, Record, ReportRequest};
 use tokio::sync::Notify;
 
-pub use self::audit::AuditFile;
-pub(crate) use self::audit::{phase_name, time};
+pub(crate) use self::audit::phase_name;
+pub use self::audit::{AuditFile, time};
 pub use self::counts::{Counts, Tally};
 
 /// Records in `stats_mcp_audit`.

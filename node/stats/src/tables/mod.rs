@@ -11,6 +11,7 @@ mod firewall;
 mod mcp;
 mod mirror;
 mod monitor;
+mod rag;
 mod servers;
 mod sessions;
 mod sharing;
@@ -102,6 +103,7 @@ pub static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
         firewall::TABLES,
         mirror::TABLES,
         mcp::TABLES,
+        rag::TABLES,
         servers::TABLES,
         sessions::TABLES,
         sharing::TABLES,

@@ -3,7 +3,9 @@
 //! Each part has tables, sources and endpoints of its own, and removes its sources at its end.
 
 mod binlog;
+mod control;
 mod distance;
+mod faults;
 mod ingest;
 mod lab;
 #[cfg(feature = "local-model")]
@@ -25,6 +27,12 @@ const PARTS: &[Part] = &[
     #[cfg(feature = "local-model")]
     ("rag_models", ingest::models::check),
     ("rag_changes", ingest::changes::check),
+    ("rag_control", control::check),
+    #[cfg(feature = "local-model")]
+    ("rag_demo", control::demo),
+    ("rag_faults", faults::check),
+    // Last: it leaves another cluster.
+    ("rag_members", faults::members),
 ];
 
 #[test]

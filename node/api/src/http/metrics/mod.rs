@@ -2,6 +2,7 @@
 
 mod consensus;
 mod mcp;
+mod rag;
 mod traffic;
 mod workload;
 
@@ -51,6 +52,9 @@ pub async fn render(facts: &HealthFacts) -> String {
     workload::render(&mut out, &facts.dataplane, &stats).await;
     super::failover::render(&mut out, facts);
     mcp::render(&mut out, &facts.statistics.mcp.state());
+    if facts.runtime.effective().committed.mcp.has_rag() {
+        rag::render(&mut out, &facts.statistics.rag).await;
+    }
     out.finish() + &super::proxysql::render(facts, &stats.pool).await
 }
 

@@ -1,0 +1,53 @@
+//! `quorumsql.admin.v1.Retrieval`: who may call what. The node's own implementation answers.
+
+use std::sync::Arc;
+
+use quorumsql_proto::admin::retrieval_server::Retrieval;
+use quorumsql_proto::admin::{
+    GetIngestRequest, IngestRun, RetrievalHits, RetrievalQuery, RetrievalStatus,
+    RetrievalStatusRequest, StartIngestRequest,
+};
+use tonic::{Request, Response, Status};
+
+use super::credentials::{Credentials, Right};
+
+pub(super) struct RetrievalService {
+    pub(super) node: Arc<dyn Retrieval>,
+    pub(super) credentials: Credentials,
+}
+
+#[tonic::async_trait]
+impl Retrieval for RetrievalService {
+    async fn get_status(
+        &self,
+        request: Request<RetrievalStatusRequest>,
+    ) -> Result<Response<RetrievalStatus>, Status> {
+        self.credentials.check(&request, Right::Read)?;
+        self.node.get_status(request).await
+    }
+
+    async fn start_ingest(
+        &self,
+        request: Request<StartIngestRequest>,
+    ) -> Result<Response<IngestRun>, Status> {
+        self.credentials.check(&request, Right::Change)?;
+        self.node.start_ingest(request).await
+    }
+
+    async fn get_ingest(
+        &self,
+        request: Request<GetIngestRequest>,
+    ) -> Result<Response<IngestRun>, Status> {
+        self.credentials.check(&request, Right::Change)?;
+        self.node.get_ingest(request).await
+    }
+
+    /// It changes nothing, but shows rows of every target.
+    async fn query(
+        &self,
+        request: Request<RetrievalQuery>,
+    ) -> Result<Response<RetrievalHits>, Status> {
+        self.credentials.check(&request, Right::Change)?;
+        self.node.query(request).await
+    }
+}

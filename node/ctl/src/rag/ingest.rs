@@ -1,0 +1,186 @@
+//! `ctl rag ingest`.
+
+use std::io::IsTerminal as _;
+use std::time::Instant;
+
+use quorumsql_proto::admin::{GetIngestRequest, IngestRun, StartIngestRequest};
+use serde_json::json;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tonic::Code;
+
+use super::{Client, get_status};
+use crate::args::rag::IngestArgs;
+use crate::exit::ExitError;
+use crate::line;
+
+const FAILED: u8 = 1;
+const PARTIAL: u8 = 3;
+const UNAVAILABLE: u8 = 5;
+const INTERRUPTED: u8 = 130;
+
+/// The counts of a run, in the order in which they are shown.
+const COUNTS: [(&str, &str); 14] = [
+    ("rows_read", "rows read"),
+    ("new", "new"),
+    ("changed", "changed"),
+    ("unchanged", "unchanged"),
+    ("deleted", "deleted"),
+    ("skipped_too_large", "too large"),
+    ("skipped_not_text", "not text"),
+    ("chunks", "chunks"),
+    ("embedded", "embedded"),
+    ("reused", "vectors reused"),
+    ("refused", "refused by the model"),
+    ("embedding_calls", "requests"),
+    ("retries", "retries"),
+    ("tokens_est", "tokens"),
+];
+
+pub(super) async fn run(
+    client: &mut Client,
+    args: &IngestArgs,
+    as_json: bool,
+) -> anyhow::Result<()> {
+    let names = names(client, &args.sources).await?;
+    let mut interrupts = signal(SignalKind::interrupt())?;
+    let (mut failed, mut is_partial) = (Vec::new(), false);
+    for source in names {
+        let request = StartIngestRequest {
+            source,
+            full: args.full,
+            dry_run: args.dry_run,
+            limit: args.limit.unwrap_or_default(),
+            no_embed: args.no_embed,
+        };
+        let started = client
+            .start_ingest(request)
+            .await
+            .map_err(ExitError::from)?;
+        let run = follow(client, started.into_inner(), &mut interrupts).await?;
+        if as_json {
+            println!("{}", json!(run));
+        } else {
+            print!("{}", summary(&run, args.dry_run));
+        }
+        match run.state.as_str() {
+            "done" => {}
+            "partial" => is_partial = true,
+            "cancelled" => return Err(interrupted().into()),
+            _ => failed.push(run.source),
+        }
+    }
+    let (code, message) = match (failed.is_empty(), is_partial) {
+        (false, _) => (FAILED, format!("not up to date: {}", failed.join(", "))),
+        (true, true) => (PARTIAL, "--limit was reached before the last row".into()),
+        (true, false) => return Ok(()),
+    };
+    Err(ExitError::new(code, &message).into())
+}
+
+/// The sources to read. A mistake in any name is reported before the first is read.
+async fn names(client: &mut Client, wanted: &[String]) -> anyhow::Result<Vec<String>> {
+    let status = get_status(client).await?;
+    anyhow::ensure!(
+        status.worker != "off",
+        "retrieval is off: genai-rag_enabled is false"
+    );
+    let enabled = status
+        .sources
+        .into_iter()
+        .filter(|it| it.state != "disabled");
+    let enabled: Vec<_> = enabled.map(|source| source.name).collect();
+    if let Some(name) = wanted.iter().find(|name| !enabled.contains(name)) {
+        anyhow::bail!("runtime_rag_sources has no enabled source {name:?}");
+    }
+    anyhow::ensure!(
+        !enabled.is_empty(),
+        "runtime_rag_sources has no enabled source"
+    );
+    Ok(if wanted.is_empty() {
+        enabled
+    } else {
+        wanted.to_vec()
+    })
+}
+
+/// Shows the progress on standard error until the run has ended. Ctrl-C cancels it.
+async fn follow(
+    client: &mut Client,
+    mut run: IngestRun,
+    interrupts: &mut Signal,
+) -> Result<IngestRun, ExitError> {
+    let (began, is_terminal) = (Instant::now(), std::io::stderr().is_terminal());
+    let mut cancel = false;
+    loop {
+        let run_id = run.run_id.clone();
+        let answer = tokio::select! {
+            answer = client.get_ingest(GetIngestRequest { run_id, cancel }) => answer,
+            _ = interrupts.recv() => match std::mem::replace(&mut cancel, true) {
+                true => return Err(interrupted()),
+                false => continue,
+            },
+        };
+        if is_terminal {
+            eprint!("\r\x1b[K");
+        }
+        let before = std::mem::replace(&mut run, answer.map_err(lost)?.into_inner());
+        if run.state != "running" {
+            return match &*run.state {
+                // It has ended by itself just then, but the next source must not begin.
+                "done" | "partial" | "failed" if cancel => Err(interrupted()),
+                _ => Ok(run),
+            };
+        }
+        let (rows, seconds) = (count(&run, "rows_read"), began.elapsed().as_secs().max(1));
+        let (rate, embedded) = (rows / seconds, count(&run, "embedded"));
+        let progress = format!(
+            "{}: {rows} rows read, {rate}/s, {embedded} embedded",
+            run.source
+        );
+        if is_terminal {
+            eprint!("{}", line(&progress).trim_end());
+        } else if run.counts != before.counts {
+            eprint!("{}", line(&progress));
+        }
+    }
+}
+
+fn interrupted() -> ExitError {
+    ExitError::new(INTERRUPTED, "interrupted; what is indexed so far stays")
+}
+
+fn lost(status: tonic::Status) -> ExitError {
+    let is_refused = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
+    if is_refused {
+        return status.into();
+    }
+    let why = status.message();
+    ExitError::new(
+        UNAVAILABLE,
+        &format!("{why}; what is indexed stays, and another run goes on from there"),
+    )
+}
+
+fn count(run: &IngestRun, name: &str) -> u64 {
+    run.counts.get(name).copied().unwrap_or_default()
+}
+
+fn summary(run: &IngestRun, is_dry: bool) -> String {
+    let shown = COUNTS
+        .iter()
+        .filter(|(name, _)| *name == "rows_read" || count(run, name) > 0);
+    let counts: Vec<_> = shown
+        .map(|(name, words)| format!("{} {words}", count(run, name)))
+        .collect();
+    let dry = if is_dry { " (dry run)" } else { "" };
+    let mut text = line(&format!(
+        "{}: {}{dry}: {}",
+        run.source,
+        run.state,
+        counts.join(", ")
+    ));
+    if !run.error.is_empty() {
+        text += &line(&format!("{}: {}", run.source, run.error));
+    }
+    text
+}

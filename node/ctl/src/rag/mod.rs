@@ -1,0 +1,86 @@
+//! `ctl rag …`: calls of `quorumsql.admin.v1.Retrieval`, and their answers for people.
+
+mod ingest;
+mod status;
+
+use quorumsql_proto::admin::retrieval_client::RetrievalClient;
+use quorumsql_proto::admin::{RetrievalQuery, RetrievalStatus, RetrievalStatusRequest};
+use quorumsql_proto::limits::CALL_TIME;
+use serde_json::Value;
+
+use crate::args::GrpcArgs;
+use crate::args::rag::{QueryArgs, RagArgs, RagVerb};
+use crate::exit::ExitError;
+use crate::{Connection, columns, connect_for, warn};
+
+/// Above the largest `genai-rag_response_max_bytes`.
+const MAX_ANSWER_BYTES: usize = 16 << 20;
+/// Of a hit's title and of its text, in a table.
+const SHOWN_CHARS: usize = 80;
+
+type Client = RetrievalClient<Connection>;
+
+pub(super) async fn run(connection: &GrpcArgs, args: &RagArgs) -> anyhow::Result<()> {
+    let client = Client::new(connect_for(connection, CALL_TIME).await?);
+    let mut client = client.max_decoding_message_size(MAX_ANSWER_BYTES);
+    match &args.verb {
+        RagVerb::Status { exit_code } => {
+            status::show(&get_status(&mut client).await?, args.json, *exit_code)
+        }
+        RagVerb::Ingest(wanted) => ingest::run(&mut client, wanted, args.json).await,
+        RagVerb::Query(wanted) => query(&mut client, wanted, args.json).await,
+    }
+}
+
+async fn get_status(client: &mut Client) -> Result<RetrievalStatus, ExitError> {
+    Ok(client
+        .get_status(RetrievalStatusRequest {})
+        .await?
+        .into_inner())
+}
+
+async fn query(client: &mut Client, args: &QueryArgs, as_json: bool) -> anyhow::Result<()> {
+    let query = RetrievalQuery {
+        text: args.words.clone().or(args.text.clone()).unwrap_or_default(),
+        mode: args.mode.clone(),
+        limit: args.limit,
+        source_names: args.sources.clone(),
+        source_ids: args.source_ids.clone(),
+    };
+    let json = client
+        .query(query)
+        .await
+        .map_err(ExitError::from)?
+        .into_inner()
+        .json;
+    if as_json {
+        println!("{json}");
+        return Ok(());
+    }
+    let result: Value = serde_json::from_str(&json)?;
+    let list = |key: &str| result[key].as_array().into_iter().flatten();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let by_words = |why| format!("only words were used: {}", text(why));
+    warn(&list("degraded_reasons").map(by_words).collect::<Vec<_>>());
+    let row = |hit: &Value| {
+        let score = format!("{:.4}", hit["score"].as_f64().unwrap_or_default());
+        let [title, snippet] = ["title", "snippet"].map(|key| shortened(&text(&hit[key])));
+        vec![score, text(&hit["chunk_id"]), title, snippet]
+    };
+    print!(
+        "{}",
+        columns(
+            &["score", "chunk", "title", "text"],
+            list("results").map(row)
+        )
+    );
+    Ok(())
+}
+
+fn shortened(text: &str) -> String {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    match text.char_indices().nth(SHOWN_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}

@@ -1,0 +1,214 @@
+//! Retrieval breaks, a client's transaction goes on, and the status says what broke. Then nodes
+//! are killed, added and restored.
+
+use std::fs;
+
+use quorumsql_harness::cluster::{SmallDisk, binary};
+use quorumsql_harness::process::{Signal, run, signal_pid, wait_for};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use serde_json::Value;
+
+use super::control::{ctl, source};
+use crate::lab::{Lab, NODES, PATIENCE, rows};
+
+const COPIED: &str = "a store was copied from another member";
+
+pub(super) fn check(lab: &mut Lab) {
+    add_source(lab, 43, "alerts");
+    let leader = lab.leader(1);
+    let follower = leader % 3 + 1;
+    let connect = |node| {
+        lab.runtime
+            .block_on(lab.connect(node, 6033, "demo"))
+            .unwrap()
+    };
+    let mut clients = [leader, follower].map(connect);
+    let mut ask_both = |sql| {
+        let ask = |client| lab.runtime.block_on(rows(client, sql)).expect(sql);
+        clients.iter_mut().map(ask).collect::<Vec<_>>().concat()
+    };
+    ask_both("BEGIN");
+    ask_both("SET @kept = 7");
+
+    a_killed_worker_is_reported_and_replaced(lab, leader);
+    the_memory_limit_is_named(lab, leader);
+    a_peer_answers_for_a_full_disk(lab, follower);
+
+    assert_eq!(
+        ask_both("SELECT @kept, @@in_transaction"),
+        [["7", "1"], ["7", "1"]]
+    );
+    for client in clients {
+        lab.runtime.block_on(client.disconnect()).unwrap();
+    }
+    lab.load_rag("DELETE FROM rag_sources");
+}
+
+/// A source that is read every second, with one row that all nodes have.
+fn add_source(lab: &Lab, id: i64, table: &str) {
+    lab.on_mariadb(&format!(
+        "CREATE TABLE {table} (id INT AUTO_INCREMENT PRIMARY KEY, body TEXT); \
+         INSERT INTO {table} (body) VALUES ('alarm')"
+    ));
+    lab.load_rag(&source(id, table, "docs", 1));
+    NODES
+        .into_iter()
+        .for_each(|node| await_docs(lab, node, table, 1));
+}
+
+fn add_row(lab: &Lab, table: &str) {
+    lab.on_mariadb(&format!(
+        "INSERT INTO {table} (body) VALUES ('another alarm')"
+    ));
+}
+
+/// Waits until a node's own index has so many documents, and nothing is broken.
+fn await_docs(lab: &Lab, node: usize, table: &str, docs: usize) {
+    let sql = format!("SELECT docs, last_error FROM stats_rag_sources WHERE name = '{table}'");
+    lab.await_rows(node, &sql, &[&[&docs.to_string(), ""]]);
+}
+
+/// The hits of a node, with their scores.
+fn hits(lab: &Lab, node: usize) -> Vec<Value> {
+    let printed = ctl(&lab.demo, node, "query alarm --mode fts --limit 50 --json");
+    printed.json()["results"].as_array().unwrap().clone()
+}
+
+fn replace_worker(lab: &Lab, node: usize) {
+    let old = lab.worker(node).unwrap();
+    signal_pid(old, Signal::KILL);
+    wait_for("a new worker", PATIENCE, || {
+        lab.worker(node).filter(|pid| *pid != old)
+    });
+}
+
+fn a_killed_worker_is_reported_and_replaced(lab: &Lab, leader: usize) {
+    let worker = lab.worker(leader).unwrap();
+    signal_pid(worker, Signal::STOP);
+    add_row(lab, "alerts");
+    let sql =
+        "SELECT state, docs, last_error LIKE 'the leader cannot be asked%' FROM stats_rag_sources";
+    lab.await_rows(leader % 3 + 1, sql, &[&["unknown", "1", "1"]]);
+    assert_eq!(hits(lab, leader % 3 + 1).len(), 1);
+    assert_eq!(lab.demo.http(leader, "/metrics").unwrap().0, 200);
+
+    // Killed again and again, so that the status is read in a pause between two workers.
+    let sql = "SELECT state, docs, last_error, worker_last_end FROM stats_rag_sources";
+    let row = wait_for("the status of a dead worker", PATIENCE, || {
+        lab.worker(leader)
+            .inspect(|pid| signal_pid(*pid, Signal::KILL));
+        let row = lab.admin(leader, sql).remove(0);
+        row[2].starts_with("ai-worker has ended").then_some(row)
+    });
+    assert!(
+        row[..2] == ["unknown", "1"] && row[3].contains("SIGKILL"),
+        "{row:?}"
+    );
+    await_docs(lab, leader, "alerts", 2);
+}
+
+/// The limit is lowered under the running worker: filling the least `genai-memory_mb` takes long.
+fn the_memory_limit_is_named(lab: &Lab, leader: usize) {
+    lab.on_mariadb(
+        "CREATE TABLE dumps (id INT PRIMARY KEY, body LONGTEXT); \
+         INSERT INTO dumps SELECT seq, repeat('lorem ipsum ', 300000) FROM seq_1_to_8",
+    );
+    lab.load_rag(&source(44, "dumps", "docs", 0));
+    let worker = Pid::from_raw(lab.worker(leader).unwrap().cast_signed());
+    let limit = Some(1 << 20);
+    prlimit(
+        worker,
+        Resource::Data,
+        Rlimit {
+            current: limit,
+            maximum: limit,
+        },
+    )
+    .unwrap();
+    let printed = ctl(&lab.demo, leader % 3 + 1, "ingest --source dumps --dry-run");
+    assert_eq!(printed.code, 5, "{printed:?}");
+    let sql = "SELECT DISTINCT worker, substr(worker_last_end, instr(worker_last_end, ': ') + 2) FROM stats_rag_sources";
+    let end = "it ran out of memory; genai-memory_mb is 1024";
+    lab.await_rows(leader, sql, &[&["running", end]]);
+    lab.load_rag("DELETE FROM rag_sources WHERE name = 'dumps'");
+    lab.on_mariadb("DROP TABLE dumps");
+}
+
+fn a_peer_answers_for_a_full_disk(lab: &Lab, node: usize) {
+    let folder = lab.data_dir(node).join("ai/rag");
+    let disk = SmallDisk::mount(folder.clone(), 4);
+    replace_worker(lab, node);
+    await_docs(lab, node, "alerts", 2);
+    fs::write(folder.join("filling"), vec![1; 5 << 20]).unwrap_err();
+    add_row(lab, "alerts");
+    let sql = "SELECT state, docs, last_error FROM stats_rag_sources";
+    let error = "this node's index is behind: database or disk is full";
+    lab.await_rows(node, sql, &[&["behind", "2", error]]);
+    assert_eq!(hits(lab, node).len(), 3);
+
+    fs::remove_file(folder.join("filling")).unwrap();
+    await_docs(lab, node, "alerts", 3);
+    drop(disk);
+    replace_worker(lab, node);
+    await_docs(lab, node, "alerts", 3);
+}
+
+/// Leaves another cluster, so no part can follow it.
+pub(super) fn members(lab: &mut Lab) {
+    lab.admin(
+        1,
+        "SET genai-rag_keep_batches = 1; LOAD GENAI VARIABLES TO RUNTIME WAIT ALL",
+    );
+    add_source(lab, 45, "pages");
+    let leader = lab.leader(1);
+    let survivor = leader % 3 + 1;
+    lab.demo.kill(leader);
+    // More batches than the feed keeps.
+    for docs in 2..=4 {
+        add_row(lab, "pages");
+        await_docs(lab, survivor, "pages", docs);
+    }
+    let expected = hits(lab, survivor);
+    lab.demo.restart(leader);
+    lab.demo.add_member(4, "learner", survivor, &[]);
+    for node in [leader, 4] {
+        await_docs(lab, node, "pages", 4);
+        assert!(
+            lab.demo.logs(node).contains(COPIED),
+            "{}",
+            lab.demo.logs(node)
+        );
+        assert_eq!(hits(lab, node), expected);
+    }
+    // A copy goes on from the batch at which it was made.
+    add_row(lab, "pages");
+    await_docs(lab, 4, "pages", 5);
+    a_restored_cluster_indexes_anew(lab, survivor);
+}
+
+fn a_restored_cluster_indexes_anew(lab: &mut Lab, node: usize) {
+    let expected = hits(lab, node);
+    let directory = lab.demo.node_dir(node);
+    let [binary, backup, config] = [
+        binary(),
+        directory.join("backup"),
+        directory.join("quorumsql.toml"),
+    ]
+    .map(|path| path.display().to_string());
+    let endpoint = format!("{}:6034", lab.demo.host(node));
+    let _created = run(&[
+        &binary,
+        "ctl",
+        "--endpoint",
+        &endpoint,
+        "backup",
+        "create",
+        &backup,
+    ]);
+    (1..=4).for_each(|member| lab.demo.kill(member));
+    fs::rename(lab.data_dir(node), directory.join("old")).unwrap();
+    let _restored = run(&[&binary, "restore", &backup, "--config", &config]);
+    lab.demo.restart(node);
+    await_docs(lab, node, "pages", 5);
+    assert_eq!(hits(lab, node), expected);
+}
