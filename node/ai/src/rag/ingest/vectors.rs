@@ -24,6 +24,8 @@ const BATCH_TEXT_BYTES: usize = 16 << 20;
 /// How long retries may pause in all. Without a caller, changed rows are waiting meanwhile.
 const PATIENCE: Duration = Duration::from_secs(5);
 const PATIENCE_BY_HAND: Duration = Duration::from_secs(150);
+/// How long the model that is being replaced is left alone after a failure.
+const FORMER_REST: Duration = Duration::from_secs(60);
 /// Hashes that are looked up at once.
 const LOOKUP_HASHES: usize = 256;
 
@@ -38,8 +40,8 @@ pub(super) struct Embedding {
     after: Option<Hash>,
     /// Whether the filling has added vectors of which the sink may not know.
     has_filled: bool,
-    /// The model that is being replaced has failed, and is not asked again.
-    is_former_down: bool,
+    /// When the model that is being replaced has last failed.
+    former_failed_at: Option<Instant>,
     /// Vectors that are paid for and not committed. They outlive a failure of the feed.
     spare: HashMap<(String, Hash), Vec<f32>>,
 }
@@ -165,27 +167,37 @@ impl Task {
             self.estimate(&wanted, &texts.inputs);
             return Ok(());
         }
-        if self.embedding.schedule.failures > 0 || self.by_hand.is_some_and(|run| run.no_embed) {
+        if self.by_hand.is_some_and(|run| run.no_embed) {
             self.embedding.ask_for_fill();
             return Ok(());
         }
-        let most = texts_of_batch(&self.definition.source, &wanted);
-        let (texts, is_all) = self.lacking(&wanted, most, true).await?;
-        match self.embed(&wanted, &texts, self.patience()).await {
-            Ok(count) if is_all && count == texts.inputs.len() => {}
-            Ok(_) => self.embedding.ask_for_fill(),
-            Err(error) => self.embedding.schedule.fail(&error),
+        if self.embedding.schedule.failures > 0 {
+            self.embedding.ask_for_fill();
+        } else {
+            let most = texts_of_batch(&self.definition.source, &wanted);
+            let (texts, is_all) = self.lacking(&wanted, most, true).await?;
+            match self.embed(&wanted, &texts, self.patience()).await {
+                Ok(count) if is_all && count == texts.inputs.len() => {}
+                Ok(_) => self.embedding.ask_for_fill(),
+                Err(error) => self.embedding.schedule.fail(&error),
+            }
         }
-        // Searches use the former model until the switch, and should find new rows, too.
+        self.embed_for_former(&wanted).await
+    }
+
+    /// Searches use the former model until the switch, and should find new rows, too. That matters
+    /// most while `wanted` fails, and the switch is far.
+    async fn embed_for_former(&mut self, wanted: &Model) -> Result<(), IngestError> {
+        let failed_at = self.embedding.former_failed_at;
+        let is_resting = failed_at.is_some_and(|at| at.elapsed() < FORMER_REST);
         let former = self.index.layout.active.clone();
-        if let Some(former) =
-            former.filter(|it| it.id != wanted.id && !self.embedding.is_former_down)
-        {
-            let most = texts_of_batch(&self.definition.source, &former);
-            let (texts, _) = self.lacking(&former, most, false).await?;
-            let outcome = self.embed(&former, &texts, Duration::ZERO).await;
-            self.embedding.is_former_down = outcome.is_err();
-        }
+        let Some(former) = former.filter(|it| it.id != wanted.id && !is_resting) else {
+            return Ok(());
+        };
+        let most = texts_of_batch(&self.definition.source, &former);
+        let (texts, _) = self.lacking(&former, most, false).await?;
+        let outcome = self.embed(&former, &texts, Duration::ZERO).await;
+        self.embedding.former_failed_at = outcome.is_err().then(Instant::now);
         Ok(())
     }
 

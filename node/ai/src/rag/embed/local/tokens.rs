@@ -9,8 +9,6 @@ use regex::Regex;
 use rten_text::normalizers::{self, BertOptions, Normalizer as _};
 use rten_text::pre_tokenizers::{self, PreTokenizer as _};
 use rten_text::{TokenId, Tokenizer};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 
 /// The tokens of a text that the model sees. Time and memory grow with their square.
@@ -30,25 +28,6 @@ fn pattern(text: &str) -> Regex {
     Regex::new(text).expect("a valid pattern")
 }
 
-#[derive(Deserialize)]
-struct File {
-    #[serde(default)]
-    normalizer: Value,
-    #[serde(default)]
-    pre_tokenizer: Value,
-    #[serde(default)]
-    post_processor: Value,
-    model: Vocabulary,
-}
-
-#[derive(Deserialize)]
-struct Vocabulary {
-    /// Only BPE has them.
-    merges: Option<IgnoredAny>,
-    #[serde(rename = "type", default)]
-    kind: String,
-}
-
 pub(super) struct Tokens {
     tokenizer: Tokenizer,
     /// `None` for BPE.
@@ -66,16 +45,22 @@ struct Bert {
 
 impl Tokens {
     pub(super) fn parse(json: &str) -> Result<Self, String> {
-        let file: File = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let is_bert = file.model.kind == "WordPiece"
-            && file.normalizer["type"] == "BertNormalizer"
-            && file.pre_tokenizer["type"] == "BertPreTokenizer";
-        if !is_bert && file.model.merges.is_none() {
-            return Err("it must be BERT's WordPiece, or BPE".into());
+        let mut file: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let is_bert = file["model"]["type"] == "WordPiece"
+            && file["normalizer"]["type"] == "BertNormalizer"
+            && file["pre_tokenizer"]["type"] == "BertPreTokenizer";
+        if !is_bert {
+            if !file["model"]["merges"].is_array() {
+                return Err("it must be BERT's WordPiece, or BPE".into());
+            }
+            // Older files leave out what `rten_text` requires.
+            file["model"]["type"] = "BPE".into();
+            file["model"]["ignore_merges"] = (file["model"]["ignore_merges"] == true).into();
         }
-        let tokenizer = Tokenizer::from_json(json).map_err(|error| error.to_string())?;
-        let bert = is_bert.then(|| Bert::new(&file.normalizer, &tokenizer));
-        let frame = frame(&file.post_processor).filter(|it| it.concat().len() < MAX_TOKENS);
+        let tokenizer = Tokenizer::from_json(&file.to_string());
+        let tokenizer = tokenizer.map_err(|error| error.to_string())?;
+        let bert = is_bert.then(|| Bert::new(&file["normalizer"], &tokenizer));
+        let frame = frame(&file["post_processor"]).filter(|it| it.concat().len() < MAX_TOKENS);
         Ok(Self {
             bert: bert.transpose()?,
             frame: frame.ok_or("its post_processor is unknown")?,
@@ -183,7 +168,7 @@ mod tests {
         let file = json!({
             "pre_tokenizer": {"type": "ByteLevel", "use_regex": true},
             "post_processor": {"type": "RobertaProcessing", "cls": ["<s>", 300], "sep": ["</s>", 301]},
-            "model": {"type": "BPE", "vocab": vocabulary, "merges": ["a b"], "ignore_merges": false},
+            "model": {"vocab": vocabulary, "merges": ["a b"]},
         });
         let tokens = Tokens::parse(&file.to_string()).unwrap();
         assert_eq!(tokens.encode("ab!").unwrap(), [300, 256, 0, 301]);
