@@ -6,6 +6,7 @@
 use std::sync::Mutex;
 use std::thread;
 
+use quorumsql_harness::depth;
 use quorumsql_harness::process::{signal_pid, wait_for};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use rustix::process::Signal;
@@ -138,9 +139,15 @@ impl<'a> Pair<'a> {
         self.rows_are_followed_by_their_keys();
         self.a_missing_privilege_is_named();
         self.ddl_leads_to_a_pass();
+        if depth(false, true) {
+            self.changes_without_keys_lead_to_a_pass();
+        }
         self.purged_logs_lead_to_a_pass();
         self.a_switchover_loses_nothing();
-        self.rows_that_a_failover_has_lost_leave_the_index();
+        // MySQL is given five seconds to get what it lacks.
+        if depth(matches!(self.writer, Server::MariaDb(_)), true) {
+            self.rows_that_a_failover_has_lost_leave_the_index();
+        }
     }
 
     /// Runs statements on the writer; `$` stands for the table.
@@ -149,7 +156,7 @@ impl<'a> Pair<'a> {
     }
 
     fn await_index(&self) {
-        let sql = format!("SELECT id, body FROM {} ORDER BY id", self.name);
+        let sql = format!("SELECT id, body FROM {} ORDER BY id + 0", self.name);
         self.lab.await_documents(self.name, &self.writer.run(&sql));
     }
 
@@ -206,6 +213,33 @@ impl<'a> Pair<'a> {
         ));
         self.await_pass("DDL");
         self.write("TRUNCATE $; INSERT INTO $ (id, body) VALUES (2, 'anew'), (3, 'too')");
+        self.await_index();
+    }
+
+    /// From here on, the key is a text.
+    fn changes_without_keys_lead_to_a_pass(&self) {
+        self.write(
+            "CREATE TABLE owners (id INT PRIMARY KEY); INSERT INTO owners VALUES (1); \
+             ALTER TABLE $ MODIFY id VARCHAR(9) NOT NULL; ALTER TABLE $ ADD scan LONGBLOB, \
+             ADD owner INT, ADD FOREIGN KEY (owner) REFERENCES owners (id) ON DELETE CASCADE; \
+             INSERT INTO $ (id, body, owner) VALUES (19, 'owned', 1)",
+        );
+        self.await_index();
+        for (sql, reason) in [
+            ("DELETE FROM owners", "a foreign key"),
+            (
+                "SET binlog_format = STATEMENT; UPDATE $ SET body = 'stated'",
+                "a change was logged as a statement",
+            ),
+            (
+                "INSERT INTO $ (id, body, scan) VALUES (18, 'large', REPEAT('x', 9 << 20))",
+                "an event is too large",
+            ),
+        ] {
+            self.write(sql);
+            self.await_pass(reason);
+        }
+        self.write("DELETE FROM $ WHERE id = '18'");
         self.await_index();
     }
 

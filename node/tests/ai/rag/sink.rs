@@ -31,7 +31,9 @@ pub(super) fn check(lab: &mut Lab) {
     sinks.no_tool_has_the_account();
     sinks.sinks_that_are_down_or_refuse_catch_up();
     sinks.a_table_is_mended_and_made_again();
-    sinks.chunks_wait_for_their_model();
+    if depth(false, true) {
+        sinks.chunks_wait_for_their_model();
+    }
     lab.load_rag("DELETE FROM rag_sources; DELETE FROM genai_endpoints");
     lab.admin(
         1,
@@ -178,7 +180,11 @@ impl<'a> Sinks<'a> {
 
     fn sinks_that_are_down_or_refuse_catch_up(&mut self) {
         let lab = self.lab;
-        self.mysql.process.kill();
+        // It takes long: the data plane waits ten seconds for a server.
+        let is_killed = depth(false, true);
+        if is_killed {
+            self.mysql.process.kill();
+        }
         lab.on_mariadb(
             "REVOKE INSERT ON demo.chunks FROM sink@'%'; \
              UPDATE notes SET v = VEC_FromText('[1,1,0]') WHERE id IN (1, 3); \
@@ -189,11 +195,10 @@ impl<'a> Sinks<'a> {
         }
         lab.await_error("mariadb", "INSERT command denied");
         lab.on_mariadb("GRANT INSERT ON demo.chunks TO sink@'%'");
-        // The data plane waits ten seconds for a server.
-        if depth(false, true) {
-            lab.await_error("mysql", "no server of the hostgroup is ONLINE");
+        if is_killed {
+            lab.await_error("mysql", "Connection refused");
+            self.mysql.restart();
         }
-        self.mysql.restart();
         let expected = [
             "1 0 It's größer [1,1,0]",
             "2 0 Shorter [0,1,0]",
