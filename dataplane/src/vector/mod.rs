@@ -40,6 +40,8 @@ pub trait VectorIndex: Send + Sync {
 pub struct Indexed {
     /// Its id in the index.
     pub source_id: i64,
+    /// Changes when the source is given another table, whose rights are not checked then.
+    pub origin: String,
     /// Its schema.
     pub schema: String,
     /// Its name.
@@ -57,6 +59,8 @@ pub struct Indexed {
 pub struct Search {
     /// [`Indexed::source_id`].
     pub source_id: i64,
+    /// [`Indexed::origin`].
+    pub origin: String,
     /// The vector.
     pub vector: Vec<f32>,
     /// In capitals.

@@ -91,6 +91,7 @@ impl VectorIndex for WorkerIndex {
         }
         let convert = |found: nearest::Indexed| Indexed {
             source_id: found.source_id,
+            origin: found.origin,
             schema: found.schema,
             table: found.table,
             key: found.key,
@@ -108,6 +109,7 @@ impl VectorIndex for WorkerIndex {
     fn nearest(&self, search: Search) -> Reply<Vec<Neighbor>> {
         let reply = self.ask::<Neighbors>(Question::Search(nearest::Search {
             source_id: search.source_id,
+            origin: search.origin,
             vector: search.vector,
             metric: search.metric,
             rows: search.rows,

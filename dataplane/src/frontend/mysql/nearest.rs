@@ -183,6 +183,7 @@ impl MysqlSession {
             .ok_or(Refusal::Rows)?;
         let search = Search {
             source_id: indexed.source_id,
+            origin: indexed.origin.clone(),
             vector: shape.call.values().ok_or(Refusal::Vector)?,
             metric: shape.call.metric.clone().unwrap_or(indexed.metric.clone()),
             rows: (4 * wanted).max(100),

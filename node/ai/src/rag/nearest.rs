@@ -49,6 +49,8 @@ pub enum Question {
 pub struct Indexed {
     /// Its source.
     pub source_id: i64,
+    /// Stands for the table and the target through which it is read.
+    pub origin: String,
     /// Its schema.
     pub schema: String,
     /// Its name.
@@ -66,6 +68,8 @@ pub struct Indexed {
 pub struct Search {
     /// The source.
     pub source_id: i64,
+    /// That of the table to which the client has the rights.
+    pub origin: String,
     /// The vector.
     pub vector: Vec<f32>,
     /// In capitals.
@@ -113,6 +117,10 @@ fn active_source(config: &RagConfig, id: i64) -> Result<&Source, Status> {
     Ok(source.ok_or_else(disabled)?)
 }
 
+fn origin(target_id: &str, table: &str) -> String {
+    format!("{target_id} {table}")
+}
+
 fn describe(
     config: &RagConfig,
     schema: &str,
@@ -134,6 +142,7 @@ fn describe(
     let columns = source.doc_map.columns().into_iter().chain(vectors);
     Ok(Some(Indexed {
         source_id: source.id,
+        origin: origin(&source.target_id, &source.origin(Some(&target))),
         schema: source.schema.clone().unwrap_or(target.default_schema),
         table: source.table.clone(),
         key: source.pk_column.clone(),
@@ -180,13 +189,11 @@ async fn search_here(
         metric_of(&search)?,
         active_source(config, search.source_id)?,
     );
-    let target = config.reader(source).map_err(unavailable)?;
-    let wanted = (source.target_id.clone(), source.origin(Some(&target)));
     let work = move |store: &Snapshot<'_>| {
         // After a change of the source, the store has another table's rows for a while, and the
         // client's rights to that table are not known.
         let layout = store.layout();
-        if (&layout.target_id, &layout.origin) != (&wanted.0, &wanted.1) {
+        if origin(&layout.target_id, &layout.origin) != search.origin {
             return Err(store::Error::NoVectors);
         }
         let among = search.among.as_deref();

@@ -125,7 +125,7 @@ pub(super) fn check(lab: &mut Lab) {
     lab.admin(
         1,
         "DELETE FROM mysql_users WHERE username = 'nosy'; LOAD MYSQL USERS TO RUNTIME; \
-         DELETE FROM mysql_hostgroup_attributes; LOAD MYSQL SERVERS TO RUNTIME",
+         DELETE FROM mysql_hostgroup_attributes; LOAD MYSQL SERVERS TO RUNTIME FORCE WAIT ALL",
     );
 }
 
