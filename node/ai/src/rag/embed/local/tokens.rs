@@ -50,12 +50,7 @@ impl Tokens {
             && file["normalizer"]["type"] == "BertNormalizer"
             && file["pre_tokenizer"]["type"] == "BertPreTokenizer";
         if !is_bert {
-            if !file["model"]["merges"].is_array() {
-                return Err("it must be BERT's WordPiece, or BPE".into());
-            }
-            // Older files leave out what `rten_text` requires.
-            file["model"]["type"] = "BPE".into();
-            file["model"]["ignore_merges"] = (file["model"]["ignore_merges"] == true).into();
+            complete_bpe(&mut file)?;
         }
         let tokenizer = Tokenizer::from_json(&file.to_string());
         let tokenizer = tokenizer.map_err(|error| error.to_string())?;
@@ -122,6 +117,22 @@ impl Bert {
     }
 }
 
+/// Adds what older files leave out and `rten_text` requires. Refuses what it would get wrong.
+fn complete_bpe(file: &mut Value) -> Result<(), String> {
+    let (model, words) = (&file["model"], &file["pre_tokenizer"]);
+    if !model["merges"].is_array() || words["type"] != "ByteLevel" {
+        return Err("it must be BERT's WordPiece, or byte-level BPE".into());
+    }
+    if words["add_prefix_space"] == true {
+        return Err("it has add_prefix_space".into());
+    }
+    let (ignores_merges, splits) = (model["ignore_merges"] == true, words["use_regex"] != false);
+    file["model"]["type"] = "BPE".into();
+    file["model"]["ignore_merges"] = ignores_merges.into();
+    file["pre_tokenizer"]["use_regex"] = splits.into();
+    Ok(())
+}
+
 /// The part of a text that can matter.
 pub(super) fn head(text: &str) -> &str {
     let end = text.char_indices().nth(MAX_CHARS);
@@ -166,7 +177,7 @@ mod tests {
         let signs = signs.map(String::from).chain(["ab".into()]);
         let vocabulary: serde_json::Map<_, _> = signs.zip((0..).map(Value::from)).collect();
         let file = json!({
-            "pre_tokenizer": {"type": "ByteLevel", "use_regex": true},
+            "pre_tokenizer": {"type": "ByteLevel"},
             "post_processor": {"type": "RobertaProcessing", "cls": ["<s>", 300], "sep": ["</s>", 301]},
             "model": {"vocab": vocabulary, "merges": ["a b"]},
         });
@@ -180,6 +191,6 @@ mod tests {
     #[test]
     fn another_kind_is_refused() {
         let refusal = Tokens::parse(r#"{"model": {"type": "Unigram", "vocab": []}}"#).err();
-        assert_eq!(refusal.unwrap(), "it must be BERT's WordPiece, or BPE");
+        assert_eq!(refusal.unwrap(), "it must be BERT's WordPiece, or byte-level BPE");
     }
 }
