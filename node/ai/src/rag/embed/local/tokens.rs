@@ -191,6 +191,9 @@ mod tests {
     #[test]
     fn another_kind_is_refused() {
         let refusal = Tokens::parse(r#"{"model": {"type": "Unigram", "vocab": []}}"#).err();
-        assert_eq!(refusal.unwrap(), "it must be BERT's WordPiece, or byte-level BPE");
+        assert_eq!(
+            refusal.unwrap(),
+            "it must be BERT's WordPiece, or byte-level BPE"
+        );
     }
 }
