@@ -52,10 +52,7 @@ pub(super) async fn run(
             limit: args.limit.unwrap_or_default(),
             no_embed: args.no_embed,
         };
-        let started = client
-            .start_ingest(request)
-            .await
-            .map_err(ExitError::from)?;
+        let started = client.start_ingest(request).await.map_err(lost)?;
         let run = follow(client, started.into_inner(), &mut interrupts).await?;
         if as_json {
             println!("{}", json!(run));
@@ -149,16 +146,15 @@ fn interrupted() -> ExitError {
     ExitError::new(INTERRUPTED, "interrupted; what is indexed so far stays")
 }
 
+/// A run can always be repeated, so an unknown outcome needs no exit code of its own.
 fn lost(status: tonic::Status) -> ExitError {
-    let is_refused = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
-    if is_refused {
+    use Code::{Cancelled, DeadlineExceeded, NotFound, Unavailable, Unknown};
+    if ![Cancelled, DeadlineExceeded, NotFound, Unavailable, Unknown].contains(&status.code()) {
         return status.into();
     }
     let why = status.message();
-    ExitError::new(
-        UNAVAILABLE,
-        &format!("{why}; what is indexed stays, and another run goes on from there"),
-    )
+    let message = format!("{why}; what is indexed stays, and another run goes on from there");
+    ExitError::new(UNAVAILABLE, &message)
 }
 
 fn count(run: &IngestRun, name: &str) -> u64 {

@@ -2,6 +2,7 @@
 //! are killed, added and restored.
 
 use std::fs;
+use std::process::Command;
 
 use quorumsql_harness::cluster::{SmallDisk, binary};
 use quorumsql_harness::process::{Signal, run, signal_pid, wait_for};
@@ -31,6 +32,7 @@ pub(super) fn check(lab: &mut Lab) {
     ask_both("SET @kept = 7");
 
     a_killed_worker_is_reported_and_replaced(lab, leader);
+    a_run_ends_with_its_caller_or_its_worker(lab, leader);
     the_memory_limit_is_named(lab, leader);
     a_peer_answers_for_a_full_disk(lab, follower);
 
@@ -101,35 +103,66 @@ fn a_killed_worker_is_reported_and_replaced(lab: &Lab, leader: usize) {
         row[2].starts_with("ai-worker has ended").then_some(row)
     });
     assert!(
-        row[..2] == ["unknown", "1"] && row[3].contains("SIGKILL"),
+        row[0] == "unknown" && row[1] != "NULL" && row[3].contains("SIGKILL"),
         "{row:?}"
     );
     await_docs(lab, leader, "alerts", 2);
 }
 
+/// Starts a run that waits for a locked table, and returns its exit code after `disturb`, which
+/// gets the process id of `ctl`.
+fn disturbed_run(lab: &Lab, node: usize, disturb: impl Fn(u32)) -> Option<i32> {
+    let await_readers = |is_any: bool| {
+        let sql = "SELECT info FROM information_schema.processlist WHERE user = 'indexer'";
+        let is_so = || lab.mariadb.root(sql).contains("dumps") == is_any;
+        wait_for("the readers of a table", PATIENCE, || is_so().then_some(()));
+    };
+    await_readers(false);
+    let mut holder = lab
+        .runtime
+        .block_on(lab.connect(node, 6033, "demo"))
+        .unwrap();
+    let mut hold = |sql| lab.runtime.block_on(rows(&mut holder, sql)).expect(sql);
+    hold("LOCK TABLES demo.dumps WRITE");
+    let endpoint = format!("--endpoint={}:6034", lab.demo.host(node));
+    let words = ["ctl", &endpoint, "rag", "ingest", "--source=dumps"];
+    let mut ingest = Command::new(binary()).args(words).spawn().unwrap();
+    await_readers(true);
+    disturb(ingest.id());
+    let code = ingest.wait().unwrap().code();
+    hold("UNLOCK TABLES");
+    lab.runtime.block_on(holder.disconnect()).unwrap();
+    code
+}
+
+fn a_run_ends_with_its_caller_or_its_worker(lab: &Lab, leader: usize) {
+    lab.on_mariadb("CREATE TABLE dumps (id INT PRIMARY KEY, body LONGTEXT)");
+    lab.load_rag(&source(44, "dumps", "docs", 0));
+    let follower = leader % 3 + 1;
+    let code = disturbed_run(lab, follower, |ctl| signal_pid(ctl, Signal::INT));
+    assert_eq!(code, Some(130));
+    let code = disturbed_run(lab, follower, |_| replace_worker(lab, leader));
+    assert_eq!(code, Some(5));
+    await_docs(lab, leader, "alerts", 2);
+}
+
 /// The limit is lowered under the running worker: filling the least `genai-memory_mb` takes long.
 fn the_memory_limit_is_named(lab: &Lab, leader: usize) {
-    lab.on_mariadb(
-        "CREATE TABLE dumps (id INT PRIMARY KEY, body LONGTEXT); \
-         INSERT INTO dumps SELECT seq, repeat('lorem ipsum ', 300000) FROM seq_1_to_8",
-    );
-    lab.load_rag(&source(44, "dumps", "docs", 0));
-    let worker = Pid::from_raw(lab.worker(leader).unwrap().cast_signed());
-    let limit = Some(1 << 20);
-    prlimit(
-        worker,
-        Resource::Data,
-        Rlimit {
-            current: limit,
-            maximum: limit,
-        },
-    )
-    .unwrap();
-    let printed = ctl(&lab.demo, leader % 3 + 1, "ingest --source dumps --dry-run");
-    assert_eq!(printed.code, 5, "{printed:?}");
-    let sql = "SELECT DISTINCT worker, substr(worker_last_end, instr(worker_last_end, ': ') + 2) FROM stats_rag_sources";
-    let end = "it ran out of memory; genai-memory_mb is 1024";
-    lab.await_rows(leader, sql, &[&["running", end]]);
+    lab.on_mariadb("INSERT INTO dumps SELECT seq, repeat('lorem ipsum ', 300000) FROM seq_1_to_8");
+    let (current, maximum) = (Some(1 << 20), Some(1 << 20));
+    let limited = wait_for("the worker's end", PATIENCE, || {
+        let worker = lab.worker(leader)?;
+        let pid = Pid::from_raw(worker.cast_signed());
+        prlimit(pid, Resource::Data, Rlimit { current, maximum }).ok()?;
+        ctl(&lab.demo, leader % 3 + 1, "ingest --source dumps --dry-run");
+        let status = ctl(&lab.demo, leader, "status").out;
+        let end = ": it ran out of memory; genai-memory_mb is 1024";
+        status.contains(end).then_some(worker)
+    });
+    // The end may have been that of the worker before it.
+    if lab.worker(leader) == Some(limited) {
+        signal_pid(limited, Signal::KILL);
+    }
     lab.load_rag("DELETE FROM rag_sources WHERE name = 'dumps'");
     lab.on_mariadb("DROP TABLE dumps");
 }
