@@ -258,8 +258,8 @@ fn a_transaction_goes_on(lab: &Lab) {
     let (id, sql) = (client.connection.id(), nearest("points WHERE n > 250", "2"));
     client.gives("BEGIN", "");
     other.gives("LOCK TABLES points WRITE", "");
-    let waiting =
-        "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE '%metadata lock'";
+    let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST \
+                   WHERE STATE LIKE '%metadata lock' AND INFO LIKE '%`demo`.`points`%'";
     let kill = async {
         while told(rows(&mut other.connection, waiting).await) == "0" {
             tokio::task::yield_now().await;
@@ -267,7 +267,8 @@ fn a_transaction_goes_on(lab: &Lab) {
         rows(&mut other.connection, &format!("KILL QUERY {id}")).await
     };
     let both = async { tokio::join!(rows(&mut client.connection, &sql), kill) };
-    let (killed, kill) = lab.runtime.block_on(both);
+    let in_time = async { tokio::time::timeout(PATIENCE, both).await };
+    let (killed, kill) = lab.runtime.block_on(in_time).unwrap();
     assert_eq!(told(kill), "");
     assert!(told(killed).starts_with("error 1317"));
     other.gives("UNLOCK TABLES", "");
