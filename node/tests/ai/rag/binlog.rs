@@ -236,6 +236,9 @@ impl<'a> Pair<'a> {
                 "an event is too large",
             ),
         ] {
+            // Once this is indexed, no earlier pass is left that could take in the next change.
+            self.write(&format!("UPDATE $ SET body = '{reason}' WHERE id = '2'"));
+            self.await_index();
             self.write(sql);
             self.await_pass(reason);
         }
