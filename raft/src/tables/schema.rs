@@ -73,7 +73,7 @@ impl Schema {
 
     fn derive(version: u32) -> Self {
         let (mut tables, mut modules, mut variables) = (
-            TABLES.iter().map(|table| **table).collect(),
+            TABLES.iter().map(|table| **table).collect::<Vec<_>>(),
             MODULES.to_vec(),
             described(),
         );
