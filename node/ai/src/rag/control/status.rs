@@ -180,8 +180,12 @@ fn describe(
 ) -> SourceStatus {
     let lag = index.lag.take();
     // After a change of the target, the store has the old one's rows for a while.
-    if index.position.number > 0 && index.layout.target_id != configured.target_id {
-        index = Index::default();
+    if index.layout.target_id != configured.target_id {
+        let former = std::mem::take(&mut index);
+        // No table was ever read, so the counts are known to be 0.
+        if former.layout.target_id.is_empty() {
+            index.counts = former.counts;
+        }
     }
     let (mut synced_ms, mut errors) = (index.cursor.synced_ms, Vec::new());
     let state = match indexing {
@@ -250,7 +254,6 @@ mod tests {
             ..Index::default()
         };
         (index.layout.target_id, index.counts.docs) = (stored_target.into(), 3);
-        index.position.number = 1;
         (index.cursor.synced_ms, index.cursor.error) = (10, "no column pin".into());
         let indexing = indexing.map_err(Into::into).map(|last_ok_ms| {
             let mut indexing = Indexing::default();
