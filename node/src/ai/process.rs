@@ -68,6 +68,8 @@ impl Process {
             // The passwords of `env:NAME` are not for the worker.
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| INHERITED.iter().any(|one| name == one)))
+            // Local models have threads of their own; rten would add one for each core.
+            .env("RTEN_NUM_THREADS", "1")
             // Ctrl-C in the node's terminal is not for it either: it serves while the node drains.
             .process_group(0)
             .stdin(stdin)
