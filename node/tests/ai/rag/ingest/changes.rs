@@ -1,6 +1,6 @@
 //! Random inserts, updates, deletions and kills of the leader's worker, under each watermark mode.
 //!
-//! `notes` has rows that change in every way; `journal` only gains and loses rows. Each paragraph is
+//! `drafts` has rows that change in every way; `journal` only gains and loses rows. Each paragraph is
 //! written once and is one chunk, so the model's log shows whether a text was sent again.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,14 +24,14 @@ const TWIN: i64 = 10;
 type Source = (i64, &'static str, &'static str, &'static str, &'static str);
 
 const SOURCES: [Source; 9] = [
-    (41, "docs", "notes", "column", "updated_at"),
-    (42, "docs", "notes", "column", "version"),
-    (43, "docs", "notes", "hash", ""),
-    (44, "docs", "notes", "binlog", ""),
+    (41, "docs", "drafts", "column", "updated_at"),
+    (42, "docs", "drafts", "column", "version"),
+    (43, "docs", "drafts", "hash", ""),
+    (44, "docs", "drafts", "binlog", ""),
     (45, "docs", "journal", "pk", ""),
-    (46, "pg", "notes", "column", "updated_at"),
-    (47, "pg", "notes", "column", "version"),
-    (48, "pg", "notes", "hash", ""),
+    (46, "pg", "drafts", "column", "updated_at"),
+    (47, "pg", "drafts", "column", "version"),
+    (48, "pg", "drafts", "hash", ""),
     (49, "pg", "journal", "pk", ""),
 ];
 
@@ -69,7 +69,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
         hidden: BTreeSet::new(),
     };
     let model = Embeddings::start();
-    for table in ["notes", "journal"] {
+    for table in ["drafts", "journal"] {
         let create = |time| format!("CREATE TABLE {table} ({COLUMNS}, updated_at {time})");
         lab.on_mariadb(&create("DATETIME"));
         lab.on_postgres(&create("TIMESTAMPTZ"));
@@ -154,7 +154,7 @@ impl Tables {
     /// Writes `count` random changes, and a row that every source indexes.
     fn change(&mut self, lab: &Lab, count: usize) {
         let mut statements: Vec<_> = (0..count).map(|_| self.random_statement()).collect();
-        for table in ["notes", "journal"] {
+        for table in ["drafts", "journal"] {
             statements.push(self.insert(table, KEYS + self.version));
         }
         let sql = statements.join("; ");
@@ -164,11 +164,11 @@ impl Tables {
 
     fn random_statement(&mut self) -> String {
         let key = self.random.below(KEYS);
-        let Some(mut row) = self.rows.remove(&("notes", key)) else {
-            return self.insert("notes", key);
+        let Some(mut row) = self.rows.remove(&("drafts", key)) else {
+            return self.insert("drafts", key);
         };
         match self.random.below(7) {
-            0 => return format!("DELETE FROM notes WHERE id = {key}"),
+            0 => return format!("DELETE FROM drafts WHERE id = {key}"),
             1 => {
                 let first = self
                     .rows
@@ -176,7 +176,7 @@ impl Tables {
                     .next()
                     .copied()
                     .filter(|it| it.0 == "journal");
-                self.rows.insert(("notes", key), row);
+                self.rows.insert(("drafts", key), row);
                 let first = first.inspect(|first| drop(self.rows.remove(first)));
                 return format!(
                     "DELETE FROM journal WHERE id = {}",
@@ -194,14 +194,14 @@ impl Tables {
         }
         self.version += 1;
         let sql = format!(
-            "UPDATE notes SET body = '{}', team = '{}', is_gone = {}, version = {}, \
+            "UPDATE drafts SET body = '{}', team = '{}', is_gone = {}, version = {}, \
              updated_at = now() WHERE id = {key}",
             row.paragraphs.join("\n\n"),
             row.team,
             u8::from(row.is_gone),
             self.version
         );
-        self.rows.insert(("notes", key), row);
+        self.rows.insert(("drafts", key), row);
         sql
     }
 
