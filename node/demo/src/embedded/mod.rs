@@ -390,7 +390,7 @@ mod tests {
                 &writer,
                 Face::Mysql,
                 "SHOW TABLES",
-                "a / customers / greetings / order_items / orders / products / s / t",
+                "a / customers / greetings / order_items / orders / products / runbooks / s / t",
             ),
             (&writer, Face::Mysql, "COMMIT", "ok"),
             (
