@@ -255,7 +255,9 @@ async fn counts_and_kills_can_be_prepared(server: u16) {
 }
 
 async fn a_killed_read_does_not_run_again(server: u16) {
-    const RUNNING: &str = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist WHERE info LIKE 'SELECT COUNT(*) FROM pair'";
+    // A statement that is not waiting yet may send an error of its own before its socket is closed.
+    const RUNNING: &str = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist \
+        WHERE info LIKE 'SELECT COUNT(*) FROM pair' AND state LIKE 'Waiting for table%'";
     let proxy = Setup::sharing(server).start();
     let (mut admin, mut client) = (direct(server).await, proxy.client().await);
     run(&mut admin, &["LOCK TABLES pair WRITE"]).await;
