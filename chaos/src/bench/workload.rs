@@ -54,7 +54,7 @@ pub(crate) async fn run(seconds: u64) -> anyhow::Result<()> {
     let rules = "DELETE FROM pgsql_query_rules";
     execute(
         &mut admin,
-        &[user, rules, "LOAD ALL TO RUNTIME"].map(String::from),
+        &[user, rules, "LOAD ALL TO RUNTIME FORCE"].map(String::from),
     )
     .await?;
     let crowd = |user, clients, sql| Crowd { user, clients, sql };

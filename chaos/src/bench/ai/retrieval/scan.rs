@@ -27,7 +27,7 @@ struct Sample {
 
 pub(crate) fn run(runtime: &Runtime, rows: usize) -> anyhow::Result<()> {
     // All of the table is to be in the server's own memory, as the node's vectors are.
-    let postgres = Postgres::start_with_pgvector(&["-c", "shared_buffers=512MB"]);
+    let postgres = Postgres::start_with_pgvector(&["shared_buffers=512MB"]);
     let _quiet = postgres.root("demo", "CREATE EXTENSION IF NOT EXISTS vector");
     let client = connect(runtime, &postgres)?;
     let sizes = [rows / 10, rows];
