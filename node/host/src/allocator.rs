@@ -60,10 +60,12 @@ mod built {
 
 #[cfg(not(feature = "jemalloc"))]
 mod built {
+    /// None, without jemalloc.
     pub const fn figures() -> Vec<(&'static str, u64)> {
         Vec::new()
     }
 
+    /// Always an error, without jemalloc.
     pub fn start_profile() -> Result<(), String> {
         Err("this is the demo's build, which has no memory profiler".into())
     }
