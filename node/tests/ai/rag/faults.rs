@@ -192,20 +192,20 @@ pub(super) fn members(lab: &mut Lab) {
         1,
         "SET genai-rag_keep_batches = 1; LOAD GENAI VARIABLES TO RUNTIME WAIT ALL",
     );
-    add_source(lab, 45, "pages");
+    add_source(lab, 45, "sheets");
     let leader = lab.leader(1);
     let survivor = leader % 3 + 1;
     lab.demo.kill(leader);
     // More batches than the feed keeps.
     for docs in 2..=4 {
-        add_row(lab, "pages");
-        await_docs(lab, survivor, "pages", docs);
+        add_row(lab, "sheets");
+        await_docs(lab, survivor, "sheets", docs);
     }
     let expected = hits(lab, survivor);
     lab.demo.restart(leader);
     lab.demo.add_member(4, "learner", survivor, &[]);
     for node in [leader, 4] {
-        await_docs(lab, node, "pages", 4);
+        await_docs(lab, node, "sheets", 4);
         assert!(
             lab.demo.logs(node).contains(COPIED),
             "{}",
@@ -214,8 +214,8 @@ pub(super) fn members(lab: &mut Lab) {
         assert_eq!(hits(lab, node), expected);
     }
     // A copy goes on from the batch at which it was made.
-    add_row(lab, "pages");
-    await_docs(lab, 4, "pages", 5);
+    add_row(lab, "sheets");
+    await_docs(lab, 4, "sheets", 5);
     a_restored_cluster_indexes_anew(lab, survivor);
 }
 
@@ -242,6 +242,6 @@ fn a_restored_cluster_indexes_anew(lab: &mut Lab, node: usize) {
     fs::rename(lab.data_dir(node), directory.join("old")).unwrap();
     let _restored = run(&[&binary, "restore", &backup, "--config", &config]);
     lab.demo.restart(node);
-    await_docs(lab, node, "pages", 5);
+    await_docs(lab, node, "sheets", 5);
     assert_eq!(hits(lab, node), expected);
 }
