@@ -63,7 +63,8 @@ fn one_huge_value(servers: &Servers<'_>, target: &str) {
     assert_eq!(result["rows"], json!([["é".repeat(4096), 7]]));
     assert_eq!(result["truncated_columns"], json!(["long_text"]));
     assert!(result.get("lossy_columns").is_none());
-    assert!(peak_kib() - before < 8000, "the worker has held the value");
+    // The kernel's figure is approximate, and may even fall.
+    assert!(peak_kib() < before + 8000, "the worker has held the value");
 }
 
 fn time(servers: &Servers<'_>, target: &str) {
