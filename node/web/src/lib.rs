@@ -1,0 +1,2 @@
+//! The web console and the REST API.
+#![forbid(unsafe_code)]
