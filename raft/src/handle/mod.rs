@@ -222,6 +222,13 @@ impl Consensus {
         }
     }
 
+    /// What all members have in common and strangers cannot know; `None` on a learner that joined
+    /// through an earlier build.
+    #[must_use]
+    pub fn login_secret(&self) -> Option<String> {
+        crate::network::login_secret::load(&self.inner.core.layout)
+    }
+
     /// Makes another voter the leader: `to`, or the one that is furthest. Waits until it leads.
     ///
     /// # Errors

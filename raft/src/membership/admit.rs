@@ -15,6 +15,7 @@ use crate::{
     error::StartError,
     network::{
         authority::{Authority, key_of_request},
+        login_secret,
         tls::KeyHash,
     },
     proposer::CommandAnswer,
@@ -158,6 +159,7 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
             .issue_server(&request.server_csr, &request.name, &request.raft_addr)
             .map_err(failed)?,
         members: Some(core.roster.members()),
+        login_secret: login_secret::load(&core.layout).unwrap_or_default(),
     };
     add_to_membership(core, node_id, request, deadline).await;
     tracing::info!(

@@ -103,6 +103,7 @@ async fn enter(
     layout
         .create()
         .and_then(|()| bundle.write(&layout))
+        .and_then(|()| crate::network::login_secret::store(&layout, &answer.login_secret))
         .map_err(StartError::storage)?;
     Introductions::write(&layout, &answer.members.unwrap_or_default())
         .map_err(StartError::storage)?;

@@ -9,6 +9,7 @@ pub(crate) mod credentials;
 pub(crate) mod gate;
 pub(crate) mod install;
 pub(crate) mod limited_stream;
+pub(crate) mod login_secret;
 pub(crate) mod pending_logins;
 pub(crate) mod refusals;
 pub(crate) mod request;

@@ -115,7 +115,10 @@ static MODULES: &[ModuleDescription] = &[
             "pgsql_servers_ssl_params",
         ],
     ),
-    module("PGSQL USERS", &["pgsql_users", "pgsql_ldap_mapping"]),
+    module(
+        "PGSQL USERS",
+        &["pgsql_users", "pgsql_ldap_mapping", "pgsql_databases"],
+    ),
     module(
         "PGSQL QUERY RULES",
         &["pgsql_query_rules", "pgsql_query_rules_fast_routing"],
@@ -186,6 +189,7 @@ static TABLES: &[&TableDescription] = &[
     &servers::MYSQL_SERVERS,
     &ssl_params::MYSQL_SERVERS_SSL_PARAMS,
     &users::MYSQL_USERS,
+    &users::PGSQL_DATABASES,
     &firewall::PGSQL_FIREWALL_WHITELIST_RULES,
     &firewall::PGSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS,
     &firewall::PGSQL_FIREWALL_WHITELIST_USERS,

@@ -89,6 +89,30 @@ pub(super) static PGSQL_USERS: TableDescription = TableDescription {
     secrets: SECRETS,
 };
 
+const fn text(name: &'static str) -> ColumnDescription {
+    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
+}
+
+pub(super) static PGSQL_DATABASES: TableDescription = TableDescription {
+    name: "pgsql_databases",
+    since: 5,
+    columns: &[
+        column("name", "VARCHAR", "CHECK (name <> '') NOT NULL"),
+        ACTIVE,
+        text("dbname"),
+        column("hostgroup", "INT", "CHECK (hostgroup >= 0)"),
+        text("backend_user"),
+        text("auth_user"),
+        text("auth_query"),
+        text("auth_dbname"),
+        COMMENT,
+    ],
+    primary_key: &["name"],
+    unique: &[],
+    autoincrement: false,
+    secrets: &[],
+};
+
 pub(super) static MYSQL_LDAP_MAPPING: TableDescription = TableDescription {
     name: "mysql_ldap_mapping",
     since: 4,

@@ -1,0 +1,32 @@
+//! A secret that all members have, so that clients which log in find them alike.
+//!
+//! It is a hash of the key of the members' authority, which every voter has. Who joins is told the
+//! hash, because a learner does not get the key.
+
+use std::{fs, io};
+
+use sha2::{Digest, Sha256};
+
+use super::{authority::Authority, certificates::write_file};
+use crate::identity::Layout;
+
+const FILE: &str = "login-secret";
+
+/// `None` on a learner that joined through an earlier build.
+pub(crate) fn load(layout: &Layout) -> Option<String> {
+    if let Ok(given) = fs::read_to_string(layout.tls().join(FILE))
+        && !given.trim().is_empty()
+    {
+        return Some(given.trim().to_owned());
+    }
+    let hash = Sha256::new()
+        .chain_update("secret of logins")
+        .chain_update(Authority::load(layout).ok()?.key_pem.trim());
+    let digits = hash.finalize().into_iter().map(|b| format!("{b:02x}"));
+    Some(digits.collect())
+}
+
+/// Keeps what the leader has told a node that joins.
+pub(crate) fn store(layout: &Layout, secret: &str) -> io::Result<()> {
+    write_file(&layout.tls().join(FILE), secret.as_bytes(), 0o600)
+}
