@@ -1,4 +1,4 @@
-//! What the binary calls itself: version and commit, which is `QUORUMSQL_COMMIT` or what git says.
+//! What the binary calls itself: version and commit, which is `QUORUMSQL_COMMIT` or what git says. Also links jemalloc's options.
 
 use std::env;
 use std::path::Path;
@@ -20,6 +20,16 @@ fn main() {
         format!("{version}+{commit}")
     };
     println!("cargo::rustc-env=QUORUMSQL_BUILD={build}");
+    link_malloc_conf();
+}
+
+/// Not through `.cargo/config.toml`, which `cargo install --git` does not read. An object file, because the linker would take
+/// jemalloc's own weak symbol and leave an archive alone.
+fn link_malloc_conf() {
+    println!("cargo::rerun-if-changed=malloc_conf.c");
+    for object in cc::Build::new().file("malloc_conf.c").compile_intermediates() {
+        println!("cargo::rustc-link-arg-bins={}", object.display());
+    }
 }
 
 /// Empty outside of a repository.

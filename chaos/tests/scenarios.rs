@@ -10,7 +10,6 @@ use quorumsql_harness::cluster::binary;
 use quorumsql_harness::process::{Process, Signal, run, wait_for};
 use tempfile::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_quorumsql-chaos");
 const README: &str = include_str!("../README.md");
 /// A run gives up by itself long before.
 const LIMIT: Duration = Duration::from_secs(1200);
@@ -27,6 +26,13 @@ const ON_FIVE_NODES: &str = "split bridge kill-majority";
 /// `cargo test`; nextest gives each test a process and has the group `chaos` instead.
 static TURN: Mutex<()> = Mutex::new(());
 
+/// Cargo tells tests of no example. `deploy/test` builds it, beside the directory of this test.
+fn program() -> String {
+    let test = std::env::current_exe().expect("the test binary");
+    let program = test.with_file_name("../examples/quorumsql-chaos");
+    program.display().to_string()
+}
+
 struct Run {
     process: Process,
     directory: TempDir,
@@ -42,7 +48,7 @@ impl Run {
         let mut argv = vec!["env".to_owned()];
         argv.extend(environment(raft));
         argv.extend(
-            [PROGRAM, "run", "--seed", "1", "--report", &report]
+            [program().as_str(), "run", "--seed", "1", "--report", &report]
                 .into_iter()
                 .chain(arguments.split(' '))
                 .map(str::to_owned),
@@ -132,7 +138,7 @@ fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
 
 #[test]
 fn every_scenario_is_tested_and_documented() {
-    let help = run(&[PROGRAM, "run", "--help"]);
+    let help = run(&[program().as_str(), "run", "--help"]);
     let scenarios: BTreeSet<&str> = help
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- ")?.split(':').next())

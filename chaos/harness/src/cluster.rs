@@ -29,9 +29,9 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// `quorumsql` in the directory of this program, where cargo puts both.
+/// `quorumsql` in the directory above this program, where cargo puts it for tests and examples.
 fn beside() -> Option<PathBuf> {
-    Some(std::env::current_exe().ok()?.with_file_name("quorumsql")).filter(|path| path.exists())
+    Some(std::env::current_exe().ok()?.with_file_name("../quorumsql")).filter(|path| path.exists())
 }
 
 /// An address prefix `127.A.B` that no other cluster of this machine uses: tests run side by side on standard ports.
