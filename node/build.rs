@@ -27,7 +27,10 @@ fn main() {
 /// jemalloc's own weak symbol and leave an archive alone.
 fn link_malloc_conf() {
     println!("cargo::rerun-if-changed=malloc_conf.c");
-    for object in cc::Build::new().file("malloc_conf.c").compile_intermediates() {
+    for object in cc::Build::new()
+        .file("malloc_conf.c")
+        .compile_intermediates()
+    {
         println!("cargo::rustc-link-arg-bins={}", object.display());
     }
 }

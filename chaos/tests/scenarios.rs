@@ -48,10 +48,17 @@ impl Run {
         let mut argv = vec!["env".to_owned()];
         argv.extend(environment(raft));
         argv.extend(
-            [program().as_str(), "run", "--seed", "1", "--report", &report]
-                .into_iter()
-                .chain(arguments.split(' '))
-                .map(str::to_owned),
+            [
+                program().as_str(),
+                "run",
+                "--seed",
+                "1",
+                "--report",
+                &report,
+            ]
+            .into_iter()
+            .chain(arguments.split(' '))
+            .map(str::to_owned),
         );
         Self {
             process: Process::start(

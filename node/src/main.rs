@@ -5,6 +5,7 @@ mod admin_port;
 mod ai;
 mod cli;
 mod control_ports;
+mod formation;
 mod handover;
 mod interfaces;
 mod kill;
@@ -240,6 +241,7 @@ async fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
         data_dir.display()
     );
     config.listen.check_machine()?;
+    formation::seeds(&config)?;
     Telemetry::check(&config.log, &config.otel)?;
     if config.tls != TlsSection::default() || config.server_certificate().0.exists() {
         wiring::load_certificates(&config)?;

@@ -1,12 +1,15 @@
 //! A node that has started: it pauses, resumes and restarts as it is told, until it ends.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use quorumsql_dataplane::DataPlane;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, ProcessCommand, Stage};
 use quorumsql_host::process::PidFile;
+use quorumsql_host::systemd::{self, Notice};
 use tokio::task::JoinSet;
 
 use crate::handover::{Sockets, Successor};
@@ -33,8 +36,12 @@ pub(crate) struct Service<'a> {
 impl Service<'_> {
     /// Returns when the sessions are drained and all parts have ended.
     pub(crate) async fn run(mut self) -> anyhow::Result<()> {
+        let reports = report_to_systemd(self.life, self.node.dataplane.clone());
         // Dropped last: that tells the new process that nothing is routed here any more.
-        let successor = self.obey().await;
+        let successor = tokio::select! {
+            successor = self.obey() => successor,
+            never = reports => match never {},
+        };
         let Self {
             config,
             life,
@@ -51,6 +58,7 @@ impl Service<'_> {
                 why = successor.follow(&node) => tracing::error!(why, "the old process cannot follow the cluster: its sessions are cut"),
             }
         } else {
+            Notice::Stopping(shutdown::grace_period(&config.drain)).send();
             tokio::join!(node.consensus.stand_down(), drain);
         }
         life.enter(Stage::Stopping);
@@ -144,5 +152,22 @@ impl Service<'_> {
             _ => return Err("this node is still starting: /readyz says what it waits for".into()),
         }
         Ok(None)
+    }
+}
+
+/// Reports readiness, and then feeds the watchdog for as long as every worker answers. Quorum, disk and databases do not count:
+/// a restart would not mend them, and would cut the sessions that still work.
+async fn report_to_systemd(life: &Lifecycle, dataplane: DataPlane) -> Infallible {
+    Notice::Status("catching up with the cluster and checking the servers").send();
+    life.started().await;
+    Notice::Ready.send();
+    let Some(timeout) = systemd::watchdog_timeout() else {
+        return std::future::pending().await;
+    };
+    loop {
+        dataplane.ping_workers().await;
+        Notice::Alive.send();
+        // In a restart, systemd ignores the new process until the old one has named it.
+        tokio::time::sleep(timeout / 4).await;
     }
 }

@@ -14,6 +14,8 @@ use tokio::sync::watch;
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(5);
 /// Time that sessions get to abort what runs for them on servers.
 const CUT_WAIT: Duration = Duration::from_secs(2);
+/// Time for all that follows the waits of `[drain]`: the cut, the end of consensus, the last spans.
+const AFTER_DRAIN: Duration = Duration::from_secs(15);
 
 /// Turns signals into requests to stop. Installed early, so that a signal during the start is not lost.
 pub(crate) struct Signals {
@@ -35,6 +37,15 @@ impl Signals {
             restart: signal(SignalKind::user_defined2())?,
             hangup: signal(SignalKind::hangup())?,
         })
+    }
+
+    /// Waits for a signal that ends the process, while there is nothing to drain yet.
+    pub(crate) async fn any_stop(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+            _ = self.quit.recv() => {}
+        }
     }
 
     /// Runs for as long as the process does.
@@ -69,6 +80,11 @@ impl Signals {
             }
         }
     }
+}
+
+/// How long a node may take from SIGTERM to its end.
+pub(crate) fn grace_period(limits: &DrainSection) -> Duration {
+    *limits.initial_wait + *limits.idle_spread + *limits.transactions + AFTER_DRAIN
 }
 
 /// Drains the data plane. A second request to stop ends every wait.

@@ -28,6 +28,7 @@ use crate::admin_port;
 use crate::ai;
 use crate::cli::RunArgs;
 use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
+use crate::formation;
 use crate::handover::{Predecessor, Sockets};
 use crate::interfaces::Interfaces;
 use crate::kill;
@@ -42,9 +43,16 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let telemetry = Arc::new(Telemetry::start(&config.log, &config.otel)?);
     report_panics();
     let life = Arc::new(Lifecycle::new());
-    let signals = Signals::install()?;
+    let mut signals = Signals::install()?;
+    let raft = RaftOptions {
+        seeds: formation::seeds(&config)?,
+        ..raft_options(&config)
+    };
+    if !formation::await_cluster(&config, &raft, signals.any_stop()).await? {
+        return Ok(());
+    }
     // First of all files, so that a wiped directory is reported as that.
-    quorumsql_raft::membership::identity(&raft_options(&config))?;
+    quorumsql_raft::membership::identity(&raft)?;
     let certificates = load_certificates(&config)?;
     let interfaces = Arc::new(Interfaces::new(&config, args.reset_interfaces));
     {
@@ -59,7 +67,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         None
     };
     let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
-    let consensus = start_consensus(&config, &telemetry).await?;
+    let consensus = start_consensus(&config, raft, &telemetry).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
@@ -189,9 +197,10 @@ pub(crate) fn load_certificates(config: &NodeConfig) -> anyhow::Result<Arc<Certi
 
 async fn start_consensus(
     config: &NodeConfig,
+    options: RaftOptions,
     telemetry: &Arc<Telemetry>,
 ) -> anyhow::Result<Consensus> {
-    let consensus = Consensus::start(raft_options(config), Arc::new(ai::NodeValidator)).await?;
+    let consensus = Consensus::start(options, Arc::new(ai::NodeValidator)).await?;
     {
         let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
         tokio::spawn(async move { leave(&consensus, &telemetry).await });
@@ -306,6 +315,7 @@ pub(crate) fn raft_options(config: &NodeConfig) -> RaftOptions {
         peer_listen: config.listen.peer.clone(),
         advertise: config.advertise().to_owned(),
         build: BUILD.to_owned(),
+        seeds: None,
     }
 }
 

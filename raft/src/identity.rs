@@ -64,6 +64,11 @@ impl Layout {
         self.root.join("removed")
     }
 
+    /// Exists while the node creates or joins a cluster by its seeds.
+    pub(crate) fn forming(&self) -> PathBuf {
+        self.root.join("forming")
+    }
+
     /// Of whom this node was told when it joined.
     pub(crate) fn introductions(&self) -> PathBuf {
         self.root.join("introductions")

@@ -172,6 +172,11 @@ impl DataPlane {
             .await;
     }
 
+    /// Returns when every worker has answered.
+    pub async fn ping_workers(&self) {
+        self.gather(|_| [()]).await;
+    }
+
     /// Sums over the sessions, for each worker.
     pub async fn gauges(&self, protocol: Protocol) -> Vec<WorkerGauges> {
         self.gather(move |ctx| [gauges(ctx, protocol)]).await

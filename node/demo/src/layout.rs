@@ -132,6 +132,7 @@ impl Layout {
             },
             cluster: ClusterSection {
                 advertise: at(PEER),
+                ..Default::default()
             },
             log: LogSection {
                 file: self.log_file(node),

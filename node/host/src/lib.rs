@@ -10,6 +10,7 @@ pub mod escape;
 pub mod lifecycle;
 pub mod process;
 pub mod programs;
+pub mod systemd;
 pub mod telemetry;
 pub mod toml_file;
 pub mod user_file;

@@ -91,6 +91,12 @@ impl Lifecycle {
         });
     }
 
+    /// Waits for the end of the start.
+    pub async fn started(&self) {
+        let mut stages = self.stage.subscribe();
+        drop(stages.wait_for(|stage| *stage > Stage::Starting).await);
+    }
+
     /// Waits until another process has the ports.
     pub async fn handed_over(&self) {
         drop(

@@ -2,15 +2,12 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::io;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_failover::operator::Operator;
+use quorumsql_host::systemd::Notice;
 use tokio::process::{Child, Command};
 
 use super::channel::{Channel, SILENCE};
@@ -91,7 +88,9 @@ impl Successor {
             self.pass_on(node, &listeners).await?;
         }
         sockets.kept.clear();
-        self.tell_systemd();
+        if let Some(pid) = self.child.id() {
+            Notice::MainProcess(pid).send();
+        }
         Ok(self)
     }
 
@@ -149,22 +148,4 @@ impl Successor {
         self.channel.send(&InForce(effective.obeyed_index()), &[])?;
         Ok(update.serving)
     }
-
-    fn tell_systemd(&self) {
-        let (Some(path), Some(pid)) = (env::var_os("NOTIFY_SOCKET"), self.child.id()) else {
-            return;
-        };
-        if let Err(error) = notify(&path, &format!("MAINPID={pid}")) {
-            tracing::error!(%error, "systemd does not learn of the new process");
-        }
-    }
-}
-
-/// Sends `message` as sd_notify(3) does: a `socket` that begins with `@` has an abstract name.
-fn notify(socket: &OsStr, message: &str) -> io::Result<usize> {
-    let address = match socket.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
-        _ => SocketAddr::from_pathname(socket)?,
-    };
-    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address)
 }

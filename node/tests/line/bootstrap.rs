@@ -164,12 +164,7 @@ fn a_restart_tells_an_abstract_notify_socket_and_the_clients() {
         eventually("the old process to end", PATIENCE, async || gone(old)).await;
         assert!(cut.query_drop("COMMIT").await.is_err_and(is_told));
     });
-    let mut told = [0; 64];
-    let length = supervisor.recv(&mut told).expect("a notification");
-    assert_eq!(
-        &told[..length],
-        format!("MAINPID={}", demo.pid(1)).as_bytes()
-    );
+    assert_eq!(crate::restart::main_pid_told(&supervisor), demo.pid(1));
     demo.kill(1);
 }
 

@@ -158,12 +158,7 @@ fn a_new_binary_that_fails_costs_no_session() {
         demo.signal(1, Signal::USR2);
         logged(&demo, 1, "the present build is started in its place", 1).await;
         logged(&demo, 1, "node drains", 1).await;
-        let mut told = [0; 64];
-        let length = systemd.recv(&mut told).expect("a notification");
-        assert_eq!(
-            &told[..length],
-            format!("MAINPID={}", demo.pid(1)).as_bytes()
-        );
+        assert_eq!(main_pid_told(&systemd), demo.pid(1));
 
         execute(&mut client, &["COMMIT"]).await;
         assert_eq!(old.wait_exit(PATIENCE), Some(0));
@@ -218,4 +213,15 @@ fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
         );
         assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
     });
+}
+
+/// The next process id that a supervisor is told.
+pub(crate) fn main_pid_told(supervisor: &UnixDatagram) -> u32 {
+    loop {
+        let mut told = [0; 256];
+        let length = supervisor.recv(&mut told).expect("a notification");
+        if let Some(pid) = String::from_utf8_lossy(&told[..length]).strip_prefix("MAINPID=") {
+            return pid.parse().expect("a process id");
+        }
+    }
 }

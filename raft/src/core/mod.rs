@@ -46,7 +46,7 @@ pub use self::{
 pub(crate) use self::{
     raft_log::RaftLog,
     reports::{Contact, Reports},
-    start::Peering,
+    start::{Peering, listen},
     storage::{create_log, open_reader, owner},
 };
 #[cfg(test)]

@@ -154,7 +154,7 @@ impl Core {
     }
 }
 
-async fn listen(address: &str) -> Result<TcpListener, StartError> {
+pub(crate) async fn listen(address: &str) -> Result<TcpListener, StartError> {
     let failed = |e: io::Error| StartError::Listen {
         address: address.to_owned(),
         reason: e.to_string(),

@@ -2,7 +2,7 @@
 
 use std::{io, net::TcpListener, path::PathBuf, time::Duration};
 
-use crate::error::StartError;
+use crate::{error::StartError, membership::Seeds};
 
 /// Where the Raft log lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -55,6 +55,8 @@ pub struct RaftOptions {
     pub advertise: String,
     /// Build shown to others.
     pub build: String,
+    /// With them, the peer port invites empty nodes that have the secret.
+    pub seeds: Option<Seeds>,
 }
 
 impl RaftOptions {

@@ -4,6 +4,7 @@
 //! init ─► cluster id, CA, node 1 ─► first entry (Bootstrap) ─► token
 //! join ─► Join RPC ─► leader: NodeAlloc (id = its index) ─► certificate ─► learner ─► own lag check ─► voter
 //!                                                  join --replace: in one joint change with the end of the old one's vote
+//! seeds ─► `formation` chooses between the two, and fetches the token
 //! promote, demote, replace ─► NodeUpsert (decides) ─► the leader changes the voters
 //! remove ─► NodeRemove (decides) ─► out of the membership ─► peers refuse it ─► it stops consensus and serves on
 //! ```
@@ -16,6 +17,7 @@ pub(crate) mod authorities;
 mod change;
 mod clients;
 mod expel;
+pub(crate) mod formation;
 pub(crate) mod init;
 mod introductions;
 mod join;
@@ -34,6 +36,7 @@ pub(crate) use admit::WAITING_JOINS;
 pub(crate) use change::add_learner;
 pub use clients::{ClientAuthority, certify_client_ports};
 pub(crate) use expel::refuse_expelled;
+pub use formation::{Formation, Newcomer, Seeds, form};
 pub use init::{InitReport, identity, init};
 pub(crate) use introductions::inquire;
 pub use join::{JoinReport, join};

@@ -2,19 +2,23 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use rustls::server::Acceptor;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::mpsc,
 };
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    credentials::PeerTls,
     limited_stream::{LimitedStream, StreamLimiter},
     pending_logins::PendingLogins,
     refusals::Refusals,
     validity::advise,
+};
+use crate::{
+    core::Core,
+    membership::formation::{SEED_NAME, answer_as_member},
 };
 
 /// What the server is given.
@@ -30,14 +34,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Connections that have shown that they are TLS, with or without a client certificate of the cluster. Ends when it is dropped.
 pub(crate) fn incoming(
     listener: TcpListener,
-    tls: PeerTls,
+    core: Arc<Core>,
     limiter: StreamLimiter,
-    refusals: Arc<Refusals>,
 ) -> ReceiverStream<Connection> {
     let (ready, connections) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
-            () = accept(listener, tls, limiter, refusals, ready.clone()) => {}
+            () = accept(listener, core, limiter, ready.clone()) => {}
             () = ready.closed() => {}
         }
     });
@@ -46,9 +49,8 @@ pub(crate) fn incoming(
 
 async fn accept(
     listener: TcpListener,
-    tls: PeerTls,
+    core: Arc<Core>,
     limiter: StreamLimiter,
-    refusals: Arc<Refusals>,
     ready: mpsc::Sender<Connection>,
 ) {
     let handshakes = PendingLogins::new(HANDSHAKES);
@@ -61,21 +63,23 @@ async fn accept(
                 continue;
             }
         };
-        let (tls, limiter, refusals, ready) = (
-            tls.acceptor(),
-            limiter.clone(),
-            refusals.clone(),
-            ready.clone(),
-        );
-        let log = refusals.clone();
+        let log = &core.refusals;
+        let (core, limiter, ready) = (core.clone(), limiter.clone(), ready.clone());
         let crowded = handshakes.admit(|place| {
             let task = async move {
-                let shaken = shake_hands(&tls, socket).await;
+                let shaken = shake_hands(&core, socket).await;
                 drop(place);
                 match shaken {
+                    Ok(Caller::Seed(stream)) => {
+                        if let Err(error) = answer_as_member(core, stream).await {
+                            tracing::debug!(%peer, %error, "a seed's question is not answered");
+                        }
+                    }
                     // Closed: the server has ended.
-                    Ok(stream) => drop(ready.send(Ok(limiter.limit(stream, peer))).await),
-                    Err(e) => refuse(&refusals, peer, &e),
+                    Ok(Caller::Peer(stream)) => {
+                        drop(ready.send(Ok(limiter.limit(stream, peer))).await)
+                    }
+                    Err(e) => refuse(&core.refusals, peer, &e),
                 }
             };
             tokio::spawn(task).abort_handle()
@@ -90,10 +94,25 @@ async fn accept(
     }
 }
 
-async fn shake_hands(tls: &TlsAcceptor, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+enum Caller {
+    /// A member, or a node that comes with a token.
+    Peer(TlsStream<TcpStream>),
+    /// It has shown the secret of the seeds.
+    Seed(TlsStream<TcpStream>),
+}
+
+async fn shake_hands(core: &Core, socket: TcpStream) -> io::Result<Caller> {
     socket.set_nodelay(true)?;
+    let handshake = async {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
+        let is_seed = start.client_hello().server_name() == Some(SEED_NAME);
+        Ok::<_, io::Error>(match core.options.seeds.as_ref().filter(|_| is_seed) {
+            Some(seeds) => Caller::Seed(start.into_stream(seeds.server_config()).await?),
+            None => Caller::Peer(start.into_stream(core.tls.server_config()).await?),
+        })
+    };
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no handshake within 5 s");
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket))
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)
         .await
         .map_err(late)?
 }

@@ -9,7 +9,6 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     server::{ParsedCertificate, ServerConfig, WebPkiClientVerifier},
 };
-use tokio_rustls::TlsAcceptor;
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use super::{
@@ -106,8 +105,8 @@ impl PeerTls {
     }
 
     /// For the next connection on the peer port.
-    pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        self.current.load().server.clone().into()
+    pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
+        self.current.load().server.clone()
     }
 
     /// For connections to node `id`, and to nobody else.

@@ -46,12 +46,7 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
     } = core.identity.clone();
     let limiter = StreamLimiter::new(STREAM_LIMITS);
     let (roster, refusals) = (core.roster.clone(), core.refusals.clone());
-    let incoming = accept::incoming(
-        listener,
-        core.tls.clone(),
-        limiter.clone(),
-        refusals.clone(),
-    );
+    let incoming = accept::incoming(listener, core.clone(), limiter.clone());
     let admission = Arc::new(Admission {
         cluster_id,
         node_id,

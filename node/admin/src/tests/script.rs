@@ -68,6 +68,7 @@ pub(crate) async fn single_node() -> SingleNode {
         peer_listen: address.clone(),
         advertise: address,
         build: "test".into(),
+        seeds: None,
     };
     init(&options, Vec::new()).await.unwrap();
     let consensus = Consensus::start(options, Arc::new(RowValidator))

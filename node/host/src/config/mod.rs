@@ -3,6 +3,7 @@
 //! Everything that may differ between nodes and must be known before there is a log is here; everything else is a
 //! replicated variable. Unknown keys are errors, in the file and in the environment.
 
+mod cluster;
 mod environment;
 mod listeners;
 mod sections;
@@ -220,7 +221,7 @@ impl NodeConfig {
                 "must name an address that the other nodes reach: listen.peer is on all addresses",
             );
         }
-        Ok(())
+        self.cluster.check(self.advertise())
     }
 
     /// Address under which others reach the peer listener.

@@ -56,6 +56,12 @@ pub struct ListenSection {
 pub struct ClusterSection {
     /// Address under which other nodes reach the peer listener; empty = `listen.peer`.
     pub advertise: String,
+    /// The advertised addresses of the nodes that form a cluster by themselves, separated by `;`.
+    pub seeds: String,
+    /// Holds the secret that these nodes share.
+    pub secret_file: PathBuf,
+    /// Holds the password of `admin` in the cluster that they create; empty = a random one.
+    pub admin_password_file: PathBuf,
 }
 
 /// Which store holds the Raft log.

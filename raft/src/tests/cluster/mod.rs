@@ -61,6 +61,7 @@ impl Node {
             peer_listen: address.clone(),
             advertise: address,
             build: "test".into(),
+            seeds: None,
         };
         Self {
             directory,

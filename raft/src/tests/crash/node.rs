@@ -47,6 +47,7 @@ fn options(directory: &Path, log_store: LogStoreKind) -> RaftOptions {
         peer_listen: "127.0.0.1:0".into(),
         advertise: "127.0.0.1:1".into(),
         build: "test".into(),
+        seeds: None,
     }
 }
 

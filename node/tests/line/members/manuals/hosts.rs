@@ -80,7 +80,8 @@ impl<'a> Hosts<'a> {
         let pid = holder.expect(host).1.pid().to_string();
         let enter = ["nsenter", "--net", "--mount", "--uts", "--target", &pid].map(String::from);
         if let Err(output) = self.workspace.run(&enter, script) {
-            let log = fs::read_to_string(format!("/proc/{pid}/root/var/log/quorumsql.log"));
+            let log =
+                fs::read_to_string(format!("/proc/{pid}/root/var/log/quorumsql/quorumsql.log"));
             panic!(
                 "{page}, on {host}: {output}\nthe node's log:\n{}",
                 log.unwrap_or_default()
@@ -97,6 +98,7 @@ fn start_host(workspace: &Workspace, name: &str, number: u8) -> Process {
         cp -a /etc etc-{name}; cp --remove-destination hosts etc-{name}/hosts
         rm -rf etc-{name}/quorumsql; mount --bind etc-{name} /etc
         for directory in /run /var/lib /var/log; do mount -t tmpfs tmpfs $directory; done
+        mkdir /run/quorumsql /var/log/quorumsql
         ip link add name eth0 type veth peer name {name} netns 1
         nsenter --net --target 1 ip link set dev {name} master lan up
         ip address add 10.0.0.{number}/24 dev eth0; ip link set eth0 up; ip link set lo up

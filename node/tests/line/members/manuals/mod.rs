@@ -55,7 +55,7 @@ const OF_CLUSTERS: [&str; 8] = [
 const START_DEMO: &str = "ip link set lo up; touch demo.log
 TMPDIR=$PWD quorumsql demo --nodes $NODES >> demo.log & set +x
 until grep -qx ready demo.log; do kill -0 $!; sleep 0.1; done; set -x";
-const LOSE_NODE: &str = r#"PID=$(cat /run/quorumsql.pid); kill -9 "$PID"
+const LOSE_NODE: &str = r#"PID=$(cat /run/quorumsql/quorumsql.pid); kill -9 "$PID"
 tail --pid="$PID" -s 0.1 -f /dev/null; rm -r /var/lib/quorumsql"#;
 const AWAIT_LOST_QUORUM: &str =
     "export QUORUMSQL_ADMIN_PASSWORD=$(cat /etc/quorumsql/admin-password)

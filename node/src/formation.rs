@@ -1,0 +1,70 @@
+//! A node with `[cluster] seeds` finds or creates its cluster before it starts.
+
+use std::path::Path;
+
+use quorumsql_host::admin_password;
+use quorumsql_host::config::NodeConfig;
+use quorumsql_host::systemd::Notice;
+use quorumsql_raft::RaftOptions;
+use quorumsql_raft::membership::{self, Formation, Newcomer, SeedRow, Seeds};
+
+/// The seeds of the bootstrap file, if it has any. Reads both files that go with them.
+pub(crate) fn seeds(config: &NodeConfig) -> anyhow::Result<Option<Seeds>> {
+    let addresses = config.cluster.seed_addresses();
+    if addresses.is_empty() {
+        return Ok(None);
+    }
+    admin_password::choose(password_file(config))?;
+    let secret = config.cluster.read_secret()?;
+    Ok(Some(Seeds::new(addresses, config.advertise(), &secret)?))
+}
+
+/// Returns when the node can start; `false` = it was told to stop first.
+pub(crate) async fn await_cluster(
+    config: &NodeConfig,
+    options: &RaftOptions,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<bool> {
+    let Some(seeds) = &options.seeds else {
+        return Ok(true);
+    };
+    let node = EmptyNode(config);
+    let formation = membership::form(options, seeds, &node, stop).await?;
+    // So that `ctl --config` works on every node.
+    if formation == Formation::Joined && password_file(config).is_some() {
+        node.keep_password()?;
+    }
+    Ok(formation != Formation::Stopped)
+}
+
+fn password_file(config: &NodeConfig) -> Option<&Path> {
+    let file = config.cluster.admin_password_file.as_path();
+    (!file.as_os_str().is_empty()).then_some(file)
+}
+
+struct EmptyNode<'a>(&'a NodeConfig);
+
+impl EmptyNode<'_> {
+    fn keep_password(&self) -> anyhow::Result<String> {
+        let password = admin_password::choose(password_file(self.0))?;
+        admin_password::keep(&self.0.node.data_dir, &password)?;
+        tracing::info!(
+            "the password of the account admin is kept in {}",
+            admin_password::kept_at(&self.0.node.data_dir).display()
+        );
+        Ok(password)
+    }
+}
+
+impl Newcomer for EmptyNode<'_> {
+    fn first_rows(&self) -> Result<Vec<SeedRow>, String> {
+        let password = self.keep_password().map_err(|error| format!("{error:#}"))?;
+        Ok(crate::first_variables(&password))
+    }
+
+    fn waits(&self, reason: &str) {
+        let text = format!("this node is empty and waits: {reason}");
+        tracing::info!("{text}");
+        Notice::Status(&text).send();
+    }
+}

@@ -1,0 +1,116 @@
+//! A member's side: it tells empty nodes of its cluster, and gives them tokens.
+
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+
+use super::exchange::{self, Answer, Invitation, Question, SeedState};
+use crate::{
+    command::{Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, now_ms, random_id},
+    core::Core,
+    membership::{JoinToken, roster::Rows},
+};
+
+/// For each step of consensus.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The token is used at once, but the leader judges it by another clock.
+const TOKEN_TTL_MS: u64 = 10 * 60_000;
+
+/// Answers one question of a node that has shown the secret.
+pub(crate) async fn answer_as_member(
+    core: Arc<Core>,
+    stream: TlsStream<TcpStream>,
+) -> io::Result<()> {
+    let answer = |question| async move {
+        match question {
+            Question::State => Answer::State {
+                address: core.options.advertise.clone(),
+                state: SeedState::Member {
+                    cluster_id: core.identity.cluster_id.clone(),
+                },
+            },
+            Question::Invitation { name, address } => invite(&core, &name, &address)
+                .await
+                .map_or_else(Answer::Refused, Answer::Invited),
+        }
+    };
+    tokio::time::timeout(exchange::TIMEOUT, exchange::serve(stream, answer)).await?
+}
+
+async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, String> {
+    // The words stay the same, so that the node that waits logs them once.
+    core.barrier(ReadLevel::Linearizable, STEP_TIMEOUT)
+        .await
+        .map_err(|_| "its cluster has no quorum (docs/lost-majority.md, if that is for good)")?;
+    let rows = core.roster.refresh(core).map_err(|e| e.to_string())?;
+    let replaces = match former_selves(&rows, name, address)?[..] {
+        [] => None,
+        [old] => Some(old),
+        // It has lost a second disk before it had taken its own place.
+        [old, .., successor] => {
+            let membership = core.metrics().membership_config;
+            if membership.voter_ids().any(|voter| voter == successor) {
+                return Err(format!("node {successor} is still replacing node {old}"));
+            }
+            let removal = Op::RemoveNode {
+                node_id: successor,
+                force: false,
+            };
+            submit(core, removal).await?;
+            Some(old)
+        }
+    };
+    let token =
+        JoinToken::new(&core.identity.cluster_id, core.voters_keys()).map_err(|e| e.to_string())?;
+    let grant = Op::JoinToken {
+        sha256: token.secret_sha256(),
+        voter: replaces
+            .and_then(|old| rows.get(&old))
+            .is_none_or(|row| row.voter),
+        expires_ms: now_ms() + TOKEN_TTL_MS,
+    };
+    submit(core, grant).await?;
+    tracing::info!(name, address, replaces, "an empty seed is invited");
+    let token = token.encode().ok_or("the cluster id is no UUID")?;
+    Ok(Invitation { token, replaces })
+}
+
+/// The members with this name and this address, oldest first. One that has only either is another node, and stays.
+fn former_selves(rows: &Rows, name: &str, address: &str) -> Result<Vec<u64>, String> {
+    let mut found = Vec::new();
+    for (id, row) in rows.iter().filter(|(_, row)| row.is_member()) {
+        let (its_name, its_address) = (&row.member.name, &row.member.raft_addr);
+        match (its_name == name, its_address == address) {
+            (true, true) => found.push(*id),
+            (false, false) => {}
+            _ => {
+                return Err(format!(
+                    "node {id} is {its_name} at {its_address}: give this node both that name and that address, or neither"
+                ));
+            }
+        }
+    }
+    Ok(found)
+}
+
+async fn submit(core: &Core, op: Op) -> Result<(), String> {
+    let request = Request {
+        id: RequestId {
+            client: random_id()?,
+            seq: 1,
+        },
+        origin: Origin {
+            actor: "join".into(),
+            channel: Channel::Internal,
+            node: core.identity.node_id,
+            client_addr: String::new(),
+        },
+        op,
+        timeout: STEP_TIMEOUT,
+    };
+    match core.submit(request).await {
+        Outcome::Committed(_) => Ok(()),
+        Outcome::Rejected(rejection) | Outcome::Unknown(rejection) => Err(rejection.message),
+    }
+}

@@ -1,0 +1,278 @@
+//! Nodes form a cluster by themselves, from a list of seeds and a shared secret.
+//!
+//! ```text
+//! empty node ─► asks every seed ─┬─ one is a member ─► its invitation ─► join, in place of its former self if it had one
+//!                                ├─ all are empty, twice ─► the lowest address: init
+//!                                └─ else it waits, and says for whom
+//! ```
+//! A seed that is silent may hold a cluster, so a majority of empty seeds is not enough: two of three nodes may have lost
+//! their disks. A node that returns is a new member with a new id, so it cannot vote a second time in a term.
+
+mod decision;
+mod exchange;
+mod invitation;
+mod seeds;
+
+use std::{fs, io, pin::pin, time::Duration};
+
+use futures::future::join_all;
+use tokio::{net::TcpListener, task::JoinSet};
+
+pub use self::seeds::Seeds;
+use self::{
+    decision::{Step, Survey, decide},
+    exchange::{Answer, Invitation, Question, SeedState},
+};
+pub(crate) use self::{invitation::answer_as_member, seeds::SEED_NAME};
+use super::{SeedRow, init, join};
+use crate::{
+    error::StartError,
+    handle::RaftOptions,
+    identity::{Layout, new_uuid},
+    network::{certificates::write_file, pending_logins::PendingLogins},
+};
+
+/// Between two rounds of questions.
+const PAUSE: Duration = Duration::from_millis(500);
+/// After a join that failed. Each attempt costs the cluster a log entry.
+const JOIN_PAUSE: Duration = Duration::from_secs(3);
+/// Connections that an empty node serves at once; the oldest is given up for a further one.
+const CONNECTIONS: usize = 128;
+
+/// What the process does for a node that has no cluster yet.
+pub trait Newcomer: Sync {
+    /// The rows with which a new cluster begins. Called only on the node that creates it.
+    ///
+    /// # Errors
+    /// They end the start.
+    fn first_rows(&self) -> Result<Vec<SeedRow>, String>;
+
+    /// Hears why the node waits, whenever the reason changes.
+    fn waits(&self, reason: &str);
+}
+
+/// How [`form`] has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Formation {
+    /// The data directory was a member's already.
+    Unchanged,
+    /// This node has created the cluster.
+    Created,
+    /// This node has joined it.
+    Joined,
+    /// The node was told to stop while it waited.
+    Stopped,
+}
+
+/// Makes an empty data directory a member of the cluster of `seeds`, however long that takes.
+///
+/// # Errors
+/// The directory is damaged, the peer port cannot be opened, or storage fails.
+pub async fn form(
+    options: &RaftOptions,
+    seeds: &Seeds,
+    newcomer: &impl Newcomer,
+    stop: impl Future<Output = ()>,
+) -> Result<Formation, StartError> {
+    let layout = Layout::new(&options.data_dir);
+    if layout.identity().exists() {
+        settle(&layout).map_err(StartError::storage)?;
+        return Ok(Formation::Unchanged);
+    }
+    // Held to the end, so that no second process works on the directory.
+    let listener = crate::core::listen(&options.peer_listen).await?;
+    settle(&layout).map_err(StartError::storage)?;
+    init::refuse_formed(options)?;
+    let (mut stop, mut pause) = (pin!(stop), Duration::ZERO);
+    loop {
+        // While it creates or joins, the node answers nobody. Afterwards it is another instance.
+        let instance = new_uuid().map_err(StartError::storage)?;
+        let way_in = tokio::select! {
+            () = &mut stop => return Ok(Formation::Stopped),
+            never = answer_as_empty(&listener, seeds, &instance) => match never {},
+            way_in = find_way_in(options, seeds, &instance, newcomer, pause) => way_in,
+        };
+        mark(&layout).map_err(StartError::storage)?;
+        let outcome = match way_in {
+            WayIn::Create => {
+                let rows = newcomer.first_rows().map_err(StartError::Options)?;
+                init(options, rows).await.map(|_| Formation::Created)
+            }
+            WayIn::Join(member, Invitation { token, replaces }) => {
+                let joined = join(options, &token, &member, replaces).await;
+                joined.map(|_| Formation::Joined)
+            }
+        };
+        settle(&layout).map_err(StartError::storage)?;
+        match outcome {
+            Err(error @ StartError::Join(_)) => tracing::warn!(%error, "this node tries again"),
+            outcome => return outcome,
+        }
+        pause = JOIN_PAUSE;
+    }
+}
+
+enum WayIn {
+    Create,
+    /// Through the member at this address.
+    Join(String, Invitation),
+}
+
+async fn find_way_in(
+    options: &RaftOptions,
+    seeds: &Seeds,
+    instance: &str,
+    newcomer: &impl Newcomer,
+    mut pause: Duration,
+) -> WayIn {
+    let (mut before, mut said) = (Survey::new(), String::new());
+    loop {
+        tokio::time::sleep(pause).await;
+        pause = PAUSE;
+        let survey = survey(seeds).await;
+        let reason = match decide(seeds.own(), instance, &survey, &before) {
+            Step::Create => return WayIn::Create,
+            Step::Join(members) => match seek_invitation(options, seeds, members).await {
+                Ok(way_in) => return way_in,
+                Err(reason) => reason,
+            },
+            Step::Confirm => "all seeds are empty".to_owned(),
+            Step::Wait(reason) => reason,
+        };
+        if reason != said {
+            newcomer.waits(&reason);
+        }
+        (before, said) = (survey, reason);
+    }
+}
+
+async fn survey(seeds: &Seeds) -> Survey {
+    let asked = seeds.addresses().iter().map(async |address| {
+        let state = match exchange::ask(seeds, address, &Question::State).await {
+            Ok(Answer::State { address: its, .. }) if its != *address => {
+                Err(format!("leads to the node that advertises {its}"))
+            }
+            Ok(Answer::State { state, .. }) => Ok(state),
+            Ok(_) => Err("gives an answer that is not understood".to_owned()),
+            Err(reason) => Err(reason),
+        };
+        (address.clone(), state)
+    });
+    join_all(asked).await.into_iter().collect()
+}
+
+/// The error has the reason of each member.
+async fn seek_invitation(
+    options: &RaftOptions,
+    seeds: &Seeds,
+    members: Vec<String>,
+) -> Result<WayIn, String> {
+    let question = Question::Invitation {
+        name: options.name.clone(),
+        address: options.advertise.clone(),
+    };
+    let mut reasons = Vec::new();
+    for member in members {
+        let reason = match exchange::ask(seeds, &member, &question).await {
+            Ok(Answer::Invited(invitation)) => return Ok(WayIn::Join(member, invitation)),
+            Ok(Answer::Refused(reason)) => format!("is a member, but {reason}"),
+            Ok(Answer::State { .. }) => "is no member any more".to_owned(),
+            Err(reason) => reason,
+        };
+        reasons.push(format!("{member} {reason}"));
+    }
+    Err(reasons.join("; "))
+}
+
+/// Tells all who have the secret that this node is empty.
+async fn answer_as_empty(
+    listener: &TcpListener,
+    seeds: &Seeds,
+    instance: &str,
+) -> std::convert::Infallible {
+    let (mut tasks, pending) = (JoinSet::new(), PendingLogins::new(CONNECTIONS));
+    loop {
+        let Ok((socket, peer)) = listener.accept().await else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+        while tasks.try_join_next().is_some() {}
+        let acceptor = seeds.acceptor();
+        let answer = Answer::State {
+            address: seeds.own().to_owned(),
+            state: SeedState::Empty {
+                instance: instance.to_owned(),
+                seeds: seeds.addresses().to_vec(),
+            },
+        };
+        let _crowded = pending.admit(|place| {
+            tasks.spawn(async move {
+                let served = async {
+                    let stream = acceptor.accept(socket).await?;
+                    exchange::serve(stream, |_| std::future::ready(answer)).await
+                };
+                // Members still call the node that had this address, so a refusal is no news.
+                if let Ok(Err(error)) = tokio::time::timeout(exchange::TIMEOUT, served).await {
+                    tracing::debug!(%peer, %error, "peer port: no seed");
+                }
+                drop(place);
+            })
+        });
+    }
+}
+
+/// Notes that the files which follow are no member's until there is an identity.
+fn mark(layout: &Layout) -> io::Result<()> {
+    layout.create()?;
+    write_file(&layout.forming(), b"", 0o600)?;
+    fs::File::open(layout.root())?.sync_all()
+}
+
+/// Ends a marked attempt. One without an identity has never voted or acknowledged anything, so its files can go.
+fn settle(layout: &Layout) -> io::Result<()> {
+    if !layout.forming().exists() {
+        return Ok(());
+    }
+    if !layout.identity().try_exists()? {
+        let absent_is_fine = |result: io::Result<()>| match result {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        };
+        for directory in [layout.raft(), layout.snapshots()] {
+            absent_is_fine(fs::remove_dir_all(directory))?;
+        }
+        let state = ["db", "db-wal", "db-shm"].map(|end| layout.state().with_extension(end));
+        for file in state.into_iter().chain([layout.introductions()]) {
+            absent_is_fine(fs::remove_file(file))?;
+        }
+        fs::File::open(layout.root())?.sync_all()?;
+    }
+    fs::remove_file(layout.forming())?;
+    fs::File::open(layout.root())?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_marked_attempt_without_an_identity_is_cleared_away() {
+        for (marked, has_identity) in [(true, false), (true, true), (false, false)] {
+            let directory = tempfile::tempdir().unwrap();
+            let layout = Layout::new(directory.path());
+            layout.create().unwrap();
+            if marked {
+                mark(&layout).unwrap();
+            }
+            if has_identity {
+                fs::write(layout.identity(), "").unwrap();
+            }
+            fs::write(layout.state(), "").unwrap();
+            fs::write(layout.raft().join("log.sqlite"), "").unwrap();
+            settle(&layout).unwrap();
+            assert_eq!(layout.is_empty(), marked && !has_identity);
+            assert_eq!(layout.state().exists(), !marked || has_identity);
+            assert!(!layout.forming().exists());
+        }
+    }
+}
