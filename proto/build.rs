@@ -13,6 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             "peer.proto",
             "admin.proto",
             "config.proto",
+            "traffic.proto",
             "binlog.proto",
             "ai.proto",
             "feed.proto",
@@ -29,7 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         )
         .compile_fds(all)?;
     // Reflection shows people the admin package only; log and peers are internal.
-    let admin = protox::compile(["admin.proto", "config.proto"], ["proto"])?;
+    let admin = protox::compile(["admin.proto", "config.proto", "traffic.proto"], ["proto"])?;
     fs::write(out.join("admin_descriptor.bin"), admin.encode_to_vec())?;
     Ok(())
 }
