@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use quorumsql_admin::AdminServer;
 use quorumsql_api::grpc::credentials::Credentials;
-use quorumsql_api::grpc::{self, Protection};
+use quorumsql_api::grpc::{self, Protection, Services};
 use quorumsql_api::http;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::{ListenSection, NodeConfig, is_loopback};
@@ -58,7 +58,7 @@ pub(crate) fn serve_http(
     Ok(seen)
 }
 
-/// Serves the gRPC API, unless the bootstrap file turns it off.
+/// Serves the gRPC API, unless the bootstrap file turns it off. Returns its services, for REST.
 pub(crate) fn serve_grpc(
     config: &NodeConfig,
     operator: Operator,
@@ -67,9 +67,12 @@ pub(crate) fn serve_grpc(
     certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Services> {
+    let runtime = operator.runtime.clone();
+    let credentials = Credentials::new(move |name| variable(&runtime, name));
+    let services = Services::new(operator, &admin, retrieval, credentials);
     if config.listen.grpc.is_empty() {
-        return Ok(());
+        return Ok(services);
     }
     let (listener, demands_tls) =
         bind(&config.listen, "listen.grpc", &config.listen.grpc, sockets)?;
@@ -78,24 +81,13 @@ pub(crate) fn serve_grpc(
     } else {
         Protection::Plain
     };
-    let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
+    let serving = grpc::serve(listener, protection, services.clone());
     tasks.spawn(async move {
-        let credentials = Credentials::new(move |name| variable(&runtime, name));
-        if let Err(error) = grpc::serve(
-            listener,
-            protection,
-            consensus,
-            operator,
-            admin,
-            retrieval,
-            credentials,
-        )
-        .await
-        {
+        if let Err(error) = serving.await {
             tracing::error!(%error, "the admin gRPC listener ended");
         }
     });
-    Ok(())
+    Ok(services)
 }
 
 /// Serves the admin SQL ports that the bootstrap file names.

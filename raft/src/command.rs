@@ -60,6 +60,8 @@ pub enum Channel {
     Pgsql,
     /// Admin gRPC.
     Grpc,
+    /// The web console and REST. Builds before feature level 5 do not know it.
+    Web,
     /// This process itself (bootstrap, demo, promotion).
     Internal,
 }
@@ -79,6 +81,7 @@ impl From<Channel> for quorumsql_proto::log::Channel {
             Channel::Mysql => Self::Mysql,
             Channel::Pgsql => Self::Pgsql,
             Channel::Grpc => Self::Grpc,
+            Channel::Web => Self::Web,
         }
     }
 }

@@ -60,7 +60,7 @@ pub use handle::{
     ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings,
 };
 pub use identity::Identity;
-pub use network::limited_stream::{LimitedStream, StreamLimiter, StreamLimits};
+pub use network::limited_stream::{LimitLifter, LimitedStream, StreamLimiter, StreamLimits};
 pub use network::pending_logins::{PendingLogin, PendingLogins};
 pub use network::validity::expired_on;
 pub use proposer::{Draft, DraftReader, TableRead};

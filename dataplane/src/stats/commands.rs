@@ -77,6 +77,11 @@ pub struct CommandRow {
     pub buckets: [u64; BOUNDS.len() + 1],
 }
 
+impl CommandRow {
+    /// The upper ends of all buckets but the last, in microseconds.
+    pub const BOUNDS: [u64; BOUNDS.len()] = BOUNDS;
+}
+
 /// All classes, summed over the workers.
 pub(crate) fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandRow> {
     let row = |(class, name): (usize, &'static String)| CommandRow {

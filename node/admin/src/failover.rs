@@ -34,7 +34,7 @@ pub(super) async fn carry_out(
     };
     selector.port = Some(match origin.channel {
         Channel::Pgsql => Protocol::Pgsql,
-        Channel::Mysql | Channel::Grpc | Channel::Internal => Protocol::Mysql,
+        Channel::Mysql | Channel::Grpc | Channel::Web | Channel::Internal => Protocol::Mysql,
     });
     let answer = match command {
         FailoverCommand::Show(Subject::Status, selector) => {

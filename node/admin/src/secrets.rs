@@ -32,7 +32,7 @@ impl Secrets {
     pub(super) fn of(channel: Channel) -> Self {
         match channel {
             Channel::Mysql | Channel::Pgsql => Self::Shown,
-            Channel::Grpc | Channel::Internal => Self::Masked,
+            Channel::Grpc | Channel::Web | Channel::Internal => Self::Masked,
         }
     }
 

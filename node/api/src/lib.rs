@@ -5,3 +5,4 @@
 pub mod grpc;
 pub mod http;
 mod preauth;
+pub mod web_listener;

@@ -16,7 +16,7 @@ use tokio_rustls::server::TlsStream;
 /// Time that a client has for its first byte.
 const FIRST_BYTE: Duration = Duration::from_secs(10);
 /// Time for a TLS handshake.
-const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 /// Clients that have not said anything, per listener.
 const MAX_PENDING_LOGINS: usize = 512;
 /// Pause after a failed accept (no descriptors left).
@@ -65,7 +65,7 @@ impl PreauthListener<TlsStream<TcpStream>> {
 
 impl<S: Send + 'static> PreauthListener<S> {
     /// `greet` makes of a client that has spoken what the server is given; `None` = it goes.
-    fn with<F: Future<Output = Option<S>> + Send + 'static>(
+    pub(crate) fn with<F: Future<Output = Option<S>> + Send + 'static>(
         listener: TcpListener,
         limits: StreamLimits,
         end: impl Future<Output = ()> + Send + 'static,

@@ -18,6 +18,7 @@ pub(super) const GRPC: u16 = 6034;
 pub(super) const PEER: u16 = 6035;
 pub(super) const HTTP: u16 = 6070;
 pub(super) const MCP: u16 = 6071;
+pub(super) const WEB: u16 = 6080;
 
 /// Where the nodes are.
 #[derive(Clone, Debug)]
@@ -128,6 +129,7 @@ impl Layout {
                 peer: at(PEER),
                 http: at(HTTP),
                 mcp: at(MCP),
+                web: at(WEB),
                 allow_insecure: false,
             },
             cluster: ClusterSection {

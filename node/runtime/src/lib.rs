@@ -22,6 +22,7 @@ pub mod mcp;
 mod narrowing;
 mod overrides;
 mod placement;
+mod routes;
 mod rows;
 mod rule_attributes;
 mod servers;
@@ -60,6 +61,7 @@ pub use self::validate::RowValidator;
 pub use self::{
     jobs::Job,
     overrides::{LocalChange, LocalOverride, LocalOverrides},
+    routes::ProgramRoute,
     states::States,
     targets::{RoleCheck, Schedule, Target, Targets},
 };

@@ -34,6 +34,11 @@ pub struct PlacedServers {
 }
 
 impl PlacedServers {
+    /// Why this node keeps a server out of use in a hostgroup.
+    pub fn trouble(&self, hostgroup: HostgroupId, server: &ServerAddress) -> Option<&str> {
+        self.troubles.get(&(hostgroup, server.clone()))?.as_deref()
+    }
+
     /// One line for each server that has stayed in a hostgroup and gone out of use there, or come back. The wording is ProxySQL's.
     pub(super) fn log_changes(&self, before: &Self) {
         for (place @ (HostgroupId(hostgroup), server), trouble) in &self.troubles {

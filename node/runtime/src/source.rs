@@ -17,6 +17,7 @@ use super::attributes::{self, AttributeRows};
 use super::domains::{self, Policies};
 use super::jobs::{self, Job};
 use super::mcp::Mcp;
+use super::routes::{self, ProgramRoute};
 use super::rows::{self, ServerRow};
 use super::variables::{VariableMap, prefix};
 
@@ -67,6 +68,7 @@ pub struct Committed {
     pub domains: Arc<Vec<Domain>>,
     pub(super) policies: Policies,
     pub jobs: Vec<Job>,
+    pub routes: Vec<ProgramRoute>,
     pub mcp: Arc<Mcp>,
     /// The value of `index` at which `mcp` was last found changed.
     pub mcp_index: u64,
@@ -118,6 +120,8 @@ impl Committed {
         );
         let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?)
             .map_err(SourceError::Row)?;
+        let routes = routes::parse(&existing_tables(&transaction, &["restapi_routes"])?)
+            .map_err(SourceError::Row)?;
         let targets_index = indexes.get(MCP_PROFILES).copied().unwrap_or_default();
         let mcp = Mcp::read(&transaction, &variables, targets_index)?;
         let (mcp, mcp_index) = if mcp == *self.mcp {
@@ -134,6 +138,7 @@ impl Committed {
             domains,
             policies,
             jobs,
+            routes,
             mcp,
             mcp_index,
             overrides,

@@ -46,6 +46,7 @@ impl Validator for RowValidator {
                     drop(attributes::parse(table, protocol, &mut warnings)?)
                 }
                 None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
+                None if table.table == "restapi_routes" => super::routes::check(table)?,
                 Some("users") => {
                     warnings.extend(check_users(table)?);
                     rows::check_read_consistency(table)?;

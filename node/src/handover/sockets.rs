@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The MCP listeners, which are opened and closed while the node runs.
+/// The listeners of MCP or of the console, which are opened and closed while the node runs.
 pub(crate) type LentSockets = Arc<Mutex<Vec<(String, OwnedFd)>>>;
 
 /// Those of this process. The data plane keeps the traffic ports' own.
@@ -18,7 +18,7 @@ pub(crate) struct Sockets {
     pub(super) inherited: HashMap<String, OwnedFd>,
     /// Second descriptors of the admin and HTTP ports: they stay open while nobody accepts, and clients wait in the kernel.
     pub(super) kept: Vec<(String, OwnedFd)>,
-    pub(super) lent: LentSockets,
+    pub(super) lent: Vec<LentSockets>,
 }
 
 impl Sockets {
@@ -27,13 +27,14 @@ impl Sockets {
         self.inherited.remove(address)
     }
 
-    /// The list of the MCP listeners, with the old process's sockets for `addresses` in it.
+    /// A new list of such listeners, with the old process's sockets for `addresses` in it.
     pub(crate) fn lend(&mut self, addresses: &[String]) -> LentSockets {
         let inherited = addresses
             .iter()
             .filter_map(|one| self.inherited.remove_entry(one));
-        self.lent.lock().extend(inherited);
-        Arc::clone(&self.lent)
+        let list = Arc::new(Mutex::new(inherited.collect()));
+        self.lent.push(Arc::clone(&list));
+        list
     }
 
     /// A listener that does not block: the old process's, or a new one.

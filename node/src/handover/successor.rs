@@ -77,7 +77,9 @@ impl Successor {
         sockets: &mut Sockets,
     ) -> anyhow::Result<Self> {
         node.consensus.release().await;
-        sockets.kept.append(&mut sockets.lent.lock());
+        for lent in &sockets.lent {
+            sockets.kept.append(&mut lent.lock());
+        }
         let traffic = node.dataplane.listeners()?;
         let listeners: Vec<_> = traffic.iter().chain(&sockets.kept).collect();
         if let Err(error) = self.pass_on(node, &listeners).await {

@@ -22,6 +22,7 @@ pub mod rag;
 pub mod sampler;
 pub mod spelling;
 pub mod tables;
+pub mod views;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -66,6 +67,8 @@ pub struct Statistics {
     pub mcp: mcp::McpStats,
     /// The sources of retrieval.
     pub rag: rag::RagStats,
+    /// Makes what the web console shows of this node.
+    views: std::sync::OnceLock<views::ViewSource>,
 }
 
 impl Statistics {
@@ -94,6 +97,7 @@ impl Statistics {
             audit: Audit::default(),
             mcp: mcp::McpStats::default(),
             rag: rag::RagStats::default(),
+            views: Default::default(),
         });
         statistics.answer_members();
         statistics

@@ -50,6 +50,8 @@ pub(super) enum StatsRequest {
     /// Answered by an [`Excerpt`] of [`crate::firewall::LearnedRule`]s.
     MysqlStatements,
     PgsqlStatements,
+    /// Answered by an [`Excerpt`] of [`crate::views::Row`]s.
+    View(crate::views::View),
     /// Answered by whether the node has the session.
     Kill(u32, KillScope),
     /// Answered by `()` when the idle connections are closed.
@@ -165,6 +167,9 @@ impl Statistics {
                 StatsRequest::PgsqlStatements => serde_json::to_string(
                     &self.own_learned_rules(Protocol::Pgsql).await.cut(max_bytes),
                 ),
+                StatsRequest::View(view) => {
+                    serde_json::to_string(&self.own_view(view).await?.cut(max_bytes))
+                }
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
                 StatsRequest::FlushMysqlQueryCache => self.flush_own_cache(Protocol::Mysql).await,
                 StatsRequest::FlushPgsqlQueryCache => self.flush_own_cache(Protocol::Pgsql).await,

@@ -121,7 +121,27 @@ impl Drop for Budget {
     }
 }
 
+/// Lifts the limits of one connection, for a server that has given the stream itself away.
+#[derive(Clone, Debug)]
+pub struct LimitLifter(Option<(Arc<Mutex<Slots>>, u64)>);
+
+impl LimitLifter {
+    /// From now on the caller bounds the connection's time and bytes.
+    pub fn lift(&self) {
+        if let Some((slots, number)) = &self.0 {
+            slots.lock().by_age.remove(number);
+        }
+    }
+}
+
 impl<S> LimitedStream<S> {
+    /// What lifts the limits of this connection.
+    #[must_use]
+    pub fn lifter(&self) -> LimitLifter {
+        let budget = self.budget.as_ref();
+        LimitLifter(budget.map(|budget| (budget.slots.clone(), budget.number)))
+    }
+
     /// Fails when the connection was evicted or its time is over.
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Some(budget) = &mut self.budget else {

@@ -36,6 +36,7 @@ pub(crate) fn request_to(request: &Request, timeout: Duration) -> pb::ForwardReq
             Channel::Pgsql => 1,
             Channel::Grpc => 2,
             Channel::Internal => 3,
+            Channel::Web => 4,
         },
         origin_node: origin.node,
         client_addr: origin.client_addr.clone(),
@@ -53,6 +54,7 @@ pub(crate) fn request_from(request: pb::ForwardRequest) -> Result<Request, Malfo
         1 => Channel::Pgsql,
         2 => Channel::Grpc,
         3 => Channel::Internal,
+        4 => Channel::Web,
         _ => return Err(Malformed("channel")),
     };
     Ok(Request {

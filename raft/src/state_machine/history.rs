@@ -86,6 +86,7 @@ pub(crate) fn channel_name(channel: pb::Channel) -> &'static str {
         pb::Channel::Mysql => "mysql",
         pb::Channel::Pgsql => "pgsql",
         pb::Channel::Grpc => "grpc",
+        pb::Channel::Web => "web",
     }
 }
 

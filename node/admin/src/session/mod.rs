@@ -93,6 +93,13 @@ impl AdminSession {
         self
     }
 
+    /// For a call that came through the web port.
+    #[must_use]
+    pub fn through_web(mut self) -> Self {
+        self.channel = Channel::Web;
+        self
+    }
+
     fn secrets(&self) -> Secrets {
         Secrets::of(self.channel)
     }
@@ -373,6 +380,7 @@ mod tests {
             (Channel::Mysql, "hunter2"),
             (Channel::Pgsql, "hunter2"),
             (Channel::Grpc, MASK),
+            (Channel::Web, MASK),
             (Channel::Internal, MASK),
         ] {
             let mut session = node.session("admin", Face::Mysql).await;

@@ -49,7 +49,7 @@ impl AdminSession {
     pub(super) fn owner(&self) -> Option<Owner> {
         match self.channel {
             Channel::Mysql | Channel::Pgsql => Some((self.login.face, self.login.connection_id)),
-            Channel::Grpc | Channel::Internal => None,
+            Channel::Grpc | Channel::Web | Channel::Internal => None,
         }
     }
 

@@ -12,8 +12,8 @@ use quorumsql_proto::admin::{
     StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
 use quorumsql_raft::command::{
-    Channel, Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write,
-    RequestId, random_id,
+    Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write, RequestId,
+    random_id,
 };
 use quorumsql_raft::membership::exposure;
 use quorumsql_raft::tables::newest_level;
@@ -21,6 +21,7 @@ use quorumsql_raft::{ClusterStatus, Consensus};
 use tonic::{Request, Response, Status};
 
 use super::backup::{BackupChunks, Backups};
+use super::channel_of;
 use super::credentials::{Credentials, Right};
 use super::details::refused;
 
@@ -61,7 +62,7 @@ impl ClusterAdminService {
             .unwrap_or_default();
         Ok(Origin {
             actor,
-            channel: Channel::Grpc,
+            channel: channel_of(request),
             node: self.consensus.identity().node_id,
             client_addr,
         })

@@ -17,7 +17,7 @@ type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
 
 /// What a call needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Right {
+pub enum Right {
     /// A stats account or an admin account.
     Read,
     /// An admin account.
@@ -40,7 +40,7 @@ impl Credentials {
 
     /// Records a call that names an account as a login on `node`.
     pub(super) fn audit(&self, request: &Request<()>, audit: &Audit, node: u64) {
-        let Some((actor, _)) = account_of(request) else {
+        let Some((actor, _)) = authorization(request).and_then(parse_basic) else {
             return;
         };
         let client_addr = request
@@ -65,17 +65,20 @@ impl Credentials {
     /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or `stats` from elsewhere, and
     /// for an account without the right.
     pub(crate) fn check<T>(&self, request: &Request<T>, right: Right) -> Result<String, Status> {
-        let (user, password) = account_of(request).ok_or_else(|| {
+        self.check_header(authorization(request), request.remote_addr(), right)
+    }
+
+    /// The same check for the header `authorization` of a client at `from`.
+    pub fn check_header(
+        &self,
+        authorization: Option<&str>,
+        from: Option<SocketAddr>,
+        right: Right,
+    ) -> Result<String, Status> {
+        let (user, password) = authorization.and_then(parse_basic).ok_or_else(|| {
             Status::unauthenticated("this call needs an admin account: send the header `authorization: Basic …` (grpcurl: -H 'authorization: Basic '$(printf admin:PASSWORD | base64); the password is in DATA/admin-password of the node that ran `quorumsql init`)")
         })?;
-        let listed_in = |variable| {
-            decide(
-                &(self.source)(variable),
-                &user,
-                &password,
-                request.remote_addr(),
-            )
-        };
+        let listed_in = |variable| decide(&(self.source)(variable), &user, &password, from);
         if listed_in("admin-admin_credentials").is_err() {
             listed_in("admin-stats_credentials")?;
             if right == Right::Change {
@@ -110,12 +113,12 @@ fn decide(
     Ok(())
 }
 
-/// The user and password that a call gives.
-fn account_of<T>(request: &Request<T>) -> Option<(String, String)> {
-    parse_basic(request.metadata().get("authorization")?.to_str().ok()?)
+fn authorization<T>(request: &Request<T>) -> Option<&str> {
+    request.metadata().get("authorization")?.to_str().ok()
 }
 
-fn parse_basic(header: &str) -> Option<(String, String)> {
+/// The user and password in the value of an `authorization` header.
+pub fn parse_basic(header: &str) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > 1024 {
         return None;

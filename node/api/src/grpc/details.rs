@@ -64,6 +64,12 @@ pub(super) fn with_reason(code: Code, reason: &str, message: &str) -> Status {
     Status::with_details(code, message, status.encode_to_vec().into())
 }
 
+/// The reason word in the details of `status`.
+pub fn reason_of(status: &Status) -> Option<String> {
+    let details = RpcStatus::decode(status.details()).ok()?.details;
+    Some(ErrorInfo::decode(&details.first()?.value[..]).ok()?.reason)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

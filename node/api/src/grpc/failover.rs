@@ -12,9 +12,10 @@ use quorumsql_proto::admin::{
     ListDecisionsRequest, PlanList, ServerVerdictList, WatchDecisionsRequest,
 };
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Channel, Origin, ReadLevel};
+use quorumsql_raft::command::{Origin, ReadLevel};
 use tonic::{Request, Response, Status};
 
+use super::channel_of;
 use super::credentials::{Credentials, Right};
 use super::details::refused;
 use super::errors::IntoStatus;
@@ -51,7 +52,7 @@ impl FailoverService {
             .unwrap_or_default();
         let origin = Origin {
             actor,
-            channel: Channel::Grpc,
+            channel: channel_of(&request),
             node: self.consensus.identity().node_id,
             client_addr,
         };

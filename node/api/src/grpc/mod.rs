@@ -29,17 +29,20 @@ use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_proto::admin::retrieval_server::{Retrieval, RetrievalServer};
 use quorumsql_proto::admin::sql_server::SqlServer;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use quorumsql_raft::command::Channel;
 use quorumsql_raft::{Consensus, StreamLimits};
 use quorumsql_runtime::tls::Certificates;
+use quorumsql_stats::audit::Audit;
 use tokio::net::TcpListener;
-use tonic::service::InterceptorLayer;
 use tonic::service::interceptor::InterceptedService;
+use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::Server;
 use tonic::{Request, Status};
 
 use self::cluster_admin::ClusterAdminService;
 use self::config::ConfigService;
 use self::credentials::{Credentials, Right};
+pub use self::details::reason_of;
 use self::failover::FailoverService;
 use self::retrieval::RetrievalService;
 use self::sessions::Sessions;
@@ -63,6 +66,7 @@ const STREAM_LIMITS: StreamLimits = StreamLimits {
 };
 
 /// How the listener is protected.
+#[derive(Clone)]
 pub enum Protection {
     /// Loopback, or `allow_insecure`.
     Plain,
@@ -70,16 +74,85 @@ pub enum Protection {
     Tls(Arc<Certificates>),
 }
 
+/// The services of `quorumsql.admin.v1`. The gRPC port and REST call the same instances. Cheap to
+/// clone.
+#[derive(Clone)]
+pub struct Services {
+    /// Each call checks its own account.
+    pub routes: Routes,
+    /// The accounts that they accept.
+    pub credentials: Credentials,
+    /// Where logins are recorded.
+    pub audit: Audit,
+    consensus: Consensus,
+}
+
+impl Services {
+    /// Nothing is served yet.
+    pub fn new(
+        operator: Operator,
+        admin: &AdminServer,
+        retrieval: Arc<dyn Retrieval>,
+        credentials: Credentials,
+    ) -> Self {
+        let consensus = operator.consensus.clone();
+        let cluster = ClusterAdminServer::new(ClusterAdminService::new(
+            consensus.clone(),
+            credentials.clone(),
+        ));
+        let failover = FailoverServer::new(FailoverService {
+            consensus: consensus.clone(),
+            operator,
+            credentials: credentials.clone(),
+        });
+        let retrieval = RetrievalServer::new(RetrievalService {
+            node: retrieval,
+            credentials: credentials.clone(),
+        });
+        let sessions = |right| Sessions {
+            admin: admin.clone(),
+            credentials: credentials.clone(),
+            right,
+        };
+        let config = ConfigServer::new(ConfigService {
+            consensus: consensus.clone(),
+            sessions: sessions(Right::Change),
+        });
+        let config = InterceptedService::new(
+            config.max_decoding_message_size(MAX_DOCUMENT_BYTES),
+            sessions(Right::Change),
+        );
+        let sql = SqlServer::new(SqlService(sessions(Right::Read)));
+        let sql = InterceptedService::new(
+            sql.max_decoding_message_size(MAX_SQL_BYTES),
+            sessions(Right::Read),
+        );
+        let routes = Routes::new(cluster.max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(failover.max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(retrieval.max_decoding_message_size(MAX_QUERY_BYTES))
+            .add_service(config)
+            .add_service(sql);
+        Self {
+            routes: routes.prepare(),
+            credentials,
+            audit: admin.audit(),
+            consensus,
+        }
+    }
+}
+
 /// Serves until the future is dropped.
 pub async fn serve(
     listener: TcpListener,
     protection: Protection,
-    consensus: Consensus,
-    operator: Operator,
-    admin: AdminServer,
-    retrieval: Arc<dyn Retrieval>,
-    credentials: Credentials,
+    services: Services,
 ) -> anyhow::Result<()> {
+    let Services {
+        routes,
+        credentials,
+        audit,
+        consensus,
+    } = services;
     let server = Server::builder()
         .tcp_nodelay(true)
         .http2_keepalive_interval(Some(Duration::from_secs(20)))
@@ -87,46 +160,14 @@ pub async fn serve(
         .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(MAX_STREAMS)
         .timeout(CALL_TIME);
-    let (health, health_updates) = health::service(consensus.clone());
-    let failover = FailoverService {
-        consensus: consensus.clone(),
-        operator,
-        credentials: credentials.clone(),
-    };
-    let retrieval = RetrievalServer::new(RetrievalService {
-        node: retrieval,
-        credentials: credentials.clone(),
-    });
-    let sessions = |right| Sessions {
-        admin: admin.clone(),
-        credentials: credentials.clone(),
-        right,
-    };
-    let config = ConfigServer::new(ConfigService {
-        consensus: consensus.clone(),
-        sessions: sessions(Right::Change),
-    });
-    let config = InterceptedService::new(
-        config.max_decoding_message_size(MAX_DOCUMENT_BYTES),
-        sessions(Right::Change),
-    );
-    let sql = SqlServer::new(SqlService(sessions(Right::Read)));
-    let sql = InterceptedService::new(
-        sql.max_decoding_message_size(MAX_SQL_BYTES),
-        sessions(Right::Read),
-    );
-    let (audit, node) = (admin.audit(), consensus.identity().node_id);
-    let service = ClusterAdminService::new(consensus, credentials.clone());
+    let node = consensus.identity().node_id;
+    let (health, health_updates) = health::service(consensus);
     let router = server
         .layer(InterceptorLayer::new(move |request: tonic::Request<()>| {
             credentials.audit(&request, &audit, node);
             anonymous_only_from_loopback(request, &credentials)
         }))
-        .add_service(ClusterAdminServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
-        .add_service(FailoverServer::new(failover).max_decoding_message_size(MAX_MESSAGE_BYTES))
-        .add_service(retrieval.max_decoding_message_size(MAX_QUERY_BYTES))
-        .add_service(config)
-        .add_service(sql)
+        .add_routes(routes)
         .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(reflection::v1()?.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));
@@ -165,6 +206,12 @@ fn anonymous_only_from_loopback(
         credentials.check(&request, Right::Read)?;
     }
     Ok(request)
+}
+
+/// REST marks its calls with their channel; no client can.
+fn channel_of<T>(request: &Request<T>) -> Channel {
+    let marked = request.extensions().get();
+    marked.copied().unwrap_or(Channel::Grpc)
 }
 
 /// Whether a client is on this machine; an unknown address is not.

@@ -1,9 +1,11 @@
 //! Each call of Config and Sql is an admin session, so that rights, guards and audit are those of the admin ports.
 
 use quorumsql_admin::{AdminServer, AdminSession, Audience};
+use quorumsql_raft::command::Channel;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+use super::channel_of;
 use super::credentials::{Credentials, Right};
 use super::errors::IntoStatus;
 
@@ -27,9 +29,14 @@ impl Sessions {
         let peer = request
             .remote_addr()
             .ok_or_else(|| Status::internal("the client has no address"))?;
-        self.admin
+        let session = self
+            .admin
             .grpc_session(user, audience, peer.ip().to_canonical())
-            .map_err(IntoStatus::into_status)
+            .map_err(IntoStatus::into_status)?;
+        Ok(match channel_of(request) {
+            Channel::Web => session.through_web(),
+            _ => session,
+        })
     }
 }
 

@@ -22,13 +22,16 @@ impl Sql for SqlService {
         request: Request<ExecuteRequest>,
     ) -> Result<Response<ExecuteResponse>, Status> {
         let mut session = self.0.open(&request)?;
-        if request.get_ref().sql.len() > session.max_message_bytes() {
+        let ExecuteRequest { sql, parameters } = request.into_inner();
+        let values_bytes: usize = parameters.iter().map(String::len).sum();
+        if sql.len() + values_bytes > session.max_message_bytes() {
             return Err(Status::resource_exhausted(format!(
                 "this account can send {} bytes of SQL at once",
                 session.max_message_bytes()
             )));
         }
-        let statements = lexer::statements(&request.get_ref().sql);
+        let statements = lexer::statements(&sql);
+        let mut values = distribute(&statements, parameters)?.into_iter();
         let (mut results, mut bytes) = (Vec::new(), 0);
         for (statement, number) in statements.iter().zip(1..) {
             let place = if statements.len() > 1 {
@@ -36,7 +39,9 @@ impl Sql for SqlService {
             } else {
                 String::new()
             };
-            let answer = session.execute(statement, &[]).await;
+            let answer = session
+                .execute(statement, &values.next().unwrap_or_default())
+                .await;
             let result = result(
                 answer
                     .map_err(|error| SqlError {
@@ -60,6 +65,28 @@ impl Sql for SqlService {
         }
         Ok(Response::new(ExecuteResponse { results }))
     }
+}
+
+/// The values of each statement; none if the call has no parameters.
+fn distribute(statements: &[&str], parameters: Vec<String>) -> Result<Vec<Vec<Value>>, Status> {
+    if parameters.is_empty() {
+        return Ok(Vec::new());
+    }
+    let places = |sql: &str| {
+        let tokens = lexer::tokens(sql);
+        tokens.iter().filter(|token| token.text == "?").count()
+    };
+    let counts: Vec<_> = statements.iter().map(|sql| places(sql)).collect();
+    let wanted: usize = counts.iter().sum();
+    if wanted != parameters.len() {
+        return Err(Status::invalid_argument(format!(
+            "the statements have {wanted} `?`, and the call has {} parameters",
+            parameters.len()
+        )));
+    }
+    let mut values = parameters.into_iter().map(Value::Text);
+    let take = |count| values.by_ref().take(count).collect();
+    Ok(counts.into_iter().map(take).collect())
 }
 
 fn result(answer: StatementResult) -> SqlResult {

@@ -27,7 +27,11 @@ pub(super) async fn run(
         .context("cannot read the statements")?;
     let mut client = SqlClient::new(connect_for(connection, CALL_TIME).await?)
         .max_decoding_message_size(MAX_DOCUMENT_BYTES);
-    for result in answer(client.execute(ExecuteRequest { sql }).await)?.results {
+    let request = ExecuteRequest {
+        sql,
+        ..ExecuteRequest::default()
+    };
+    for result in answer(client.execute(request).await)?.results {
         warn(&result.warnings);
         write(&render(result, format))?;
     }

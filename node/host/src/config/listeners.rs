@@ -15,6 +15,10 @@ impl ListenSection {
             let form = "must be HOST:PORT, several separated by `;`";
             return Err(ConfigError::value("listen.mcp", form));
         }
+        // The same holds for the console.
+        if !self.web.is_empty() && self.web.parse::<SocketAddr>().is_err() {
+            return Err(ConfigError::value("listen.web", "must be ADDRESS:PORT"));
+        }
         let mut taken: Vec<(&str, SocketAddr)> = Vec::new();
         for (key, address) in self.addresses() {
             let Ok(parsed) = address.parse::<SocketAddr>() else {

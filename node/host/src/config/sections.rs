@@ -46,6 +46,8 @@ pub struct ListenSection {
     pub http: String,
     /// MCP clients, while `mcp-enabled` is set; this node's `mcp-interfaces`.
     pub mcp: String,
+    /// The web console and REST, while `admin-web_enabled` is set.
+    pub web: String,
     /// Allows the admin listeners off loopback without TLS.
     pub allow_insecure: bool,
 }
@@ -204,6 +206,7 @@ impl Default for ListenSection {
             peer: "127.0.0.1:6035".into(),
             http: "127.0.0.1:6070".into(),
             mcp: "127.0.0.1:6071".into(),
+            web: "127.0.0.1:6080".into(),
             allow_insecure: false,
         }
     }

@@ -1,0 +1,71 @@
+//! Lists that the web console shows for the whole cluster. Each member makes its own rows.
+
+use std::sync::Arc;
+
+use quorumsql_raft::MemberStatus;
+use serde::de::Error as _;
+use serde::{Deserialize, Serialize};
+
+use super::Statistics;
+use super::members::{Excerpt, StatsRequest};
+
+/// Values by column name.
+pub type Row = serde_json::Map<String, serde_json::Value>;
+
+/// Makes this node's rows of a view. It may block.
+pub type ViewSource = Arc<dyn Fn(View) -> Result<Vec<Row>, String> + Send + Sync>;
+
+/// A list. The names travel between builds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum View {
+    /// One row with the node's counters and troubles.
+    Traffic,
+    /// Pools, with the reason for each status.
+    Servers,
+    /// Errors of servers.
+    Errors,
+    /// The statements that took the most time.
+    Statements,
+    /// Clients.
+    Sessions,
+    /// Statements that have pinned sessions.
+    Pins,
+    /// Hits of query rules.
+    Rules,
+    /// Workload classes.
+    Classes,
+    /// Workload limits.
+    Limits,
+    /// Tenants.
+    Tenants,
+    /// Breakers.
+    Breakers,
+    /// Changes of breakers.
+    BreakerEvents,
+    /// The newest MCP calls.
+    McpCalls,
+    /// MCP users.
+    McpUsers,
+    /// Sources of retrieval.
+    Sources,
+}
+
+impl Statistics {
+    /// Says who makes this node's rows. The first call counts.
+    pub fn make_views_by(&self, source: ViewSource) {
+        self.views.get_or_init(|| source);
+    }
+
+    /// The rows of each member that answers, and a warning for each other one. Blocks.
+    pub fn view(&self, view: View, warnings: &mut Vec<String>) -> Vec<(MemberStatus, Vec<Row>)> {
+        self.lists(StatsRequest::View(view), warnings)
+    }
+
+    pub(super) async fn own_view(&self, view: View) -> serde_json::Result<Excerpt<Row>> {
+        let source = self.views.get().cloned();
+        let source = source.ok_or_else(|| serde_json::Error::custom("it is starting"))?;
+        let rows = tokio::task::spawn_blocking(move || source(view)).await;
+        let rows = rows.map_err(serde_json::Error::custom)?;
+        rows.map(Excerpt::whole).map_err(serde_json::Error::custom)
+    }
+}
