@@ -34,6 +34,7 @@ fn main() {
         additional_password: None,
         sharing: Default::default(),
         require_tls: false,
+        access: Default::default(),
         default_hostgroup: HostgroupId(10),
         default_schema: None,
         transaction_persistent: true,

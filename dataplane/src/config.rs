@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorumsql_wire::proxy_protocol::Networks;
 use quorumsql_wire::sql::ScanOptions;
 
+pub use crate::access::Access;
 pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
 pub use crate::cache::CacheSettings;
 pub use crate::consistency::ReadConsistency;
@@ -148,6 +149,8 @@ pub struct User {
     pub sharing: UserSharing,
     /// `use_ssl`: the client must use TLS.
     pub require_tls: bool,
+    /// `attributes.allowed_networks` and `attributes.spiffe_id`.
+    pub access: Access,
     /// `default_hostgroup`.
     pub default_hostgroup: HostgroupId,
     /// `default_schema`; `None` = the variable `default_schema`. Not used by PostgreSQL.
@@ -284,6 +287,12 @@ pub struct Variables {
     pub connect_timeout_client: Duration,
     /// `proxy_protocol_networks`: the balancers that may name their clients.
     pub proxy_protocol_networks: Networks,
+    /// `tcp_keepalive_time`, of clients and servers; `None` = `use_tcp_keepalive` is false.
+    pub keepalive: Option<Duration>,
+    /// `client_host_cache_size`.
+    pub host_cache_size: usize,
+    /// `client_host_error_counts`.
+    pub host_error_limit: u32,
     /// `connect_timeout_server`: time for one attempt to open a server connection.
     pub connect_timeout_server: Duration,
     /// `connect_timeout_server_max`: longest wait for a connection before the statement fails (9001).
@@ -415,6 +424,9 @@ impl Default for Variables {
         Self {
             connect_timeout_client: Duration::from_millis(10_000),
             proxy_protocol_networks: Networks::default(),
+            keepalive: Some(Duration::from_secs(120)),
+            host_cache_size: 0,
+            host_error_limit: 0,
             connect_timeout_server: Duration::from_millis(3_000),
             connect_timeout_server_max: Duration::from_millis(10_000),
             dns_refresh_interval: Duration::from_secs(60),

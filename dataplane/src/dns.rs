@@ -44,6 +44,7 @@ struct Names {
     refresh: Duration,
     /// For how long addresses are used while lookups fail; zero = there is no cache.
     ttl: Duration,
+    keepalive: connect::Keepalive,
     entries: HashMap<ServerAddress, CachedName>,
     /// The addresses that have connections, each with the time of the last answer that had it.
     watched: HashMap<ServerAddress, HashMap<IpAddr, (AddressWatch, Instant)>>,
@@ -75,6 +76,7 @@ impl NameCache {
             variables.dns_ttl
         };
         (names.refresh, names.ttl) = (variables.dns_refresh_interval, ttl);
+        names.keepalive = variables.keepalive;
         names
             .entries
             .retain(|_, entry| entry.resolved.elapsed() < ttl);
@@ -89,8 +91,9 @@ impl NameCache {
         server: &ServerAddress,
         chunks: &ChunkPool,
     ) -> io::Result<Link> {
+        let keepalive = self.0.lock().keepalive;
         if !is_name(server) {
-            return connect::connect(&server.host, server.port, chunks).await;
+            return connect::connect(&server.host, server.port, keepalive, chunks).await;
         }
         let addresses = self
             .addresses(
@@ -101,7 +104,7 @@ impl NameCache {
             .await?;
         // Set beforehand, as an attempt that times out is dropped.
         self.doubt(server, true);
-        let link = connect::connect_to(&addresses, chunks).await?;
+        let link = connect::connect_to(&addresses, keepalive, chunks).await?;
         self.doubt(server, false);
         Ok(link)
     }

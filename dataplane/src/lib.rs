@@ -20,6 +20,7 @@
 //! a configuration and serves with it until it is given another, for ever if need be.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub(crate) mod attributes;
 mod backend;
 pub mod cache;

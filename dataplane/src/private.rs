@@ -51,6 +51,7 @@ impl Target {
                 Protocol::Pgsql => UserSharing::Verified,
             },
             require_tls: false,
+            access: Default::default(),
             default_hostgroup: self.hostgroup,
             default_schema: Some(self.default_schema.clone()),
             transaction_persistent: true,

@@ -17,8 +17,6 @@ use super::chunk::ChunkPool;
 use super::driver::Driven;
 use super::link::Link;
 
-/// Idle time after which the kernel probes a peer (`tcp_keepalive_time`).
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(120);
 /// Pause between probes, and probes until the connection is given up.
 const KEEPALIVE_PAUSE: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 4;
@@ -31,9 +29,17 @@ const MAX_LOOKUPS: usize = 64;
 
 static LOOKUPS: Semaphore = Semaphore::const_new(MAX_LOOKUPS);
 
+/// The idle time after which the kernel probes a peer. Zero = the system's; `None` = it never does.
+pub type Keepalive = Option<Duration>;
+
 /// Connects to a port, or to the Unix socket at the path `host` if `port` is 0. Names are resolved off the worker's thread; all their addresses are tried in order.
 /// Bounded by the caller's deadline; dropping the future abandons the attempt.
-pub async fn connect(host: &str, port: u16, chunks: &ChunkPool) -> io::Result<Link> {
+pub async fn connect(
+    host: &str,
+    port: u16,
+    keepalive: Keepalive,
+    chunks: &ChunkPool,
+) -> io::Result<Link> {
     if port == 0 {
         let address = SocketAddrUnix::new(host)?;
         return Link::over(
@@ -41,11 +47,15 @@ pub async fn connect(host: &str, port: u16, chunks: &ChunkPool) -> io::Result<Li
             chunks.clone(),
         );
     }
-    connect_to(&addresses(host, port).await?, chunks).await
+    connect_to(&addresses(host, port).await?, keepalive, chunks).await
 }
 
 /// Connects to the first of `addresses` that accepts.
-pub async fn connect_to(addresses: &[SocketAddr], chunks: &ChunkPool) -> io::Result<Link> {
+pub async fn connect_to(
+    addresses: &[SocketAddr],
+    keepalive: Keepalive,
+    chunks: &ChunkPool,
+) -> io::Result<Link> {
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for &address in addresses {
         let family = if address.is_ipv4() {
@@ -55,7 +65,7 @@ pub async fn connect_to(addresses: &[SocketAddr], chunks: &ChunkPool) -> io::Res
         };
         match dial(family, &address.into()).await {
             Ok(socket) => {
-                tune(&socket);
+                tune(&socket, keepalive);
                 return Link::over(socket, chunks.clone());
             }
             Err(error) => failed = error,
@@ -106,11 +116,14 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Sets the options of a TCP socket. Failures are harmless: the peer may be gone already, which the next read tells.
-pub fn tune(socket: impl AsFd) {
+pub fn tune(socket: impl AsFd, keepalive: Keepalive) {
     let _ = sockopt::set_tcp_nodelay(&socket, true);
+    let _ = sockopt::set_tcp_user_timeout(&socket, USER_TIMEOUT_MS);
+    let Some(idle) = keepalive else { return };
     let _ = sockopt::set_socket_keepalive(&socket, true);
-    let _ = sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE);
+    if !idle.is_zero() {
+        let _ = sockopt::set_tcp_keepidle(&socket, idle);
+    }
     let _ = sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_PAUSE);
     let _ = sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES);
-    let _ = sockopt::set_tcp_user_timeout(&socket, USER_TIMEOUT_MS);
 }

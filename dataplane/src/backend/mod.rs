@@ -37,6 +37,12 @@ impl<'a> LoginTarget<'a> {
         }
     }
 
+    /// With the TLS settings that this server has for `user`.
+    fn for_user(self, user: &str) -> Self {
+        let tls = self.tls.of_user(user);
+        Self { tls, ..self }
+    }
+
     /// Opens a socket.
     async fn connect(&self, protocol: Protocol) -> io::Result<Link> {
         self.logins.names[protocol.index()]

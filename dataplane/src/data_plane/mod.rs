@@ -87,7 +87,7 @@ impl DataPlane {
         let plane = Self {
             plane: Arc::new(plane),
         };
-        plane.configure_names();
+        plane.configure_logins();
         for (seat, inbox) in shared.seats.iter().zip(inboxes) {
             let thread = worker::start(Arc::clone(&shared), Arc::clone(seat), inbox)?;
             plane.plane.threads.lock().push(thread);
@@ -188,7 +188,7 @@ impl DataPlane {
         shared.domains.follow(&state, &shared.rows);
         shared.workload.follow(&state);
         self.plane.shared.state.store(Arc::new(state));
-        self.configure_names();
+        self.configure_logins();
         self.configure_logs();
         self.plane.shared.rows.wake_workers();
     }
@@ -233,10 +233,13 @@ impl DataPlane {
         stalls
     }
 
-    fn configure_names(&self) {
+    fn configure_logins(&self) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            self.plane.shared.logins.names[protocol.index()]
-                .configure(&self.config().side(protocol).variables);
+            let (logins, config) = (&self.plane.shared.logins, self.config());
+            let variables = &config.side(protocol).variables;
+            logins.names[protocol.index()].configure(variables);
+            logins.hosts[protocol.index()]
+                .configure(variables.host_cache_size, variables.host_error_limit);
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorumsql_io::TICK;
 
 use super::DataPlane;
+use crate::access::HostErrors;
 use crate::backend::mysql::Mysql;
 use crate::backend::pgsql::Pgsql;
 use crate::config::{HostgroupId, Protocol};
@@ -158,6 +159,11 @@ impl DataPlane {
             }
         }
         sums
+    }
+
+    /// The addresses with failed logins. With `take`, they are forgotten, and none stays blocked.
+    pub fn client_hosts(&self, protocol: Protocol, take: bool) -> Vec<HostErrors> {
+        self.plane.shared.logins.hosts[protocol.index()].rows(take)
     }
 
     /// Client connections by user; a user without any may be absent.

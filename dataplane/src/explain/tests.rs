@@ -50,6 +50,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         additional_password: None,
         sharing: Default::default(),
         require_tls: false,
+        access: Default::default(),
         default_hostgroup: writer,
         default_schema: None,
         transaction_persistent: true,

@@ -76,6 +76,7 @@ impl StandIns {
                 .map(hidden),
             sharing: Default::default(),
             require_tls: false,
+            access: Default::default(),
             default_hostgroup: HostgroupId(0),
             default_schema: None,
             transaction_persistent: true,

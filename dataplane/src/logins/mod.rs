@@ -31,6 +31,7 @@ use zeroize::Zeroizing;
 pub(crate) use accounts::{Account, Secret};
 pub use versions::ServerVersions;
 
+use crate::access::HostCache;
 use crate::dns::NameCache;
 use crate::tls::KnownServers;
 
@@ -57,6 +58,8 @@ pub(crate) struct Logins {
     pub(crate) keys: Arc<StdMutex<KnownKeys>>,
     /// Addresses of MySQL's and PostgreSQL's servers.
     pub(crate) names: [NameCache; 2],
+    /// Failed logins of MySQL's and PostgreSQL's clients.
+    pub(crate) hosts: [HostCache; 2],
     /// Who may read passwords.
     pub(crate) known_servers: KnownServers,
     /// How MySQL servers have greeted.

@@ -105,6 +105,13 @@ impl Snapshot {
         }
     }
 
+    /// The account that `name` would have if it were no user's.
+    pub(crate) fn stand_in(&self, protocol: Protocol, name: &str, secret: &Secret) -> Account {
+        let among = || StandIns::among(&self.side(protocol).users, secret);
+        let stand_ins = self.stand_ins[protocol.index()].get_or_init(among);
+        stand_ins.account(protocol, name, secret)
+    }
+
     /// One protocol's variables. Borrow them from the snapshot on the query path: a clone of the `Arc` behind them writes to
     /// memory that all workers share.
     #[must_use]

@@ -86,6 +86,7 @@ mod tests {
             additional_password: None,
             sharing: Default::default(),
             require_tls: false,
+            access: Default::default(),
             default_hostgroup: HostgroupId(default_hostgroup),
             default_schema: None,
             transaction_persistent: true,

@@ -165,6 +165,8 @@ pins,
     denied_limit,
     /// Logins beyond the user's `max_connections`.
     denied_user_limit,
+    /// Logins from an address that `client_host_error_counts` blocks.
+    denied_host,
     /// MySQL: errors that this node made for logged-in clients.
     own_errors,
     /// MySQL: COM_STMT_PREPARE of clients.

@@ -4,8 +4,10 @@
 //! rustls with ring, TLS 1.2 and 1.3. The provider is named wherever a configuration is made, so that nothing depends on
 //! which one is installed in the process.
 
+mod client_certificates;
 mod known_servers;
 mod servers;
+mod version1;
 
 use std::fmt;
 use std::io;
@@ -17,8 +19,10 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{KeyLog, ServerConfig};
 
+pub use client_certificates::ClientAuthorities;
+pub(crate) use client_certificates::NoIdentity;
 pub use known_servers::{Fingerprint, KnownServers, NoFingerprint, UnknownServer, accept};
-pub use servers::{Connector, ServerTls, Trust};
+pub use servers::{Connector, ServerTls, TlsVersions, Trust};
 
 use crate::ids::Protocol;
 
@@ -105,6 +109,7 @@ fn provider() -> Arc<CryptoProvider> {
 pub struct ClientTls {
     config: Arc<ServerConfig>,
     end_point: Option<Box<[u8]>>,
+    authorities: Option<Arc<ClientAuthorities>>,
 }
 
 impl ClientTls {
@@ -117,15 +122,32 @@ impl ClientTls {
         identity: &TlsIdentity,
         key_log: Arc<dyn KeyLog>,
     ) -> Result<Self, TlsError> {
+        Self::with_authorities(protocol, identity, None, key_log)
+    }
+
+    /// As [`Self::new`]. With `authorities`, clients are asked for a certificate, and need not show one.
+    ///
+    /// # Errors
+    /// As of [`Self::new`].
+    pub fn with_authorities(
+        protocol: Protocol,
+        identity: &TlsIdentity,
+        authorities: Option<ClientAuthorities>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        let authorities = authorities.map(Arc::new);
         let TlsIdentity { chain, key } = identity.clone();
         let end_point = chain
             .first()
             .and_then(|leaf| server_end_point(leaf))
             .map(Vec::into_boxed_slice);
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_single_cert(chain, key)?;
+        let builder = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?;
+        let builder = match authorities.clone() {
+            Some(authorities) => builder.with_client_cert_verifier(authorities),
+            None => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_single_cert(chain, key)?;
         config.key_log = key_log;
         if protocol == Protocol::Pgsql {
             config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
@@ -133,7 +155,13 @@ impl ClientTls {
         Ok(Self {
             config: Arc::new(config),
             end_point,
+            authorities,
         })
+    }
+
+    /// Who vouches for clients; `None` = they are not asked for certificates.
+    pub(crate) fn authorities(&self) -> Option<&ClientAuthorities> {
+        self.authorities.as_deref()
     }
 
     /// As rustls has it.

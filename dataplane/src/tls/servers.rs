@@ -1,5 +1,6 @@
 //! TLS with servers.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -9,12 +10,15 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, KeyLog, RootCertStore,
-    SignatureScheme,
+    SignatureScheme, SupportedProtocolVersion,
 };
 
-use super::{TlsError, TlsIdentity, provider};
+use super::version1::{self, is_version_1, readable};
+use super::{TlsError, TlsIdentity};
 use crate::ids::TlsMode;
 
 /// How connections to a server are protected: plain text, or a [`Connector`]. Cheap to clone; equal only if made by
@@ -31,11 +35,38 @@ pub struct Trust {
     pub revoked: Vec<CertificateRevocationListDer<'static>>,
 }
 
+impl Trust {
+    pub(super) fn root_store(&self) -> Arc<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        let (_, unusable) = roots.add_parsable_certificates(self.roots.iter().cloned());
+        if unusable > 0 {
+            tracing::warn!(
+                unusable,
+                "certificates of authorities that cannot be used are passed over"
+            );
+        }
+        Arc::new(roots)
+    }
+}
+
+/// The versions of TLS that are offered to a server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsVersions {
+    /// 1.2 and 1.3.
+    Both,
+    /// 1.2.
+    Only12,
+    /// 1.3.
+    Only13,
+}
+
 /// Makes TLS connections to servers of one kind of settings, and remembers their sessions for resumption.
 pub struct Connector {
     mode: TlsMode,
     /// The error text of settings that cannot be used: every connection fails with it.
     config: Result<Arc<ClientConfig>, String>,
+    /// The users that have settings of their own.
+    users: HashMap<String, ServerTls>,
 }
 
 impl ServerTls {
@@ -52,6 +83,13 @@ impl ServerTls {
     #[must_use]
     pub fn connector(&self) -> Option<&Arc<Connector>> {
         self.0.as_ref()
+    }
+
+    /// The settings for connections that log in as `user`.
+    #[must_use]
+    pub fn of_user(&self, user: &str) -> &Self {
+        let own = self.0.as_ref().and_then(|common| common.users.get(user));
+        own.unwrap_or(self)
     }
 
     /// How connections are protected.
@@ -115,21 +153,53 @@ impl Connector {
         identity: Option<TlsIdentity>,
         key_log: Arc<dyn KeyLog>,
     ) -> Result<Self, TlsError> {
-        let provider = provider();
+        Self::with_versions(mode, TlsVersions::Both, trust, identity, key_log)
+    }
+
+    /// As [`Self::new`], offering only `versions`.
+    ///
+    /// # Errors
+    /// As of [`Self::new`].
+    pub fn with_versions(
+        mode: TlsMode,
+        versions: TlsVersions,
+        trust: &Trust,
+        identity: Option<TlsIdentity>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        let versions: &[&SupportedProtocolVersion] = match versions {
+            TlsVersions::Both => &[&TLS13, &TLS12],
+            TlsVersions::Only12 => &[&TLS12],
+            TlsVersions::Only13 => &[&TLS13],
+        };
+        let provider = Arc::new(version1::provider());
         let verifier = verifier(mode, trust, &provider)?;
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(versions)?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
         let mut config = match identity {
             None => builder.with_no_client_auth(),
-            Some(TlsIdentity { chain, key }) => builder.with_client_auth_cert(chain, key)?,
+            Some(TlsIdentity { chain, key }) => {
+                // rustls compares the key with a certificate that it can read; the server gets the real one.
+                let read = chain.iter().map(readable).collect();
+                let mut certified = CertifiedKey::from_der(read, key, &provider)?;
+                certified.cert = chain;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+            }
         };
         config.key_log = key_log;
         Ok(Self {
             mode,
             config: Ok(Arc::new(config)),
+            users: HashMap::new(),
         })
+    }
+
+    /// With other settings for these users.
+    #[must_use]
+    pub fn with_users(self, users: HashMap<String, ServerTls>) -> Self {
+        Self { users, ..self }
     }
 
     /// For settings that cannot be used: every connection fails with `reason`, as plain text is no way out.
@@ -138,6 +208,7 @@ impl Connector {
         Self {
             mode,
             config: Err(reason),
+            users: HashMap::new(),
         }
     }
 
@@ -179,44 +250,36 @@ fn verifier(
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     let provider = Arc::clone(provider);
     if matches!(mode, TlsMode::Disable | TlsMode::Prefer | TlsMode::Require) {
-        return Ok(Arc::new(AnyName {
+        return Ok(Arc::new(Verifier {
             chain: None,
+            checks_name: false,
             provider,
         }));
     }
-    let mut roots = RootCertStore::empty();
-    let (_, unusable) = roots.add_parsable_certificates(trust.roots.iter().cloned());
-    if unusable > 0 {
-        tracing::warn!(
-            unusable,
-            "certificates of authorities that cannot be used are passed over"
-        );
-    }
-    let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-        // As libpq and libmysqlclient: with any list, every certificate of the chain must be covered by a current one.
-        .with_crls(trust.revoked.iter().cloned())
-        .enforce_revocation_expiration()
-        .build()
-        .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(if mode == TlsMode::VerifyFull {
-        chain
-    } else {
-        Arc::new(AnyName {
-            chain: Some(chain),
-            provider,
-        })
-    })
+    let chain =
+        WebPkiServerVerifier::builder_with_provider(trust.root_store(), Arc::clone(&provider))
+            // As libpq and libmysqlclient: with any list, every certificate of the chain must be covered by a current one.
+            .with_crls(trust.revoked.iter().cloned())
+            .enforce_revocation_expiration()
+            .build()
+            .map_err(|error| TlsError::Setup(error.to_string()))?;
+    Ok(Arc::new(Verifier {
+        chain: Some(chain),
+        checks_name: mode == TlsMode::VerifyFull,
+        provider,
+    }))
 }
 
-/// Takes any name.
+/// rustls's checks, as far as the mode wants them, also for certificates of version 1.
 #[derive(Debug)]
-struct AnyName {
+struct Verifier {
+    checks_name: bool,
     /// `verify_ca` looks at the chain. `None` = `prefer`, `require`: protection against listeners, not against impostors.
     chain: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for AnyName {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
@@ -228,11 +291,16 @@ impl ServerCertVerifier for AnyName {
         let Some(chain) = &self.chain else {
             return Ok(ServerCertVerified::assertion());
         };
-        match chain.verify_server_cert(leaf, intermediates, name, ocsp, now) {
+        match chain.verify_server_cert(&readable(leaf), intermediates, name, ocsp, now) {
             // The name is looked at last, when chain, times and revocation have been found good.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
+            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if is_version_1(leaf) => Err(Error::General(
+                "a version 1 certificate has no subjectAltName, which verify_full needs: issue one that has, or use verify_ca".into(),
+            )),
             verdict => verdict,
         }
     }
@@ -245,7 +313,7 @@ impl ServerCertVerifier for AnyName {
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls12_signature(
             message,
-            leaf,
+            &readable(leaf),
             signature,
             &self.provider.signature_verification_algorithms,
         )
@@ -259,7 +327,7 @@ impl ServerCertVerifier for AnyName {
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls13_signature(
             message,
-            leaf,
+            &readable(leaf),
             signature,
             &self.provider.signature_verification_algorithms,
         )

@@ -193,7 +193,8 @@ impl SharedState {
     /// Gives a client to the worker with the fewest sessions, the first of several. Blocks while that one is far behind: later clients
     /// wait in the kernel's queue.
     pub(crate) fn hand_out(&self, protocol: Protocol, socket: OwnedFd) {
-        quorumsql_io::connect::tune(&socket);
+        let keepalive = self.state.load().config.side(protocol).variables.keepalive;
+        quorumsql_io::connect::tune(&socket, keepalive);
         if let Some(seat) = self.seats.iter().min_by_key(|seat| seat.sessions()) {
             // One that has ended takes none.
             let _ = seat

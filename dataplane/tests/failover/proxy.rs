@@ -36,6 +36,7 @@ impl Proxy {
             additional_password: None,
             sharing: Default::default(),
             require_tls: false,
+            access: Default::default(),
             default_hostgroup: WRITER,
             default_schema: None,
             transaction_persistent: true,

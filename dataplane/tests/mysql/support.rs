@@ -153,6 +153,7 @@ fn user(name: &str, password: &str, sharing: UserSharing) -> (String, Arc<User>)
         additional_password: None,
         sharing,
         require_tls: false,
+        access: Default::default(),
         default_hostgroup: HostgroupId(WRITER),
         default_schema: None,
         transaction_persistent: true,

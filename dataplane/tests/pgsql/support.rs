@@ -160,6 +160,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
         additional_password: None,
         sharing: Default::default(),
         require_tls: false,
+        access: Default::default(),
         default_hostgroup: WRITER,
         default_schema: None,
         transaction_persistent: true,

@@ -88,6 +88,7 @@ pub(crate) fn start_with(
             additional_password: None,
             sharing: Default::default(),
             require_tls,
+            access: Default::default(),
             default_hostgroup: id,
             default_schema: None,
             transaction_persistent: true,

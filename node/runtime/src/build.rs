@@ -5,12 +5,11 @@ use std::sync::Arc;
 use quorumsql_dataplane::config::{Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig};
 
 use quorumsql_dataplane::rules::RuleSet;
-use quorumsql_dataplane::tls::ServerTls;
 use rustls::{KeyLog, NoKeyLog};
 
 use super::source::{Committed, Side};
 use super::{attributes, variables};
-use crate::tls::{ServerFiles, Shown};
+use crate::tls::{Shown, TlsByServer, TlsForClients};
 
 /// Whether patterns may backtrack, and `query_processor_iterations`.
 type Engine = (bool, u32);
@@ -48,26 +47,8 @@ impl CompiledRules {
 #[derive(Clone, Default)]
 pub(crate) struct Carried {
     rules: CompiledRules,
-    tls: Option<(ServerFiles, u64, ServerTls)>,
-}
-
-impl Carried {
-    /// What `files` say, read anew if they or the generation of all TLS files have changed.
-    fn server_tls(&mut self, files: ServerFiles, shown: Option<&Shown>) -> ServerTls {
-        let generation = shown.map_or(0, |shown| shown.generation);
-        match &self.tls {
-            Some((known, of, tls)) if *known == files && *of == generation => tls.clone(),
-            _ => {
-                let key_log: Arc<dyn KeyLog> = match shown {
-                    Some(shown) => shown.key_log.clone(),
-                    None => Arc::new(NoKeyLog),
-                };
-                let tls = files.load(key_log);
-                self.tls = Some((files, generation, tls.clone()));
-                tls
-            }
-        }
-    }
+    servers: TlsByServer,
+    clients: TlsForClients,
 }
 
 /// Builds both sides, and TLS towards their servers. `carried` comes from the last build; `shown` is what clients that ask for TLS get.
@@ -75,7 +56,7 @@ pub(crate) fn build(
     committed: &Committed,
     shown: Option<&Shown>,
     carried: &mut [Carried; 2],
-) -> Result<(RuntimeConfig, [ServerTls; 2]), String> {
+) -> Result<(RuntimeConfig, [TlsByServer; 2]), String> {
     let [mysql_carried, pgsql_carried] = carried;
     let (mysql, to_mysql) = side(committed, Protocol::Mysql, shown, mysql_carried)?;
     let (pgsql, to_pgsql) = side(committed, Protocol::Pgsql, shown, pgsql_carried)?;
@@ -93,7 +74,7 @@ fn side(
     protocol: Protocol,
     shown: Option<&Shown>,
     carried: &mut Carried,
-) -> Result<(ProtocolConfig, ServerTls), String> {
+) -> Result<(ProtocolConfig, TlsByServer), String> {
     let side = committed.side(protocol);
     let from = committed.variables.of(protocol);
     let variables = variables::dataplane(&from, protocol);
@@ -118,13 +99,17 @@ fn side(
         variables: Arc::new(variables),
         client_tls: shown
             .filter(|_| variables::offers_tls(&from))
-            .map(|shown| Arc::clone(shown.of(protocol))),
+            .map(|shown| carried.clients.refresh(&from, protocol, shown)),
         monitor: super::targets::monitor_account(&committed.variables, protocol),
     };
-    Ok((
-        config,
-        carried.server_tls(variables::server_files(&from), shown),
-    ))
+    let (generation, key_log): (u64, Arc<dyn KeyLog>) = match shown {
+        Some(shown) => (shown.generation, shown.key_log.clone()),
+        None => (0, Arc::new(NoKeyLog)),
+    };
+    carried
+        .servers
+        .refresh(&from, &side.servers.ssl_params, generation, &key_log);
+    Ok((config, carried.servers.clone()))
 }
 
 #[cfg(test)]

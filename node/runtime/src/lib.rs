@@ -11,6 +11,7 @@
 //! in force and says so, also to who asks whether this node is ready: the old one is never lost. A panic is no different.
 #![forbid(unsafe_code)]
 
+mod access;
 mod attributes;
 mod build;
 mod choice;
@@ -47,7 +48,6 @@ use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::{Placement, Protocol, RuntimeConfig, RuntimeState};
 use quorumsql_dataplane::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
-use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::Applied;
 use quorumsql_topology::Observations;
@@ -65,7 +65,7 @@ pub use self::{
     states::States,
     targets::{RoleCheck, Schedule, Target, Targets},
 };
-use crate::tls::Certificates;
+use crate::tls::{Certificates, TlsByServer};
 
 /// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ pub struct Effective {
     /// The roles by which servers are placed.
     pub states: Arc<States>,
     /// TLS towards MySQL's and PostgreSQL's servers.
-    pub(crate) server_tls: [ServerTls; 2],
+    pub(crate) server_tls: [TlsByServer; 2],
     /// MySQL's and PostgreSQL's servers.
     pub servers: [PlacedServers; 2],
     /// By which this node differs from the cluster.
@@ -403,6 +403,12 @@ impl Runtime {
                 .get("admin-ssl_keylog_file")
                 .unwrap_or_default(),
         );
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let warning = |committed| tls::warnings::keepalive_off(committed, protocol);
+            if let (None, Some(text)) = (warning(&effective.committed), warning(&committed)) {
+                tracing::warn!("{text}");
+            }
+        }
         (effective.committed, effective.server_tls) = (Arc::new(committed), server_tls);
         let probed = targets::targets(effective);
         self.targets.send_if_modified(|current| {

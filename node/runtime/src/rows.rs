@@ -99,6 +99,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
                     })?,
             },
             require_tls: row.flag("use_ssl")?,
+            access: super::access::in_force(&attributes),
             default_hostgroup: HostgroupId(row.number("default_hostgroup")?),
             default_schema: if row.has("default_schema") {
                 row.optional_text("default_schema")?
@@ -234,7 +235,7 @@ fn workload_class(attributes: &serde_json::Value) -> Option<Class> {
 }
 
 /// `Null` where a rule has none.
-fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
+pub(super) fn attributes_of(row: &Row<'_>) -> Result<serde_json::Value, String> {
     if !row.has("attributes") {
         return Ok(serde_json::Value::Null);
     }
@@ -444,6 +445,7 @@ impl Row<'_> {
             "failover_domains" => 2,
             "workload_routes" | "workload_tenants" => 3,
             "workload_limits" => 6,
+            name if name.ends_with("_ssl_params") => 3,
             name if name.ends_with("_servers") || name.ends_with("_fast_routing") => 3,
             _ => 1,
         };

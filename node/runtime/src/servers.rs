@@ -17,6 +17,7 @@ use super::placement::{self, Conditions, Placed, ServerLayout};
 use super::source::Committed;
 use super::states::States;
 use super::variables;
+use crate::tls::TlsByServer;
 
 /// One protocol's servers where they stand now, as the rest of the node asks for them.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +63,7 @@ pub(super) fn place(
     overrides: &[LocalOverride],
     protocol: Protocol,
     observations: &Observations,
-    tls: &ServerTls,
+    tls: &TlsByServer,
 ) -> (Vec<Server>, Vec<Demotion>, PlacedServers) {
     let (servers, from, prefix) = (
         &committed.side(protocol).servers,
@@ -190,7 +191,7 @@ fn several_writers(domain: &Domain, layout: &ServerLayout<'_>) -> Option<String>
 
 fn server(
     placed: &Placed<'_>,
-    tls: &ServerTls,
+    tls: &TlsByServer,
     rows: &AttributeRows,
     hostgroups: &Hostgroups,
 ) -> Server {
@@ -209,7 +210,7 @@ fn server(
             .max_connections
             .unwrap_or(placed.attributes.max_connections),
         tls: if placed.row.use_ssl || defaults.use_ssl {
-            tls.clone()
+            tls.of(&placed.row.address)
         } else {
             ServerTls::DISABLE
         },

@@ -19,6 +19,7 @@ use super::jobs::{self, Job};
 use super::mcp::Mcp;
 use super::routes::{self, ProgramRoute};
 use super::rows::{self, ServerRow};
+use super::tls::params::{self, SslParams};
 use super::variables::{VariableMap, prefix};
 
 /// Why committed rows cannot be put in force. LOAD validates, so this is a damaged file or rows of another version.
@@ -53,6 +54,7 @@ pub struct Servers {
     /// With the default policy.
     pub(super) domains: Vec<Domain>,
     pub(super) attributes: AttributeRows,
+    pub(super) ssl_params: SslParams,
 }
 
 /// Everything that RUNTIME says, for this node.
@@ -190,7 +192,10 @@ impl Side {
             let attributes = attributes
                 .first()
                 .map(|table| attributes::parse(table, protocol, &mut Vec::new()));
+            let ssl_params = existing_tables(connection, &[&format!("{name}_servers_ssl_params")])?;
+            let ssl_params = ssl_params.first().map(params::parse).transpose();
             side.servers = Arc::new(Servers {
+                ssl_params: ssl_params.map_err(SourceError::Row)?.unwrap_or_default(),
                 attributes: attributes
                     .transpose()
                     .map_err(SourceError::Row)?

@@ -143,7 +143,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             .entry(server.clone())
             .or_insert_with(|| Target::new(server, Arc::clone(&settings)));
         if row.use_ssl {
-            target.tls = effective.server_tls[protocol.index()].clone();
+            target.tls = effective.server_tls[protocol.index()].of(&row.address);
         }
         let role = domain.map(|domain| match domain.kind {
             DomainKind::Pair(flags) => RoleCheck::ReadOnly(flags),

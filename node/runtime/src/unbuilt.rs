@@ -1,10 +1,9 @@
-//! Tables and columns of features that are not built. Their rows are stored and replicated, and LOAD says that they do nothing. Where an operator
-//! would rely on them for protection, LOAD is refused.
+//! Tables and columns of features that are not built. Their rows are stored and replicated, and LOAD says that they do nothing.
 
 use quorumsql_raft::command::{TableRows, Value};
 
 /// A part of the table's name, and what is missing.
-const HARMLESS: [(&str, &str); 5] = [
+const TABLES: [(&str, &str); 5] = [
     (
         "_aws_aurora_",
         "Aurora instances are not discovered; use mysql_replication_hostgroups with check_type innodb_read_only",
@@ -20,10 +19,6 @@ const HARMLESS: [(&str, &str); 5] = [
         "only PROXYSQL COREDUMP writes core files",
     ),
 ];
-const PROTECTING: [(&str, &str); 1] = [(
-    "_servers_ssl_params",
-    "TLS is set for all servers together, by mysql-ssl_p2s_* and pgsql-ssl_p2s_*",
-)];
 
 /// Columns of users and servers that are 0 unless they ask for something, and what happens instead.
 const COLUMNS: [(&str, &str); 4] = [
@@ -40,25 +35,11 @@ const COLUMNS: [(&str, &str); 4] = [
 ];
 const ISOLATION: &str = "default-transaction_isolation";
 
-/// How LOAD treats the rows of a table whose feature is not built. The text says what is missing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum UnbuiltTable {
-    /// It warns.
-    Ignored(&'static str),
-    /// It fails, because an operator would rely on the rows for protection.
-    Refused(&'static str),
-}
-
-/// `None` for a table that is in force.
+/// What is missing for a table; `None` = it is in force.
 #[must_use]
-pub fn table(name: &str) -> Option<UnbuiltTable> {
-    let missing = |list: &[(&str, &'static str)]| {
-        let found = list.iter().find(|(part, _)| name.contains(part));
-        found.map(|(_, missing)| *missing)
-    };
-    missing(&PROTECTING)
-        .map(UnbuiltTable::Refused)
-        .or_else(|| missing(&HARMLESS).map(UnbuiltTable::Ignored))
+pub fn table(name: &str) -> Option<&'static str> {
+    let found = TABLES.iter().find(|(part, _)| name.contains(part));
+    found.map(|(_, missing)| *missing)
 }
 
 /// Whether a column of a table that is in force has no effect.
@@ -67,28 +48,13 @@ pub fn is_unbuilt_column(column: &str) -> bool {
     COLUMNS.iter().any(|(name, _)| *name == column)
 }
 
-/// The warning or the refusal for a LOAD of these rows.
-pub fn check(table: &TableRows) -> Result<Option<String>, String> {
+/// The warning for a LOAD of these rows.
+pub(crate) fn warning(table: &TableRows) -> Option<String> {
     let name = &table.table;
-    let unbuilt = self::table(name).filter(|_| !table.rows.is_empty());
-    if let Some(UnbuiltTable::Refused(missing)) = unbuilt {
-        return Err(format!(
-            "the rows of {name} would protect nothing in this version: {missing}. Delete them to load the rest"
-        ));
-    }
-    // Such users commonly have an empty password.
-    if let Some(user) = user_with_attribute(table, "spiffe_id") {
-        return Err(format!(
-            "{name} ({user}): attributes has spiffe_id, but client certificates are not checked in this version, so the password alone \
-             would let anybody in. Give the user a password and remove spiffe_id"
-        ));
-    }
-    let Some(UnbuiltTable::Ignored(missing)) = unbuilt else {
-        return Ok(None);
-    };
-    Ok(Some(format!(
+    let missing = self::table(name).filter(|_| !table.rows.is_empty())?;
+    Some(format!(
         "{name} is stored and has no effect in this version: {missing}"
-    )))
+    ))
 }
 
 /// A warning for each column or attribute by which some row asks for what is not built.
@@ -139,32 +105,4 @@ fn user_with_attribute<'a>(table: &'a TableRows, key: &str) -> Option<&'a str> {
             (Value::Text(user), Value::Text(json)) if has_key(json) => Some(user.as_str()),
             _ => None,
         })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_user_whose_certificate_would_not_be_checked_is_refused() {
-        for table in ["mysql_users", "pgsql_users"] {
-            let load = |attributes: &str| {
-                let rows = vec![vec![
-                    Value::Text("ann".into()),
-                    Value::Text(attributes.into()),
-                ]];
-                check(&TableRows {
-                    table: table.into(),
-                    columns: vec!["username".into(), "attributes".into()],
-                    rows,
-                })
-            };
-            assert!(
-                load(r#"{"spiffe_id": "spiffe://example.org/ann"}"#)
-                    .unwrap_err()
-                    .contains("(ann): attributes has spiffe_id")
-            );
-            assert_eq!(load(r#"{"hints": false}"#), Ok(None));
-        }
-    }
 }

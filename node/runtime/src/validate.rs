@@ -19,7 +19,8 @@ impl Validator for RowValidator {
         let mut warnings = super::mcp::validate(tables)?;
         warnings.extend(super::workload::check(tables)?);
         for table in tables {
-            warnings.extend(super::unbuilt::check(table)?);
+            warnings.extend(super::unbuilt::warning(table));
+            warnings.extend(super::tls::check_params(table)?);
             warnings.extend(super::unbuilt::ignored_values(table));
             if matches!(table.table.as_str(), "mysql_servers" | "pgsql_servers") {
                 warnings.extend(check_hostnames(table)?);
@@ -48,6 +49,7 @@ impl Validator for RowValidator {
                 None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
                 None if table.table == "restapi_routes" => super::routes::check(table)?,
                 Some("users") => {
+                    super::access::check(table)?;
                     warnings.extend(check_users(table)?);
                     rows::check_read_consistency(table)?;
                     rows::check_workload_class(table)?;
@@ -110,6 +112,19 @@ impl Validator for RowValidator {
 
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
         quorumsql_documents::password_hashes::stored(table, column, clear)
+    }
+}
+
+impl RowValidator {
+    /// Checks what operators rely on for protection, which a partial LOAD must not skip.
+    ///
+    /// # Errors
+    /// The first row whose TLS settings, networks or certificate identity are invalid.
+    pub fn check_protections(table: &TableRows) -> Result<(), String> {
+        if matches!(table.table.as_str(), "mysql_users" | "pgsql_users") {
+            super::access::check(table)?;
+        }
+        super::tls::check_params(table).map(drop)
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{
     CacheSettings, GuardMode, HintOrder, Protocol, TlsMode, Variables,
 };
+use quorumsql_dataplane::tls::TlsVersions;
 use quorumsql_raft::tables::Schema;
 use quorumsql_topology::{FailoverVariables, Policy};
 use quorumsql_wire::sql::ScanOptions;
@@ -155,6 +156,11 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             .text("proxy_protocol_networks")
             .and_then(|list| list.parse().ok())
             .unwrap_or_default(),
+        keepalive: from
+            .flag("use_tcp_keepalive", true)
+            .then(|| Duration::from_secs(from.number("tcp_keepalive_time", 120))),
+        host_cache_size: from.number("client_host_cache_size", d.host_cache_size),
+        host_error_limit: from.number("client_host_error_counts", d.host_error_limit),
         connect_timeout_server: from.millis("connect_timeout_server", d.connect_timeout_server),
         connect_timeout_server_max: from
             .millis("connect_timeout_server_max", d.connect_timeout_server_max),
@@ -293,6 +299,8 @@ pub(crate) fn server_files(from: &Prefixed<'_>) -> ServerFiles {
     let path = |name: &str| from.text(name).unwrap_or_default().into();
     ServerFiles {
         mode: server_mode(from),
+        prefix: "ssl_p2s",
+        versions: TlsVersions::Both,
         ca: path("ssl_p2s_ca"),
         capath: path("ssl_p2s_capath"),
         cert: path("ssl_p2s_cert"),
@@ -304,20 +312,24 @@ pub(crate) fn server_files(from: &Prefixed<'_>) -> ServerFiles {
 
 /// Without a mode, an authority means `verify_ca` and none `require`.
 fn server_mode(from: &Prefixed<'_>) -> TlsMode {
-    match from.text("ssl_p2s_mode") {
-        Some("disable") => TlsMode::Disable,
-        Some("prefer") => TlsMode::Prefer,
-        Some("require") => TlsMode::Require,
-        Some("verify_ca") => TlsMode::VerifyCa,
-        Some("verify_full") => TlsMode::VerifyFull,
-        _ if ["ssl_p2s_ca", "ssl_p2s_capath"]
-            .iter()
-            .any(|name| from.text(name).is_some_and(|path| !path.is_empty())) =>
-        {
-            TlsMode::VerifyCa
-        }
-        _ => TlsMode::Require,
-    }
+    let is_set = |name| from.text(name).is_some_and(|path| !path.is_empty());
+    explicit_mode(from).unwrap_or(if is_set("ssl_p2s_ca") || is_set("ssl_p2s_capath") {
+        TlsMode::VerifyCa
+    } else {
+        TlsMode::Require
+    })
+}
+
+/// `ssl_p2s_mode`, if it is set. It also holds for the rows of `*_servers_ssl_params`.
+pub(crate) fn explicit_mode(from: &Prefixed<'_>) -> Option<TlsMode> {
+    Some(match from.text("ssl_p2s_mode")? {
+        "disable" => TlsMode::Disable,
+        "prefer" => TlsMode::Prefer,
+        "require" => TlsMode::Require,
+        "verify_ca" => TlsMode::VerifyCa,
+        "verify_full" => TlsMode::VerifyFull,
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

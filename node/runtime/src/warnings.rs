@@ -53,6 +53,9 @@ pub(super) fn after_load(
     }
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
         warnings.extend(super::firewall::warning(committed, protocol, loaded));
+        warnings.extend(super::tls::warnings::after_load(
+            committed, protocol, loaded,
+        ));
     }
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));

@@ -151,7 +151,7 @@ fn check_servers(
         .filter(|one| pairs.iter().any(|pair| pair.writer == one.hostgroup));
     for server in own {
         let address = &server.address;
-        if strength(server.tls.mode()) < strength(target.tls) {
+        if strength(server.tls.of_user(&target.public.db_username).mode()) < strength(target.tls) {
             let advice = format!("{address}: see its use_ssl and the variable ssl_p2s_mode");
             return Err(skip("server has weaker TLS than the auth profile", advice));
         }

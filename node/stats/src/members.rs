@@ -60,6 +60,9 @@ pub(super) enum StatsRequest {
     /// Answered by `()` when the query cache is empty.
     FlushMysqlQueryCache,
     FlushPgsqlQueryCache,
+    /// Answered by `()` when failed logins are forgotten.
+    FlushMysqlHosts,
+    FlushPgsqlHosts,
 }
 
 /// The first rows of a list.
@@ -173,6 +176,8 @@ impl Statistics {
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
                 StatsRequest::FlushMysqlQueryCache => self.flush_own_cache(Protocol::Mysql).await,
                 StatsRequest::FlushPgsqlQueryCache => self.flush_own_cache(Protocol::Pgsql).await,
+                StatsRequest::FlushMysqlHosts => self.flush_own_hosts(Protocol::Mysql),
+                StatsRequest::FlushPgsqlHosts => self.flush_own_hosts(Protocol::Pgsql),
                 StatsRequest::FlushMysqlPool => {
                     serde_json::to_string(&self.dataplane.retire_connections(Protocol::Mysql).await)
                 }
@@ -199,6 +204,11 @@ impl Statistics {
         let dataplane = self.dataplane.clone();
         let flushed = tokio::task::spawn_blocking(move || dataplane.flush_query_cache(protocol));
         serde_json::to_string(&flushed.await.map_err(serde_json::Error::custom)?)
+    }
+
+    fn flush_own_hosts(&self, protocol: Protocol) -> serde_json::Result<String> {
+        self.dataplane.client_hosts(protocol, true);
+        serde_json::to_string(&())
     }
 
     pub(super) fn totals(&self) -> NodeTotals {
@@ -297,6 +307,15 @@ impl Statistics {
         let request = match protocol {
             Protocol::Mysql => StatsRequest::FlushMysqlPool,
             Protocol::Pgsql => StatsRequest::FlushPgsqlPool,
+        };
+        self.tell_all(request).await
+    }
+
+    /// The same for its counts of failed logins.
+    pub async fn flush_client_hosts(&self, protocol: Protocol) -> Vec<SilentMember> {
+        let request = match protocol {
+            Protocol::Mysql => StatsRequest::FlushMysqlHosts,
+            Protocol::Pgsql => StatsRequest::FlushPgsqlHosts,
         };
         self.tell_all(request).await
     }

@@ -18,8 +18,8 @@ use super::driver::Driven;
 
 /// Plain bytes that are sealed at a time: three records.
 const SEALED_AT_ONCE: usize = 3 * 16 * 1024;
-/// Most that a client of which nothing is known may send before the handshake is over. (A hello takes one or two thousand bytes, and clients
-/// are asked for no certificates.)
+/// Most that a client of which nothing is known may send before the handshake is over. (A hello takes one or two thousand bytes, and
+/// so does each certificate.)
 const MAX_HELLO: usize = 16 * 1024;
 
 /// Which side of TLS a link is, with the settings for it.

@@ -9,7 +9,7 @@ use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientAuthError, ClientStep
 use quorumsql_wire::mysql::handshake::{
     Greeting, HandshakeResponse, MAX_LOGIN_PACKET, SslRequest, put_attribute,
 };
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError, error_code};
 
 use super::super::LoginTarget;
 use super::call::BrokenBackend;
@@ -55,6 +55,7 @@ pub(crate) async fn log_in(
     login: &ServerLogin,
     client: Capabilities,
 ) -> Result<LoggedIn, ConnectError> {
+    let target = target.for_user(user);
     let mut link = target
         .connect(Protocol::Mysql)
         .await
@@ -105,7 +106,7 @@ pub(crate) async fn log_in(
     if let Err(ConnectError::Unusable(_) | ConnectError::UnknownServer(_)) = outcome {
         // A wrong answer: who leaves without any counts as a broken handshake, for some of which a server shuts out this whole host
         // (`max_connect_errors`).
-        packets.write(&[0]).await?;
+        let _may_have_closed = packets.write(&[0]).await;
     }
     let status = outcome?;
     packets.end()?;
@@ -208,14 +209,22 @@ async fn authenticate(
     mut auth: ClientAuth,
     capabilities: Capabilities,
 ) -> Result<Status, ConnectError> {
+    if target.address.port == 0 {
+        auth.set_unix_socket();
+    }
     loop {
         let payload = packets.read().await?;
         if payload.first() == Some(&0xff) {
             let error = ErrPacket::decode(&payload).map_err(protocol)?;
             let fault = fault_of_login(error.code);
-            return Err(refusal(error, fault));
+            return Err(match auth.unserved() {
+                Some(cause) if error.code == error_code::ACCESS_DENIED.code => unusable(cause),
+                _ => refusal(error, fault),
+            });
         }
-        match auth.on_packet(&payload).map_err(unusable)? {
+        let step;
+        (auth, step) = answer(target, auth, &payload).await?;
+        match step {
             ClientStep::Send(reply) => packets.write(&reply).await?,
             ClientStep::Reveal { key, payload } => {
                 let key = key
@@ -234,6 +243,23 @@ async fn authenticate(
             }
         }
     }
+}
+
+/// One step of the dialogue, on the hashing thread if it takes long.
+async fn answer(
+    target: LoginTarget<'_>,
+    mut auth: ClientAuth,
+    payload: &[u8],
+) -> Result<(ClientAuth, ClientStep), ConnectError> {
+    let (is_dear, payload) = (auth.is_dear(), payload.to_vec());
+    let work = move || auth.on_packet(&payload).map(|step| (auth, step));
+    let done = if is_dear {
+        target.logins.servers.run(&target.address.host, work).await
+    } else {
+        Some(work())
+    };
+    done.ok_or_else(|| std::io::Error::other("no key could be derived"))?
+        .map_err(unusable)
 }
 
 /// An ERR packet that concerns no account, as one in place of the greeting, is an error.

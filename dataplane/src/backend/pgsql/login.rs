@@ -48,6 +48,7 @@ pub(crate) async fn log_in(
     target: LoginTarget<'_>,
     credentials: Credentials<'_>,
 ) -> Result<LoggedIn, BackendError> {
+    let target = target.for_user(credentials.user);
     let mut link = target.connect(Protocol::Pgsql).await?;
     encrypt(&mut link, target.address, target.tls).await?;
     let mut out = Vec::with_capacity(256);

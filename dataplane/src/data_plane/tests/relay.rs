@@ -32,7 +32,13 @@ impl Dialect for Lines {
         _key: &PoolKey,
         (): &(),
     ) -> Result<Link, ConnectError> {
-        Ok(connect::connect(&server.address.host, server.address.port, worker.chunks()).await?)
+        Ok(connect::connect(
+            &server.address.host,
+            server.address.port,
+            None,
+            worker.chunks(),
+        )
+        .await?)
     }
 
     fn link(backend: &mut Link) -> &mut Link {

@@ -11,6 +11,7 @@ use quorumsql_wire::mysql::packet::decode_packet;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
 
 use super::reply::send_packets;
+use crate::access;
 use crate::client_limits::Permit;
 use crate::config::{Protocol, User};
 use crate::logins::{Account, REFUSAL_TICKS};
@@ -112,6 +113,10 @@ impl LoginWire<'_> {
         occasion: AuthOccasion,
         first: &FirstReply<'_>,
     ) -> Option<Proof> {
+        if let Some(text) = access::blocked(self.ctx, Protocol::Mysql, self.link) {
+            return self.refuse(error_code::HOST_IS_BLOCKED, &text);
+        }
+        let account = access::screen(self.ctx, Protocol::Mysql, self.link, account);
         let (user, ctx) = (&account.user, self.ctx);
         let known = ctx.shared().logins.known.of(&user.password);
         let (mut auth, asked) = match occasion {
@@ -134,6 +139,7 @@ impl LoginWire<'_> {
                     if !before.is_empty() {
                         self.write(|out| out.extend(before));
                     }
+                    access::note_success(ctx, Protocol::Mysql, self.link);
                     return Some(proof);
                 }
                 AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
@@ -143,6 +149,7 @@ impl LoginWire<'_> {
                         Denial::WrongPassword
                     };
                     ctx.stats(Protocol::Mysql).denied_password.add(1);
+                    access::note_failure(ctx, Protocol::Mysql, self.link);
                     ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                     return self.refuse(
                         error_code::ACCESS_DENIED,

@@ -16,6 +16,7 @@ use super::sequences::Sequences;
 use super::welcome::welcome;
 use super::worker::{PgWorker, variables};
 use super::{PendingLogin, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
+use crate::access;
 use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{Login, nonce};
 use crate::client_limits::Permit;
@@ -385,10 +386,18 @@ async fn authenticate(
     tls: Option<&ClientTls>,
     out: &mut Vec<u8>,
 ) -> Result<Arc<User>, Refused> {
+    if let Some(text) = access::blocked(ctx, Protocol::Pgsql, link) {
+        return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
+    }
     let logins = &ctx.shared().logins;
     let account = ctx
         .config()
         .account(Protocol::Pgsql, &parameters.user, &logins.secret);
+    let account = access::screen(ctx, Protocol::Pgsql, link, &account);
+    if access::is_enough(&account) {
+        access::note_success(ctx, Protocol::Pgsql, link);
+        return Ok(account.user);
+    }
     let secrets = worker.secrets(&account, &logins.secret);
     let mut auth = ServerAuth::start(
         &parameters.user,
@@ -426,10 +435,12 @@ async fn authenticate(
         match step {
             ServerStep::Continue => {}
             ServerStep::Done if account.exists => {
+                access::note_success(ctx, Protocol::Pgsql, messages.link);
                 messages.unread();
                 return Ok(account.user);
             }
             ServerStep::Done | ServerStep::Failed(_) => {
+                access::note_failure(ctx, Protocol::Pgsql, messages.link);
                 ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                 let ServerStep::Failed(fields) = step else {
                     return Err(password_failed(&parameters.user).into());

@@ -30,6 +30,7 @@ fn workers(password: &str) -> Workers {
         additional_password: None,
         sharing: Default::default(),
         require_tls: false,
+        access: Default::default(),
         default_hostgroup: HostgroupId(1),
         default_schema: None,
         transaction_persistent: true,

@@ -2,11 +2,19 @@
 
 use thiserror::Error;
 
+use super::auth::signatures::{Nonce, ParsecSalt, sign};
 use super::auth::{RsaError, native_reply, native_stage1, rsa_encrypt, sha2_reply};
 use super::handshake::{AuthSwitch, CACHING_SHA2, CLEAR, NATIVE, Scramble};
 use super::reader::WireError;
 use super::response::ErrPacket;
 use super::server_auth::Proof;
+
+/// MySQL's plugin before `caching_sha2_password`. The server always reads the password.
+const SHA256: &str = "sha256_password";
+/// MariaDB's `ed25519`, by the name of its client side.
+const ED25519: &str = "client_ed25519";
+/// MariaDB's successor to it, with a salt.
+const PARSEC: &str = "parsec";
 
 /// Why a login at a server cannot go on.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -22,6 +30,9 @@ pub enum ClientAuthError {
     /// The server wants the password in clear over plain text.
     #[error("the server asks for the password in clear on a connection without TLS")]
     NotSecure,
+    /// No nonce can be made.
+    #[error("no random bytes from the system")]
+    Random,
     /// RSA.
     #[error(transparent)]
     Rsa(#[from] RsaError),
@@ -59,6 +70,10 @@ pub struct ClientAuth {
     scramble: Scramble,
     plugin: &'static str,
     awaits_key: bool,
+    is_unix_socket: bool,
+    /// The server's nonce, while `parsec` waits for the salt.
+    awaits_salt: Option<Nonce>,
+    unserved: Option<&'static str>,
 }
 
 impl ClientAuth {
@@ -75,6 +90,9 @@ impl ClientAuth {
             scramble,
             plugin: NATIVE,
             awaits_key: false,
+            is_unix_socket: false,
+            awaits_salt: None,
+            unserved: None,
         };
         // With a plugin that is unknown here or cannot be served, offer native: the server will switch.
         auth.plugin = match plugin {
@@ -84,6 +102,32 @@ impl ClientAuth {
         let reply = auth.reply()?;
         let plugin = auth.plugin;
         Ok((auth, plugin, reply))
+    }
+
+    /// Says that the connection is secure without TLS, which is not enough for `sha256_password`.
+    pub fn set_unix_socket(&mut self) {
+        self.is_unix_socket = true;
+    }
+
+    /// Whether answering the next packet takes milliseconds or more.
+    #[must_use]
+    pub fn is_dear(&self) -> bool {
+        self.awaits_salt.is_some()
+    }
+
+    /// The true reason for a refusal by the server, if a plugin got a wrong answer for lack of the
+    /// password.
+    #[must_use]
+    pub fn unserved(&self) -> Option<ClientAuthError> {
+        self.unserved.map(ClientAuthError::PasswordNotKnown)
+    }
+
+    fn password(&self) -> Option<&[u8]> {
+        match &self.secret {
+            Proof::Empty => Some(&[]),
+            Proof::Clear(password) => Some(password),
+            Proof::Stage1(_) => None,
+        }
     }
 
     fn reply(&self) -> Result<Vec<u8>, ClientAuthError> {
@@ -110,22 +154,38 @@ impl ClientAuth {
             Some(0xff) => Err(ClientAuthError::Refused(ErrPacket::decode(payload)?)),
             Some(0xfe) => self.on_switch(payload),
             Some(1) => self.on_more(&payload[1..]),
+            // Not every version of MariaDB puts a 1 before the salt.
+            Some(_) if self.awaits_salt.is_some() => self.on_more(payload),
             _ => Err(WireError::Malformed("unexpected packet during login").into()),
         }
     }
 
     fn on_switch(&mut self, payload: &[u8]) -> Result<ClientStep, ClientAuthError> {
         let switch = AuthSwitch::decode(payload)?;
-        self.plugin = [NATIVE, CACHING_SHA2, CLEAR]
+        (self.awaits_key, self.awaits_salt) = (false, None);
+        self.plugin = [NATIVE, CACHING_SHA2, CLEAR, SHA256, ED25519, PARSEC]
             .into_iter()
             .find(|name| name.as_bytes() == switch.plugin)
             .ok_or_else(|| {
                 ClientAuthError::UnknownPlugin(String::from_utf8_lossy(switch.plugin).into_owned())
             })?;
+        if matches!(self.plugin, ED25519 | PARSEC) {
+            // Not `switch.data`, which lacks the nonce's last byte if that is 0.
+            let nonce = payload
+                .get(switch.plugin.len() + 2..)
+                .and_then(<[u8]>::first_chunk);
+            let nonce = nonce.ok_or(WireError::Malformed(
+                "authentication switch without a nonce",
+            ))?;
+            return Ok(ClientStep::Send(self.on_nonce(nonce)));
+        }
         if self.plugin != CLEAR {
             self.scramble = switch.scramble().ok_or(WireError::Malformed(
                 "authentication switch without a scramble",
             ))?;
+        }
+        if self.plugin == SHA256 {
+            return self.begin_sha256();
         }
         let payload = self.reply()?;
         Ok(if self.plugin == CLEAR {
@@ -135,9 +195,55 @@ impl ClientAuth {
         })
     }
 
-    /// `caching_sha2_password` after the reply: 3 = fast path succeeded, 4 = full authentication, else the key asked for.
+    fn on_nonce(&mut self, nonce: &Nonce) -> Vec<u8> {
+        if self.plugin == PARSEC {
+            self.awaits_salt = Some(*nonce);
+            return Vec::new();
+        }
+        match self.password() {
+            Some(password) => sign(password, nonce).to_vec(),
+            None => self.wrong_signature(64),
+        }
+    }
+
+    fn on_salt(&mut self, data: &[u8], server: &Nonce) -> Result<Vec<u8>, ClientAuthError> {
+        let salt = ParsecSalt::decode(data)?;
+        let mut own = Nonce::default();
+        getrandom::fill(&mut own).map_err(|_| ClientAuthError::Random)?;
+        Ok(match self.password() {
+            Some(password) => salt.reply(password, server, &own),
+            None => self.wrong_signature(96),
+        })
+    }
+
+    /// Makes the server try the account's next plugin, as in `ed25519 OR mysql_native_password`.
+    fn wrong_signature(&mut self, length: usize) -> Vec<u8> {
+        self.unserved = Some(self.plugin);
+        vec![0; length]
+    }
+
+    fn begin_sha256(&mut self) -> Result<ClientStep, ClientAuthError> {
+        let password = self
+            .password()
+            .ok_or(ClientAuthError::PasswordNotKnown(SHA256))?;
+        if password.is_empty() {
+            return Ok(ClientStep::Send(vec![0]));
+        }
+        if self.secure && !self.is_unix_socket {
+            let payload = with_nul(password);
+            return Ok(ClientStep::Reveal { key: None, payload });
+        }
+        self.awaits_key = true;
+        Ok(ClientStep::Send(vec![1]))
+    }
+
+    /// The salt or key that was asked for, or the word of `caching_sha2_password` on the reply: 3 =
+    /// the fast path succeeded, 4 = full authentication.
     fn on_more(&mut self, data: &[u8]) -> Result<ClientStep, ClientAuthError> {
-        if self.plugin != CACHING_SHA2 {
+        if let Some(nonce) = self.awaits_salt.take() {
+            return self.on_salt(data, &nonce).map(ClientStep::Send);
+        }
+        if self.plugin != CACHING_SHA2 && !self.awaits_key {
             return Err(WireError::Malformed("unexpected authentication data").into());
         }
         let Proof::Clear(password) = &self.secret else {
@@ -244,9 +350,12 @@ mod tests {
                         b"\xfe",
                         &switch(CACHING_SHA2),
                         &switch(NATIVE),
+                        &switch(SHA256),
+                        &switch(ED25519),
+                        &switch(PARSEC),
                     ];
                     let _ =
-                        auth.on_packet(&[beginnings[usize::from(beginning % 8)], more].concat());
+                        auth.on_packet(&[beginnings[usize::from(beginning % 11)], more].concat());
                 }
             });
     }
@@ -290,10 +399,31 @@ mod tests {
     }
 
     #[test]
+    fn a_nonce_may_end_with_a_zero_and_a_salt_may_lack_its_mark() {
+        let switch = |plugin: &str| [b"\xfe", plugin.as_bytes(), &[0; 33]].concat();
+        let (mut auth, ..) = ClientAuth::begin(clear(), NATIVE, SCRAMBLE, false).unwrap();
+        let signature = sign(b"secret", &[0; 32]).to_vec();
+        assert_eq!(
+            auth.on_packet(&switch(ED25519)),
+            Ok(ClientStep::Send(signature))
+        );
+        for salt in [&b"\x01P\0salt"[..], b"P\0salt"] {
+            assert_eq!(
+                auth.on_packet(&switch(PARSEC)),
+                Ok(ClientStep::Send(Vec::new()))
+            );
+            assert!(auth.is_dear());
+            assert!(
+                matches!(auth.on_packet(salt), Ok(ClientStep::Send(reply)) if reply.len() == 96)
+            );
+        }
+    }
+
+    #[test]
     fn what_a_server_may_not_ask() {
         let (mut auth, ..) = ClientAuth::begin(clear(), NATIVE, SCRAMBLE, false).unwrap();
         assert!(matches!(
-            auth.on_packet(&switch("client_ed25519")),
+            auth.on_packet(&switch("auth_gssapi_client")),
             Err(ClientAuthError::UnknownPlugin(_))
         ));
         assert_eq!(

@@ -237,6 +237,7 @@ fn proxysql(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     let rest = cursor.words();
     let forget = |protocols| Command::Stats(StatsCommand::FlushQueryCaches(protocols));
+    let unblock = |protocol| Command::Stats(StatsCommand::FlushClientHosts(protocol));
     let flush = |protocols| Command::Stats(StatsCommand::FlushPools(protocols));
     match rest
         .iter()
@@ -250,6 +251,8 @@ fn proxysql(cursor: &mut Cursor<'_>) -> Command {
         ["FLUSH", "QUERY", "CACHE"] => forget(&[Protocol::Mysql, Protocol::Pgsql]),
         ["FLUSH", "MYSQL", "QUERY", "CACHE"] => forget(&[Protocol::Mysql]),
         ["FLUSH", "PGSQL", "QUERY", "CACHE"] => forget(&[Protocol::Pgsql]),
+        ["FLUSH", "MYSQL", "CLIENT", "HOSTS"] => unblock(Protocol::Mysql),
+        ["FLUSH", "PGSQL", "CLIENT", "HOSTS"] => unblock(Protocol::Pgsql),
         ["FLUSH", "POOL"] => flush(&[Protocol::Mysql, Protocol::Pgsql]),
         ["FLUSH", "MYSQL", "POOL"] => flush(&[Protocol::Mysql]),
         ["FLUSH", "PGSQL", "POOL"] => flush(&[Protocol::Pgsql]),

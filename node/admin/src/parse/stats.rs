@@ -24,6 +24,8 @@ pub(crate) enum StatsCommand {
     FlushPools(&'static [Protocol]),
     /// `PROXYSQL FLUSH [MYSQL | PGSQL] QUERY CACHE`.
     FlushQueryCaches(&'static [Protocol]),
+    /// `PROXYSQL FLUSH {MYSQL | PGSQL} CLIENT HOSTS`.
+    FlushClientHosts(Protocol),
 }
 
 /// `verb` is the first word in upper case; `None` = it is none of these commands.

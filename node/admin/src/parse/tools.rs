@@ -100,9 +100,6 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
             ToolCommand::Needless("workers notice changes by themselves")
         }
 
-        ["PROXYSQL", "FLUSH", "MYSQL" | "PGSQL", "CLIENT", "HOSTS"] => {
-            ToolCommand::Needless("this version blocks no hosts for failed logins")
-        }
         ["PROXYSQL", "FLUSH", "CONFIGDB"] => {
             ToolCommand::Needless("the disk layer is replicated, not a file that can be replaced")
         }

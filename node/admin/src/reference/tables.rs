@@ -1,7 +1,7 @@
 //! `docs/tables.md`.
 
 use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
-use quorumsql_runtime::unbuilt::{self, UnbuiltTable};
+use quorumsql_runtime::unbuilt;
 use rusqlite::Connection;
 
 use super::{code, level_note};
@@ -82,15 +82,9 @@ fn configuration_table(schema: &Schema, table: &TableDescription) -> String {
         .map(|module| format!("`LOAD {} TO RUNTIME`", module.name))
         .collect();
     let status = match unbuilt::table(name) {
-        Some(UnbuiltTable::Ignored(missing)) => {
+        Some(missing) => {
             format!(
                 "\n\n**Not built**: {}. LOAD warns about its rows.",
-                escape(missing)
-            )
-        }
-        Some(UnbuiltTable::Refused(missing)) => {
-            format!(
-                "\n\n**Not built**: {}. LOAD is refused while it has rows.",
                 escape(missing)
             )
         }

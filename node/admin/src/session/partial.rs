@@ -9,7 +9,7 @@ use quorumsql_documents::stored::{self, StoredRow};
 use quorumsql_raft::command::{Committed, Layer, Op, TableRows, Validator as _, Value};
 use quorumsql_raft::invalid_row_text;
 use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
-use quorumsql_runtime::{RowValidator, unbuilt};
+use quorumsql_runtime::RowValidator;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::engine::EngineError;
 use rusqlite::Connection;
@@ -152,7 +152,8 @@ fn invalid_rows(
             };
             let (runtime, memory) = (read(Layer::Runtime)?, read(Layer::Memory)?);
             // Rows that an operator relies on for protection are never skipped.
-            unbuilt::check(&table_rows(table, &memory)).map_err(|why| search.refused(&why))?;
+            RowValidator::check_protections(&table_rows(table, &memory))
+                .map_err(|why| search.refused(&why))?;
             // A variable whose row was deleted keeps its value.
             let keys: BTreeSet<_> = memory
                 .keys()

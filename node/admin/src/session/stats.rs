@@ -23,6 +23,13 @@ impl AdminSession {
                 self.flush_query_caches(protocols).await;
                 ("FLUSH", 0)
             }
+            StatsCommand::FlushClientHosts(protocol) => {
+                let statistics = self.context.facts.statistics();
+                for member in statistics.flush_client_hosts(protocol).await {
+                    self.warn(format!("{member}: it may go on blocking addresses"));
+                }
+                ("FLUSH", 0)
+            }
             StatsCommand::DumpEvents(protocol, target) => {
                 ("DUMP", self.dump_events(protocol, target).await?)
             }

@@ -68,13 +68,13 @@ SELECT variable_value FROM runtime_global_variables WHERE variable_name LIKE '%s
 
 # What would protect is never skipped.
 
-INSERT INTO mysql_servers_ssl_params (hostname) VALUES ('db1')
+INSERT INTO mysql_servers_ssl_params (hostname, tls_version) VALUES ('db1', 'TLSv1.1')
 ----
 ok 1
 
 LOAD MYSQL SERVERS TO RUNTIME
 ----
-error 1045 28000: ProxySQL Admin Error: LOAD MYSQL SERVERS TO RUNTIME refused: the rows of mysql_servers_ssl_params would protect nothing…
+error 1045 28000: ProxySQL Admin Error: LOAD MYSQL SERVERS TO RUNTIME refused: mysql_servers_ssl_params (db1, 3306, …
 
 INSERT INTO pgsql_query_rules (rule_id, active, digest) WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 33) SELECT i, 1, 'x' FROM n
 ----

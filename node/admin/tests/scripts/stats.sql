@@ -138,26 +138,18 @@ SELECT * FROM stats_pgsql_errors_reset
 SELECT * FROM stats_mysql_client_host_cache
 ----
 [client_address | error_count | last_updated]
-…
-warning: stats_mysql_client_host_cache is always empty: this version blocks no hosts for failed logins
 
 SELECT * FROM stats_pgsql_client_host_cache
 ----
 [client_address | error_count | last_updated]
-…
-warning: stats_pgsql_client_host_cache is always empty: this version blocks no hosts for failed logins
 
 SELECT * FROM stats_mysql_client_host_cache_reset
 ----
 [client_address | error_count | last_updated]
-…
-warning: stats_mysql_client_host_cache_reset is always empty: this version blocks no hosts for failed logins
 
 SELECT * FROM stats_pgsql_client_host_cache_reset
 ----
 [client_address | error_count | last_updated]
-…
-warning: stats_pgsql_client_host_cache_reset is always empty: this version blocks no hosts for failed logins
 
 SELECT * FROM stats_mysql_prepared_statements_info
 ----
@@ -245,6 +237,7 @@ Server_Connections_connected | 0
 Access_Denied_Wrong_Password | 0
 Access_Denied_Max_Connections | 0
 Access_Denied_Max_User_Connections | 0
+client_host_error_killed_connections | 0
 Questions | 0
 Slow_queries | 0
 Com_commit | 0
@@ -353,6 +346,7 @@ Server_Connections_connected | 0
 Access_Denied_Wrong_Password | 0
 Access_Denied_Max_Connections | 0
 Access_Denied_Max_User_Connections | 0
+client_host_error_killed_connections | 0
 Questions | 0
 Slow_queries | 0
 Commit | 0
@@ -604,7 +598,6 @@ error 1045 28000: ProxySQL Admin Error: PURGE is available for stats_mysql_query
 PROXYSQL FLUSH MYSQL CLIENT HOSTS
 ----
 ok 0
-warning: nothing to do: this version blocks no hosts for failed logins
 
 DUMP EVENTSLOG FROM BUFFER TO MEMORY
 ----

@@ -4,8 +4,11 @@
 //! that exist keep what they began with. Files that cannot be used never lead to plain text: a reload keeps the former
 //! ones, and connections to servers fail with the reason.
 
+mod clients;
 mod key_log;
+pub(crate) mod params;
 mod servers;
+pub(crate) mod warnings;
 
 use std::fs;
 use std::io;
@@ -20,7 +23,9 @@ use rustls::ServerConfig;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
+pub(crate) use self::clients::TlsForClients;
 use self::key_log::KeyLogFile;
+pub(crate) use self::params::{TlsByServer, check_params};
 pub(crate) use self::servers::ServerFiles;
 
 /// The ALPN name of gRPC's protocol.

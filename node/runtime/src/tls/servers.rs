@@ -1,4 +1,4 @@
-//! `mysql-ssl_p2s_*`, `pgsql-ssl_p2s_*`: from file names to what connections to servers are made with.
+//! `*-ssl_p2s_*` or a row of `*_servers_ssl_params`: from file names to what connections to servers are made with.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorumsql_dataplane::config::TlsMode;
-use quorumsql_dataplane::tls::{Connector, ServerTls, TlsIdentity, Trust};
+use quorumsql_dataplane::tls::{Connector, ServerTls, TlsIdentity, TlsVersions, Trust};
 use quorumsql_host::user_file;
 use rustls::KeyLog;
 use rustls::pki_types::pem::PemObject as _;
@@ -23,10 +23,13 @@ const SYSTEM_ROOTS: [&str; 4] = [
 const FILE_LIMIT: usize = 16 << 20;
 const DIRECTORY_LIMIT: usize = 4096;
 
-/// Values of the variables; empty = not given.
+/// Values of the variables or of a row; empty = not given.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ServerFiles {
     pub(crate) mode: TlsMode,
+    /// With what the names of the settings begin, for errors.
+    pub(crate) prefix: &'static str,
+    pub(crate) versions: TlsVersions,
     pub(crate) ca: PathBuf,
     pub(crate) capath: PathBuf,
     pub(crate) cert: PathBuf,
@@ -38,23 +41,31 @@ pub(crate) struct ServerFiles {
 impl ServerFiles {
     /// Reads the files; what cannot be used makes every connection fail with the reason.
     pub(crate) fn load(&self, key_log: Arc<dyn KeyLog>) -> ServerTls {
-        let connector = self.connector(key_log).unwrap_or_else(|error| {
+        ServerTls::new(self.connector_or_broken(key_log))
+    }
+
+    pub(super) fn connector_or_broken(&self, key_log: Arc<dyn KeyLog>) -> Connector {
+        self.connector(key_log).unwrap_or_else(|error| {
             tracing::error!("TLS towards servers fails until this is put right: {error:#}");
             Connector::broken(self.mode, format!("{error:#}"))
-        });
-        ServerTls::new(connector)
+        })
+    }
+
+    pub(crate) fn names_authority(&self) -> bool {
+        !self.ca.as_os_str().is_empty() || !self.capath.as_os_str().is_empty()
     }
 
     fn connector(&self, key_log: Arc<dyn KeyLog>) -> anyhow::Result<Connector> {
-        let mut trust = Trust::default();
+        let (mut trust, prefix) = (Trust::default(), self.prefix);
         if matches!(self.mode, TlsMode::VerifyCa | TlsMode::VerifyFull) {
             trust.roots = CertificateDer::pem_slice_iter(&self.roots()?)
                 .collect::<Result<_, _>>()
-                .context("ssl_p2s_ca")?;
-            let lists = pem_of(&self.crl, &self.crlpath).context("ssl_p2s_crl")?;
+                .with_context(|| format!("{prefix}_ca"))?;
+            let lists =
+                pem_of(&self.crl, &self.crlpath).with_context(|| format!("{prefix}_crl"))?;
             trust.revoked = CertificateRevocationListDer::pem_slice_iter(&lists)
                 .collect::<Result<_, _>>()
-                .context("ssl_p2s_crl")?;
+                .with_context(|| format!("{prefix}_crl"))?;
         }
         let identity = match (
             self.cert.as_os_str().is_empty(),
@@ -63,24 +74,33 @@ impl ServerFiles {
             (true, true) => None,
             (false, false) => Some(
                 TlsIdentity::from_pem(&read(&self.cert)?, &read(&self.key)?)
-                    .context("ssl_p2s_cert, ssl_p2s_key")?,
+                    .with_context(|| format!("{prefix}_cert, {prefix}_key"))?,
             ),
-            _ => anyhow::bail!("ssl_p2s_cert and ssl_p2s_key need each other"),
+            _ => anyhow::bail!("{prefix}_cert and {prefix}_key need each other"),
         };
-        Ok(Connector::new(self.mode, &trust, identity, key_log)?)
+        Ok(Connector::with_versions(
+            self.mode,
+            self.versions,
+            &trust,
+            identity,
+            key_log,
+        )?)
     }
 
     /// The given authorities, or else the system's.
     fn roots(&self) -> anyhow::Result<Vec<u8>> {
-        if !self.ca.as_os_str().is_empty() || !self.capath.as_os_str().is_empty() {
-            return pem_of(&self.ca, &self.capath).context("ssl_p2s_ca");
+        let prefix = self.prefix;
+        if self.names_authority() {
+            return pem_of(&self.ca, &self.capath).with_context(|| format!("{prefix}_ca"));
         }
         let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
         let known = named
             .into_iter()
             .chain(SYSTEM_ROOTS.map(PathBuf::from))
             .find(|path| path.is_file());
-        read(&known.context("ssl_p2s_ca is empty and the system has no authorities either")?)
+        read(&known.with_context(|| {
+            format!("{prefix}_ca is empty and the system has no authorities either")
+        })?)
     }
 }
 
@@ -130,6 +150,8 @@ mod tests {
         let [ca, capath, cert, key, crl, crlpath] = [(); 6].map(|()| none.clone());
         ServerFiles {
             mode,
+            prefix: "ssl_p2s",
+            versions: TlsVersions::Both,
             ca,
             capath,
             cert,

@@ -72,6 +72,11 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
         "access_denied_max_user_connections_total",
         |of| Some(of.sessions.denied_user_limit),
     ),
+    (
+        "client_host_error_killed_connections",
+        "client_host_error_killed_connections",
+        |of| Some(of.sessions.denied_host),
+    ),
     ("Questions", "questions_total", |of| {
         Some(of.sessions.queries)
     }),

@@ -36,11 +36,19 @@ pub(super) static TABLES: &[TableTemplate] = &[
     ),
     TableTemplate::new(
         "stats_{mysql|pgsql}_client_host_cache",
-        |read| read.always_empty("this version blocks no hosts for failed logins"),
+        client_hosts,
         "client_address VARCHAR NOT NULL , error_count INT NOT NULL , last_updated BIGINT NOT NULL",
     )
     .with_twin(),
 ];
+
+fn client_hosts(read: &mut TableReading<'_>) -> RowsResult {
+    let hosts = read.of.dataplane.client_hosts(read.protocol, read.resets);
+    let rows = hosts.iter();
+    Ok(rows
+        .map(|host| row![host.address.to_string(), host.count, host.updated])
+        .collect())
+}
 
 fn processes(read: &mut TableReading<'_>) -> RowsResult {
     Ok(of_all_members(

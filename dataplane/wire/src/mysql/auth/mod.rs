@@ -1,6 +1,8 @@
 //! Password arithmetic: scrambles, stored forms, sha256-crypt, RSA. Dialogues are in [`super::server_auth`] and
 //! [`super::client_auth`].
 
+pub(super) mod signatures;
+
 use std::fmt;
 
 use rsa::pkcs8::DecodePublicKey;

@@ -9,11 +9,7 @@ use crate::import::{Finding, Import};
 use crate::{Row, unbuilt};
 
 /// A part of the table's name, and what is lost.
-const TABLES: [(&str, &str); 3] = [
-    (
-        "_servers_ssl_params",
-        "TLS is set for all servers together; skip the table if that will do",
-    ),
+const TABLES: [(&str, &str); 2] = [
     (
         "_aws_aurora_",
         "Aurora's instances and its writer are not discovered",
@@ -22,7 +18,13 @@ const TABLES: [(&str, &str); 3] = [
 ];
 
 /// The end of the table's name, a column, its values that ask for nothing, and what is lost.
-const COLUMNS: [(&str, &str, &[&str], &str); 2] = [
+const COLUMNS: [(&str, &str, &[&str], &str); 3] = [
+    (
+        "_servers_ssl_params",
+        "ssl_cipher",
+        &[""],
+        "the ciphers towards the server are not restricted to this list",
+    ),
     (
         "sql_users",
         "schema_locked",
@@ -38,21 +40,14 @@ const COLUMNS: [(&str, &str, &[&str], &str); 2] = [
 ];
 
 /// A key in the `attributes` of a user, and what is lost.
-const ATTRIBUTES: [(&str, &str); 2] = [
-    (
-        "default-transaction_isolation",
-        "sessions begin with the server's isolation level",
-    ),
-    ("spiffe_id", "client certificates are not checked"),
-];
+const ATTRIBUTES: [(&str, &str); 1] = [(
+    "default-transaction_isolation",
+    "sessions begin with the server's isolation level",
+)];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 13] = [
+const VARIABLES: [(&str, &str); 12] = [
     ("automatic_detect_sqli", "SQL injection is not detected"),
-    (
-        "client_host_error_counts",
-        "addresses are not blocked after failed logins",
-    ),
     (
         "throttle_max_bytes_per_second_to_client",
         "results are not throttled",

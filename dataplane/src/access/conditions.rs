@@ -1,0 +1,259 @@
+//! The user attributes `allowed_networks` and `spiffe_id`.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use regex::{Regex, RegexBuilder};
+use serde_json::Value;
+
+use crate::tls::NoIdentity;
+
+const MAX_NETWORKS: usize = 256;
+/// Bytes of a compiled pattern.
+const MAX_PATTERN_SIZE: usize = 1 << 20;
+const SCHEME: &str = "spiffe://";
+
+/// What a user's clients need besides the password. The default is nothing.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Access {
+    /// `None` = any.
+    networks: Option<Vec<Network>>,
+    identity: Option<Identity>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Network {
+    UnixSocket,
+    Ip(IpNet),
+}
+
+/// A `spiffe_id`.
+#[derive(Clone, Debug)]
+struct Identity {
+    text: String,
+    /// What follows a leading `!`, anchored at both ends.
+    pattern: Option<Regex>,
+}
+
+/// An attribute that cannot be read.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ConditionError {
+    /// No array, or too long a one.
+    #[error(
+        r#"must have for allowed_networks a list of at most {MAX_NETWORKS} entries, such as ["10.0.0.0/8", "local"]"#
+    )]
+    List,
+    /// An entry, as JSON.
+    #[error(r#"has {0} in allowed_networks, which is no address, no network such as "10.0.0.0/8", and not "local""#)]
+    Network(String),
+    /// Neither an id nor a pattern.
+    #[error(
+        "must have for spiffe_id a text that begins with {SCHEME}, or ! and a regular expression"
+    )]
+    Id,
+    /// The reason why the pattern does not compile.
+    #[error("has a spiffe_id that is no regular expression: {0}")]
+    Pattern(String),
+}
+
+/// The condition that a client does not meet.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unmet {
+    #[error("the client is outside allowed_networks")]
+    Network,
+    #[error("spiffe_id cannot be checked: {0}")]
+    NoIdentity(#[from] NoIdentity),
+    #[error("spiffe_id does not match the certificate's {0}")]
+    OtherIdentity(String),
+}
+
+impl Access {
+    /// What no client meets.
+    pub const NOBODY: Self = Self {
+        networks: Some(Vec::new()),
+        identity: None,
+    };
+
+    /// Reads a user's `attributes`.
+    ///
+    /// # Errors
+    /// One of the two attributes is malformed.
+    pub fn parse(attributes: &Value) -> Result<Self, ConditionError> {
+        let networks = |list: &Value| {
+            let list = list.as_array().filter(|list| list.len() <= MAX_NETWORKS);
+            let list = list.ok_or(ConditionError::List)?;
+            list.iter().map(Network::parse).collect()
+        };
+        Ok(Self {
+            networks: attributes
+                .get("allowed_networks")
+                .map(networks)
+                .transpose()?,
+            identity: attributes
+                .get("spiffe_id")
+                .map(Identity::parse)
+                .transpose()?,
+        })
+    }
+
+    /// Whether the user has a `spiffe_id`.
+    #[must_use]
+    pub fn needs_certificate(&self) -> bool {
+        self.identity.is_some()
+    }
+
+    /// `address` is `None` for a Unix socket. `identify` is called only if its result matters.
+    pub(crate) fn check(
+        &self,
+        address: Option<IpAddr>,
+        identify: impl FnOnce() -> Result<String, NoIdentity>,
+    ) -> Result<(), Unmet> {
+        if let Some(networks) = &self.networks
+            && !networks.iter().any(|network| network.contains(address))
+        {
+            return Err(Unmet::Network);
+        }
+        let Some(wanted) = &self.identity else {
+            return Ok(());
+        };
+        match identify()? {
+            shown if wanted.matches(&shown) => Ok(()),
+            shown => Err(Unmet::OtherIdentity(shown)),
+        }
+    }
+}
+
+impl Network {
+    fn parse(entry: &Value) -> Result<Self, ConditionError> {
+        let text = entry.as_str().unwrap_or_default().trim();
+        if text == "local" {
+            return Ok(Self::UnixSocket);
+        }
+        let single = |address: IpAddr| IpNet::from(address.to_canonical());
+        let network = text.parse().ok().or_else(|| text.parse().ok().map(single));
+        network
+            .map(Self::Ip)
+            .ok_or_else(|| ConditionError::Network(entry.to_string()))
+    }
+
+    fn contains(self, address: Option<IpAddr>) -> bool {
+        match self {
+            Self::UnixSocket => address.is_none(),
+            Self::Ip(network) => address.is_some_and(|address| network.contains(&address)),
+        }
+    }
+}
+
+impl Identity {
+    fn parse(value: &Value) -> Result<Self, ConditionError> {
+        let compile = |pattern: &str| {
+            let compiled = RegexBuilder::new(pattern)
+                .size_limit(MAX_PATTERN_SIZE)
+                .build();
+            compiled.map_err(|error| ConditionError::Pattern(error.to_string()))
+        };
+        let text = value.as_str().ok_or(ConditionError::Id)?.to_owned();
+        let pattern = match text.strip_prefix('!') {
+            // Alone first, because `a)|(b` would escape from the anchors.
+            Some(pattern) => {
+                Some(compile(pattern).and_then(|_| compile(&format!(r"\A(?:{pattern})\z")))?)
+            }
+            None if text.starts_with(SCHEME) => None,
+            None => return Err(ConditionError::Id),
+        };
+        Ok(Self { text, pattern })
+    }
+
+    fn matches(&self, uri: &str) -> bool {
+        match &self.pattern {
+            Some(pattern) => uri.starts_with(SCHEME) && pattern.is_match(uri),
+            None => self.text == uri,
+        }
+    }
+}
+
+impl PartialEq for Identity {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for Identity {}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use serde_json::json;
+
+    use super::*;
+
+    fn admits(attributes: &Value, address: &str, uri: &str) -> bool {
+        let access = Access::parse(attributes).unwrap();
+        let identify = || Ok(uri.to_owned());
+        access.check(address.parse().ok(), identify).is_ok()
+    }
+
+    #[test]
+    fn a_client_must_be_in_one_of_the_networks() {
+        let some = json!({"allowed_networks": ["10.1.0.0/16", "2001:db8::/32", "192.0.2.7"]});
+        for address in ["10.1.255.1", "2001:db8::5", "192.0.2.7"] {
+            assert!(admits(&some, address, ""), "{address}");
+        }
+        for address in ["10.2.0.1", "2001:db9::5", "192.0.2.8", "socket"] {
+            assert!(!admits(&some, address, ""), "{address}");
+        }
+        let local = json!({"allowed_networks": ["local"]});
+        assert!(admits(&local, "socket", "") && !admits(&local, "127.0.0.1", ""));
+        assert!(!admits(&json!({"allowed_networks": []}), "socket", ""));
+        assert!(admits(&Value::Null, "10.0.0.1", ""));
+    }
+
+    #[test]
+    fn an_identity_matches_as_a_whole() {
+        for id in [
+            "spiffe://a/b",
+            "!spiffe://a/[bc]",
+            "!x|spiffe://a/b",
+            "!.*a/b",
+        ] {
+            let user = json!({ "spiffe_id": id });
+            assert!(admits(&user, "", "spiffe://a/b"), "{id}");
+            for other in ["spiffe://a/b/c", "spiffe://a/b\n", "https://a/b", "x", ""] {
+                assert!(!admits(&user, "", other), "{id} and {other}");
+            }
+        }
+    }
+
+    #[test]
+    fn what_is_malformed_is_an_error() {
+        for attributes in [
+            json!({"allowed_networks": "10.0.0.0/8"}),
+            json!({"allowed_networks": null}),
+            json!({"allowed_networks": ["10.0.0.0/33"]}),
+            json!({"allowed_networks": ["10.0.%"]}),
+            json!({"allowed_networks": [1]}),
+            json!({"allowed_networks": vec!["local"; MAX_NETWORKS + 1]}),
+            json!({"spiffe_id": ""}),
+            json!({"spiffe_id": null}),
+            json!({"spiffe_id": "!a)|(b"}),
+        ] {
+            assert!(Access::parse(&attributes).is_err(), "{attributes}");
+        }
+    }
+
+    #[test]
+    fn a_network_holds_the_addresses_with_its_prefix() {
+        bolero::check!()
+            .with_type::<(u32, u8, u8, String)>()
+            .for_each(|(base, prefix, bit, text)| {
+                let _any_text = Access::parse(&json!({"allowed_networks": [text]}));
+                let _any_text = Access::parse(&json!({"spiffe_id": format!("!{text}")}));
+                let (prefix, bit) = (prefix % 33, bit % 32);
+                let network = format!("{}/{prefix}", Ipv4Addr::from(*base));
+                let other = Ipv4Addr::from(base ^ (1 << (31 - bit))).to_string();
+                let user = json!({ "allowed_networks": [network] });
+                assert_eq!(admits(&user, &other, ""), bit >= prefix);
+            });
+    }
+}
