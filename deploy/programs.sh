@@ -124,6 +124,9 @@ install_newer_mariadb() {
     touch "$newer_servers/mariadb/installed"
 }
 
+# shellcheck source=deploy/programs/plugins.sh
+. deploy/programs/plugins.sh
+
 install_patroni() {
     packages etcd-server python3 python3-venv
     [ -x "$QUORUMSQL_PATRONI/bin/patroni" ] && return
@@ -228,6 +231,7 @@ install_test_programs() {
     install_mysql9
     install_newer_psql
     install_newer_mariadb
+    install_newer_mariadb_plugins
     install_pgvector
     install_grpcurl
     toxiproxy

@@ -1,0 +1,14 @@
+# shellcheck shell=bash
+# Sourced by deploy/programs.sh.
+
+# The login plugins of MariaDB 11.8 are in the package of the service, which is not installed.
+install_newer_mariadb_plugins() {
+    local root=$QUORUMSQL_NEWER_MARIADB_ROOT
+    [ -e "$root/usr/lib/mysql/plugin/auth_parsec.so" ] && return
+    say "installing the login plugins of MariaDB 11.8"
+    chroot "$root" sh -ec 'cd "$(mktemp -d)"
+        apt-get -qq update
+        apt-get -qq -o APT::Sandbox::User=root download mariadb-server
+        dpkg-deb --fsys-tarfile ./*.deb | tar -xC / --wildcards "*/auth_parsec.so" "*/auth_ed25519.so"
+        rm -r "$PWD"' || die "cannot install the login plugins of MariaDB 11.8"
+}

@@ -1,0 +1,83 @@
+//! Logins by certificate.
+
+use crate::lab::{Lab, Login};
+use crate::openssl::Pki;
+
+pub(crate) fn check(lab: &Lab, pki: &Pki) {
+    let billing = "URI:spiffe://example.org/billing";
+    pki.issue("billing", "ca", billing);
+    pki.issue("shop", "ca", "URI:spiffe://example.org/shop");
+    pki.issue("impostor", "forged", billing);
+    pki.issue(
+        "twofold",
+        "ca",
+        &format!("{billing}, URI:spiffe://example.org/shop"),
+    );
+    pki.issue("nameless", "ca", "");
+    let with = |certificate: &str, login: &Login| Login {
+        certificate: Some(pki.path(certificate)),
+        uses_tls: true,
+        ..login.clone()
+    };
+    let demo = lab.login("demo", "demo");
+
+    let warning = lab.user(
+        "demo",
+        "demo",
+        r#"{"spiffe_id": "spiffe://example.org/billing"}"#,
+    );
+    assert!(warning.contains("cannot log in until"), "{warning}");
+    lab.denies(&with("billing", &demo));
+    assert_eq!(lab.set(&[("ssl_c2p_ca", &pki.path("ca.pem"))]), "");
+    lab.admits(&with("billing", &demo));
+    lab.denies(&Login {
+        password: "wrong",
+        ..with("billing", &demo)
+    });
+    lab.denies(&demo);
+    lab.denies(&Login {
+        uses_tls: true,
+        ..demo.clone()
+    });
+    for certificate in ["shop", "impostor", "twofold", "nameless"] {
+        lab.denies(&with(certificate, &demo));
+    }
+
+    // Other users may show any certificate.
+    lab.user("demo", "demo", "");
+    for certificate in ["impostor", "nameless"] {
+        lab.admits(&with(certificate, &demo));
+    }
+
+    lab.root("CREATE USER service");
+    if lab.pick(false, true) {
+        crate::server_tls::prepend_hba(lab, "host all service 127.0.0.1/32 trust");
+    }
+    lab.user(
+        "service",
+        "",
+        r#"{"spiffe_id": "!spiffe://example.org/(billing|shop)"}"#,
+    );
+    let service = lab.login("service", "");
+    lab.admits(&with("billing", &service));
+    lab.admits(&with("shop", &service));
+    assert!(lab.query(&service, "SELECT 1").is_err());
+    assert!(lab.query(&with("impostor", &service), "SELECT 1").is_err());
+
+    let list = pki.revoke("shop");
+    lab.set(&[("ssl_c2p_crl", &list)]);
+    lab.admits(&with("billing", &service));
+    assert!(lab.query(&with("shop", &service), "SELECT 1").is_err());
+
+    // A list that cannot be read lets nobody in by certificate, and others as before.
+    pki.shell(&format!("echo damaged >{list}"));
+    lab.admin(3, "PROXYSQL RELOAD TLS");
+    lab.awaits_log("users with a spiffe_id cannot log in");
+    lab.awaits(
+        &with("billing", &service),
+        "SELECT 6 * 7",
+        lab.pick("Access denied", "password"),
+    );
+    lab.admits(&with("billing", &demo));
+    lab.load("USERS", "DELETE FROM {p}_users WHERE username = 'service'");
+}

@@ -1,0 +1,51 @@
+//! Whom a node trusts and how it proves itself: plugins and TLS towards servers, and the
+//! certificates and addresses of clients. The clients are the programs `mariadb` and `psql`.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+mod addresses;
+mod identity;
+mod keepalive;
+mod lab;
+mod openssl;
+mod plugins;
+mod server_tls;
+
+use lab::{Lab, Server};
+use openssl::Pki;
+use quorumsql_harness::servers::{MariaDb, Postgres};
+
+fn check_all(server: Server, pki: &Pki) {
+    let lab = &Lab::start(server, 3);
+    keepalive::check(lab);
+    addresses::check_networks(lab);
+    addresses::check_host_cache(lab);
+    identity::check(lab, pki);
+    server_tls::check_version_1(lab, pki);
+    server_tls::check_params(lab, pki);
+}
+
+#[test]
+fn certificates_and_addresses_count_with_mariadb() {
+    let pki = Pki::new("mysql");
+    let options = [
+        &*format!("--ssl-ca={}", pki.path("ca.pem")),
+        &format!("--ssl-cert={}", pki.path("server.pem")),
+        &format!("--ssl-key={}", pki.path("server.key")),
+    ];
+    check_all(Server::MariaDb(MariaDb::start(1, &options)), &pki);
+}
+
+#[test]
+fn certificates_and_addresses_count_with_postgresql() {
+    let pki = Pki::new("postgres");
+    let settings = [
+        "ssl=on",
+        &format!("ssl_ca_file={}", pki.path("ca.pem")),
+        &format!("ssl_cert_file={}", pki.path("server.pem")),
+        &format!("ssl_key_file={}", pki.path("server.key")),
+    ];
+    check_all(Server::Postgres(Postgres::start(&settings)), &pki);
+}

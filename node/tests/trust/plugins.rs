@@ -1,0 +1,88 @@
+//! Accounts on servers with plugins that clients of a node need not have.
+
+use quorumsql_harness::servers::{MariaDb, Mysql9};
+
+use crate::lab::{Lab, Server};
+
+/// `PASSWORD('secret')`.
+const HASH: &str = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
+
+/// The account works for clients and for the monitor, and not with another password.
+fn check_account(lab: &Lab, name: &'static str, password: &'static str) {
+    lab.user(name, password, "");
+    lab.awaits(
+        &lab.login(name, password),
+        "SELECT current_user()",
+        &format!("{name}@%"),
+    );
+    lab.set(&[("monitor_username", name), ("monitor_password", "wrong")]);
+    lab.awaits_ping(&format!("Access denied for user '{name}'"));
+    lab.set(&[("monitor_password", password)]);
+    lab.awaits_ping("good");
+}
+
+#[test]
+fn ed25519_and_parsec_are_spoken_with_mariadb() {
+    let plugins = [
+        "--plugin-load-add=auth_ed25519",
+        "--plugin-load-add=auth_parsec",
+    ];
+    let lab = &Lab::start(Server::MariaDb(MariaDb::start_newer(1, &plugins)), 1);
+    for (plugin, [alone, empty, either, hashed]) in [
+        ("ed25519", ["ed", "ed_empty", "ed_either", "ed_hashed"]),
+        ("parsec", ["par", "par_empty", "par_either", "par_hashed"]),
+    ] {
+        let via = format!("IDENTIFIED VIA {plugin} USING PASSWORD");
+        lab.root(&format!(
+            "CREATE USER {alone} {via}('sécret'), {empty} {via}(''), {hashed} {via}('secret'), \
+             {either} {via}('secret') OR mysql_native_password USING '{HASH}'"
+        ));
+        check_account(lab, alone, "sécret");
+        lab.user(empty, "", "");
+        lab.admits(&lab.login(empty, ""));
+        lab.user(either, HASH, "");
+        lab.admits(&lab.login(either, "secret"));
+        lab.user(hashed, HASH, "");
+        let error = lab
+            .query(&lab.login(hashed, "secret"), "SELECT 6 * 7")
+            .unwrap_err();
+        assert!(
+            error.contains("the password must be known in clear"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn sha256_password_is_spoken_with_mysql_by_rsa_tls_and_socket() {
+    let lab = &Lab::start(Server::Mysql9(Mysql9::start(1, &[])), 1);
+    let password = "longer than the scramble of 20 bytes";
+    let with = "IDENTIFIED WITH sha256_password BY";
+    lab.root(&format!(
+        "CREATE USER old {with} '{password}', blank {with} ''"
+    ));
+    check_account(lab, "old", password);
+    lab.user("blank", "", "");
+    lab.admits(&lab.login("blank", ""));
+
+    // The node knows this address by its RSA key; under another name it gets to know the certificate.
+    let old = lab.login("old", password);
+    lab.root("ALTER USER old REQUIRE SSL");
+    lab.load(
+        "SERVERS",
+        "UPDATE {p}_servers SET use_ssl = 1, hostname = 'localhost'",
+    );
+    lab.awaits(&old, "SELECT current_user()", "old@%");
+
+    lab.root("ALTER USER old REQUIRE NONE");
+    let socket = lab.root("SELECT @@socket");
+    let socket = Mysql9::chroot().join(socket.trim_start_matches('/'));
+    let update = format!(
+        "UPDATE {{p}}_servers SET port = 0, hostname = '{}'",
+        socket.display()
+    );
+    lab.load("SERVERS", &update);
+    let host =
+        "SELECT concat(host, '.') FROM information_schema.processlist WHERE id = connection_id()";
+    lab.awaits(&old, host, "localhost.");
+}
