@@ -35,6 +35,9 @@ locate_programs() {
     done
 }
 
+# shellcheck source=deploy/programs/package.sh
+. deploy/programs/package.sh
+
 has_micromamba() { command -v micromamba >/dev/null; }
 
 # conda_forge NAME PACKAGE=VERSION...: installs the packages into target/deploy/NAME.
@@ -228,6 +231,7 @@ install_test_programs() {
         haproxy sysbench curl ca-certificates iproute2 util-linux rsync lsof nftables \
         libfaketime openssl gdb libdbd-mariadb-perl
     install_nextest
+    install_package_judges
     install_mysql9
     install_newer_psql
     install_newer_mariadb

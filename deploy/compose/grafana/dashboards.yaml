@@ -1,0 +1,3 @@
+apiVersion: 1
+providers:
+  - {name: quorumsql, folder: quorumsql, type: file, options: {path: /dashboards}}

@@ -1,0 +1,46 @@
+{{/* Short enough for the labels that Kubernetes derives from the name of a StatefulSet. */}}
+{{- define "quorumsql.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-quorumsql" .Release.Name) (contains "quorumsql" .Release.Name) -}}
+{{- $name | trunc 52 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "quorumsql.selector" -}}
+app.kubernetes.io/name: quorumsql
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "quorumsql.labels" -}}
+{{ include "quorumsql.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{/* What follows the name of a pod in its address. The name stays when the pod gets another IP address. */}}
+{{- define "quorumsql.peerSuffix" -}}
+.{{ include "quorumsql.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:6035
+{{- end }}
+
+{{- define "quorumsql.bootstrapFile" -}}
+{{- $seeds := list -}}
+{{- range until (int .Values.replicas) -}}
+{{- $seeds = append $seeds (printf "%s-%d%s" (include "quorumsql.name" $) . (include "quorumsql.peerSuffix" $)) -}}
+{{- end -}}
+[node]
+# The root of the volume belongs to root, so the node could not make it private.
+data_dir = "/var/lib/quorumsql/data"
+threads = {{ int .Values.threads }}
+
+[listen]
+peer = "0.0.0.0:6035"
+http = "0.0.0.0:6070"
+
+[cluster]
+seeds = "{{ join ";" $seeds }}"
+secret_file = "/etc/quorumsql-secret/cluster-secret"
+admin_password_file = "/etc/quorumsql-secret/admin-password"
+
+[drain]
+initial_wait = "{{ int .Values.drain.initialWaitSeconds }}s"
+idle_spread = "{{ int .Values.drain.idleSpreadSeconds }}s"
+transactions = "{{ int .Values.drain.transactionsSeconds }}s"
+{{- end }}

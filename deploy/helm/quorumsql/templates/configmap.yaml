@@ -1,0 +1,8 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "quorumsql.name" . }}
+  labels: {{- include "quorumsql.labels" . | nindent 4 }}
+data:
+  quorumsql.toml: |
+    {{- include "quorumsql.bootstrapFile" . | nindent 4 }}

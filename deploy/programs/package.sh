@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# Sourced by deploy/programs.sh: what builds and judges the packages in node/tests/package.
+: "${programs:?}"
+
+# go_program NAME PACKAGE VERSION: in a module of its own, because `go install` refuses one that has exclusions.
+go_program() {
+    [ -x "$programs/bin/$1" ] && return
+    golang
+    say "building $1 $3"
+    local module
+    module=$(mktemp -d)
+    (cd "$module" && go mod init program && go get "$2@$3" && go build -o "$programs/bin/$1" "$2") ||
+        die "$1 does not build"
+    rm -r "$module"
+}
+
+install_package_judges() {
+    dpkg -s lintian systemd procps >/dev/null 2>&1 || apt_install --no-install-recommends lintian systemd procps
+    local helm=4.2.0 compose=5.5.1
+    if has_micromamba; then
+        conda_program docker-compose "$compose"
+        conda_forge helm "kubernetes-helm=$helm"
+        ln -sfn ../helm/bin/helm "$programs/bin/helm"
+    else
+        go_program helm helm.sh/helm/v4/cmd/helm "v$helm"
+        go_program docker-compose github.com/docker/compose/v5/cmd "v$compose"
+    fi
+}

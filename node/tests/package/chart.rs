@@ -1,0 +1,211 @@
+//! The Helm chart, as `helm` renders it. Its pods are run with their files, users and probes.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use base64::Engine as _;
+use quorumsql_harness::process::{Process, Signal, run, wait_for};
+use serde_json::Value;
+
+use crate::LIMIT;
+use crate::containers::{Container, Image, Mount, Network, VOLUMES, items, publish, text};
+use crate::machine::{Workspace, on_own_machine};
+use crate::pages::repository;
+
+const YAML_TO_JSON: &str =
+    "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(sys.argv[1]))))";
+
+/// What helm prints, or its error.
+fn helm(verb: &str, values: &str) -> Result<String, String> {
+    let output = Command::new("helm")
+        .args(verb.split(' '))
+        .arg(repository().join("deploy/helm/quorumsql"))
+        .args(["--namespace", "shop", "--set", values])
+        .output()
+        .expect("deploy/test installs helm");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(said) } else { Err(said) }
+}
+
+struct Release(Vec<Value>);
+
+impl Release {
+    fn render(values: &str) -> Self {
+        let values = format!("image.repository=quorumsql,{values}");
+        helm("lint --strict", &values).expect("helm lint");
+        let yaml = helm("template db", &values).expect("helm template");
+        let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets it");
+        Self(serde_json::from_str(&run(&[&python, "-c", YAML_TO_JSON, &yaml])).expect("JSON"))
+    }
+
+    fn object(&self, kind: &str, name: &Value) -> &Value {
+        let is_it = |object: &&Value| object["kind"] == kind && object["metadata"]["name"] == *name;
+        self.0.iter().find(is_it).expect(kind)
+    }
+
+    fn set(&self) -> &Value {
+        &self.object("StatefulSet", &"db-quorumsql".into())["spec"]
+    }
+
+    fn pod(&self) -> &Value {
+        &self.set()["template"]["spec"]
+    }
+
+    /// Makes a volume of the pod `name` as the kubelet does: it belongs to root and to the `fsGroup`.
+    fn volume(&self, workspace: &Workspace, name: &str, volume: &Value) -> String {
+        let directory = format!("{VOLUMES}/{name}/{}", text(volume));
+        if fs::exists(&directory).expect("a directory") {
+            return directory;
+        }
+        fs::create_dir_all(&directory).expect("a directory");
+        let declared = [&self.pod()["volumes"], &self.set()["volumeClaimTemplates"]];
+        let is_it = |one: &&Value| one["name"] == *volume || one["metadata"]["name"] == *volume;
+        let source = declared.into_iter().flat_map(items).find(is_it);
+        let source = source.expect("a volume");
+        for (kind, object) in [
+            ("ConfigMap", &source["configMap"]["name"]),
+            ("Secret", &source["secret"]["secretName"]),
+        ] {
+            if object.is_null() {
+                continue;
+            }
+            for (file, content) in self.object(kind, object)["data"].as_object().expect("data") {
+                let content = match kind {
+                    "Secret" => base64::engine::general_purpose::STANDARD.decode(text(content)),
+                    _ => Ok(text(content).into()),
+                };
+                fs::write(format!("{directory}/{file}"), content.expect("base64")).expect(file);
+            }
+        }
+        let mode = source["secret"]["defaultMode"].as_u64().unwrap_or(0o644);
+        let group = &self.pod()["securityContext"]["fsGroup"];
+        workspace.shell(&format!(
+            "chgrp -R {group} {directory}; chmod -R {mode:o} {directory}; chmod 2775 {directory}"
+        ));
+        directory
+    }
+
+    /// Starts a pod at 10.0.0.`number`, and points its name there.
+    fn start(&self, workspace: &Workspace, image: &Image, ordinal: u8, number: u8) -> Pod {
+        let (name, spec) = (format!("db-quorumsql-{ordinal}"), &self.pod()["containers"][0]);
+        let service = &self.set()["serviceName"];
+        assert_eq!(self.object("Service", service)["spec"]["publishNotReadyAddresses"], true);
+        publish(&format!("{name}.{}.shop.svc.cluster.local", text(service)), number);
+
+        let mut container = image.container(&name, &spec["args"]);
+        let security = &self.pod()["securityContext"];
+        assert_eq!(container.user, format!("{}:{}", security["runAsUser"], security["runAsGroup"]));
+        container.read_only = spec["securityContext"]["readOnlyRootFilesystem"] == true;
+        let [own_name, others @ ..] = items(&spec["env"]) else {
+            panic!("no environment");
+        };
+        assert_eq!(own_name["valueFrom"]["fieldRef"]["fieldPath"], "metadata.name");
+        for variable in others {
+            let reference = format!("$({})", text(&own_name["name"]));
+            let (key, value) = (text(&variable["name"]), text(&variable["value"]));
+            container.environment.push(format!("{key}={}", value.replace(&reference, &name)));
+        }
+        for mount in items(&spec["volumeMounts"]) {
+            container.mounts.push(Mount {
+                source: self.volume(workspace, &name, &mount["name"]),
+                target: text(&mount["mountPath"]).into(),
+                read_only: mount["readOnly"] == true,
+            });
+        }
+        let process = container.start(workspace, &Network::Own(number));
+        Pod { container, process, number }
+    }
+
+    fn passes(&self, pod: &Pod, probe: &str) -> bool {
+        let spec = &self.pod()["containers"][0];
+        let get = &spec[probe]["httpGet"];
+        let port = items(&spec["ports"]).iter().find(|port| port["name"] == get["port"]);
+        let (port, path) = (&port.expect("a port")["containerPort"], text(&get["path"]));
+        let url = format!("http://10.0.0.{}:{port}{path}", pod.number);
+        let curl = Command::new("curl").args(["-sf", "-m", "5", &url]).output();
+        curl.expect("curl").status.success()
+    }
+
+    fn await_probes(&self, pod: &mut Pod) {
+        for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
+            wait_for(probe, LIMIT, || {
+                assert!(pod.process.running(), "{}", pod.process.output());
+                self.passes(pod, probe).then_some(())
+            });
+        }
+    }
+}
+
+struct Pod {
+    container: Container,
+    process: Process,
+    number: u8,
+}
+
+impl Pod {
+    /// Repeats `ctl` as the chart's notes call it, until the pipeline succeeds.
+    fn await_ctl(&self, workspace: &Workspace, before: &str, after: &str) {
+        let script = format!(
+            "until {before} quorumsql ctl --config /etc/quorumsql/quorumsql.toml {after}; do sleep 0.2; done"
+        );
+        let command = ["sh".into(), "-c".into(), script];
+        if let Err(output) = self.container.exec(workspace, &self.process, &command) {
+            panic!("{output}\n{}", self.process.output());
+        }
+    }
+}
+
+#[test]
+fn values_are_checked_and_the_grace_period_follows_the_drain() {
+    for (values, why) in [
+        ("replicas=3", "image.repository"),
+        ("image.repository=q,replicas=4", "replicas"),
+        ("image.repository=q,replica=5", "replica"),
+        ("image.repository=q,drain.transactionsSeconds=-1", "transactionsSeconds"),
+    ] {
+        let error = helm("template db", values).expect_err(values);
+        assert!(error.contains(why), "{error}");
+    }
+    let release = Release::render(
+        "replicas=5,drain.transactionsSeconds=100,existingSecret=mine,storage.className=fast,podAnnotations.a=b,\
+         extraVolumes[0].name=own,extraVolumeMounts[0].name=own,extraVolumeMounts[0].mountPath=/own",
+    );
+    assert_eq!(release.pod()["terminationGracePeriodSeconds"], 5 + 10 + 100 + 15);
+    assert!(release.0.iter().all(|object| object["kind"] != "Secret"));
+    let file = text(&release.object("ConfigMap", &"db-quorumsql".into())["data"]["quorumsql.toml"]);
+    assert!(file.contains(r#"transactions = "100s""#), "{file}");
+    assert_eq!(file.matches(".svc.cluster.local:6035").count(), 5, "{file}");
+}
+
+#[test]
+fn pods_form_a_cluster_and_return_at_other_addresses() {
+    on_own_machine(|workspace| {
+        let release = Release::render(
+            "threads=1,drain.initialWaitSeconds=0,drain.idleSpreadSeconds=0,\
+             extraEnv[0].name=QUORUMSQL_RAFT__LOG_STORE,extraEnv[0].value=sqlite",
+        );
+        assert_eq!(release.set()["podManagementPolicy"], "Parallel");
+        let image = Image::build(workspace);
+        let start = |ordinal, number| release.start(workspace, &image, ordinal, number);
+        let mut pods = [start(0, 1), start(1, 2), start(2, 3)];
+        pods.iter_mut().for_each(|pod| release.await_probes(pod));
+        pods[2].await_ctl(workspace, "", "status | grep '3 of 3 voters reachable'");
+        let document = "echo 'mysql_variables: {max_connections: 4321}' |";
+        pods[1].await_ctl(workspace, document, "apply -f -");
+
+        // Two pods are moved, and the first one leaves its volume behind.
+        let grace = release.pod()["terminationGracePeriodSeconds"].as_u64();
+        for pod in &mut pods[..2] {
+            pod.process.signal(Signal::TERM);
+            let code = pod.process.wait_exit(Duration::from_secs(grace.expect("seconds")));
+            assert_eq!(code, Some(0), "{}", pod.process.output());
+        }
+        fs::remove_dir_all(format!("{VOLUMES}/db-quorumsql-0/data")).expect("a volume");
+        pods[0] = start(0, 11);
+        pods[1] = start(1, 12);
+        pods.iter_mut().for_each(|pod| release.await_probes(pod));
+        pods[0].await_ctl(workspace, "", "config get | grep 4321");
+        pods[0].await_ctl(workspace, "", "status | grep '3 of 3 voters reachable'");
+    });
+}

@@ -1,0 +1,29 @@
+//! What is installed: the Debian package, the Compose lab and the Helm chart, and the clusters that their nodes form.
+
+mod chart;
+mod compose;
+mod containers;
+mod debian;
+#[path = "../line/members/manuals/hosts.rs"]
+mod hosts;
+mod machine;
+#[path = "../line/members/manuals/pages.rs"]
+#[allow(dead_code, reason = "only one page is read here")]
+mod pages;
+#[path = "../line/members/sandbox.rs"]
+mod sandbox;
+mod seeds;
+mod systemd;
+
+use std::time::Duration;
+
+use self::machine::Workspace;
+
+const LIMIT: Duration = Duration::from_secs(200);
+
+/// Debug builds on a busy machine miss the default heartbeat.
+const SLOW_TIMINGS: [(&str, &str); 3] = [
+    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
+    ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
+    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
+];

@@ -1,0 +1,15 @@
+# shellcheck shell=bash
+lintian --allow-root --fail-on error,warning /var/cache/packages/quorumsql_*.deb
+
+unit=/lib/systemd/system/quorumsql.service
+# The threshold is in tenths.
+systemd-analyze security --offline=true --threshold=20 $unit
+# Most of its findings do not change its exit code.
+systemd-analyze verify --man=false --recursive-errors=no $unit >findings 2>&1
+if grep quorumsql findings; then false; fi
+
+rag_ingest --help | grep 'ctl rag'
+quorumsql check-config --config /usr/share/quorumsql/examples/quorumsql.toml
+ls /usr/share/quorumsql/{grafana/overview.json,prometheus/rules.yml}
+bash -ec '. /usr/share/bash-completion/completions/quorumsql; complete -p quorumsql'
+[ "$(stat -c '%U %a' /var/lib/quorumsql)" = 'quorumsql 700' ]

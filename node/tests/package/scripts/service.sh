@@ -1,0 +1,76 @@
+# shellcheck shell=bash
+# The life of the service, beside a running systemd.
+show() { systemctl show --value --property "$1" quorumsql; }
+is() { [ "$(show "$1")" = "$2" ]; }
+has_changed() { ! is "$@"; }
+admin() { mariadb -h 127.0.0.1 -P 6032 -uadmin -p"$(cat /var/lib/quorumsql/admin-password)" -Ne "$1"; }
+ready() { curl -sf http://127.0.0.1:6070/readyz; }
+
+: An empty data directory is not tried again.
+cat >/etc/quorumsql/quorumsql.toml <<END
+node = { programs_dir = "/usr/bin", threads = 2 }
+log.file = "/var/log/quorumsql/quorumsql.log"
+drain = { initial_wait = "0s", idle_spread = "0s" }
+END
+if systemctl start quorumsql; then false; fi
+is ActiveState failed
+is ExecMainStatus 78
+
+: The start returns when the node is ready.
+runuser -u quorumsql quorumsql init
+systemctl start quorumsql
+ready
+is StatusText 'in service'
+grep -P 'Seccomp:\t2' "/proc/$(show MainPID)/status"
+show SystemCallFilter | grep -o io_uring_setup
+systemctl reload quorumsql
+
+: Child processes and the profiler work.
+admin "INSERT INTO scheduler (active, interval_ms, filename, arg1) VALUES (1, 1000, '/usr/bin/touch', '/var/lib/quorumsql/job');
+    LOAD SCHEDULER TO RUNTIME; SET admin-stats_credentials = 'watch:watch'; LOAD ADMIN VARIABLES TO RUNTIME;
+    SET mcp-enabled = true; LOAD MCP VARIABLES TO RUNTIME; PROXYSQL MEMPROFILE START"
+mariadb -h 127.0.0.1 -P 6032 -uwatch -pwatch -e 'SELECT count(*) FROM stats_mysql_global'
+await test -e /var/lib/quorumsql/job
+await curl -sk -o /dev/null -m 5 https://127.0.0.1:6071/
+if [ -n "${QUORUMSQL_LONG:-}" ]; then admin 'PROXYSQL COREDUMP'; fi
+
+: An upgrade restarts nothing.
+old=$(show MainPID)
+install_package >upgrade
+grep 'not restarted' upgrade
+is MainPID "$old"
+readlink "/proc/$old/exe" | grep deleted
+ready
+
+: A restart hands the service and its watchdog to the new binary.
+admin 'PROXYSQL RESTART'
+await test ! -e "/proc/$old"
+[ "$(readlink "/proc/$(show MainPID)/exe")" = /usr/bin/quorumsql ]
+await has_changed WatchdogTimestampMonotonic "$(show WatchdogTimestampMonotonic)"
+is NRestarts 0
+is ActiveState active
+ready
+
+: The watchdog replaces a node that hangs.
+kill -STOP "$(show MainPID)"
+await is NRestarts 1
+await is ActiveState active
+grep 'Watchdog timeout' /dev/console
+ready
+
+: A node that is told to stop stays down.
+admin 'PROXYSQL SHUTDOWN'
+await is ActiveState inactive
+is Result success
+
+: A removal stops the node and keeps its data.
+systemctl start quorumsql
+pid=$(show MainPID)
+dpkg --no-triggers --purge quorumsql >removal
+grep '/var/lib/quorumsql is kept' removal
+[ ! -e "/proc/$pid" ]
+[ ! -e /usr/bin/quorumsql ]
+install_package
+is ActiveState inactive
+systemctl start quorumsql
+[ "$(admin 'SELECT count(*) FROM runtime_scheduler')" = 1 ]

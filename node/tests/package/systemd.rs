@@ -1,0 +1,75 @@
+//! The installed unit under a real systemd, which is the first process of namespaces of its own.
+
+use std::fs;
+use std::process::Command;
+
+use quorumsql_harness::process::{Process, run, wait_for};
+
+use crate::LIMIT;
+use crate::machine::{Workspace, install, on_own_machine, quote, script};
+
+struct Systemd {
+    /// The parent of systemd, which ends with it.
+    unshare: Process,
+    cgroup: String,
+}
+
+impl Systemd {
+    fn boot(workspace: &Workspace) -> Self {
+        let mount = run(&["findmnt", "-fno", "TARGET", "-t", "cgroup2"]);
+        let groups = fs::read_to_string("/proc/self/cgroup").expect("the own cgroups");
+        let own = groups.lines().find_map(|line| line.strip_prefix("0::"));
+        let unique = workspace.path().file_name().expect("a name").display();
+        let own = own.expect("cgroup v2");
+        let cgroup = format!("{}{own}/quorumsql{unique}", mount.trim());
+        let boot = format!(
+            "mkdir {cgroup}; echo $$ > {cgroup}/cgroup.procs
+            exec unshare --cgroup --ipc --uts --pid --kill-child --mount-proc bash -exc {}",
+            quote(&script("boot"))
+        );
+        let unshare = workspace.start(&[], &boot);
+        let mut systemd = Self { unshare, cgroup };
+        let socket = format!("/proc/{}/root/run/systemd/private", systemd.unshare.pid());
+        systemd
+            .unshare
+            .wait_ready(LIMIT, || fs::exists(&socket).unwrap_or(false));
+        systemd
+    }
+
+    fn run(&self, workspace: &Workspace, commands: &str) {
+        let process = format!("/proc/{}", self.unshare.pid());
+        let enter = [
+            "nsenter".into(),
+            format!("--mount={process}/ns/mnt"),
+            format!("--pid={process}/ns/pid_for_children"),
+        ];
+        if let Err(output) = workspace.run(&enter, commands) {
+            let [journal, log] = ["dev/console", "var/log/quorumsql/quorumsql.log"].map(|file| {
+                fs::read_to_string(format!("{process}/root/{file}")).unwrap_or_default()
+            });
+            panic!("{output}\nsystemd:\n{journal}\nthe node:\n{log}");
+        }
+    }
+}
+
+impl Drop for Systemd {
+    fn drop(&mut self) {
+        self.unshare.kill();
+        wait_for("the cgroup to be removed", LIMIT, || {
+            let _busy = Command::new("find")
+                .args([&self.cgroup, "-type", "d", "-delete"])
+                .output();
+            (!fs::exists(&self.cgroup).unwrap_or(false)).then_some(())
+        });
+    }
+}
+
+#[test]
+fn systemd_runs_the_node_from_its_installation_to_its_removal() {
+    on_own_machine(|workspace| {
+        workspace.shell(&install());
+        let systemd = Systemd::boot(workspace);
+        let function = format!("install_package() {{ {}; }}\n", install());
+        systemd.run(workspace, &(function + &script("service")));
+    });
+}
