@@ -25,7 +25,11 @@ fn helm(verb: &str, values: &str) -> Result<String, String> {
         .output()
         .expect("deploy/test installs helm");
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(said) } else { Err(said) }
+    if output.status.success() {
+        Ok(said)
+    } else {
+        Err(said)
+    }
 }
 
 struct Release(Vec<Value>);
@@ -88,23 +92,40 @@ impl Release {
 
     /// Starts a pod at 10.0.0.`number`, and points its name there.
     fn start(&self, workspace: &Workspace, image: &Image, ordinal: u8, number: u8) -> Pod {
-        let (name, spec) = (format!("db-quorumsql-{ordinal}"), &self.pod()["containers"][0]);
+        let (name, spec) = (
+            format!("db-quorumsql-{ordinal}"),
+            &self.pod()["containers"][0],
+        );
         let service = &self.set()["serviceName"];
-        assert_eq!(self.object("Service", service)["spec"]["publishNotReadyAddresses"], true);
-        publish(&format!("{name}.{}.shop.svc.cluster.local", text(service)), number);
+        assert_eq!(
+            self.object("Service", service)["spec"]["publishNotReadyAddresses"],
+            true
+        );
+        publish(
+            &format!("{name}.{}.shop.svc.cluster.local", text(service)),
+            number,
+        );
 
         let mut container = image.container(&name, &spec["args"]);
         let security = &self.pod()["securityContext"];
-        assert_eq!(container.user, format!("{}:{}", security["runAsUser"], security["runAsGroup"]));
+        assert_eq!(
+            container.user,
+            format!("{}:{}", security["runAsUser"], security["runAsGroup"])
+        );
         container.read_only = spec["securityContext"]["readOnlyRootFilesystem"] == true;
         let [own_name, others @ ..] = items(&spec["env"]) else {
             panic!("no environment");
         };
-        assert_eq!(own_name["valueFrom"]["fieldRef"]["fieldPath"], "metadata.name");
+        assert_eq!(
+            own_name["valueFrom"]["fieldRef"]["fieldPath"],
+            "metadata.name"
+        );
         for variable in others {
             let reference = format!("$({})", text(&own_name["name"]));
             let (key, value) = (text(&variable["name"]), text(&variable["value"]));
-            container.environment.push(format!("{key}={}", value.replace(&reference, &name)));
+            container
+                .environment
+                .push(format!("{key}={}", value.replace(&reference, &name)));
         }
         for mount in items(&spec["volumeMounts"]) {
             container.mounts.push(Mount {
@@ -114,13 +135,19 @@ impl Release {
             });
         }
         let process = container.start(workspace, &Network::Own(number));
-        Pod { container, process, number }
+        Pod {
+            container,
+            process,
+            number,
+        }
     }
 
     fn passes(&self, pod: &Pod, probe: &str) -> bool {
         let spec = &self.pod()["containers"][0];
         let get = &spec[probe]["httpGet"];
-        let port = items(&spec["ports"]).iter().find(|port| port["name"] == get["port"]);
+        let port = items(&spec["ports"])
+            .iter()
+            .find(|port| port["name"] == get["port"]);
         let (port, path) = (&port.expect("a port")["containerPort"], text(&get["path"]));
         let url = format!("http://10.0.0.{}:{port}{path}", pod.number);
         let curl = Command::new("curl").args(["-sf", "-m", "5", &url]).output();
@@ -162,7 +189,10 @@ fn values_are_checked_and_the_grace_period_follows_the_drain() {
         ("replicas=3", "image.repository"),
         ("image.repository=q,replicas=4", "replicas"),
         ("image.repository=q,replica=5", "replica"),
-        ("image.repository=q,drain.transactionsSeconds=-1", "transactionsSeconds"),
+        (
+            "image.repository=q,drain.transactionsSeconds=-1",
+            "transactionsSeconds",
+        ),
     ] {
         let error = helm("template db", values).expect_err(values);
         assert!(error.contains(why), "{error}");
@@ -171,7 +201,10 @@ fn values_are_checked_and_the_grace_period_follows_the_drain() {
         "replicas=5,drain.transactionsSeconds=100,existingSecret=mine,storage.className=fast,podAnnotations.a=b,\
          extraVolumes[0].name=own,extraVolumeMounts[0].name=own,extraVolumeMounts[0].mountPath=/own",
     );
-    assert_eq!(release.pod()["terminationGracePeriodSeconds"], 5 + 10 + 100 + 15);
+    assert_eq!(
+        release.pod()["terminationGracePeriodSeconds"],
+        5 + 10 + 100 + 15
+    );
     assert!(release.0.iter().all(|object| object["kind"] != "Secret"));
     let file = text(&release.object("ConfigMap", &"db-quorumsql".into())["data"]["quorumsql.toml"]);
     assert!(file.contains(r#"transactions = "100s""#), "{file}");
@@ -198,7 +231,9 @@ fn pods_form_a_cluster_and_return_at_other_addresses() {
         let grace = release.pod()["terminationGracePeriodSeconds"].as_u64();
         for pod in &mut pods[..2] {
             pod.process.signal(Signal::TERM);
-            let code = pod.process.wait_exit(Duration::from_secs(grace.expect("seconds")));
+            let code = pod
+                .process
+                .wait_exit(Duration::from_secs(grace.expect("seconds")));
             assert_eq!(code, Some(0), "{}", pod.process.output());
         }
         fs::remove_dir_all(format!("{VOLUMES}/db-quorumsql-0/data")).expect("a volume");

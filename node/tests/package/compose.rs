@@ -67,7 +67,9 @@ impl Lab<'_> {
         needs.clone().for_each(|(other, _)| self.up(other));
         needs.for_each(|(other, need)| self.meet(other, text(&need["condition"])));
         let network = match service["network_mode"].as_str() {
-            Some(mode) => Network::Shared(self.running[mode.trim_start_matches("service:")].1.pid()),
+            Some(mode) => {
+                Network::Shared(self.running[mode.trim_start_matches("service:")].1.pid())
+            }
             None => Network::Own(self.number(name)),
         };
         let container = self.container(name);

@@ -158,13 +158,17 @@ impl Container {
         command: &[String],
     ) -> Result<(), String> {
         let (pid, command) = (process.pid(), self.as_its_user(command));
-        let script = format!("nsenter --net --mount --uts --target {pid} chroot /run/root {command}");
+        let script =
+            format!("nsenter --net --mount --uts --target {pid} chroot /run/root {command}");
         workspace.run(&[], &script)
     }
 
     fn as_its_user(&self, command: &[String]) -> String {
         let own_group = format!("$(id -g {})", self.user);
-        let (user, group) = self.user.split_once(':').unwrap_or((&self.user, &own_group));
+        let (user, group) = self
+            .user
+            .split_once(':')
+            .unwrap_or((&self.user, &own_group));
         let timings = SLOW_TIMINGS.map(|(name, value)| format!("{name}={value}"));
         let words = timings.iter().chain(&self.environment).chain(command);
         let words: Vec<_> = words.map(|word| quote(word)).collect();

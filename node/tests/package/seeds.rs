@@ -90,7 +90,8 @@ impl Nodes {
         let voters = format!("{count} of {count} voters reachable");
         for node in 1..=count {
             let mut ctl = Command::new(binary());
-            ctl.args(["ctl", "status", "--config"]).arg(self.path(node, "toml"));
+            ctl.args(["ctl", "status", "--config"])
+                .arg(self.path(node, "toml"));
             let process = self.process(node);
             wait_for(&voters, LIMIT, || {
                 assert!(process.running(), "{}", process.output());
@@ -165,7 +166,13 @@ fn lost_disks_never_make_a_second_cluster() {
     let mut nodes = Nodes::new();
     (1..=3).for_each(|node| nodes.start(node));
     let cluster = nodes.await_cluster(3);
-    nodes.ctl(1, &["sql", "INSERT INTO mysql_servers (hostname) VALUES ('kept')"]);
+    nodes.ctl(
+        1,
+        &[
+            "sql",
+            "INSERT INTO mysql_servers (hostname) VALUES ('kept')",
+        ],
+    );
 
     // The node that created the cluster returns empty, while one other is down and one is cut off.
     nodes.process(2).kill();

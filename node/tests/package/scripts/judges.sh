@@ -1,5 +1,8 @@
 # shellcheck shell=bash
-lintian --allow-root --fail-on error,warning /var/cache/packages/quorumsql_*.deb
+# The tests' package is not compressed. Looking for typos in the binary is slow, and never gives a warning.
+lintian --allow-root --fail-on error,warning --dont-check-part binaries/spelling \
+    --suppress-tags uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball \
+    /var/cache/packages/quorumsql_*.deb
 
 unit=/lib/systemd/system/quorumsql.service
 # The threshold is in tenths.
