@@ -23,6 +23,7 @@ pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
 use crate::probe::ProbeAccount;
 use crate::rules::RuleSet;
 pub use crate::sharing::UserSharing;
+use crate::stats::StatsSettings;
 use crate::tls::{ClientTls, ServerTls};
 use crate::workload::{Class, WorkloadConfig};
 
@@ -371,6 +372,8 @@ pub struct Variables {
     pub long_query_micros: u64,
     /// `eventslog_*`, `auditlog_*` and `slowlog_*`; `None` = nothing is logged.
     pub logs: Option<Arc<LogSettings>>,
+    /// What statistics count and show.
+    pub stats: StatsSettings,
     /// `query_digests`: statements are counted by digest.
     pub query_digests: bool,
     /// `query_digests_track_hostname`: one row per client address.
@@ -466,6 +469,7 @@ impl Default for Variables {
             rule_iterations: 0,
             long_query_micros: 1_000_000,
             logs: None,
+            stats: StatsSettings::default(),
             query_digests: true,
             query_digests_track_hostname: false,
             digest_options: ScanOptions::MYSQL,

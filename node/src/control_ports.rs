@@ -27,8 +27,8 @@ pub(crate) fn serve_http(
     config: &NodeConfig,
     life: &Arc<Lifecycle>,
     operator: &Operator,
-    monitor: &Monitor,
-    statistics: Arc<Statistics>,
+    (monitor, statistics): (&Monitor, Arc<Statistics>),
+    certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<http::HealthFacts> {
@@ -42,6 +42,7 @@ pub(crate) fn serve_http(
         failover: operator.failover.clone(),
         statistics,
         decisions: Arc::default(),
+        certificates: certificates.clone(),
         open: config.listen.allow_insecure,
     };
     tasks.spawn(http::DecisionTotals::count(

@@ -15,6 +15,7 @@ mod recovery;
 mod scheduler;
 mod service;
 mod shutdown;
+mod spans;
 mod wiring;
 
 use std::process::ExitCode;
@@ -242,7 +243,7 @@ async fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
     );
     config.listen.check_machine()?;
     formation::seeds(&config)?;
-    Telemetry::check(&config.log, &config.otel)?;
+    Telemetry::check(&config)?;
     if config.tls != TlsSection::default() || config.server_certificate().0.exists() {
         wiring::load_certificates(&config)?;
     }

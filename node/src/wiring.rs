@@ -40,7 +40,7 @@ use crate::shutdown::Signals;
 
 /// Runs a node until it is told to stop.
 pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()> {
-    let telemetry = Arc::new(Telemetry::start(&config.log, &config.otel)?);
+    let telemetry = Arc::new(Telemetry::start(&config)?);
     report_panics();
     let life = Arc::new(Lifecycle::new());
     let mut signals = Signals::install()?;
@@ -69,6 +69,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
     let consensus = start_consensus(&config, raft, &telemetry).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
+    crate::spans::connect(&config.otel, &telemetry, &dataplane);
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
     let _positions = dataplane.watch_positions()?;
@@ -110,8 +111,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &config,
         &life,
         &operator,
-        &monitor,
-        statistics.clone(),
+        (&monitor, statistics.clone()),
+        &certificates,
         &mut sockets,
         &mut tasks,
     )?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::DataPlane;
 use crate::config::Protocol;
-use crate::logs::{AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent};
+use crate::logs::{AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent, SpanSettings, SpanSink, StatementSpan};
 
 /// Longest wait for workers and the disk, of an operator's command and at the end of the process.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -14,6 +14,17 @@ impl DataPlane {
     /// Says where log files are made. The first call counts.
     pub fn write_logs_to(&self, directory: PathBuf) {
         let _ = self.plane.shared.logs.directory.set(directory);
+    }
+
+    /// From now on sampled statements go to `export`, which workers call: it must not wait. The
+    /// first call counts.
+    pub fn export_spans(
+        &self,
+        settings: SpanSettings,
+        export: impl Fn(StatementSpan) + Send + Sync + 'static,
+    ) {
+        let sink = SpanSink::new(settings, Box::new(export));
+        let _ = self.plane.shared.logs.spans.set(sink);
     }
 
     /// Writes what workers have collected and closes the files, so that the next records begin new

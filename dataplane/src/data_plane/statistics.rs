@@ -277,6 +277,7 @@ fn gauges(ctx: &WorkerContext, protocol: Protocol) -> WorkerGauges {
         let session = entry.view.summary();
         sum.transactions += u64::from(session.in_transaction);
         sum.busy += u64::from(session.hostgroup.is_some());
+        sum.waiting += u64::from(session.hostgroup.is_some() && entry.holder().get() == 0);
         sum.pinned += u64::from(session.is_pinned);
         sum.statements += u64::from(session.statements);
     });

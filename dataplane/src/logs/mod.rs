@@ -16,6 +16,7 @@ mod json;
 mod parameters;
 mod ring;
 mod settings;
+mod spans;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -33,6 +34,8 @@ pub use event::{EventError, EventKind, QueryEvent, Times, timestamp};
 pub(crate) use parameters::Parameters;
 pub use ring::MAX_EVENT_BYTES;
 pub use settings::{FileSettings, Format, LogKind, LogSettings, file_name};
+pub(crate) use spans::SpanSink;
+pub use spans::{SpanSettings, StatementSpan, TraceParent};
 pub use trace::SessionLog;
 pub(crate) use trace::{Phase, Statement, Trace};
 
@@ -46,7 +49,7 @@ pub(crate) struct ProtocolLogs {
     /// By [`LogKind`].
     pub(crate) writers: [LogWriter; 3],
     pub(crate) ring: Mutex<EventRing>,
-    /// The second in which the slow log was written last, and in the low half how often.
+    /// The rate of the slow log, for [`admits`].
     slow_records: AtomicU64,
 }
 
@@ -55,6 +58,8 @@ pub(crate) struct ProtocolLogs {
 pub(crate) struct Logs {
     /// Where the files are. Without it, all records are dropped.
     pub(crate) directory: Arc<OnceLock<PathBuf>>,
+    /// Where spans go. Without it, none are made.
+    pub(crate) spans: OnceLock<SpanSink>,
     protocols: [ProtocolLogs; 2],
 }
 
@@ -120,13 +125,7 @@ impl ProtocolLogs {
 
     /// Whether the slow log takes one more record in this second.
     fn admits_slow(&self, second: u64, rate: u32) -> bool {
-        let count_one = |state: u64| {
-            let state = state.max(second << 32);
-            (state & u64::from(u32::MAX) < u64::from(rate)).then_some(state + 1)
-        };
-        self.slow_records
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_one)
-            .is_ok()
+        admits(&self.slow_records, second, rate)
     }
 
     pub(crate) fn stats(&self) -> LogStats {
@@ -139,4 +138,16 @@ impl ProtocolLogs {
             overwritten: ring.overwritten(),
         }
     }
+}
+
+/// Counts one more in `second`, unless that has had `rate`. `counter` has the last second that was
+/// counted, and in its low half how often.
+fn admits(counter: &AtomicU64, second: u64, rate: u32) -> bool {
+        let count_one = |state: u64| {
+            let state = state.max(second << 32);
+            (state & u64::from(u32::MAX) < u64::from(rate)).then_some(state + 1)
+        };
+        counter
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_one)
+            .is_ok()
 }

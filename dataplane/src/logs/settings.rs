@@ -78,6 +78,8 @@ pub struct LogSettings {
     pub slow_rate: u32,
     /// `slowlog_literals`: the slow log has texts in place of digest texts.
     pub slow_literals: bool,
+    /// `stats_time_backend_query`: statements are followed for their time on servers.
+    pub times_servers: bool,
 }
 
 impl LogSettings {
@@ -99,7 +101,7 @@ impl LogSettings {
 
     /// Whether any log needs to follow statements.
     pub(crate) fn traces(&self) -> bool {
-        self.keeps_events() || self.file(LogKind::Slow).is_some()
+        self.keeps_events() || self.file(LogKind::Slow).is_some() || self.times_servers
     }
 }
 

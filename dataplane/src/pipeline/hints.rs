@@ -145,6 +145,8 @@ pub(crate) fn warn_once(
 ) {
     for key in keys
         .iter()
+        // It is no hint, but tracing reads it.
+        .filter(|key| &***key != "traceparent")
         .filter(|key| of_worker.borrow_mut().is_new(key) && of_node.lock().is_new(key))
     {
         tracing::warn!(

@@ -155,6 +155,14 @@ session_counters! {
     throttled,
     /// Statements that took longer than `long_query_time`.
     slow,
+    /// Statements that have got a span.
+    spanned,
+    /// Sampled statements that have got none because of the rate.
+    over_span_rate,
+    /// Microseconds that statements have waited for servers, while that is measured.
+    server_micros,
+    /// Nanoseconds in the query rules, while that is measured.
+    rule_nanos,
     /// Statements that were refused because the session is tied to another hostgroup.
     locked,
     /// Times that a session was pinned, once for each reason.

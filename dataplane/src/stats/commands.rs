@@ -101,6 +101,11 @@ pub(crate) fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandR
         .collect()
 }
 
+/// The name of the class of a digest text.
+pub(crate) fn name(protocol: Protocol, class: StatementClass, text: &[u8]) -> &'static str {
+    &CLASSES[protocol.index()][classify(protocol, class, text) as usize]
+}
+
 /// The number of the class of a digest text.
 #[cold]
 pub(crate) fn classify(protocol: Protocol, class: StatementClass, text: &[u8]) -> u64 {

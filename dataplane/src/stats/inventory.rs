@@ -165,6 +165,8 @@ pub struct WorkerGauges {
     pub transactions: u64,
     /// Sessions that hold a server connection or wait for one.
     pub busy: u64,
+    /// Those of them that wait.
+    pub waiting: u64,
     /// Sessions that their state ties to a server connection.
     pub pinned: u64,
     /// Prepared statements of clients.

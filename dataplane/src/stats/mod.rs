@@ -7,6 +7,7 @@ pub(crate) mod errors;
 mod histogram;
 pub mod inventory;
 pub(crate) mod recent;
+mod settings;
 
 pub use cells::{Counter, ProtocolCells, RowCells, SessionStats, WorkerCells};
 pub use commands::CommandRow;
@@ -14,6 +15,7 @@ pub use digests::{DigestKey, DigestRow};
 pub use errors::{ErrorKey, ErrorRow, ErrorSource};
 pub use histogram::Percentiles;
 pub(crate) use histogram::WideHistogram;
+pub use settings::StatsSettings;
 
 use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus};
 

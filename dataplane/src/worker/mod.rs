@@ -169,7 +169,9 @@ impl WorkerContext {
             if let Some(cells) = cells {
                 cells.record(taken);
             }
-            self.cells.commands[protocol.index()].record(entry.command.get(), taken);
+            if variables.stats.counts_commands {
+                self.cells.commands[protocol.index()].record(entry.command.get(), taken);
+            }
         };
         scanned.counted.with(
             origin,

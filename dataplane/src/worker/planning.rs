@@ -1,6 +1,7 @@
 //! A worker's part in the statement pipeline: its caches, its counters and its log.
 
 use std::cell::RefMut;
+use std::time::Instant;
 
 use quorumsql_wire::sql::StatementFacts;
 
@@ -35,8 +36,13 @@ impl Context for WorkerContext {
         let cells = side.rules.cells(self.index, self.shared.seats.len());
         let mut known = self.rules[protocol.index()].borrow_mut();
         let count_hit = |position: usize| cells[position][0].add(1);
-        side.rules
-            .evaluate(input, &facts.rules, &mut known, count_hit)
+        let began = side.variables.stats.times_rules.then(Instant::now);
+        let outcome = side.rules.evaluate(input, &facts.rules, &mut known, count_hit);
+        if let Some(began) = began {
+            let nanos = began.elapsed().as_nanos() as u64;
+            self.stats(protocol).rule_nanos.add(nanos);
+        }
+        outcome
     }
 
     fn on_hints(&self, side: &ProtocolConfig, user: &str, result: &HintResult<'_>) {

@@ -11,7 +11,9 @@ use quorumsql_runtime::tls::Certificates;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
 /// Time that a client has for its first byte.
 const FIRST_BYTE: Duration = Duration::from_secs(10);
@@ -22,6 +24,12 @@ const MAX_PENDING_LOGINS: usize = 512;
 /// Pause after a failed accept (no descriptors left).
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// The first byte of a TLS handshake, with which no HTTP request begins.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// A client of a port that takes both.
+pub(crate) type PlainOrTls = Either<TcpStream, TlsStream<TcpStream>>;
+
 /// Those who have spoken.
 pub(crate) struct PreauthListener<S = TcpStream> {
     arrivals: mpsc::Receiver<(LimitedStream<S>, SocketAddr)>,
@@ -30,16 +38,32 @@ pub(crate) struct PreauthListener<S = TcpStream> {
 impl PreauthListener {
     /// Accepts on `listener` until the listener is dropped.
     pub(crate) fn open(listener: TcpListener, limits: StreamLimits) -> Self {
-        Self::open_until(listener, limits, std::future::pending())
+        Self::with(listener, limits, std::future::pending(), async |socket| Some(socket))
     }
+}
 
-    /// Accepts until `end`; those who have come before are still let in.
-    pub(crate) fn open_until(
+impl PreauthListener<PlainOrTls> {
+    /// For HTTP/1.1 with or without TLS. Accepts until `end`; those who have come before are still
+    /// let in.
+    pub(crate) fn open_either(
         listener: TcpListener,
         limits: StreamLimits,
         end: impl Future<Output = ()> + Send + 'static,
+        certificates: Arc<Certificates>,
     ) -> Self {
-        Self::with(listener, limits, end, async |socket| Some(socket))
+        Self::with(listener, limits, end, move |socket| {
+            let shown = certificates.current();
+            async move {
+                let mut first = [0];
+                socket.peek(&mut first).await.ok()?;
+                if first != [TLS_HANDSHAKE] {
+                    return Some(Either::Left(socket));
+                }
+                let mut config = ServerConfig::clone(&shown.grpc);
+                config.alpn_protocols = vec![b"http/1.1".to_vec()];
+                handshake(Arc::new(config), socket).await.map(Either::Right)
+            }
+        })
     }
 }
 
@@ -51,16 +75,17 @@ impl PreauthListener<TlsStream<TcpStream>> {
         certificates: Arc<Certificates>,
     ) -> Self {
         Self::with(listener, limits, std::future::pending(), move |socket| {
-            let handshake = TlsAcceptor::from(certificates.current().grpc.clone()).accept(socket);
-            async move {
-                let ended = tokio::time::timeout(HANDSHAKE_TIME, handshake).await;
-                let ended = ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                ended
-                    .inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))
-                    .ok()
-            }
+            handshake(certificates.current().grpc.clone(), socket)
         })
     }
+}
+
+async fn handshake(config: Arc<ServerConfig>, socket: TcpStream) -> Option<TlsStream<TcpStream>> {
+    let ended = tokio::time::timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(socket)).await;
+    ended
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))
+        .ok()
 }
 
 impl<S: Send + 'static> PreauthListener<S> {

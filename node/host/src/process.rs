@@ -58,6 +58,17 @@ pub fn limit_memory(bytes: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The most files that this process may have open; `None` = any number.
+pub fn descriptor_limit() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
+}
+
+/// Processor time of all threads so far.
+pub fn cpu_time() -> std::time::Duration {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    time.try_into().unwrap_or_default()
+}
+
 /// A line of `/proc/self/status`, such as `VmRSS`.
 pub fn memory_bytes(key: &str) -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;

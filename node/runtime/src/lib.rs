@@ -29,6 +29,7 @@ mod rule_attributes;
 mod servers;
 mod source;
 mod states;
+mod statistics;
 mod targets;
 pub mod tls;
 pub mod unbuilt;

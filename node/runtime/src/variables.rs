@@ -232,6 +232,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         rule_iterations: from.number("query_processor_iterations", d.rule_iterations),
         long_query_micros: from.number("long_query_time", d.long_query_micros / 1000) * 1000,
         logs: super::logs::settings(from),
+        stats: super::statistics::settings(from),
         query_digests: from.flag("query_digests", d.query_digests),
         query_digests_track_hostname: from.flag(
             "query_digests_track_hostname",

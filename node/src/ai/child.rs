@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorumsql_host::config::{LogFormat, LogSection, OtelSection};
+use quorumsql_host::config::{LogFormat, LogSection};
 use quorumsql_host::process;
 use quorumsql_host::telemetry::Telemetry;
 
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
         format: LogFormat::Json,
         file: "".into(),
     };
-    let _telemetry = Telemetry::start(&log, &OtelSection::default())?;
+    let _telemetry = Telemetry::start_log(&log)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(args.threads.max(1))
         .thread_name("ai")

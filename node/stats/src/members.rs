@@ -136,7 +136,8 @@ impl Statistics {
 
     async fn answer(&self, request: StatsRequest, max_bytes: usize) -> Result<String, Status> {
         let list = |protocol, sessions| {
-            serde_json::to_string(&processes::list(protocol, sessions).cut(max_bytes))
+            let settings = self.dataplane.config().side(protocol).variables.stats;
+            serde_json::to_string(&processes::list(protocol, settings, sessions).cut(max_bytes))
         };
         let holders =
             |sessions| serde_json::to_string(&processes::holders(sessions).cut(max_bytes));

@@ -1,18 +1,19 @@
 //! This node's part of a process list, in the form in which it is sent to the node that asks.
 
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::stats::StatsSettings;
 use quorumsql_dataplane::stats::inventory::SessionRow;
 use serde_json::{Value, json};
 
 use super::members::Excerpt;
 
 /// The sessions in the columns of `stats_*_processlist`, without `node`. Those that use a server or wait for one come first.
-pub(super) fn list(protocol: Protocol, mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
+pub(super) fn list(protocol: Protocol, settings: StatsSettings, mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
     sessions.sort_by_key(|session| session.summary.hostgroup.is_none());
     Excerpt::whole(
         sessions
             .iter()
-            .map(|session| row(protocol, session))
+            .map(|session| row(protocol, settings, session))
             .collect(),
     )
 }
@@ -59,7 +60,7 @@ fn holder(session: &SessionRow) -> Option<Vec<Value>> {
     ])
 }
 
-fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
+fn row(protocol: Protocol, settings: StatsSettings, session: &SessionRow) -> Vec<Value> {
     let (origin, server, summary) = (
         session.origin.as_deref(),
         session.server.as_ref(),
@@ -100,12 +101,20 @@ fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
         if !session.pins.is_empty() {
             info["pins"] = session.pins.iter().map(pin).collect();
         }
-        info.to_string()
+        if settings.indents_extended_info {
+            format!("{info:#}")
+        } else {
+            info.to_string()
+        }
+    });
+    let statement = session.statement.as_deref().map(|text| {
+        let mut ends = (0..=text.len().min(settings.process_text_bytes)).rev();
+        ends.find_map(|end| text.get(..end))
     });
     row.extend([
         json!(session.command),
         json!(session.time.as_millis()),
-        json!(session.statement),
+        json!(statement),
         json!(session.status_flags),
         json!(extended),
     ]);
@@ -127,7 +136,7 @@ mod tests {
         };
         let mut sessions: Vec<_> = (0..5).map(session).collect();
         sessions[4].summary.hostgroup = Some(HostgroupId(1));
-        let list = list(Protocol::Mysql, sessions).cut(500);
+        let list = list(Protocol::Mysql, StatsSettings::default(), sessions).cut(500);
         assert_eq!(
             (list.rows.len(), list.omitted, &list.rows[0][1]),
             (2, 3, &json!(4))

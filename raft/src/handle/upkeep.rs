@@ -2,6 +2,8 @@
 
 use std::fs::File;
 
+use rustls::pki_types::CertificateDer;
+
 use super::Consensus;
 use crate::{
     command::{Origin, Rejection},
@@ -21,6 +23,12 @@ impl Consensus {
             &core.state,
             &core.snapshots.scratch_file().map_err(StartError::storage)?,
         )
+    }
+
+    /// The chain that peers are shown now, and the authorities by which they are judged.
+    #[must_use]
+    pub fn peer_certificates(&self) -> (Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>) {
+        self.inner.core.tls.certificates()
     }
 
     /// Reads `ca.pem`, `peer-cert.pem` and `peer-key.pem` again.

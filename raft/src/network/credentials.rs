@@ -94,6 +94,13 @@ impl PeerTls {
         }
     }
 
+    /// This node's chain, and the authorities.
+    pub(crate) fn certificates(&self) -> (Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>) {
+        let files = &self.current.load().files;
+        let all = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+        (all(&files.cert_pem), all(&files.ca_pem))
+    }
+
     /// By which the others know this node.
     pub(crate) fn key(&self) -> KeyHash {
         self.current.load().key

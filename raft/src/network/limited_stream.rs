@@ -142,6 +142,11 @@ impl<S> LimitedStream<S> {
         LimitLifter(budget.map(|budget| (budget.slots.clone(), budget.number)))
     }
 
+    /// The stream that is limited.
+    pub fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
     /// Fails when the connection was evicted or its time is over.
     fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Some(budget) = &mut self.budget else {

@@ -89,7 +89,7 @@ impl MysqlSession {
         if command.runs() {
             self.state.flag = next_flag;
         }
-        if variables.logs.is_some() {
+        if variables.logs.is_some() || self.ctx.exports_spans() {
             self.log_statement(variables, (&request, &command), &facts, log);
         }
         self.session

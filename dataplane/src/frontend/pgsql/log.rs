@@ -40,7 +40,7 @@ impl PgsqlSession {
             SentAs::Query => EventKind::Query,
             SentAs::Batch(..) => EventKind::Execute,
         };
-        match Statement::new(&self.guard, variables, kind, text, rule) {
+        match Statement::new(&self.ctx, &self.guard, variables, kind, text, rule) {
             Some(statement) => self.guard.log.plan(&self.ctx, statement),
             None => self.guard.log.rest(),
         }

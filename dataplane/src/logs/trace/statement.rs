@@ -10,6 +10,7 @@ use super::stopwatch::Reading;
 use crate::config::{HostgroupId, Protocol, Variables};
 use crate::logs::event::{EventError, EventKind, QueryEvent, unix_micros};
 use crate::logs::settings::{LogKind, LogSettings};
+use crate::logs::spans::Candidate;
 use crate::origin::Origin;
 use crate::pipeline::scan::KnownStatement;
 use crate::stats::digests::RowCounts;
@@ -40,18 +41,22 @@ pub(crate) struct Statement {
     /// MySQL: the client's id of a prepared statement.
     pub(crate) id: Option<u32>,
     parameters: Option<Rc<str>>,
+    /// `None` = it gets no span.
+    span: Option<Rc<Candidate>>,
 }
 
 impl Statement {
-    /// `rule` is the column `log` of its rules. `None` = no log follows statements.
+    /// `rule` is the column `log` of its rules. `None` = nothing follows statements.
     pub(crate) fn new(
+        ctx: &WorkerContext,
         session: &SessionEntry,
         variables: &Variables,
         kind: EventKind,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) -> Option<Self> {
-        let settings = variables.logs.as_ref().filter(|logs| logs.traces())?;
+        let settings = variables.logs.clone().filter(|logs| logs.traces());
+        let settings = settings.or_else(|| ctx.exports_spans().then(Arc::default))?;
         let is_selected = settings.selects(rule);
         let needs_text = is_selected || settings.slow_literals;
         Some(Self {
@@ -60,7 +65,7 @@ impl Statement {
             session: session.id(),
             client: session.view.client.get(),
             origin: session.origin()?,
-            settings: Arc::clone(settings),
+            settings,
             slow_after: variables.long_query_micros,
             facts: Rc::clone(facts),
             is_selected,
@@ -68,12 +73,14 @@ impl Statement {
                 .then(|| sql[..sql.len().min(MAX_TEXT)].into()),
             id: None,
             parameters: None,
+            span: ctx.span_candidate(sql, || may_have_password(facts.class, sql)),
         })
     }
 
-    /// Whether any log may get it.
+    /// Whether anything needs its times.
     pub(crate) fn is_wanted(&self) -> bool {
-        self.is_selected || self.settings.file(LogKind::Slow).is_some()
+        let may_be_logged = self.is_selected || self.settings.file(LogKind::Slow).is_some();
+        may_be_logged || self.span.is_some() || self.settings.times_servers
     }
 
     /// Notes the values of its parameters, if they are to be logged.
@@ -151,6 +158,14 @@ impl Execution {
             ctx.log_slow(protocol, settings, || {
                 self.event(now, settings.slow_literals)
             });
+        }
+        if may_be_slow && settings.times_servers {
+            let server = self.ended.unwrap_or(now).since(self.began).server;
+            ctx.stats(protocol).server_micros.add(server);
+        }
+        if let Some(span) = statement.span.as_deref().filter(|_| may_be_slow) {
+            let (kind, is_slow) = ((protocol, statement.facts.class), duration > statement.slow_after);
+            ctx.export_span(kind, span, is_slow, || self.event(now, false));
         }
         // At random, because every tenth statement of a loop may always be the same one.
         if statement.is_selected && ctx.random().is_multiple_of(settings.one_in.max(1)) {

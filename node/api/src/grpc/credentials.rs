@@ -117,6 +117,12 @@ fn authorization<T>(request: &Request<T>) -> Option<&str> {
     request.metadata().get("authorization")?.to_str().ok()
 }
 
+/// Whether the `Authorization` header of a client at `from` names one of `accounts`.
+pub(crate) fn is_listed(accounts: &str, header: &str, from: SocketAddr) -> bool {
+    parse_basic(header)
+        .is_some_and(|(user, password)| decide(accounts, &user, &password, Some(from)).is_ok())
+}
+
 /// The user and password in the value of an `authorization` header.
 pub fn parse_basic(header: &str) -> Option<(String, String)> {
     let (scheme, encoded) = header.split_once(' ')?;

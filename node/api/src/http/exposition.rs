@@ -104,17 +104,24 @@ impl Family<'_> {
         times: &Percentiles,
         sum_micros: u64,
     ) {
-        for micros in BUCKETS {
-            let bound = Duration::from_micros(micros).as_secs_f64().to_string();
-            let labels = [labels, &[("le", &bound)]].concat();
-            self.line("_bucket", &labels, times.at_most(micros));
+        let buckets = BUCKETS.map(|micros| (micros, times.at_most(micros)));
+        self.buckets(labels, buckets, times.count(), sum_micros);
+    }
+
+    /// The same of upper bounds in microseconds, each with the number of events up to it.
+    pub(super) fn buckets(
+        &mut self,
+        labels: &[(&str, &str)],
+        buckets: impl IntoIterator<Item = (u64, u64)>,
+        count: u64,
+        sum_micros: u64,
+    ) {
+        for (micros, events) in buckets {
+            let bound = (micros as f64 / 1e6).to_string();
+            self.line("_bucket", &[labels, &[("le", &bound)]].concat(), events);
         }
-        self.line(
-            "_bucket",
-            &[labels, &[("le", "+Inf")]].concat(),
-            times.count(),
-        );
-        self.summary(labels, times.count(), Duration::from_micros(sum_micros));
+        self.line("_bucket", &[labels, &[("le", "+Inf")]].concat(), count);
+        self.summary(labels, count, Duration::from_micros(sum_micros));
     }
 
     fn line(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {

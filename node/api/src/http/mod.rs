@@ -1,45 +1,34 @@
 //! Health and metrics on port 6070. Answers come from memory; the listener has its own thread and runtime, so that a
 //! busy control plane does not make a healthy node look dead.
 
+mod access;
+mod door;
 mod exposition;
 mod failover;
 pub mod metrics;
 mod monitor;
 mod proxysql;
 
-use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
-use axum::extract::connect_info::Connected;
 use axum::extract::{ConnectInfo, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::serve::IncomingStream;
 use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_failover::Failover;
-use quorumsql_host::config::is_loopback;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_monitor::Monitor;
-use quorumsql_raft::{Consensus, LimitedStream, StreamLimits};
+use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
+use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 
+use self::door::{Door, Peer};
 pub use self::failover::DecisionTotals;
-use crate::preauth::PreauthListener;
-
-/// Nobody says who he is here, and a request is a line and some headers.
-const STREAM_LIMITS: StreamLimits = StreamLimits {
-    connections: 512,
-    first: Duration::from_secs(10),
-    next: Some(Duration::from_secs(60)),
-    bytes: 16 * 1024,
-};
 
 /// What the answers are made of.
 #[derive(Clone)]
@@ -62,53 +51,10 @@ pub struct HealthFacts {
     pub failover: Failover,
     /// Failover decisions so far.
     pub decisions: Arc<Mutex<DecisionTotals>>,
-    /// Metrics are shown to other machines too (`listen.allow_insecure`).
+    /// What clients are shown that begin with TLS.
+    pub certificates: Arc<Certificates>,
+    /// Other machines get metrics without TLS and a login (`listen.allow_insecure`).
     pub open: bool,
-}
-
-/// A client's address.
-#[derive(Clone, Copy, Debug)]
-struct Peer(SocketAddr);
-
-impl Connected<IncomingStream<'_, Door>> for Peer {
-    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
-        Self(*stream.remote_addr())
-    }
-}
-
-/// The listener, behind which those wait who have not said anything.
-struct Door {
-    listener: PreauthListener,
-    local: SocketAddr,
-}
-
-impl Door {
-    fn open(listener: TcpListener, life: Arc<Lifecycle>) -> io::Result<Self> {
-        let local = listener.local_addr()?;
-        Ok(Self {
-            listener: PreauthListener::open_until(listener, STREAM_LIMITS, async move {
-                life.handed_over().await
-            }),
-            local,
-        })
-    }
-}
-
-impl axum::serve::Listener for Door {
-    type Io = LimitedStream<TcpStream>;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (LimitedStream<TcpStream>, SocketAddr) {
-        match self.listener.next().await {
-            Some(arrival) => arrival,
-            // Another process accepts now.
-            None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.local)
-    }
 }
 
 /// Serves until the process ends.
@@ -121,7 +67,7 @@ pub fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Res
         .spawn(move || {
             runtime.block_on(async {
                 let served = match TcpListener::from_std(listener)
-                    .and_then(|listener| Door::open(listener, facts.life.clone()))
+                    .and_then(|listener| Door::open(listener, &facts))
                 {
                     Ok(door) => {
                         axum::serve(
@@ -186,17 +132,14 @@ fn fenced(facts: &HealthFacts) -> Option<String> {
         .map(|(domain, _)| format!("{domain} is fenced"))
 }
 
-/// Health is for balancers anywhere; metrics tell more and stay on this machine unless the operator opens them.
+/// Health is for anybody; metrics tell more.
 async fn show_metrics(
     State(facts): State<HealthFacts>,
-    ConnectInfo(client): ConnectInfo<Peer>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    headers: HeaderMap,
 ) -> Response {
-    if !(facts.open || is_loopback(client.0.ip())) {
-        return (
-            StatusCode::FORBIDDEN,
-            "metrics are for this machine only; listen.allow_insecure = true opens them\n",
-        )
-            .into_response();
+    if let Err(refusal) = access::check(&facts, peer, &headers).await {
+        return refusal.into_response();
     }
     (
         [(

@@ -75,14 +75,14 @@ pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
         .for_each(|figure| out.add(&figure.series, "stats_memory_metrics", &[], figure.value));
     for (protocol, figures) in PROTOCOLS.into_iter().zip([mysql, pgsql]) {
         let name = spell("{mysql|pgsql}", protocol);
-        figures.iter().for_each(|figure| {
-            out.add(
-                &figure.series,
-                "stats_*_global",
-                &[("protocol", &name)],
-                figure.value,
-            )
-        });
+        for figure in figures {
+            let (series, labels) = (&figure.series, [("protocol", &*name)]);
+            if figure.name.ends_with("_nsec") {
+                out.add(series, "stats_*_global", &labels, figure.value as f64 / 1e9);
+            } else {
+                out.add(series, "stats_*_global", &labels, figure.value);
+            }
+        }
         pools
             .iter()
             .filter(|row| row.protocol == protocol)

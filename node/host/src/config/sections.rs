@@ -127,11 +127,31 @@ pub struct LogSection {
 }
 
 /// `[otel]`
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OtelSection {
-    /// OTLP/gRPC endpoint such as `http://127.0.0.1:4317`; empty = spans are not exported.
+    /// OTLP/gRPC endpoint such as `http://127.0.0.1:4317`; empty = that of the environment, if any.
     pub endpoint: String,
+    /// One of so many statements without a `traceparent` is sampled; 0 = none.
+    pub one_in: u32,
+    /// Slow statements without a `traceparent` are sampled too.
+    pub keep_slow: bool,
+    /// Most statements a second that get spans.
+    pub max_per_second: u32,
+    /// Spans have statements as they were sent.
+    pub literals: bool,
+}
+
+impl Default for OtelSection {
+    fn default() -> Self {
+        Self {
+            endpoint: String::new(),
+            one_in: 100,
+            keep_slow: true,
+            max_per_second: 1000,
+            literals: false,
+        }
+    }
 }
 
 /// `[drain]`

@@ -3,9 +3,6 @@
 mod filter;
 mod json;
 mod lines;
-#[cfg(not(feature = "otlp"))]
-mod no_spans;
-#[cfg(feature = "otlp")]
 mod spans;
 
 use std::collections::BTreeMap;
@@ -29,24 +26,39 @@ use self::filter::directives;
 pub(crate) use self::filter::normalize_level;
 use self::json::JsonLines;
 use self::lines::OneLine;
-#[cfg(not(feature = "otlp"))]
-use self::no_spans::SpanExport;
-#[cfg(feature = "otlp")]
-use self::spans::SpanExport;
-use crate::config::{LogFormat, LogSection, OtelSection};
+use self::spans::{ExportSettings, Lookup};
+pub use self::spans::{Sampler, Span, SpanExport, SpanKind, SpanTree, Value, span_counts};
+use crate::config::{LogFormat, LogSection, NodeConfig};
 
 /// What is left to do with the sinks while the process lives, and at its end.
 pub struct Telemetry {
     file: Option<LogFile>,
-    spans: Option<SpanExport>,
+    spans: Option<(SpanExport, Sampler)>,
 }
 
 impl Telemetry {
-    /// Installs the process's subscriber. Call once, inside a tokio runtime when an OTLP endpoint is set.
+    /// Installs the subscriber of a node's process. Call once.
     ///
     /// # Errors
-    /// The log file cannot be opened, the level is no level, or the endpoint is no address.
-    pub fn start(log: &LogSection, otel: &OtelSection) -> anyhow::Result<Self> {
+    /// The log file cannot be opened, the level is no level, or `otel.endpoint` cannot be used.
+    pub fn start(config: &NodeConfig) -> anyhow::Result<Self> {
+        match start_spans(config) {
+            // The environment may be meant for other programs, and must not keep a node down.
+            Err(error) if config.otel.endpoint.is_empty() => {
+                let telemetry = Self::install(&config.log, None)?;
+                tracing::error!("no traces are exported: {error:#}");
+                Ok(telemetry)
+            }
+            spans => Self::install(&config.log, spans?),
+        }
+    }
+
+    /// The same for a child process, which exports no spans.
+    pub fn start_log(log: &LogSection) -> anyhow::Result<Self> {
+        Self::install(log, None)
+    }
+
+    fn install(log: &LogSection, spans: Option<(SpanExport, Sampler)>) -> anyhow::Result<Self> {
         let filter = || {
             EnvFilter::try_new(directives(&log.level))
                 .map_err(|error| anyhow::anyhow!("log.level: {error}"))
@@ -77,30 +89,30 @@ impl Telemetry {
                     .boxed()
             }
         };
-        let spans = if otel.endpoint.is_empty() {
-            None
-        } else {
-            Some(SpanExport::start(&otel.endpoint)?)
-        };
         tracing_subscriber::registry()
-            .with(spans.as_ref().map(SpanExport::layer))
+            .with(spans.as_ref().map(|(export, _)| export.layer()))
             .with(lines.with_filter(filter()?))
             .with(Counted.with_filter(filter()?))
             .try_init()?;
         Ok(Self { file, spans })
     }
 
-    /// Refuses what [`Self::start`] would, without creating a file or sending anything. Call it
-    /// inside a tokio runtime.
-    pub fn check(log: &LogSection, otel: &OtelSection) -> anyhow::Result<()> {
+    /// Refuses what [`Self::start`] would refuse or log, without creating a file or sending anything.
+    pub fn check(config: &NodeConfig) -> anyhow::Result<()> {
+        let log = &config.log;
         if !log.file.as_os_str().is_empty() {
             check_writable(&log.file)
                 .with_context(|| format!("log.file: cannot open {}", log.file.display()))?;
         }
-        if !otel.endpoint.is_empty() {
-            SpanExport::start(&otel.endpoint)?.finish();
+        if let Some((export, _)) = start_spans(config)? {
+            export.finish();
         }
         Ok(())
+    }
+
+    /// Where spans go, and which statements are to have them; `None` = none are exported.
+    pub fn spans(&self) -> Option<(SpanExport, Sampler)> {
+        self.spans.clone()
     }
 
     /// Closes the log file and opens its path again, for log rotation.
@@ -112,10 +124,24 @@ impl Telemetry {
 
     /// Sends what the exporter still holds; waits at most two seconds.
     pub fn finish(&self) {
-        if let Some(spans) = &self.spans {
-            spans.finish();
+        if let Some((export, _)) = &self.spans {
+            export.finish();
         }
     }
+}
+
+fn start_spans(config: &NodeConfig) -> anyhow::Result<Option<(SpanExport, Sampler)>> {
+    let environment: Lookup<'_> = &|name| std::env::var(name).ok();
+    let start = |settings: ExportSettings| {
+        Ok((SpanExport::start(&settings, &config.node.name)?, settings.sampler))
+    };
+    ExportSettings::read(&config.otel, environment)
+        .and_then(|settings| settings.map(start).transpose())
+        .context(if config.otel.endpoint.is_empty() {
+            "OTEL_EXPORTER_OTLP_ENDPOINT is set"
+        } else {
+            "otel.endpoint"
+        })
 }
 
 /// Whether this user can append to `file`, or create it.

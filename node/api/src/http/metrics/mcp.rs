@@ -8,13 +8,14 @@ use quorumsql_stats::mcp::{Counts, McpState};
 use crate::http::exposition::Exposition;
 use crate::http::exposition::MetricKind::{Counter, Gauge, Summary};
 
-pub(super) fn render(out: &mut Exposition, state: &McpState) {
+pub(super) fn render(out: &mut Exposition, state: &McpState, is_enabled: bool) {
     if state.worker.is_empty() && state.worker_starts == 0 {
         return;
     }
     let counts = &state.counts;
     let is_up = u64::from(state.worker == "running");
     for (name, kind, help, value) in [
+        ("quorumsql_mcp_enabled", Gauge, "1 while mcp-enabled is set", is_enabled.into()),
         (
             "quorumsql_mcp_up",
             Gauge,

@@ -1,18 +1,26 @@
 //! What `/metrics` shows: this node only.
 
+mod certificates;
 mod consensus;
+mod limits;
 mod mcp;
 mod rag;
+mod statements;
 mod traffic;
 mod workload;
 
+use quorumsql_dataplane::config::Protocol;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
+use quorumsql_host::process::{cpu_time, descriptor_limit};
 use quorumsql_host::telemetry;
 
 use self::consensus::{raft, raft_log};
 use self::traffic::{pools, rules, sessions};
 use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
+
+/// Each with the value of its label.
+const PROTOCOLS: [(Protocol, &str); 2] = [(Protocol::Mysql, "mysql"), (Protocol::Pgsql, "pgsql")];
 
 /// All families.
 pub async fn render(facts: &HealthFacts) -> String {
@@ -43,6 +51,9 @@ pub async fn render(facts: &HealthFacts) -> String {
     let stats = facts.dataplane.stats();
     sessions(&mut out, &stats);
     pools(&mut out, &stats);
+    limits::render(&mut out, &facts.dataplane);
+    statements::render(&mut out, &facts.dataplane, &stats);
+    certificates::render(&mut out, facts);
     super::monitor::render(
         &mut out,
         &facts.monitor,
@@ -51,7 +62,8 @@ pub async fn render(facts: &HealthFacts) -> String {
     rules(&mut out, &stats);
     workload::render(&mut out, &facts.dataplane, &stats).await;
     super::failover::render(&mut out, facts);
-    mcp::render(&mut out, &facts.statistics.mcp.state());
+    let is_enabled = facts.runtime.effective().committed.mcp.settings.is_enabled;
+    mcp::render(&mut out, &facts.statistics.mcp.state(), is_enabled);
     if facts.runtime.effective().committed.mcp.has_rag() {
         rag::render(&mut out, &facts.statistics.rag).await;
     }
@@ -89,6 +101,16 @@ fn process(out: &mut Exposition, life: &Lifecycle, build: &str) {
         MetricKind::Gauge,
         "Open file descriptors",
         open,
+    );
+    if let Some(limit) = descriptor_limit() {
+        let help = "Most open file descriptors";
+        out.single("quorumsql_max_fds", MetricKind::Gauge, help, limit);
+    }
+    out.single(
+        "quorumsql_cpu_seconds_total",
+        MetricKind::Counter,
+        "Processor time of the node, without its child processes",
+        cpu_time().as_secs_f64(),
     );
     let mut messages = out.family(
         "quorumsql_log_messages_total",

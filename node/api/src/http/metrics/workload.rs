@@ -1,16 +1,14 @@
 //! Workload classes, tenants and breakers, and waits for server connections.
 
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::stats::Stats;
 use quorumsql_dataplane::workload::{ClassRow, Position};
 use quorumsql_stats::figures::WORKERS_TIMEOUT;
 use tokio::time::timeout;
 
+use super::PROTOCOLS;
 use crate::http::exposition::Exposition;
 use crate::http::exposition::MetricKind::{Counter, Gauge, Histogram};
-
-const PROTOCOLS: [(Protocol, &str); 2] = [(Protocol::Mysql, "mysql"), (Protocol::Pgsql, "pgsql")];
 
 pub(super) async fn render(out: &mut Exposition, dataplane: &DataPlane, stats: &Stats) {
     let mut rows = Vec::new();
@@ -163,6 +161,14 @@ fn connections(out: &mut Exposition, dataplane: &DataPlane, stats: &Stats) {
                 &waits.times,
                 waits.sum_micros,
             );
+        }
+    }
+    let help = "Those waits that have ended without a connection";
+    let mut family = out.family("quorumsql_connection_wait_failures_total", Counter, help);
+    for (protocol, name) in PROTOCOLS {
+        for (hostgroup, waits) in dataplane.connection_waits(protocol) {
+            let labels = [("protocol", name), ("hostgroup", &hostgroup.0.to_string())];
+            family.sample(&labels, waits.failed);
         }
     }
     let help = "Sessions that were killed for max_transaction_time";

@@ -1,0 +1,196 @@
+//! Which statements become spans of a distributed trace.
+//!
+//! A span is made when its statement has ended, of the same times as the slow log. The data plane
+//! knows no exporter: the node gives it a function that takes spans and never waits.
+
+mod text;
+mod traceparent;
+
+use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
+
+use quorumsql_io::ticker::micros;
+use quorumsql_wire::sql::StatementClass;
+
+pub use traceparent::TraceParent;
+
+use super::{QueryEvent, admits};
+use crate::config::Protocol;
+use crate::stats::commands;
+use crate::worker::WorkerContext;
+
+/// Most bytes of a statement that a span is made of.
+const MAX_TEXT: usize = 2048;
+
+/// Which statements get spans, and what these show.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct SpanSettings {
+    /// A statement with a `traceparent` is sampled if its caller is.
+    pub follows_parent: bool,
+    /// The share of the other statements that is sampled, from 0 to 1.
+    pub ratio: f64,
+    /// A statement without a `traceparent` is also sampled if it exceeds `long_query_time`.
+    pub keeps_slow: bool,
+    /// Most statements a second, of all workers together.
+    pub max_per_second: u32,
+    /// Texts are shown as they were sent.
+    pub literals: bool,
+}
+
+/// A sampled statement that has ended.
+#[derive(Clone, Debug)]
+pub struct StatementSpan {
+    /// Its protocol.
+    pub protocol: Protocol,
+    /// `None` = it begins a trace.
+    pub parent: Option<TraceParent>,
+    /// Its class in `stats_*_commands_counters`.
+    pub command: &'static str,
+    /// Its text as far as that may be shown.
+    pub text: String,
+    /// Its session, server, times and outcome. The text in here is empty.
+    pub event: QueryEvent,
+}
+
+/// Where a node's spans go.
+pub(crate) struct SpanSink {
+    settings: SpanSettings,
+    export: Box<dyn Fn(StatementSpan) + Send + Sync>,
+    /// For [`admits`].
+    rate: AtomicU64,
+}
+
+/// What is kept of a statement that may get a span.
+pub(super) struct Candidate {
+    parent: Option<TraceParent>,
+    /// `false` = only if it turns out slow.
+    is_sampled: bool,
+    text: Box<[u8]>,
+    shows_literals: bool,
+}
+
+impl SpanSettings {
+    /// `random` decides for a statement that begins a trace.
+    fn samples(&self, parent: Option<TraceParent>, random: u64) -> bool {
+        // As in OpenTelemetry's SDKs, so that services with one ratio keep the same traces.
+        let is_within = |bits: u64| bits >> 1 < (self.ratio * (1_u64 << 63) as f64) as u64;
+        match parent {
+            Some(parent) if self.follows_parent => parent.is_sampled,
+            Some(parent) => is_within(parent.trace_id as u64),
+            None => is_within(random),
+        }
+    }
+}
+
+impl SpanSink {
+    pub(crate) fn new(
+        settings: SpanSettings,
+        export: Box<dyn Fn(StatementSpan) + Send + Sync>,
+    ) -> Self {
+        Self {
+            settings,
+            export,
+            rate: AtomicU64::new(0),
+        }
+    }
+}
+
+impl WorkerContext {
+    /// Whether this node makes spans of statements.
+    #[inline]
+    pub(crate) fn exports_spans(&self) -> bool {
+        self.shared().logs.spans.get().is_some()
+    }
+
+    /// `None` = `sql` gets no span, however it ends.
+    pub(super) fn span_candidate(
+        &self,
+        sql: &[u8],
+        has_password: impl FnOnce() -> bool,
+    ) -> Option<Rc<Candidate>> {
+        let settings = &self.shared().logs.spans.get()?.settings;
+        let parent = TraceParent::find(sql);
+        let is_sampled = settings.samples(parent, self.random());
+        (is_sampled || settings.keeps_slow && parent.is_none()).then(|| {
+            Rc::new(Candidate {
+                parent,
+                is_sampled,
+                text: sql[..sql.len().min(MAX_TEXT)].into(),
+                shows_literals: settings.literals && !has_password(),
+            })
+        })
+    }
+
+    /// Exports the span of a statement that has ended, if it is sampled and the rate allows it.
+    pub(super) fn export_span(
+        &self,
+        (protocol, class): (Protocol, StatementClass),
+        candidate: &Candidate,
+        is_slow: bool,
+        event: impl FnOnce() -> QueryEvent,
+    ) {
+        let sink = self.shared().logs.spans.get();
+        let Some(sink) = sink.filter(|_| candidate.is_sampled || is_slow) else {
+            return;
+        };
+        let second = micros() / 1_000_000;
+        if !admits(&sink.rate, second, sink.settings.max_per_second) {
+            return self.stats(protocol).over_span_rate.add(1);
+        }
+        self.stats(protocol).spanned.add(1);
+        let masked = text::without_literals(protocol, &candidate.text);
+        (sink.export)(StatementSpan {
+            protocol,
+            parent: candidate.parent,
+            command: commands::name(protocol, class, masked.as_bytes()),
+            text: if candidate.shows_literals {
+                String::from_utf8_lossy(&candidate.text).into_owned()
+            } else {
+                masked
+            },
+            event: QueryEvent {
+                text: Vec::new(),
+                ..event()
+            },
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_caller_decides_or_else_the_ratio() {
+        let parent = |trace_id, is_sampled| {
+            Some(TraceParent {
+                trace_id,
+                span_id: 1,
+                is_sampled,
+            })
+        };
+        for (follows_parent, ratio, parent, random, expected) in [
+            (true, 0.0, parent(u128::MAX, true), 0, true),
+            (true, 1.0, parent(1, false), 0, false),
+            (true, 0.0, None, 0, false),
+            (true, 1.0, None, u64::MAX, true),
+            (true, 0.25, None, u64::MAX / 5, true),
+            (true, 0.25, None, u64::MAX / 3, false),
+            (false, 0.5, parent(1, false), u64::MAX, true),
+            (false, 0.5, parent(u128::MAX, true), 0, false),
+        ] {
+            let settings = SpanSettings {
+                follows_parent,
+                ratio,
+                keeps_slow: false,
+                max_per_second: 1,
+                literals: false,
+            };
+            assert_eq!(
+                settings.samples(parent, random),
+                expected,
+                "{settings:?} {parent:?}"
+            );
+        }
+    }
+}

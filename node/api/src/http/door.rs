@@ -1,0 +1,74 @@
+//! The listener of the HTTP port. It speaks TLS with those who begin with it, so that balancers
+//! and Prometheus can share the port.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::extract::connect_info::Connected;
+use axum::serve::IncomingStream;
+use quorumsql_raft::{LimitedStream, StreamLimits};
+use tokio::net::TcpListener;
+use tokio_util::either::Either;
+
+use super::HealthFacts;
+use crate::preauth::{PlainOrTls, PreauthListener};
+
+/// A request is a line and some headers.
+const STREAM_LIMITS: StreamLimits = StreamLimits {
+    connections: 512,
+    first: Duration::from_secs(10),
+    next: Some(Duration::from_secs(60)),
+    bytes: 16 * 1024,
+};
+
+/// A client.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    pub(super) is_tls: bool,
+}
+
+impl Connected<IncomingStream<'_, Door>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
+        Self {
+            address: *stream.remote_addr(),
+            is_tls: matches!(stream.io().get_ref(), Either::Right(_)),
+        }
+    }
+}
+
+/// The listener, behind which those wait who have not said anything.
+pub(super) struct Door {
+    listener: PreauthListener<PlainOrTls>,
+    local: SocketAddr,
+}
+
+impl Door {
+    pub(super) fn open(listener: TcpListener, facts: &HealthFacts) -> io::Result<Self> {
+        let (local, life) = (listener.local_addr()?, facts.life.clone());
+        let end = async move { life.handed_over().await };
+        let certificates = facts.certificates.clone();
+        Ok(Self {
+            listener: PreauthListener::open_either(listener, STREAM_LIMITS, end, certificates),
+            local,
+        })
+    }
+}
+
+impl axum::serve::Listener for Door {
+    type Io = LimitedStream<PlainOrTls>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Self::Io, SocketAddr) {
+        match self.listener.next().await {
+            Some(arrival) => arrival,
+            // Another process accepts now.
+            None => std::future::pending().await,
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.local)
+    }
+}

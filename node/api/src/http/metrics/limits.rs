@@ -1,0 +1,60 @@
+//! The limits that clients can run into, for alerts that warn before they do.
+
+use quorumsql_dataplane::DataPlane;
+
+use super::PROTOCOLS;
+use crate::http::exposition::Exposition;
+use crate::http::exposition::MetricKind::Gauge;
+
+/// Most users of a protocol that are exposed; `stats_*_users` shows all.
+const MAX_USERS: usize = 100;
+
+pub(super) fn render(out: &mut Exposition, dataplane: &DataPlane) {
+    servers(out, dataplane);
+    users(out, dataplane);
+}
+
+fn servers(out: &mut Exposition, dataplane: &DataPlane) {
+    let placement = dataplane.placement();
+    let help = "Most connections of this node to a server in a hostgroup";
+    let mut family = out.family("quorumsql_pool_max_connections", Gauge, help);
+    for (protocol, name) in PROTOCOLS {
+        for server in placement.servers(protocol) {
+            let labels = [
+                ("protocol", name),
+                ("hostgroup", &server.hostgroup.0.to_string()),
+                ("endpoint", &server.address.to_string()),
+            ];
+            family.sample(&labels, server.max_connections);
+        }
+    }
+}
+
+/// Of the users that have connections, those nearest to their limit.
+fn users(out: &mut Exposition, dataplane: &DataPlane) {
+    let (config, mut rows) = (dataplane.config(), Vec::new());
+    for (protocol, name) in PROTOCOLS {
+        let users = &config.side(protocol).users;
+        let connected = dataplane.clients_by_user(protocol).into_iter();
+        let mut connected: Vec<_> = connected
+            .filter(|(_, count)| *count > 0)
+            .filter_map(|(user, count)| Some((name, users.get(&user)?, count)))
+            .collect();
+        connected.sort_by_key(|(_, user, count)| {
+            let per_million = u64::from(*count) * 1_000_000 / u64::from(user.max_connections.max(1));
+            (std::cmp::Reverse(per_million), &user.name)
+        });
+        rows.extend(connected.into_iter().take(MAX_USERS));
+    }
+    let help = "Client connections of a user";
+    let mut family = out.family("quorumsql_user_connections", Gauge, help);
+    for (protocol, user, count) in &rows {
+        family.sample(&[("protocol", protocol), ("user", &user.name)], count);
+    }
+    let help = "Most client connections of a user";
+    let mut family = out.family("quorumsql_user_max_connections", Gauge, help);
+    for (protocol, user, _) in &rows {
+        let labels = [("protocol", *protocol), ("user", &user.name)];
+        family.sample(&labels, user.max_connections);
+    }
+}

@@ -1,0 +1,30 @@
+//! The demo is built without the OTLP exporter, and refuses an endpoint.
+
+use tracing_subscriber::layer::Identity;
+
+use super::{ExportSettings, SpanTree};
+
+/// Has no values: nothing can be exported.
+#[derive(Clone)]
+pub enum SpanExport {}
+
+impl SpanExport {
+    pub(in crate::telemetry) fn start(_: &ExportSettings, _node: &str) -> anyhow::Result<Self> {
+        anyhow::bail!(
+            "this is the demo's build, which exports no traces; use `cargo build --release`"
+        )
+    }
+
+    pub(in crate::telemetry) fn layer(&self) -> Identity {
+        match *self {}
+    }
+
+    /// Cannot be called.
+    pub fn send(&self, _: SpanTree) {
+        match *self {}
+    }
+
+    pub(in crate::telemetry) fn finish(&self) {
+        match *self {}
+    }
+}

@@ -1,0 +1,171 @@
+//! Spans on their way to a collector, by OTLP over gRPC.
+
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::Context as _;
+use opentelemetry::trace::{
+    self as otel, SpanContext, SpanId, Status, TraceFlags, TraceId, TraceState, TracerProvider as _,
+};
+use opentelemetry::{InstrumentationScope, KeyValue};
+use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
+use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig as _, WithTonicConfig as _};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
+use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator, SdkTracerProvider, SpanData};
+use tokio::runtime::Handle;
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
+use tracing_subscriber::{Layer, Registry};
+
+use super::queue::Queue;
+use super::{ExportSettings, Span, SpanKind, SpanTree, Value};
+use crate::user_file;
+
+const NAME: &str = "quorumsql";
+/// Longest PEM file.
+const MAX_PEM: usize = 16 << 20;
+
+/// Exports spans in batches. Cheap to clone.
+#[derive(Clone)]
+pub struct SpanExport {
+    /// For the spans of the control plane.
+    provider: SdkTracerProvider,
+    queue: Queue,
+}
+
+impl SpanExport {
+    /// Connects when there is something to send.
+    pub(in crate::telemetry) fn start(
+        settings: &ExportSettings,
+        node: &str,
+    ) -> anyhow::Result<Self> {
+        let runtime = own_runtime()?;
+        let mut builder = Otlp::builder()
+            .with_tonic()
+            .with_endpoint(&settings.endpoint)
+            .with_timeout(settings.timeout);
+        if settings.endpoint.starts_with("https:") {
+            builder = builder.with_tls_config(tls(settings)?);
+        }
+        let otlp = {
+            let _inside = runtime.enter();
+            builder.build()?
+        };
+        let queue = Queue::start(otlp, runtime, &resource(node), settings);
+        let provider = SdkTracerProvider::builder().with_span_processor(queue.clone());
+        Ok(Self {
+            provider: provider.build(),
+            queue,
+        })
+    }
+
+    /// Exports the `tracing` spans of the control plane. The data plane has none.
+    pub(in crate::telemetry) fn layer(&self) -> impl Layer<Registry> + use<> {
+        let own = filter_fn(|metadata| metadata.is_span() && metadata.target().starts_with(NAME));
+        tracing_opentelemetry::layer()
+            .with_tracer(self.provider.tracer(NAME))
+            .with_filter(own.and(LevelFilter::INFO))
+    }
+
+    /// Queues spans, or drops them if the queue is full. Never waits.
+    pub fn send(&self, tree: SpanTree) {
+        let (trace, caller) = match tree.parent {
+            Some((trace, span)) => (TraceId::from(trace), SpanId::from(span)),
+            None => (RandomIdGenerator::default().new_trace_id(), SpanId::INVALID),
+        };
+        let mut root = span_data(tree.root, trace, caller);
+        root.parent_span_is_remote = tree.parent.is_some();
+        let id = root.span_context.span_id();
+        let children = tree.children.into_iter();
+        let children = children.map(|child| span_data(child, trace, id));
+        self.queue.push(children.chain([root]).collect());
+    }
+
+    pub(in crate::telemetry) fn finish(&self) {
+        if let Err(error) = self.provider.shutdown_with_timeout(Duration::from_secs(2)) {
+            tracing::warn!(%error, "spans may be lost");
+        }
+    }
+}
+
+/// A thread for the connection, so that it takes no time from the control plane. It is never
+/// stopped: a batch may be on its way when the process ends.
+fn own_runtime() -> anyhow::Result<Handle> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("otlp")
+        .enable_all()
+        .build()?;
+    Ok(Box::leak(Box::new(runtime)).handle().clone())
+}
+
+fn tls(settings: &ExportSettings) -> anyhow::Result<ClientTlsConfig> {
+    let mut config = ClientTlsConfig::new().timeout(settings.timeout);
+    config = match &settings.authorities {
+        Some(path) => config.ca_certificate(Certificate::from_pem(pem(path)?)),
+        None => config.with_native_roots(),
+    };
+    if let Some((certificate, key)) = &settings.identity {
+        config = config.identity(Identity::from_pem(pem(certificate)?, pem(key)?));
+    }
+    Ok(config)
+}
+
+fn pem(path: &Path) -> anyhow::Result<String> {
+    let text = user_file::read(path, MAX_PEM)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    anyhow::ensure!(
+        text.contains("-----BEGIN"),
+        "{} is not a PEM file",
+        path.display()
+    );
+    Ok(text)
+}
+
+/// Later attributes replace earlier ones, so the operator's count.
+fn resource(node: &str) -> Resource {
+    let service = std::env::var("OTEL_SERVICE_NAME").ok();
+    let service = service.filter(|name| !name.is_empty());
+    Resource::builder_empty()
+        .with_detector(Box::new(TelemetryResourceDetector))
+        .with_attributes([
+            KeyValue::new("service.name", NAME),
+            KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
+            KeyValue::new("service.instance.id", node.to_owned()),
+            KeyValue::new("quorumsql.node", node.to_owned()),
+        ])
+        .with_detector(Box::new(EnvResourceDetector::new()))
+        .with_attributes(service.map(|name| KeyValue::new("service.name", name)))
+        .build()
+}
+
+fn span_data(span: Span, trace: TraceId, parent: SpanId) -> SpanData {
+    let id = RandomIdGenerator::default().new_span_id();
+    let attribute = |(key, value): (&'static str, Value)| match value {
+        Value::Text(text) => KeyValue::new(key, text),
+        Value::Number(number) => KeyValue::new(key, number),
+    };
+    SpanData {
+        span_context: SpanContext::new(trace, id, TraceFlags::SAMPLED, false, TraceState::NONE),
+        parent_span_id: parent,
+        parent_span_is_remote: false,
+        span_kind: match span.kind {
+            SpanKind::Server => otel::SpanKind::Server,
+            SpanKind::Client => otel::SpanKind::Client,
+            SpanKind::Internal => otel::SpanKind::Internal,
+        },
+        name: span.name.into(),
+        start_time: UNIX_EPOCH + Duration::from_micros(span.time.start),
+        end_time: UNIX_EPOCH + Duration::from_micros(span.time.end),
+        attributes: span.attributes.into_iter().map(attribute).collect(),
+        dropped_attributes_count: 0,
+        events: Default::default(),
+        links: Default::default(),
+        status: if span.has_failed {
+            Status::error("")
+        } else {
+            Status::Unset
+        },
+        instrumentation_scope: InstrumentationScope::builder(NAME).build(),
+    }
+}
