@@ -21,6 +21,7 @@ locate_programs() {
     export QUORUMSQL_NEWER_MARIADB_ROOT="$newer_servers/mariadb"
     export QUORUMSQL_PGVECTOR=/usr/lib/postgresql/15/bin
     if has_micromamba; then QUORUMSQL_PGVECTOR="$newer_servers/postgres/bin"; fi
+    export QUORUMSQL_OTLP_PYTHON="$programs/otlp/bin/python"
     export QUORUMSQL_MODEL="$programs/model"
     export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
     # Patroni runs as `postgres`, which may not be able to enter the repository.
@@ -139,6 +140,9 @@ install_patroni() {
         die "pip failed"
 }
 
+# shellcheck source=deploy/programs/observe.sh
+. deploy/programs/observe.sh
+
 # Django, beside the Python clients.
 install_django() {
     "$QUORUMSQL_PYTHON" -c 'import django' 2>/dev/null && return
@@ -241,6 +245,7 @@ install_test_programs() {
     toxiproxy
     python_clients
     install_django
+    install_observers
     ansible_modules
     dolphie
     go_clients

@@ -86,7 +86,10 @@ fn attributes(statement: &StatementSpan) -> Attributes {
         ("db.response.returned_rows", number(event.rows_sent)),
         ("quorumsql.user", text(&event.user)),
         ("quorumsql.session_id", number(event.session.into())),
-        ("quorumsql.digest", Value::Text(format!("0x{:016X}", event.digest))),
+        (
+            "quorumsql.digest",
+            Value::Text(format!("0x{:016X}", event.digest)),
+        ),
     ];
     all.extend(endpoint(["client.address", "client.port"], &event.client));
     if let Some(rows) = event.rows_affected {

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::DataPlane;
 use crate::config::Protocol;
-use crate::logs::{AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent, SpanSettings, SpanSink, StatementSpan};
+use crate::logs::{
+    AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent, SpanSettings, SpanSink, StatementSpan,
+};
 
 /// Longest wait for workers and the disk, of an operator's command and at the end of the process.
 const PATIENCE: Duration = Duration::from_secs(5);

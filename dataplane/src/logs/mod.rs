@@ -143,11 +143,11 @@ impl ProtocolLogs {
 /// Counts one more in `second`, unless that has had `rate`. `counter` has the last second that was
 /// counted, and in its low half how often.
 fn admits(counter: &AtomicU64, second: u64, rate: u32) -> bool {
-        let count_one = |state: u64| {
-            let state = state.max(second << 32);
-            (state & u64::from(u32::MAX) < u64::from(rate)).then_some(state + 1)
-        };
-        counter
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_one)
-            .is_ok()
+    let count_one = |state: u64| {
+        let state = state.max(second << 32);
+        (state & u64::from(u32::MAX) < u64::from(rate)).then_some(state + 1)
+    };
+    counter
+        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_one)
+        .is_ok()
 }

@@ -37,7 +37,9 @@ impl Context for WorkerContext {
         let mut known = self.rules[protocol.index()].borrow_mut();
         let count_hit = |position: usize| cells[position][0].add(1);
         let began = side.variables.stats.times_rules.then(Instant::now);
-        let outcome = side.rules.evaluate(input, &facts.rules, &mut known, count_hit);
+        let outcome = side
+            .rules
+            .evaluate(input, &facts.rules, &mut known, count_hit);
         if let Some(began) = began {
             let nanos = began.elapsed().as_nanos() as u64;
             self.stats(protocol).rule_nanos.add(nanos);

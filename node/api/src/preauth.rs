@@ -38,7 +38,9 @@ pub(crate) struct PreauthListener<S = TcpStream> {
 impl PreauthListener {
     /// Accepts on `listener` until the listener is dropped.
     pub(crate) fn open(listener: TcpListener, limits: StreamLimits) -> Self {
-        Self::with(listener, limits, std::future::pending(), async |socket| Some(socket))
+        Self::with(listener, limits, std::future::pending(), async |socket| {
+            Some(socket)
+        })
     }
 }
 
@@ -81,7 +83,8 @@ impl PreauthListener<TlsStream<TcpStream>> {
 }
 
 async fn handshake(config: Arc<ServerConfig>, socket: TcpStream) -> Option<TlsStream<TcpStream>> {
-    let ended = tokio::time::timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(socket)).await;
+    let ended =
+        tokio::time::timeout(HANDSHAKE_TIME, TlsAcceptor::from(config).accept(socket)).await;
     ended
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))

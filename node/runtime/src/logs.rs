@@ -23,7 +23,9 @@ pub(super) fn settings(from: &Prefixed<'_>) -> Option<Arc<LogSettings>> {
         slow_literals: from.flag("slowlog_literals", false),
         times_servers: from.flag("stats_time_backend_query", false),
     };
-    let is_on = settings.times_servers || settings.ring_events > 0 || settings.files.iter().any(Option::is_some);
+    let is_on = settings.times_servers
+        || settings.ring_events > 0
+        || settings.files.iter().any(Option::is_some);
     is_on.then(|| Arc::new(settings))
 }
 

@@ -8,7 +8,11 @@ use serde_json::{Value, json};
 use super::members::Excerpt;
 
 /// The sessions in the columns of `stats_*_processlist`, without `node`. Those that use a server or wait for one come first.
-pub(super) fn list(protocol: Protocol, settings: StatsSettings, mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
+pub(super) fn list(
+    protocol: Protocol,
+    settings: StatsSettings,
+    mut sessions: Vec<SessionRow>,
+) -> Excerpt<Vec<Value>> {
     sessions.sort_by_key(|session| session.summary.hostgroup.is_none());
     Excerpt::whole(
         sessions

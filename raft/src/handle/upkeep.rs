@@ -27,7 +27,9 @@ impl Consensus {
 
     /// The chain that peers are shown now, and the authorities by which they are judged.
     #[must_use]
-    pub fn peer_certificates(&self) -> (Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>) {
+    pub fn peer_certificates(
+        &self,
+    ) -> (Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>) {
         self.inner.core.tls.certificates()
     }
 

@@ -95,9 +95,15 @@ impl PeerTls {
     }
 
     /// This node's chain, and the authorities.
-    pub(crate) fn certificates(&self) -> (Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>) {
+    pub(crate) fn certificates(
+        &self,
+    ) -> (Vec<CertificateDer<'static>>, Vec<CertificateDer<'static>>) {
         let files = &self.current.load().files;
-        let all = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
+        let all = |pem: &str| {
+            CertificateDer::pem_slice_iter(pem.as_bytes())
+                .flatten()
+                .collect()
+        };
         (all(&files.cert_pem), all(&files.ca_pem))
     }
 

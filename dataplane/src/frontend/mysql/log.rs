@@ -43,7 +43,14 @@ impl MysqlSession {
         };
         let prepared = command.statement(&self.state).map(|bound| &*bound.text.sql);
         let sql = prepared.unwrap_or_else(|| &request.payload()[1..]);
-        let statement = Statement::new(&self.ctx, &self.session, variables, kind, (sql, facts), rule);
+        let statement = Statement::new(
+            &self.ctx,
+            &self.session,
+            variables,
+            kind,
+            (sql, facts),
+            rule,
+        );
         let Some(mut statement) = statement.filter(Statement::is_wanted) else {
             return;
         };

@@ -108,7 +108,10 @@ mod tests {
         let long = format!("SELECT '{}' /*traceparent='V'*/", "x".repeat(100_000));
         for (sql, is_found) in [
             ("SELECT 1 /*traceparent='V'*/", true),
-            ("SELECT 1 /*a='b',traceparent='V',tracestate='c'*/ ;\n", true),
+            (
+                "SELECT 1 /*a='b',traceparent='V',tracestate='c'*/ ;\n",
+                true,
+            ),
             ("SELECT 1; /* traceparent = V */ /* other */", true),
             (" /* hostgroup=1 */ /*app:a,traceparent:V*/ SELECT 1", true),
             (&long, true),

@@ -164,7 +164,10 @@ impl Execution {
             ctx.stats(protocol).server_micros.add(server);
         }
         if let Some(span) = statement.span.as_deref().filter(|_| may_be_slow) {
-            let (kind, is_slow) = ((protocol, statement.facts.class), duration > statement.slow_after);
+            let (kind, is_slow) = (
+                (protocol, statement.facts.class),
+                duration > statement.slow_after,
+            );
             ctx.export_span(kind, span, is_slow, || self.event(now, false));
         }
         // At random, because every tenth statement of a loop may always be the same one.

@@ -133,7 +133,10 @@ impl Telemetry {
 fn start_spans(config: &NodeConfig) -> anyhow::Result<Option<(SpanExport, Sampler)>> {
     let environment: Lookup<'_> = &|name| std::env::var(name).ok();
     let start = |settings: ExportSettings| {
-        Ok((SpanExport::start(&settings, &config.node.name)?, settings.sampler))
+        Ok((
+            SpanExport::start(&settings, &config.node.name)?,
+            settings.sampler,
+        ))
     };
     ExportSettings::read(&config.otel, environment)
         .and_then(|settings| settings.map(start).transpose())

@@ -420,19 +420,33 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
     ("Sessions_pinned", "sessions_pinned_total", |of| {
         Some(of.sessions.pins)
     }),
-    ("Client_Connections_waiting", "client_connections_waiting", |of| {
-        of.gauge(|worker| worker.waiting)
-    }),
-    ("Backend_query_time_nsec", "backend_query_time_seconds_total", |of| {
-        Some(of.sessions.server_micros.saturating_mul(1000))
-    }),
-    ("Query_Processor_time_nsec", "query_processor_time_seconds_total", |of| {
-        Some(of.sessions.rule_nanos)
-    }),
+    (
+        "Client_Connections_waiting",
+        "client_connections_waiting",
+        |of| of.gauge(|worker| worker.waiting),
+    ),
+    (
+        "Backend_query_time_nsec",
+        "backend_query_time_seconds_total",
+        |of| Some(of.sessions.server_micros.saturating_mul(1000)),
+    ),
+    (
+        "Query_Processor_time_nsec",
+        "query_processor_time_seconds_total",
+        |of| Some(of.sessions.rule_nanos),
+    ),
     // Dashboards plot these two, and neither can happen: a server connection keeps its user, and a
     // server that begins to lag finishes its statements.
-    ("{Com_backend_change_user|}", "com_backend_change_user_total", |_| Some(0)),
-    ("backend_lagging_during_query", "backend_lagging_during_query_total", |_| Some(0)),
+    (
+        "{Com_backend_change_user|}",
+        "com_backend_change_user_total",
+        |_| Some(0),
+    ),
+    (
+        "backend_lagging_during_query",
+        "backend_lagging_during_query_total",
+        |_| Some(0),
+    ),
 ];
 
 /// The counters of one protocol at one moment.

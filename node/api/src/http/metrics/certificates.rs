@@ -23,7 +23,10 @@ pub(super) fn render(out: &mut Exposition, facts: &HealthFacts) {
         "Unix time at which the first certificate of a chain expires",
     );
     for (name, chain) in [
-        ("server", facts.certificates.current().identity.chain.clone()),
+        (
+            "server",
+            facts.certificates.current().identity.chain.clone(),
+        ),
         ("peer", peer),
         ("peer_ca", authorities),
         ("mysql_p2s", shown_to_servers(facts, Protocol::Mysql)),

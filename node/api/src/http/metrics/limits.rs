@@ -41,7 +41,8 @@ fn users(out: &mut Exposition, dataplane: &DataPlane) {
             .filter_map(|(user, count)| Some((name, users.get(&user)?, count)))
             .collect();
         connected.sort_by_key(|(_, user, count)| {
-            let per_million = u64::from(*count) * 1_000_000 / u64::from(user.max_connections.max(1));
+            let per_million =
+                u64::from(*count) * 1_000_000 / u64::from(user.max_connections.max(1));
             (std::cmp::Reverse(per_million), &user.name)
         });
         rows.extend(connected.into_iter().take(MAX_USERS));

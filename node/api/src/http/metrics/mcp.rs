@@ -15,7 +15,12 @@ pub(super) fn render(out: &mut Exposition, state: &McpState, is_enabled: bool) {
     let counts = &state.counts;
     let is_up = u64::from(state.worker == "running");
     for (name, kind, help, value) in [
-        ("quorumsql_mcp_enabled", Gauge, "1 while mcp-enabled is set", is_enabled.into()),
+        (
+            "quorumsql_mcp_enabled",
+            Gauge,
+            "1 while mcp-enabled is set",
+            is_enabled.into(),
+        ),
         (
             "quorumsql_mcp_up",
             Gauge,

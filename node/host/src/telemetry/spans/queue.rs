@@ -54,7 +54,9 @@ impl Queue {
     pub(super) fn push(&self, spans: Vec<SpanData>) {
         let count = spans.len();
         let take = |held: usize| Some(held + count).filter(|held| *held <= self.capacity);
-        let taken = self.held.fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
+        let taken = self
+            .held
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, take);
         if taken.is_ok() {
             spans.into_iter().for_each(|span| self.batches.on_end(span));
         } else {
@@ -104,7 +106,10 @@ impl SpanExporter for Sender {
         self.held.fetch_sub(count, Ordering::AcqRel);
         let counter = if error.is_some() { &FAILED } else { &EXPORTED };
         counter.fetch_add(count as u64, Ordering::Relaxed);
-        match (self.is_failing.swap(error.is_some(), Ordering::Relaxed), error) {
+        match (
+            self.is_failing.swap(error.is_some(), Ordering::Relaxed),
+            error,
+        ) {
             (true, None) => tracing::info!("spans are exported again"),
             (false, Some(error)) => tracing::warn!(
                 error,

@@ -21,7 +21,10 @@ pub struct Sampler {
 
 /// Where spans go.
 #[derive(Clone, PartialEq, Debug)]
-#[cfg_attr(not(feature = "otlp"), expect(dead_code, reason = "nothing is exported"))]
+#[cfg_attr(
+    not(feature = "otlp"),
+    expect(dead_code, reason = "nothing is exported")
+)]
 pub(in crate::telemetry) struct ExportSettings {
     /// With its scheme, in lower case.
     pub(super) endpoint: String,
@@ -51,7 +54,8 @@ impl ExportSettings {
             get(&format!("EXPORTER_OTLP_TRACES_{name}"))
                 .or_else(|| get(&format!("EXPORTER_OTLP_{name}")))
         };
-        let is = |value: Option<String>, word| value.is_some_and(|it| it.eq_ignore_ascii_case(word));
+        let is =
+            |value: Option<String>, word| value.is_some_and(|it| it.eq_ignore_ascii_case(word));
         let in_file = Some(otel.endpoint.clone()).filter(|endpoint| !endpoint.is_empty());
         let Some(endpoint) = in_file.clone().or_else(|| of_exporter("ENDPOINT")) else {
             return Ok(None);
@@ -77,7 +81,11 @@ impl ExportSettings {
             identity,
             timeout: Duration::from_millis(timeout.context("OTEL_EXPORTER_OTLP_TIMEOUT")?.into()),
             queue: queue.context("OTEL_BSP_MAX_QUEUE_SIZE")? as usize,
-            sampler: sampler(get("TRACES_SAMPLER"), get("TRACES_SAMPLER_ARG"), otel.one_in)?,
+            sampler: sampler(
+                get("TRACES_SAMPLER"),
+                get("TRACES_SAMPLER_ARG"),
+                otel.one_in,
+            )?,
         }))
     }
 }
@@ -104,7 +112,11 @@ fn sampler(name: Option<String>, argument: Option<String>, one_in: u32) -> anyho
     let Some(name) = name.map(|name| name.to_ascii_lowercase()) else {
         return Ok(Sampler {
             follows_parent: true,
-            ratio: if one_in == 0 { 0.0 } else { f64::from(one_in).recip() },
+            ratio: if one_in == 0 {
+                0.0
+            } else {
+                f64::from(one_in).recip()
+            },
         });
     };
     let of_roots = name.strip_prefix("parentbased_");
@@ -145,7 +157,10 @@ mod tests {
         match ExportSettings::read(&otel, &lookup) {
             Ok(None) => "off".into(),
             Ok(Some(it)) => {
-                let Sampler { follows_parent, ratio } = it.sampler;
+                let Sampler {
+                    follows_parent,
+                    ratio,
+                } = it.sampler;
                 format!("{} {follows_parent} {ratio}", it.endpoint)
             }
             Err(error) => format!("{error:#}"),
@@ -159,8 +174,16 @@ mod tests {
             ("", "~ENDPOINT= TRACES_SAMPLER=nonsense", "off"),
             ("a:1", "SDK_DISABLED=TRUE", "off"),
             ("a:1", "TRACES_EXPORTER=none", "off"),
-            ("a:1", "~ENDPOINT=b:2 ~PROTOCOL=http/json", "https://a:1 true 0.01"),
-            ("", "~ENDPOINT=b:2 ~TRACES_ENDPOINT=HTTP://c:3", "http://c:3 "),
+            (
+                "a:1",
+                "~ENDPOINT=b:2 ~PROTOCOL=http/json",
+                "https://a:1 true 0.01",
+            ),
+            (
+                "",
+                "~ENDPOINT=b:2 ~TRACES_ENDPOINT=HTTP://c:3",
+                "http://c:3 ",
+            ),
             ("", "~ENDPOINT=b:2 ~INSECURE=true", "http://b:2 "),
             ("https://a:1", "~INSECURE=true", "https://a:1 "),
             ("a:1", "TRACES_SAMPLER=always_on", "https://a:1 false 1"),
@@ -170,8 +193,16 @@ mod tests {
                 "https://a:1 true 0.25",
             ),
             ("ftp://a:1", "", "must begin with"),
-            ("", "~ENDPOINT=b:2 ~PROTOCOL=http/protobuf", "OTEL_EXPORTER_OTLP_PROTOCOL: only"),
-            ("a:1", "~CLIENT_KEY=k", "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and"),
+            (
+                "",
+                "~ENDPOINT=b:2 ~PROTOCOL=http/protobuf",
+                "OTEL_EXPORTER_OTLP_PROTOCOL: only",
+            ),
+            (
+                "a:1",
+                "~CLIENT_KEY=k",
+                "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and",
+            ),
             ("a:1", "~TIMEOUT=5s", "OTEL_EXPORTER_OTLP_TIMEOUT: must be"),
             ("a:1", "TRACES_SAMPLER=xray", "OTEL_TRACES_SAMPLER: must be"),
             (

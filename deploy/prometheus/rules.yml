@@ -1,0 +1,193 @@
+# Alerts for quorumsql. docs/alerts.md says what to do about each.
+groups:
+  - name: quorumsql-cluster
+    rules:
+      - alert: QuorumsqlNodeDown
+        expr: up{job=~".*quorumsql.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+      - alert: QuorumsqlNoQuorum
+        expr: quorumsql_raft_has_quorum == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no quorum: no failover and no change of the configuration."
+      - alert: QuorumsqlVoterUnreachable
+        expr: max by (job) (quorumsql_raft_voters - quorumsql_raft_voters_reachable) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the voters cannot be reached."
+      - alert: QuorumsqlConsensusStopped
+        expr: quorumsql_raft_stopped == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} takes no part in consensus any more."
+      - alert: QuorumsqlConfigDiverged
+        expr: quorumsql_config_diverged == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The tables of {{ $labels.instance }} differ from the majority's."
+      - alert: QuorumsqlMemberBehind
+        expr: max by (job, peer) (quorumsql_raft_peer_lag_entries) > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is {{ $value }} log entries behind."
+      - alert: QuorumsqlFrequentElections
+        expr: max by (job) (changes(quorumsql_raft_term[10m])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} elections in 10 minutes."
+      - alert: QuorumsqlLocalOverride
+        expr: quorumsql_config_local_overrides > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has had a local override for an hour."
+      - alert: QuorumsqlVersionSkew
+        expr: count by (job) (count by (job, version) (quorumsql_build_info)) > 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "The nodes have run different versions for a day."
+      - alert: QuorumsqlCertificateExpires
+        expr: (quorumsql_tls_not_after_seconds - time()) / 86400 < 21
+        labels: {severity: warning}
+        annotations:
+          summary: 'The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in {{ $value | printf "%.0f" }} days.'
+      - alert: QuorumsqlDescriptorsNearLimit
+        expr: quorumsql_open_fds / quorumsql_max_fds > 0.85
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
+      - alert: QuorumsqlSessionPanics
+        expr: increase(quorumsql_session_panics_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A session on {{ $labels.instance }} has ended by a panic."
+  - name: quorumsql-servers
+    rules:
+      - alert: QuorumsqlNoWriter
+        expr: max by (job, domain) (quorumsql_failover_phase{phase="open"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.domain }} has no writer."
+      - alert: QuorumsqlFailoverAlert
+        expr: >-
+          max by (job, domain, alert)
+          (quorumsql_failover_alerts{alert!~"downtime|frozen|quarantined"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.domain }} has the failover alert {{ $labels.alert }}."
+      - alert: QuorumsqlNoFailoverHolder
+        expr: sum by (job, domain) (quorumsql_failover_lock_holder) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node decides the failovers of {{ $labels.domain }}."
+      - alert: QuorumsqlNodeFenced
+        expr: quorumsql_route_fenced == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes to {{ $labels.domain }}."
+      - alert: QuorumsqlWriterChanged
+        expr: max by (job) (increase(quorumsql_failover_detect_seconds_count[10m])) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "A writer has changed in the last 10 minutes."
+      - alert: QuorumsqlHostgroupEmpty
+        expr: >-
+          (sum by (job, instance, protocol, hostgroup) (quorumsql_server_status{status="ONLINE"}
+          or 0 * quorumsql_server_status) and sum by (job, instance, protocol, hostgroup)
+          (increase(quorumsql_pool_queries_total[1h])) > 0) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no server online in {{ $labels.protocol }} hostgroup {{ $labels.hostgroup }}."
+      - alert: QuorumsqlPoolNearLimit
+        expr: >-
+          sum without (status) (quorumsql_pool_connections{status="used"}) /
+          (quorumsql_pool_max_connections > 0) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections to {{ $labels.endpoint }}."
+  - name: quorumsql-clients
+    rules:
+      - alert: QuorumsqlNoServerConnection
+        expr: rate(quorumsql_queries_total{outcome="no_server"}[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.protocol }} statements on {{ $labels.instance }} fail for lack of a server connection."
+      - alert: QuorumsqlStatementsWait
+        expr: rate(quorumsql_connection_wait_seconds_sum[2m]) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Statements on {{ $labels.instance }} queue for {{ $labels.protocol }} hostgroup {{ $labels.hostgroup }}."
+      - alert: QuorumsqlClientsNearLimit
+        expr: proxysql_client_connections_connected / proxysql_mysql_max_connections > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its {{ $labels.protocol }} clients."
+      - alert: QuorumsqlUserNearLimit
+        expr: quorumsql_user_connections / (quorumsql_user_max_connections > 0) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The user {{ $labels.user }} has {{ $value | humanizePercentage }} of its connections on {{ $labels.instance }}."
+      - alert: QuorumsqlBreakerOpen
+        expr: quorumsql_breaker_level >= 2
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The breaker {{ $labels.breaker }} on {{ $labels.instance }} sheds statements."
+      - alert: QuorumsqlLogRecordsDropped
+        expr: >-
+          rate(proxysql_eventslog_records_total{status="dropped"}[5m]) +
+          rate(proxysql_auditlog_records_total{status="dropped"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops records of its {{ $labels.protocol }} event or audit log."
+      - alert: QuorumsqlSpansDropped
+        expr: sum without (result) (rate(quorumsql_trace_spans_total{result!="exported"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} drops spans."
+  - name: quorumsql-agents
+    rules:
+      - alert: QuorumsqlMcpDown
+        expr: quorumsql_mcp_enabled - quorumsql_mcp_up == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} serves no MCP."
+      - alert: QuorumsqlMcpTargetUnusable
+        expr: quorumsql_mcp_target_usable == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the MCP target {{ $labels.target }}."
+      - alert: QuorumsqlRetrievalDown
+        expr: quorumsql_rag_up == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} serves no retrieval."
+      - alert: QuorumsqlRetrievalSourceFails
+        expr: max by (job, source) (quorumsql_rag_source_error) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The source {{ $labels.source }} has an error."

@@ -1,0 +1,35 @@
+//! What a real Prometheus and an OTLP collector get from nodes, and the variables of the statistics.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+#[allow(dead_code, reason = "the tests of rules use the rest")]
+#[path = "../rules/client.rs"]
+mod client;
+mod collector;
+mod lab;
+mod metrics;
+mod prometheus;
+mod traces;
+mod variables;
+
+use quorumsql_harness::servers::{MariaDb, Postgres};
+
+use collector::Collector;
+use lab::{Lab, Protocol};
+
+#[tokio::test]
+async fn statements_are_traced_and_counted_as_configured() {
+    let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
+    let [mysql, pgsql] = [mariadb.port, postgres.port].map(|port| format!("127.0.0.1:{port}"));
+    let collector = Collector::start();
+    let servers = ["--mysql", &mysql, "--pgsql", &pgsql];
+    let mut lab = Lab::start(1, &servers, &collector.environment());
+    for protocol in Protocol::BOTH {
+        traces::statements(&lab, &collector, protocol).await;
+        variables::check(&lab, protocol).await;
+    }
+    traces::slow_collector(&lab, &collector).await;
+    traces::other_settings(&mut lab, &collector).await;
+}

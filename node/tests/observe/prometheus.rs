@@ -1,0 +1,102 @@
+//! A real Prometheus with the shipped configuration and rules.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use quorumsql_harness::certificates::Files;
+use quorumsql_harness::process::{Process, free_port, run};
+use serde_json::Value;
+
+pub(crate) struct Prometheus {
+    _process: Process,
+    address: String,
+    _files: Files,
+}
+
+/// A file of the repository. Tests run in `node`.
+pub(crate) fn shipped(path: &str) -> PathBuf {
+    Path::new("..").join(path)
+}
+
+pub(crate) fn read(path: &Path) -> String {
+    std::fs::read_to_string(path).unwrap()
+}
+
+/// The status and the body.
+pub(crate) fn curl(args: &[&str]) -> (u16, String) {
+    let mut curl = Command::new("curl");
+    curl.args(["-s", "--noproxy", "*", "-m", "30", "-w", "%{http_code}"]);
+    let mut text = String::from_utf8(curl.args(args).output().unwrap().stdout).unwrap();
+    let status = text.split_off(text.len() - 3);
+    (status.parse().unwrap(), text)
+}
+
+impl Prometheus {
+    pub(crate) fn start(targets: &[String], authority: &Path, password: &str) -> Self {
+        let (files, address) = (Files::default(), format!("127.0.0.1:{}", free_port()));
+        let write = |name: &str, text: &str| files.write(name, text).display().to_string();
+        write("rules.yml", &read(&shipped("deploy/prometheus/rules.yml")));
+        write("quorumsql-ca.pem", &read(authority));
+        write("quorumsql-password", password);
+        let config = read(&shipped("deploy/prometheus/prometheus.yml"))
+            .replace("15s", "1s")
+            .replace("node1:6070, node2:6070, node3:6070", &targets.join(", "))
+            // The name that every node's certificate has.
+            .replace("tls_config:", "tls_config:\n      server_name: localhost");
+        let config = write("prometheus.yml", &config);
+        let _verdict = run(&["promtool", "check", "config", "--lint-fatal", &config]);
+        let argv = [
+            "prometheus".into(),
+            format!("--config.file={config}"),
+            format!("--storage.tsdb.path={}/data", files.path().display()),
+            format!("--web.listen-address={address}"),
+        ];
+        let mut process = Process::start("prometheus", None, &argv, &files.path().join("log"));
+        process.wait_ready(Duration::from_secs(60), || {
+            curl(&[&format!("http://{address}/-/ready")]).0 == 200
+        });
+        Self {
+            _process: process,
+            address,
+            _files: files,
+        }
+    }
+
+    fn get(&self, path: &str, args: &[&str]) -> Value {
+        let url = format!("http://{}/api/v1/{path}", self.address);
+        let (status, body) = curl(&[&["--get", &url], args].concat());
+        assert_eq!(status, 200, "{args:?}: {body}");
+        serde_json::from_str::<Value>(&body).unwrap()["data"].take()
+    }
+
+    /// The labels of each series of the result. An expression that Prometheus refuses is a failure.
+    pub(crate) fn query(&self, expression: &str) -> Vec<Value> {
+        let query = format!("query={expression}");
+        let data = self.get("query", &["--data-urlencode", &query]);
+        let labels = |series: &Value| series["metric"].clone();
+        list(&data["result"]).iter().map(labels).collect()
+    }
+
+    pub(crate) fn rules(&self) -> Vec<Value> {
+        let data = self.get("rules", &[]);
+        let groups = list(&data["groups"]).iter();
+        groups.flat_map(|it| list(&it["rules"])).cloned().collect()
+    }
+
+    /// The names of the alerts whose condition holds, without their prefix.
+    pub(crate) fn alerts(&self) -> Vec<String> {
+        let active = self.rules().into_iter();
+        let active = active.filter(|rule| rule["state"] != "inactive");
+        let name = |rule: Value| text(&rule["name"]).replace("Quorumsql", "");
+        active.map(name).collect()
+    }
+}
+
+pub(crate) fn list(value: &Value) -> &[Value] {
+    value.as_array().unwrap()
+}
+
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
