@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_wire::mysql::compression::DEFAULT_LEVEL;
 use quorumsql_wire::proxy_protocol::Networks;
 use quorumsql_wire::sql::ScanOptions;
 
@@ -249,6 +250,8 @@ pub struct Server {
     pub max_connections: u32,
     /// `use_ssl` and `*-ssl_p2s_*` resolved.
     pub tls: ServerTls,
+    /// The level, if its row asks for `compression` (MySQL).
+    pub compression: Option<u32>,
     /// Those of its hostgroup.
     pub attributes: Arc<HostgroupAttributes>,
     /// Last monitor ping in microseconds; 0 = unknown.
@@ -272,6 +275,7 @@ impl Server {
             weight: 1,
             max_connections,
             tls,
+            compression: None,
             attributes: Arc::default(),
             latency_us: 0,
             trouble: None,
@@ -340,6 +344,8 @@ pub struct Variables {
     pub default_charset: String,
     /// `default_collation_connection` (MySQL).
     pub default_collation_connection: String,
+    /// The optional parts of the protocol (MySQL).
+    pub protocol: MysqlProtocol,
     /// `routing_guard`.
     pub routing_guard: GuardMode,
     /// `firewall_whitelist_enabled`.
@@ -394,6 +400,30 @@ impl Variables {
     #[must_use]
     pub fn follows_server_versions(&self) -> bool {
         self.server_version.is_empty() && self.server_version_by_interface.is_empty()
+    }
+}
+
+/// What MySQL clients are offered beyond the basic protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MysqlProtocol {
+    /// `have_compress`.
+    pub compression: bool,
+    /// `protocol_compression_level`, from 0 to 9.
+    pub compression_level: u32,
+    /// `enable_load_data_local_infile`.
+    pub local_infile: bool,
+    /// `enable_client_deprecate_eof` and `enable_server_deprecate_eof`. Answers are relayed as they are, so both sides have it or neither.
+    pub deprecate_eof: bool,
+}
+
+impl Default for MysqlProtocol {
+    fn default() -> Self {
+        Self {
+            compression: true,
+            compression_level: DEFAULT_LEVEL,
+            local_infile: false,
+            deprecate_eof: true,
+        }
     }
 }
 
@@ -453,6 +483,7 @@ impl Default for Variables {
             default_authentication_plugin: "mysql_native_password".into(),
             default_charset: "utf8mb4".into(),
             default_collation_connection: String::new(),
+            protocol: MysqlProtocol::default(),
             routing_guard: GuardMode::Redirect,
             firewall_enabled: false,
             firewall_message: "Firewall blocked this query".into(),

@@ -25,6 +25,7 @@ pub(crate) mod attributes;
 mod backend;
 pub mod cache;
 pub mod client_limits;
+mod compression;
 pub mod config;
 mod consistency;
 mod data_plane;

@@ -151,6 +151,7 @@ fn first_variables(password: &str) -> Vec<SeedRow> {
     };
     [
         ("admin-admin_credentials", &*format!("admin:{password}")),
+        ("mysql-enable_load_data_local_infile", "true"),
         ("mysql-read_consistency", "session"),
         ("pgsql-read_consistency", "session"),
     ]

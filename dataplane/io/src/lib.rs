@@ -17,7 +17,7 @@ pub mod ticker;
 mod tls;
 
 pub use chunk::{Chunk, ChunkPool};
-pub use link::{DetachedLink, Endpoint, IdleCheck, Link, Sent};
+pub use link::{Codec, DetachedLink, Endpoint, IdleCheck, Link, Sent};
 pub use listen::Acceptor;
 pub use ticker::{TICK, Ticker, Timer};
 pub use tls::TlsRole;

@@ -143,9 +143,12 @@ fn show_to_worker<S: Session>(shared: &Rc<RefCell<S>>) {
         .get_or_init(|| Rc::<RefCell<S>>::downgrade(shared));
 }
 
-/// It has one caller a protocol: inlined, nothing of its `needs` goes through memory.
+/// Inlined, nothing of its `needs` goes through memory.
 #[inline(always)]
-fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<SessionEvent> {
+pub(super) fn poll_event<D: Dialect>(
+    needs: Needs<'_, D>,
+    cx: &mut Context<'_>,
+) -> Poll<SessionEvent> {
     let Needs {
         entry,
         stats,

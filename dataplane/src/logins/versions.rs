@@ -23,6 +23,7 @@ pub(crate) struct ServerVersion {
     pub(crate) text: String,
     pub(crate) collation: u8,
     pub(crate) has_extended_metadata: bool,
+    pub(crate) has_bulk: bool,
     /// Its global `sql_mode` has NO_BACKSLASH_ESCAPES.
     pub(crate) no_backslash_escapes: bool,
 }
@@ -33,6 +34,7 @@ impl ServerVersion {
             text: text.chars().take(MAX_TEXT).collect(),
             collation,
             has_extended_metadata,
+            has_bulk: false,
             no_backslash_escapes: false,
         }
     }
@@ -80,6 +82,7 @@ impl ServerVersions {
             .capabilities
             .contains(Capabilities::EXTENDED_METADATA);
         let version = Some(ServerVersion {
+            has_bulk: greeting.capabilities.contains(Capabilities::BULK),
             no_backslash_escapes: greeting.status.contains(Status::NO_BACKSLASH_ESCAPES),
             ..ServerVersion::new(
                 &greeting.server_version,

@@ -67,8 +67,7 @@ impl ProxyHeader {
             ] => {
                 let address = |ip: &str, port: &str| {
                     let address = SocketAddr::new(ip.parse().ok()?, port.parse().ok()?);
-                    (address.port() != 0 && address.is_ipv4() == (family == "TCP4"))
-                        .then_some(address)
+                    (address.is_ipv4() == (family == "TCP4")).then_some(address)
                 };
                 address(destination, destination_port)?;
                 Some(address(source, source_port)?)
@@ -208,6 +207,10 @@ mod tests {
                 "",
             ),
             (binary(&[0x21, 0, 0, 0]), ""),
+            (
+                b"PROXY TCP4 192.0.2.7 10.0.0.1 0 0\r\n".to_vec(),
+                "192.0.2.7:0",
+            ),
         ] {
             let expected = ProxyHeader::Present {
                 length: header.len(),
@@ -229,7 +232,7 @@ mod tests {
     fn malformed_headers_name_nobody() {
         for header in [
             b"PROXY TCP4 ::1 ::1 1 1\r\n".to_vec(),
-            b"PROXY TCP4 192.0.2.7 10.0.0.1 0 6033\r\n".to_vec(),
+            b"PROXY TCP4 192.0.2.7 10.0.0.1 65536 6033\r\n".to_vec(),
             b"PROXY TCP4 192.0.2.7\r\n".to_vec(),
             [&b"PROXY UNKNOWN"[..], &[b' '; 93], b"\r\n"].concat(),
             binary(&[0x21, 0x11, 0, 4, 192, 0, 2, 7]),

@@ -5,19 +5,9 @@ use quorumsql_raft::tables::{Schema, VariableDescription, VariableKind};
 
 use crate::{Document, spelling};
 
-/// ProxySQL's defaults turn these features on. A node behaves as if they had the value given here.
-const TURNED_OFF: [(&str, &str); 1] = [("mysql-have_compress", "false")];
-
 /// Whether `value` asks for something that a node does not do.
 pub fn is_unmet(variable: &VariableDescription, value: &str) -> bool {
-    let turned_off = TURNED_OFF.iter().find(|(name, _)| *name == variable.name);
-    let actual = turned_off.map_or(variable.default, |(_, actual)| actual);
-    !variable.is_effective() && !is_same(variable, value, actual)
-}
-
-/// Whether `value` means the variable's default.
-pub fn is_default(variable: &VariableDescription, value: &str) -> bool {
-    is_same(variable, value, variable.default)
+    !variable.is_effective() && !is_same(variable, value, variable.default)
 }
 
 fn is_same(variable: &VariableDescription, one: &str, other: &str) -> bool {
@@ -27,13 +17,12 @@ fn is_same(variable: &VariableDescription, one: &str, other: &str) -> bool {
     }
 }
 
-/// The warning for the document's unmet variables. `include` is told whether a value is the
-/// default, of which LOAD does not warn because every cluster has it.
-pub fn warning(document: &Document, include: impl Fn(bool) -> bool) -> Option<String> {
+/// The warning for the document's unmet variables.
+pub fn warning(document: &Document) -> Option<String> {
     let unmet = document.variables.iter().filter(|(name, value)| {
-        Schema::newest().variable(name).is_some_and(|variable| {
-            is_unmet(variable, value) && include(is_default(variable, value))
-        })
+        Schema::newest()
+            .variable(name)
+            .is_some_and(|variable| is_unmet(variable, value))
     });
     let names: Vec<_> = unmet.map(|(name, _)| name.as_str()).collect();
     (!names.is_empty()).then(|| {
@@ -51,9 +40,9 @@ mod tests {
     #[test]
     fn only_what_will_not_happen_is_unmet() {
         for (name, value, expected) in [
-            ("mysql-have_compress", "true", true),
-            ("mysql-have_compress", "FALSE", false),
-            ("mysql-have_compress", "0", false),
+            ("mysql-have_compress", "false", false),
+            ("pgsql-have_compress", "TRUE", false),
+            ("pgsql-have_compress", "0", true),
             ("mysql-query_cache_size_MB", "0", false),
             ("mysql-automatic_detect_sqli", "0", false),
             ("mysql-automatic_detect_sqli", "1", true),

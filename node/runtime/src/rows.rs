@@ -24,6 +24,7 @@ pub struct ServerRow {
     pub(crate) max_replication_lag: u64,
     pub(crate) max_latency_ms: u64,
     pub(crate) use_ssl: bool,
+    pub(crate) compression: bool,
     /// The row itself, for `runtime_*_servers`.
     pub values: Vec<Value>,
 }
@@ -54,6 +55,7 @@ pub(crate) fn servers(table: &TableRows) -> Result<Vec<ServerRow>, String> {
             },
             max_latency_ms: row.number("max_latency_ms")?,
             use_ssl: row.flag("use_ssl")?,
+            compression: row.has("compression") && row.flag("compression")?,
             values: row.values.to_vec(),
         })
     })

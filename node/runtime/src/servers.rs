@@ -93,10 +93,20 @@ pub(super) fn place(
         .for_each(|one| one.change.apply(committed, protocol, &mut layout));
     let overfull = close_overfull(&mut layout, &servers.attributes, prefix);
     let hostgroups = attributes::resolve(&servers.attributes, &from, protocol);
+    let compression_level =
+        (protocol == Protocol::Mysql).then(|| variables::mysql_protocol(&from).compression_level);
     let in_force: Vec<_> = layout
         .servers
         .values()
-        .map(|placed| server(placed, tls, &servers.attributes, &hostgroups))
+        .map(|placed| {
+            server(
+                placed,
+                tls,
+                compression_level,
+                &servers.attributes,
+                &hostgroups,
+            )
+        })
         .collect();
     let rows = layout
         .servers
@@ -192,6 +202,7 @@ fn several_writers(domain: &Domain, layout: &ServerLayout<'_>) -> Option<String>
 fn server(
     placed: &Placed<'_>,
     tls: &TlsByServer,
+    compression_level: Option<u32>,
     rows: &AttributeRows,
     hostgroups: &Hostgroups,
 ) -> Server {
@@ -214,6 +225,9 @@ fn server(
         } else {
             ServerTls::DISABLE
         },
+        // A Unix socket gains nothing by it.
+        compression: compression_level
+            .filter(|_| placed.attributes.compression && placed.row.address.port != 0),
         latency_us: placed.latency_us,
         trouble: placed.trouble.clone(),
         probed_at: placed.probed_at,

@@ -21,13 +21,12 @@ const TABLES: [(&str, &str); 5] = [
 ];
 
 /// Columns of users and servers that are 0 unless they ask for something, and what happens instead.
-const COLUMNS: [(&str, &str); 4] = [
+const COLUMNS: [(&str, &str); 3] = [
     (
         "fast_forward",
         "statements go by the rules and share connections, like those of other users",
     ),
     ("schema_locked", "the user can change the schema"),
-    ("compression", "connections are not compressed"),
     (
         "gtid_port",
         "no binlog reader is needed: the monitor's account reads the positions",
@@ -46,6 +45,13 @@ pub fn table(name: &str) -> Option<&'static str> {
 #[must_use]
 pub fn is_unbuilt_column(column: &str) -> bool {
     COLUMNS.iter().any(|(name, _)| *name == column)
+}
+
+/// Why a column can have no effect in this table.
+#[must_use]
+pub fn meaningless_column(table: &str, column: &str) -> Option<&'static str> {
+    (table.ends_with("pgsql_servers") && column == "compression")
+        .then_some("PostgreSQL's protocol has no compression")
 }
 
 /// The warning for a LOAD of these rows.
@@ -74,6 +80,7 @@ pub(crate) fn ignored_values(table: &TableRows) -> Vec<String> {
     });
     let ignored = COLUMNS
         .into_iter()
+        .chain(meaningless_column(&table.table, "compression").map(|why| ("compression", why)))
         .filter(|(column, _)| is_used(column))
         .chain(isolation);
     ignored

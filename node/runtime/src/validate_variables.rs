@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_documents::unbuilt::{is_default, is_unmet};
+use quorumsql_documents::unbuilt::is_unmet;
 use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_raft::tables::Schema;
 use quorumsql_wire::mysql::charset;
@@ -93,7 +93,7 @@ pub(crate) fn without_effect(table: &TableRows) -> Vec<String> {
     let changed = table.rows.iter().filter_map(|row| match row.as_slice() {
         [Value::Text(name), Value::Text(value), ..] => Schema::newest()
             .variable(name)
-            .filter(|variable| is_unmet(variable, value) && !is_default(variable, value)),
+            .filter(|variable| is_unmet(variable, value)),
         _ => None,
     });
     let (ciphers, others): (Vec<_>, Vec<_>) = changed

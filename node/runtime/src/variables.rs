@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{
-    CacheSettings, GuardMode, HintOrder, Protocol, TlsMode, Variables,
+    CacheSettings, GuardMode, HintOrder, MysqlProtocol, Protocol, TlsMode, Variables,
 };
 use quorumsql_dataplane::tls::TlsVersions;
 use quorumsql_raft::tables::Schema;
@@ -142,6 +142,21 @@ impl<'a> Prefixed<'a> {
     }
 }
 
+/// The optional parts of MySQL's protocol.
+pub(crate) fn mysql_protocol(from: &Prefixed<'_>) -> MysqlProtocol {
+    /// What zlib takes for a level of -1.
+    const ZLIB_DEFAULT: u32 = 6;
+    let d = MysqlProtocol::default();
+    let level = from.number("protocol_compression_level", i64::from(d.compression_level));
+    MysqlProtocol {
+        compression: from.flag("have_compress", d.compression),
+        compression_level: u32::try_from(level.min(9)).unwrap_or(ZLIB_DEFAULT),
+        local_infile: from.flag("enable_load_data_local_infile", d.local_infile),
+        deprecate_eof: from.flag("enable_client_deprecate_eof", d.deprecate_eof)
+            && from.flag("enable_server_deprecate_eof", d.deprecate_eof),
+    }
+}
+
 /// The variables that the data plane knows.
 pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
     let d = Variables::default();
@@ -205,6 +220,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             "default_collation_connection",
             d.default_collation_connection,
         ),
+        protocol: mysql_protocol(from),
         routing_guard: match from.text("routing_guard") {
             Some("reject") => GuardMode::Reject,
             Some("off") => GuardMode::Off,

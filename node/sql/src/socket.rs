@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
+use quorumsql_wire::mysql::compression::Frames;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -54,11 +55,18 @@ impl AsyncWrite for Prefixed {
     }
 }
 
+/// MySQL's compression, with the bytes that it has not decoded yet.
+struct Compressed {
+    frames: Frames,
+    arrived: BytesMut,
+}
+
 /// See the module.
 pub(crate) struct Socket {
     stream: Box<dyn Stream>,
     /// Arrived and not yet read.
     pub(crate) arrived: BytesMut,
+    compressed: Option<Box<Compressed>>,
     /// Encrypted.
     pub(crate) secure: bool,
     /// The client has named the protocol that it means inside TLS, and it is ours.
@@ -71,6 +79,7 @@ impl Socket {
         Self {
             stream: Box::new(stream),
             arrived: BytesMut::new(),
+            compressed: None,
             secure: false,
             named: false,
         }
@@ -93,17 +102,53 @@ impl Socket {
         Ok(Self {
             stream: Box::new(stream),
             arrived: BytesMut::new(),
+            compressed: None,
             secure: true,
             named,
         })
     }
 
+    /// Everything that is sent from now on, and that has not been read yet, is in these frames.
+    pub(crate) fn compress(&mut self, frames: Frames) {
+        let arrived = self.arrived.split();
+        self.compressed = Some(Box::new(Compressed { frames, arrived }));
+    }
+
     /// Waits for more bytes.
     ///
     /// # Errors
-    /// `UnexpectedEof` when the client has closed.
+    /// `UnexpectedEof` when the client has closed; `ConnectionAborted` for a frame that lies, of which the client has been told.
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
-        if self.stream.read_buf(&mut self.arrived).await? == 0 {
+        while let Some(compressed) = &mut self.compressed {
+            let mut bytes = Vec::new();
+            match compressed.frames.decode(&compressed.arrived, &mut bytes) {
+                Ok(0) => self.receive().await?,
+                Ok(length) => {
+                    compressed.arrived.advance(length);
+                    self.arrived.extend_from_slice(&bytes);
+                    return Ok(());
+                }
+                Err(error) => {
+                    compressed.frames.refuse(error, &mut bytes);
+                    self.stream.write_all(&bytes).await?;
+                    self.stream.flush().await?;
+                    return Err(io::Error::new(io::ErrorKind::ConnectionAborted, error));
+                }
+            }
+        }
+        self.receive().await
+    }
+
+    /// Where bytes are put as they come.
+    fn inbox(&mut self) -> (&mut Box<dyn Stream>, &mut BytesMut) {
+        let compressed = self.compressed.as_mut().map(|it| &mut it.arrived);
+        (&mut self.stream, compressed.unwrap_or(&mut self.arrived))
+    }
+
+    /// Reads once. Cancel-safe.
+    async fn receive(&mut self) -> io::Result<()> {
+        let (stream, inbox) = self.inbox();
+        if stream.read_buf(inbox).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(())
@@ -111,6 +156,9 @@ impl Socket {
 
     /// Sends and empties `out`.
     pub(crate) async fn send(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
+        if let Some(compressed) = &mut self.compressed {
+            compressed.frames.encode(&std::mem::take(out), out);
+        }
         self.stream.write_all(out).await?;
         self.stream.flush().await?;
         out.clear();
@@ -127,15 +175,13 @@ impl Socket {
     ) -> io::Result<T> {
         tokio::pin!(work);
         loop {
-            if self.arrived.len() >= PIPELINE_BYTES {
+            if self.inbox().1.len() >= PIPELINE_BYTES {
                 return Ok(work.await);
             }
             tokio::select! {
                 biased;
                 done = &mut work => return Ok(done),
-                read = self.stream.read_buf(&mut self.arrived) => if read? == 0 {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                },
+                read = self.receive() => read?,
             }
         }
     }

@@ -22,7 +22,7 @@ const ALLOWED: &[Allowed] = &[
     },
     Allowed {
         key: "server_capabilities",
-        reason: "the node offers its own set: no MariaDB extensions, no compression, no query attributes",
+        reason: "the node offers its own set: not all of MariaDB's extensions, no query attributes",
     },
     Allowed {
         key: "server_plugin",

@@ -6,7 +6,10 @@
 //! what arrives is handed over, and nothing of a caller's is lent to it for a wait. Futures borrow
 //! the link, are a word big, and can be dropped at any time.
 //!
-//! A link starts plain and may become TLS once (`start_tls`); nothing above can tell the two apart.
+//! A link starts plain and may become TLS once (`start_tls`), and get a codec above that (`start_codec`); nothing above can
+//! tell the difference.
+
+mod layers;
 
 use std::fmt;
 use std::future::poll_fn;
@@ -22,11 +25,14 @@ use rustls::CommonState;
 use super::chunk::{Chunk, ChunkPool, SMALL};
 use super::driver::Driven;
 use super::tls::{TlsRole, TlsSession};
+pub use layers::Codec;
+use layers::{Coded, Layers};
 
 /// A connected socket of this worker.
 pub struct Link {
     socket: Driven,
-    tls: Option<Box<TlsSession>>,
+    /// In one box, so that a plain link pays one test for all.
+    layers: Option<Box<Layers>>,
     chunks: ChunkPool,
     /// Bytes that arrived early and wait for the next `recv`. In a box, because there are hardly ever any.
     early: Option<Box<Chunk>>,
@@ -41,7 +47,7 @@ pub struct Link {
 /// A link on its way to another thread.
 pub struct DetachedLink {
     socket: OwnedFd,
-    tls: Option<Box<TlsSession>>,
+    layers: Option<Box<Layers>>,
     ends: Ends,
 }
 
@@ -50,7 +56,7 @@ impl DetachedLink {
     pub fn attach(self, chunks: ChunkPool) -> io::Result<Link> {
         Ok(Link {
             socket: Driven::new(self.socket)?,
-            tls: self.tls,
+            layers: self.layers,
             chunks,
             early: None,
             unsent: None,
@@ -152,7 +158,7 @@ impl Link {
         };
         Ok(Self {
             socket,
-            tls: None,
+            layers: None,
             chunks,
             early: None,
             unsent: None,
@@ -168,7 +174,7 @@ impl Link {
         }
         Ok(DetachedLink {
             socket: self.socket.unwatch()?,
-            tls: self.tls.take(),
+            layers: self.layers.take(),
             ends: *self.ends,
         })
     }
@@ -365,13 +371,11 @@ impl Link {
     /// TLS from now on, with a peer that expects it. What a client has sent already belongs to the handshake. Not cancel-safe, and no
     /// plain byte passes afterwards: drop the link when it fails. An error of TLS itself is a [`rustls::Error`] within.
     pub async fn start_tls(&mut self, role: TlsRole<'_>) -> io::Result<()> {
-        if self.tls.is_some() {
+        if self.layers.is_some() {
             return Err(io::Error::other("TLS has been started already"));
         }
-        let (socket, tls) = (
-            &self.socket,
-            self.tls.insert(Box::new(TlsSession::new(role)?)),
-        );
+        let (socket, session) = (&self.socket, TlsSession::new(role)?);
+        let tls = self.layers.get_or_insert_default().tls.insert(session);
         let mut plain = self.chunks.take();
         if let Some(early) = self.early.take() {
             tls.open(socket, &early, &mut plain)?;
@@ -381,22 +385,32 @@ impl Link {
         Ok(())
     }
 
+    /// Everything that is sent from now on, and that has not been received yet, goes through `codec`. Once in the life of a link.
+    pub fn start_codec(&mut self, codec: Box<dyn Codec>) {
+        let arrived = self
+            .early
+            .take()
+            .map_or_else(Vec::new, |early| early.to_vec());
+        let coded = Coded::new(codec, arrived, self.unsent());
+        self.layers.get_or_insert_default().coded = Some(Box::new(coded));
+    }
+
     /// What TLS has agreed on; `None` on a plain link.
     #[must_use]
     pub fn tls(&self) -> Option<&CommonState> {
-        self.tls.as_ref().map(|tls| tls.facts())
+        self.layers.as_ref()?.tls.as_ref().map(TlsSession::facts)
     }
 
     /// Whether a password may travel as it is: TLS, or a socket that does not leave the machine's kernel.
     #[must_use]
     pub fn is_secure(&self) -> bool {
-        self.tls.is_some() || self.ends.peer.ip().is_none()
+        self.tls().is_some() || self.ends.peer.ip().is_none()
     }
 
     #[inline(always)]
     fn poll_read(&mut self, waiting: Option<&Waker>, chunk: &mut Chunk) -> Poll<io::Result<usize>> {
-        if let Some(tls) = &mut self.tls {
-            return tls.poll_read(&self.socket, waiting, chunk, &self.chunks);
+        if let Some(layers) = &mut self.layers {
+            return layers.poll_read(&self.socket, waiting, chunk, &self.chunks);
         }
         let count = ready!(self.socket.poll_read(waiting, chunk.spare_mut()))?;
         chunk.filled(count);
@@ -404,22 +418,23 @@ impl Link {
     }
 
     fn poll_write(&mut self, waiting: Option<&Waker>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match &mut self.tls {
+        match &mut self.layers {
             None => self.socket.poll_write(waiting, bytes),
-            Some(tls) => tls.poll_write(&self.socket, waiting, bytes),
+            Some(layers) => layers.poll_write(&self.socket, waiting, bytes),
         }
     }
 
     /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
     #[inline]
     fn is_quiet(&self, waiting: Option<&Waker>) -> bool {
-        !self.tls.as_ref().is_some_and(|tls| tls.has_ended()) && self.socket.is_quiet(waiting)
+        !self.layers.as_ref().is_some_and(|layers| layers.has_news())
+            && self.socket.is_quiet(waiting)
     }
 }
 
 impl Drop for Link {
     fn drop(&mut self) {
-        if let Some(tls) = &mut self.tls {
+        if let Some(tls) = self.layers.as_mut().and_then(|layers| layers.tls.as_mut()) {
             tls.close(&self.socket);
         }
     }

@@ -149,7 +149,7 @@ impl Backend {
     fn count(&self, payload: &[u8]) {
         let stats = self.cells.protocol(Protocol::Mysql);
         match payload {
-            [byte::STMT_EXECUTE, ..] => stats.server_executes.add(1),
+            [byte::STMT_EXECUTE | byte::STMT_BULK_EXECUTE, ..] => stats.server_executes.add(1),
             [byte::STMT_PREPARE, ..] => stats.server_prepares.add(1),
             [byte::STMT_CLOSE, ..] => stats.server_closes.add(1),
             [byte::INIT_DB, ..] => stats.server_init_dbs.add(1),

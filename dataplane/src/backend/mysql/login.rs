@@ -13,6 +13,7 @@ use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError
 
 use super::super::LoginTarget;
 use super::call::BrokenBackend;
+use super::compression;
 use super::packets::Packets;
 use super::reset::LoginState;
 use super::settings::{Settings, handshake_id};
@@ -128,7 +129,7 @@ pub(super) async fn connect(
 ) -> Result<Backend, ConnectError> {
     let client = Capabilities(key.parts().capabilities);
     let LoggedIn {
-        link,
+        mut link,
         thread_id,
         product,
         capabilities,
@@ -137,9 +138,10 @@ pub(super) async fn connect(
         LoginTarget::of_worker(worker, server),
         &key.parts().user,
         login,
-        client & KEY_CAPABILITIES,
+        client & KEY_CAPABILITIES | compression::wanted(server),
     )
     .await?;
+    compression::start(&mut link, server, capabilities);
     let mut backend = Backend {
         link,
         cells: Arc::clone(&worker.cells),
@@ -200,7 +202,9 @@ fn negotiate(greeting: &Greeting, client: Capabilities) -> Result<Capabilities, 
         );
         return Err(ConnectError::Unusable(text));
     }
-    Ok((WANTED | client) & greeting.capabilities)
+    Ok(compression::choose(
+        (WANTED | client) & greeting.capabilities,
+    ))
 }
 
 async fn authenticate(

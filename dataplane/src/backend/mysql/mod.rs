@@ -2,6 +2,7 @@
 
 pub(crate) mod align;
 pub(crate) mod call;
+mod compression;
 mod init;
 pub(crate) mod login;
 pub(crate) mod packets;
@@ -44,6 +45,7 @@ pub(crate) const KEY_CAPABILITIES: Capabilities = Capabilities(
         | Capabilities::MULTI_RESULTS.0
         | Capabilities::PS_MULTI_RESULTS.0
         | Capabilities::DEPRECATE_EOF.0
+        | Capabilities::BULK.0
         | Capabilities::EXTENDED_METADATA.0,
 );
 

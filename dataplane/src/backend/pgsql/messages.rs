@@ -94,7 +94,7 @@ impl PgBackend {
         let steps = self.state.steps_to(want);
         if !steps.is_empty() {
             let mut request = Vec::with_capacity(256);
-            encode(&mut request, &steps);
+            self.state.encode_steps(&mut request, &steps);
             self.run(&request).await?;
         }
         self.state.settings = want.clone();
@@ -127,12 +127,8 @@ impl PgBackend {
     pub(super) async fn read_state(&mut self) -> Result<Vec<u8>, BackendError> {
         const QUESTION: &[u8] = b"SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
     current_user, pg_catalog.current_setting('search_path')";
-        let version = self.state.reported("server_version").unwrap_or_default();
-        let major = version
-            .split(|symbol: char| !symbol.is_ascii_digit())
-            .next();
         let mut state = Vec::new();
-        if major.and_then(|major| major.parse().ok()) >= Some(17_u32) {
+        if self.state.major_version() >= Some(17) {
             let mut request = Vec::new();
             frontend::query(&mut request, QUESTION);
             match self.run(&request).await {

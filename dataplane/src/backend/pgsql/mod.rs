@@ -20,7 +20,9 @@ use crate::notifiers::Notifier;
 use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::PendingResponses;
 use crate::session::pgsql::prepared::HeldStatements;
-use crate::session::pgsql::settings::{ParameterChange, Settings};
+use crate::session::pgsql::settings::{
+    APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16,
+};
 use crate::tls::{TlsError, UnknownServer};
 
 pub(crate) use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
@@ -158,6 +160,29 @@ impl ConnectionState {
             .into_iter()
             .map(|(name, value)| (name, value.filter(|_| !is_ignored(name))))
             .collect()
+    }
+
+    /// The first number of the server's version.
+    pub(crate) fn major_version(&self) -> Option<u32> {
+        let version = self.reported("server_version")?;
+        version
+            .split(|symbol: char| !symbol.is_ascii_digit())
+            .next()?
+            .parse()
+            .ok()
+    }
+
+    /// Appends what takes these steps on this server.
+    pub(crate) fn encode_steps(&self, out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
+        // The name is the last step.
+        if let [others @ .., (APPLICATION_NAME, Some(name))] = steps
+            && name.contains('\\')
+            && self.major_version() < Some(16)
+        {
+            let name = name_before_16(name);
+            return encode(out, &[others, &[(APPLICATION_NAME, Some(&name))]].concat());
+        }
+        encode(out, steps);
     }
 
     /// `init_connect`, if it does more than set parameters.

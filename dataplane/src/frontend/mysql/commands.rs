@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::command::{has_no_response, refusal};
 use quorumsql_wire::mysql::{Command, WireError, error_code};
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
@@ -81,7 +81,7 @@ impl MysqlSession {
         };
         match command {
             Command::Query(_) => self.on_query(request, config),
-            Command::Execute { statement, .. } => {
+            Command::Execute { statement, .. } | Command::BulkExecute { statement, .. } => {
                 self.execute(request, self.state.statements.resolve(statement), config)
             }
             Command::Prepare(_) => self.prepare(request, config),
@@ -129,9 +129,12 @@ impl MysqlSession {
                 let name = String::from_utf8_lossy(name).into_owned();
                 self.init_db(request, name)
             }
-            Command::SetOption(_) | Command::ChangeUser(_) if self.default_hostgroup.is_fixed() => {
-                self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command")
+            Command::SetOption(_) | Command::ChangeUser(_) | Command::Refresh(_)
+                if self.default_hostgroup.is_fixed() =>
+            {
+                self.refuse_command(&request)
             }
+            Command::Refresh(flags) => self.refresh(request, flags, &config),
             Command::SetOption(option) if option <= 1 => {
                 self.state.settings.multi_statements = option == 0;
                 self.send_eof(sequence)
@@ -153,11 +156,35 @@ impl MysqlSession {
                     self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string())
                 }
             },
-            Command::SetOption(_) | Command::Other(_) => {
-                self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
-                self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command")
-            }
+            Command::SetOption(_) | Command::Other(_) => self.refuse_command(&request),
         }
+    }
+
+    #[cold]
+    fn refuse_command(&mut self, request: &Request) -> Next {
+        self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
+        let text = refusal(request.payload()[0]);
+        self.send_error(request.sequence, error_code::UNKNOWN_COMMAND, text)
+    }
+
+    /// COM_REFRESH. Like FLUSH, it commits an open transaction.
+    #[cold]
+    fn refresh(&mut self, request: Request, flags: u8, config: &Snapshot) -> Next {
+        /// RESET REPLICA and RESET MASTER. They destroy data, and no query rule could stop them.
+        const RESETS: u8 = 64 | 128;
+        let sequence = request.sequence;
+        if flags & RESETS != 0 {
+            let text = "quorumsql does not support COM_REFRESH with REFRESH_MASTER or REFRESH_SLAVE: use the RESET statement";
+            return self.send_error(sequence, error_code::NOT_SUPPORTED, text);
+        }
+        if let Err(refusal) = self.pass_firewall(config, &[b"COM_REFRESH"]) {
+            return self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string());
+        }
+        // Its OK would tell the client that the lost transaction is committed.
+        if let Some(text) = self.state.transaction_lost.take() {
+            return self.send_error(sequence, error_code::DEADLOCK, String::from(text));
+        }
+        self.run_without_rules(request, ServerCommand::Query, StatementFacts::new())
     }
 
     /// Asks the firewall about a command that has no SQL text, by the parts of its name.
@@ -178,12 +205,4 @@ impl MysqlSession {
             stats.queries.get()
         )
     }
-}
-
-/// Whether the protocol has no response to a command.
-const fn has_no_response(command: u8) -> bool {
-    matches!(
-        command,
-        byte::QUIT | byte::STMT_SEND_LONG_DATA | byte::STMT_CLOSE
-    )
 }

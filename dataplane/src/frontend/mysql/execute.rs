@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_wire::mysql::bulk::{self, BulkBody};
 use quorumsql_wire::mysql::column::kind;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
@@ -62,7 +63,7 @@ impl MysqlSession {
         )
     }
 
-    /// COM_STMT_EXECUTE: routed anew each time.
+    /// COM_STMT_EXECUTE and COM_STMT_BULK_EXECUTE: routed anew each time.
     pub(super) fn execute(&mut self, request: Request, id: u32, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).executes.add(1);
         let Some(statement) = self.state.statements.get_mut(id) else {
@@ -254,7 +255,7 @@ fn check_execute(
         )
     };
     let Ok(Command::Execute { body, .. }) = Command::decode(request.payload()) else {
-        return Err(wrong());
+        return check_bulk(request, statement, long_data).ok_or_else(wrong);
     };
     let body = ExecuteBody::decode(body, statement.parameters).map_err(|_| wrong())?;
     if let Some(types) = body.types {
@@ -278,6 +279,25 @@ fn check_execute(
     Ok(statement.parameters == 0 || body.types.is_some())
 }
 
+/// The same for a bulk execution, which takes no long data.
+#[cold]
+fn check_bulk(
+    request: &Request,
+    statement: &mut ClientStatement,
+    long_data: &LongData,
+) -> Option<bool> {
+    let Ok(Command::BulkExecute { body, .. }) = Command::decode(request.payload()) else {
+        return None;
+    };
+    let body = BulkBody::decode(body, statement.parameters).ok()?;
+    if let Some(types) = body.types {
+        types.clone_into(&mut statement.types);
+    }
+    body.check_rows(&statement.types).ok()?;
+    let has_types = statement.types.len() == 2 * usize::from(statement.parameters);
+    (has_types && long_data.of(statement.bound.id).next().is_none()).then_some(body.types.is_some())
+}
+
 /// The payload of an execution with the server's id and with types. `payload` has been checked.
 pub(super) fn put_execute(
     payload: &[u8],
@@ -286,12 +306,15 @@ pub(super) fn put_execute(
     types_follow: bool,
     out: &mut Vec<u8>,
 ) {
-    out.push(byte::STMT_EXECUTE);
+    out.push(payload[0]);
     out.extend_from_slice(&server_id.to_le_bytes());
     let rest = &payload[5..];
     if types_follow {
         out.extend_from_slice(rest);
         return;
+    }
+    if payload[0] == byte::STMT_BULK_EXECUTE {
+        return bulk::put_with_types(rest, &statement.types, out);
     }
     // Flags and iteration count (5 bytes), NULL bitmap; then the types flag, which was 0.
     let split = 5 + usize::from(statement.parameters).div_ceil(8);

@@ -120,7 +120,9 @@ impl RunningCommand {
         }
         let is_single_write = sent.class == StatementClass::Write
             && sent.is_single_plain()
-            && !sent.effects.contains(Effects::FOUND_ROWS);
+            && !sent
+                .effects
+                .intersects(Effects::FOUND_ROWS | Effects::READS_CLIENT);
         let may_repeat = server.state.kills.is_empty()
             && (sent.may_run_again() && unit.has_retry(Failure::Lost)
                 || is_refused && is_single_write && unit.has_retry(Failure::Refused));

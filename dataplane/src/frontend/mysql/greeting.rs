@@ -9,7 +9,7 @@ use std::rc::Rc;
 use quorumsql_io::Endpoint;
 use quorumsql_wire::mysql::{Capabilities, Status, charset};
 
-use crate::config::{FALLBACK_VERSION, HostgroupId, Protocol, Variables};
+use crate::config::{FALLBACK_VERSION, HostgroupId, MysqlProtocol, Protocol, Variables};
 use crate::logins::versions::{ServerVersion, is_mariadb};
 use crate::worker::WorkerContext;
 
@@ -125,17 +125,22 @@ impl VersionSummary {
                 collation,
             ),
         };
-        let mut capabilities = Capabilities::SERVER_DEFAULT;
+        let mut capabilities = offered(variables.protocol);
         if is_mariadb(version) {
             capabilities = capabilities.without(Capabilities::LONG_PASSWORD);
-            // Column definitions are relayed as they come, so every server that the client may reach must have it.
-            let mut reached = self
+            // Commands and answers are relayed as they come, so every server that the client may reach must have these.
+            let reached = self
                 .all
                 .iter()
-                .filter(|server| of_listener.is_none() || is_mariadb(&server.text))
-                .peekable();
-            if reached.peek().is_some() && reached.all(|server| server.has_extended_metadata) {
+                .filter(|server| of_listener.is_none() || is_mariadb(&server.text));
+            let all_have = |has: fn(&ServerVersion) -> bool| {
+                reached.clone().next().is_some() && reached.clone().all(has)
+            };
+            if all_have(|server| server.has_extended_metadata) {
                 capabilities = capabilities.with(Capabilities::EXTENDED_METADATA);
+            }
+            if all_have(|server| server.has_bulk) {
+                capabilities = capabilities.with(Capabilities::BULK);
             }
         }
         let mut status = Status::AUTOCOMMIT;
@@ -149,6 +154,24 @@ impl VersionSummary {
             status,
         }
     }
+}
+
+/// The capabilities that do not depend on the servers.
+fn offered(protocol: MysqlProtocol) -> Capabilities {
+    let optional = [
+        (protocol.compression, Capabilities::COMPRESSION),
+        (protocol.local_infile, Capabilities::LOCAL_FILES),
+        (protocol.deprecate_eof, Capabilities::DEPRECATE_EOF),
+    ];
+    optional
+        .into_iter()
+        .fold(Capabilities::SERVER_DEFAULT, |all, (is_on, bits)| {
+            if is_on {
+                all.with(bits)
+            } else {
+                all.without(bits)
+            }
+        })
 }
 
 /// The version for the listener of `local`; `None` = a Unix socket. A listener with a host name is known by its port.

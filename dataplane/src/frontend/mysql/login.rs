@@ -85,6 +85,10 @@ impl ClientLogin {
             return wire.refuse(error_code::HANDSHAKE, "Bad handshake");
         };
         wire.attempt.asks_for(response.user, response.schema);
+        if let Some(text) = super::compression::refusal(response.capabilities, profile.capabilities)
+        {
+            return wire.refuse(error_code::NOT_SUPPORTED, text);
+        }
         response.capabilities = response.capabilities & profile.capabilities;
         if response.charset == 0 {
             response.charset = profile.collation;

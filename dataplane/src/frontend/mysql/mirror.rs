@@ -68,7 +68,10 @@ impl MysqlSession {
             _ => return,
         };
         // Without the session's temporary table, the copy would mean the real one of that name.
-        let cannot = state.affinity.state || has_long_data || payload.len() > MAX_STATEMENT;
+        let cannot = state.affinity.state
+            || payload[0] == byte::STMT_BULK_EXECUTE
+            || has_long_data
+            || payload.len() > MAX_STATEMENT;
         let capture = Capture::begin(&self.ctx, Protocol::Mysql, plan, &unit.facts, cannot);
         unit.mirrored = capture.map(|mut capture| {
             if has_cursor {

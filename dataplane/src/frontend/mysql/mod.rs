@@ -12,6 +12,7 @@
 mod admission;
 mod cache;
 mod commands;
+mod compression;
 mod connection;
 mod execute;
 mod failover;
@@ -37,6 +38,7 @@ mod sharing;
 mod show;
 mod statement;
 mod unpin;
+mod upload;
 mod users;
 
 use std::cell::RefCell;
@@ -47,6 +49,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_io::{Link, TICK, driver};
+use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{Capabilities, error_code};
 
 use crate::backend::mysql::prepared::StatementText;
@@ -144,6 +147,8 @@ enum Task {
     AwaitTurn(PendingCommand),
     /// Asks a server what its answer could not tell.
     Ask(Box<RunningCommand>, SessionChanges),
+    /// Passes a file of the client on to the server.
+    Upload(Box<RunningCommand>, UploadScanner),
     /// Asks a server whether the session still has a lock.
     AskForLocks(PooledConnection<Mysql>),
     /// Gives a connection back on which something may be left.
@@ -169,6 +174,7 @@ async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>)
     let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else {
         return;
     };
+    client.borrow_mut().start_compression();
     client.borrow_mut().rest();
     drive(client).await;
 }
@@ -232,6 +238,7 @@ impl Session for MysqlSession {
             Task::AwaitResult(unit) => self.await_result(unit).await,
             Task::AwaitTurn(unit) => self.await_turn(unit).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
+            Task::Upload(running, upload) => self.upload(running, upload).await,
             Task::AskForLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {

@@ -93,6 +93,9 @@ impl MysqlSession {
         }
         if !is_done {
             running.kept = rest;
+            if running.scanner.asks_for_file() {
+                return self.on_file_request();
+            }
             return Next::Wait;
         }
         let Phase::Running(mut running) = std::mem::replace(&mut self.phase, Phase::Idle) else {

@@ -144,13 +144,13 @@ impl PendingCommand {
 
 /// What it is to the protocol.
 pub(super) enum ServerCommand {
-    /// COM_QUERY, COM_INIT_DB.
+    /// COM_QUERY, COM_INIT_DB, COM_REFRESH.
     Query,
     /// COM_FIELD_LIST.
     FieldList,
     /// COM_STMT_PREPARE, under this id of the client's.
     Prepare { id: u32, text: Arc<StatementText> },
-    /// COM_STMT_EXECUTE; whether it carries the types of its parameters.
+    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE; whether it carries the types of its parameters.
     Execute { id: u32, types_follow: bool },
     /// COM_STMT_FETCH.
     Fetch { id: u32 },
@@ -524,6 +524,7 @@ impl MysqlSession {
             server.state.capabilities,
             self.capabilities,
         )
+        .with_file_requests()
         .with_sequence_shift(sequence.wrapping_sub(answer_sequence));
         if let ServerCommand::Prepare { id, .. } = unit.command {
             scanner = scanner.with_statement(id);

@@ -4,15 +4,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_io::ticker::micros;
+use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
     Effects, Encoding, MysqlCommand, MysqlSet, NAMES, ScanOptions, StatementClass, StatementFacts,
     Transaction,
 };
 
-use super::MysqlSession;
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
+use super::{MysqlSession, upload};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::drive::Next;
 use crate::origin::Origin;
@@ -27,8 +28,8 @@ use crate::session::mysql::affinity::StatementTraits;
 use crate::stats::digests::RowCounts;
 use crate::workload::Class;
 
-/// Effects of statements that no server may see, whatever their route is.
-const UNSUPPORTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
+/// Effects of statements that a server may see only if [`may_be_sent`].
+const RESTRICTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
 
 /// What a session answers from its own state.
 enum LocalAnswer {
@@ -78,12 +79,15 @@ impl MysqlSession {
         let started = (command.runs() && config.mysql.times_statements()).then(micros);
         let Plan {
             facts,
-            action,
+            mut action,
             rewritten,
             next_flag,
             log,
         } = self.plan(&config, &request, &command, scanned);
         if let Some(sql) = rewritten {
+            if self.adds_file(&request.payload()[1..], &sql, &facts) {
+                action = Action::Refuse(RouteError::Rule(upload::REWRITTEN.into()));
+            }
             request.set_text(&sql);
         }
         if command.runs() {
@@ -97,7 +101,8 @@ impl MysqlSession {
             .replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
         let run = match action {
             Action::Run(run)
-                if !facts.effects.intersects(UNSUPPORTED) || prepares_kill(&facts, &command) =>
+                if !facts.effects.intersects(RESTRICTED)
+                    || may_be_sent(&facts, &command, &config) =>
             {
                 run
             }
@@ -198,9 +203,9 @@ impl MysqlSession {
             Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, request),
             Action::Answer(text) => return self.send_ok(sequence, &text),
             Action::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
-            Action::Run(_) if facts.effects.contains(Effects::READS_CLIENT) => (
+            Action::Run(_) if !facts.effects.contains(Effects::KILLS) => (
                 error_code::UNSUPPORTED_LOCAL_INFILE,
-                "Unsupported 'LOAD DATA LOCAL INFILE' command".into(),
+                upload::DISABLED.into(),
             ),
             // The ids of connections are ours.
             Action::Run(_) => (
@@ -297,6 +302,8 @@ impl MysqlSession {
                 let origin = self.ctx.origin_in(&self.state.origin, schema);
                 destination_for(&config.mysql, &origin, b"", &facts)
             }
+            // A connection that is kept for a moment may be a reader's.
+            _ if request.payload()[0] == byte::REFRESH && !self.state.affinity.hard() => None,
             _ => held,
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
@@ -475,10 +482,14 @@ pub(super) fn use_facts(schema: String) -> StatementFacts {
     }
 }
 
-/// Whether it is the prepare of a KILL whose executions the session carries out itself.
-fn prepares_kill(facts: &StatementFacts, command: &ServerCommand) -> bool {
-    let kill = facts.command.as_deref();
-    !command.runs() && matches!(kill, Some(MysqlCommand::Kill { rest: None, .. }))
+/// A KILL may only be prepared, if the session carries out its executions itself. `LOAD DATA LOCAL` must be enabled.
+#[cold]
+fn may_be_sent(facts: &StatementFacts, command: &ServerCommand, config: &Snapshot) -> bool {
+    if facts.effects.contains(Effects::KILLS) {
+        let kill = facts.command.as_deref();
+        return !command.runs() && matches!(kill, Some(MysqlCommand::Kill { rest: None, .. }));
+    }
+    config.variables(Protocol::Mysql).protocol.local_infile
 }
 
 /// Whether a statement needs nothing of a server but what the statement before it has left. Whatever needs data goes where the rules say,

@@ -25,7 +25,7 @@ use crate::pool::snapshot::Snapshot;
 use crate::rules::{Multiplex, RuleActions};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::{encode, means_literals};
+use crate::session::pgsql::settings::means_literals;
 use crate::sharing::View;
 use crate::workload::{Class, Ticket};
 
@@ -253,7 +253,7 @@ impl PgsqlSession {
         let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
         steps.extend(state.steps_to(&settings));
         let mut request = Vec::with_capacity(256);
-        encode(&mut request, &steps);
+        state.encode_steps(&mut request, &steps);
         state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
         self.state
             .made_names

@@ -50,17 +50,7 @@ impl Settings {
         let mut application_name = Arc::default();
         parameters.retain_mut(|(name, value)| {
             match name.as_str() {
-                // As a server cleans it, which has it in no encoding.
-                APPLICATION_NAME => {
-                    let clean = |byte: u8| {
-                        if (b' '..=b'~').contains(&byte) {
-                            char::from(byte)
-                        } else {
-                            '?'
-                        }
-                    };
-                    application_name = value.bytes().map(clean).collect::<String>().into();
-                }
+                APPLICATION_NAME => application_name = escaped_name(value).into(),
                 // Spelled in many ways, of which each would have its own connections.
                 ENCODING if is_utf8(value) => "UTF8".clone_into(value),
                 _ => {}
@@ -371,6 +361,31 @@ fn is_utf8(encoding: &str) -> bool {
     matches!(plain.as_str(), "utf8" | "unicode")
 }
 
+/// An `application_name` as PostgreSQL 16 and later clean it, which have it in no encoding.
+fn escaped_name(name: &str) -> String {
+    let clean = |byte: u8| match byte {
+        b' '..=b'~' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    name.bytes().map(clean).collect()
+}
+
+/// The same name as older servers clean it: with a question mark for each escaped byte.
+pub(crate) fn name_before_16(escaped: &str) -> String {
+    let mut pieces = escaped.split("\\x");
+    let mut name = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let byte = piece
+            .get(..2)
+            .and_then(|hex| u8::from_str_radix(hex, 16).ok());
+        name.extend(match byte {
+            Some(..b' ' | 0x7f..) => ["?", &piece[2..]],
+            _ => ["\\x", piece],
+        });
+    }
+    name
+}
+
 /// What takes a step, by its values.
 pub(crate) const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
 
@@ -422,7 +437,8 @@ mod tests {
             ("a", "2"),
             ("client_encoding", "'utf-8'"),
         ]);
-        assert_eq!(start.get("application_name"), Some("???1"));
+        assert_eq!(start.get("application_name"), Some(r"\xc3\xbc\x0a1"));
+        assert_eq!(name_before_16(r"\xc3\xbc\x0a1\x41\x"), r"???1\x41\x");
         assert_eq!(
             Settings::opened_with(&start.opening()),
             settings(&[("a", "2"), ("b", "3"), ("client_encoding", "UTF8")])

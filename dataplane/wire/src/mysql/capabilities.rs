@@ -17,6 +17,8 @@ impl Capabilities {
     pub const CONNECT_WITH_DB: Self = Self(1 << 3);
     /// `database.table.column` is not allowed.
     pub const NO_SCHEMA: Self = Self(1 << 4);
+    /// Compression with zlib.
+    pub const COMPRESS: Self = Self(1 << 5);
     /// ODBC behaviour.
     pub const ODBC: Self = Self(1 << 6);
     /// `LOAD DATA LOCAL INFILE`.
@@ -51,10 +53,17 @@ impl Capabilities {
     pub const SESSION_TRACK: Self = Self(1 << 23);
     /// A result set ends with OK instead of EOF and has no EOF after its columns.
     pub const DEPRECATE_EOF: Self = Self(1 << 24);
+    /// Compression with zstd.
+    pub const ZSTD: Self = Self(1 << 26);
     /// Options are remembered on reconnect.
     pub const REMEMBER_OPTIONS: Self = Self(1 << 31);
+    /// `MARIADB_CLIENT_STMT_BULK_OPERATIONS`: COM_STMT_BULK_EXECUTE.
+    pub const BULK: Self = Self(1 << 34);
     /// `MARIADB_CLIENT_EXTENDED_METADATA`: column definitions name types that have no number, as JSON, UUID and INET6.
     pub const EXTENDED_METADATA: Self = Self(1 << 35);
+
+    /// Both algorithms of compression.
+    pub const COMPRESSION: Self = Self::COMPRESS.with(Self::ZSTD);
 
     /// Nothing.
     pub const NONE: Self = Self(0);

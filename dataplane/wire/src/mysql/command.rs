@@ -12,6 +12,8 @@ pub mod byte {
     pub const QUERY: u8 = 0x03;
     /// COM_FIELD_LIST.
     pub const FIELD_LIST: u8 = 0x04;
+    /// COM_REFRESH.
+    pub const REFRESH: u8 = 0x07;
     /// COM_STATISTICS.
     pub const STATISTICS: u8 = 0x09;
     /// COM_PROCESS_KILL.
@@ -36,6 +38,47 @@ pub mod byte {
     pub const STMT_FETCH: u8 = 0x1c;
     /// COM_RESET_CONNECTION.
     pub const RESET_CONNECTION: u8 = 0x1f;
+    /// MariaDB's COM_STMT_BULK_EXECUTE.
+    pub const STMT_BULK_EXECUTE: u8 = 0xfa;
+}
+
+/// Whether the protocol has no response to a command.
+#[must_use]
+pub const fn has_no_response(command: u8) -> bool {
+    matches!(
+        command,
+        byte::QUIT | byte::STMT_SEND_LONG_DATA | byte::STMT_CLOSE
+    )
+}
+
+/// The text of the error for a command that is not served.
+#[must_use]
+pub fn refusal(command: u8) -> String {
+    let name = match command {
+        0x00 => "COM_SLEEP",
+        0x05 => "COM_CREATE_DB",
+        0x06 => "COM_DROP_DB",
+        byte::REFRESH => "COM_REFRESH",
+        0x08 => "COM_SHUTDOWN",
+        0x0a => "COM_PROCESS_INFO",
+        0x0b => "COM_CONNECT",
+        0x0d => "COM_DEBUG",
+        0x0f => "COM_TIME",
+        0x10 => "COM_DELAYED_INSERT",
+        byte::CHANGE_USER => "COM_CHANGE_USER",
+        0x12 => "COM_BINLOG_DUMP",
+        0x13 => "COM_TABLE_DUMP",
+        0x14 => "COM_CONNECT_OUT",
+        0x15 => "COM_REGISTER_SLAVE",
+        byte::SET_OPTION => "this COM_SET_OPTION",
+        0x1d => "COM_DAEMON",
+        0x1e => "COM_BINLOG_DUMP_GTID",
+        0x20 => "COM_CLONE",
+        0x21 => "COM_SUBSCRIBE_GROUP_REPLICATION_STREAM",
+        byte::STMT_BULK_EXECUTE => "COM_STMT_BULK_EXECUTE",
+        _ => return format!("Unknown command {command:#04x}"),
+    };
+    format!("Unknown command: quorumsql does not support {name} here")
 }
 
 /// A command, borrowed from its payload.
@@ -54,6 +97,8 @@ pub enum Command<'a> {
         /// Pattern of column names; empty = all.
         wildcard: &'a [u8],
     },
+    /// Flush what these flags name.
+    Refresh(u8),
     /// One line about the server.
     Statistics,
     /// KILL CONNECTION.
@@ -71,6 +116,13 @@ pub enum Command<'a> {
         /// Cursor flags: 0 = none, 1 = read-only.
         flags: u8,
         /// NULL bitmap, types, values: for [`super::params::ExecuteBody`].
+        body: &'a [u8],
+    },
+    /// Execute a prepared statement for many rows.
+    BulkExecute {
+        /// Statement id.
+        statement: u32,
+        /// For [`super::bulk::BulkBody`].
         body: &'a [u8],
     },
     /// A piece of a long parameter; no answer.
@@ -113,6 +165,7 @@ impl<'a> Command<'a> {
                 table: reader.nul_bytes("table")?,
                 wildcard: reader.take_rest(),
             },
+            byte::REFRESH => Self::Refresh(reader.u8("refresh flags")?),
             byte::STATISTICS => Self::Statistics,
             byte::PROCESS_KILL => Self::ProcessKill(reader.u32("connection id")?),
             byte::PING => Self::Ping,
@@ -141,6 +194,10 @@ impl<'a> Command<'a> {
                 rows: reader.u32("row count")?,
             },
             byte::RESET_CONNECTION => Self::ResetConnection,
+            byte::STMT_BULK_EXECUTE => Self::BulkExecute {
+                statement: reader.u32("statement id")?,
+                body: reader.take_rest(),
+            },
             other => Self::Other(other),
         };
         Ok(command)

@@ -9,18 +9,20 @@
 //! [`response`] and [`mod@column`] (what a server answers), [`params`] (binary parameters and rows), [`scanner`] (relaying an
 //! answer by packet header).
 //!
-//! What it deliberately does not do: sockets, clocks, configuration, TLS, compression. Every length that arrives is checked
-//! against the bytes that are there; nothing is allocated for an announced length.
+//! What it deliberately does not do: sockets, clocks, configuration, TLS. Every length that arrives is checked against the
+//! bytes that are there; nothing is allocated for an announced length but for the plain bytes of a whole frame ([`compression`]).
 //!
 //! Sources: MySQL 9 source documentation "Client/Server Protocol", MariaDB knowledge base "Clients & Utilities / Protocol",
 //! and the behaviour of MariaDB 10.11 and MySQL 9.
 
 pub mod auth;
+pub mod bulk;
 pub mod capabilities;
 pub mod charset;
 pub mod client_auth;
 pub mod column;
 pub mod command;
+pub mod compression;
 pub mod error_code;
 pub mod handshake;
 pub mod packet;
@@ -30,6 +32,7 @@ pub mod response;
 pub mod scanner;
 pub mod server_auth;
 pub mod track;
+pub mod upload;
 pub mod writer;
 
 pub use capabilities::{Capabilities, Status};

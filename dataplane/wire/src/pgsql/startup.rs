@@ -271,27 +271,17 @@ fn parse_options(options: &str) -> Result<Vec<(String, String)>, StartupError> {
     let mut words = split_words(options).into_iter();
     let mut settings = Vec::new();
     while let Some(word) = words.next() {
-        let (setting, long) = if let Some(rest) = word.strip_prefix("--") {
-            (rest.to_owned(), true)
-        } else if let Some(rest) = word.strip_prefix("-c") {
-            (
-                if rest.is_empty() {
-                    words.next().ok_or(StartupError::Options)?
-                } else {
-                    rest.to_owned()
-                },
-                false,
-            )
-        } else {
-            return Err(StartupError::Options);
+        let setting = match word.strip_prefix("--").or_else(|| word.strip_prefix("-c")) {
+            Some(_) if word == "-c" => words.next().ok_or(StartupError::Options)?,
+            Some(rest) => rest.to_owned(),
+            None => return Err(StartupError::Options),
         };
         let (name, value) = setting.split_once('=').ok_or(StartupError::Options)?;
         if name.is_empty() {
             return Err(StartupError::Options);
         }
-        let name = name.to_ascii_lowercase();
         settings.push((
-            if long { name.replace('-', "_") } else { name },
+            name.to_ascii_lowercase().replace('-', "_"),
             value.to_owned(),
         ));
     }

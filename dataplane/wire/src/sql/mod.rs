@@ -43,8 +43,8 @@ pub use lexeme::{Lexeme, LexemeKind, lexemes};
 pub use mysql::{
     ACCESS_MODE, DistanceCall, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE,
     NearestRows, SelectedDistance, SessionValue, SettingChanges, TableName, TemporaryTables,
-    TlsVariable, is_mysql_builtin, lock_names, nearest_rows, optional_setting, read_mysql_code,
-    scan_mysql, temporary_tables,
+    TlsVariable, is_mysql_builtin, local_files, lock_names, nearest_rows, optional_setting,
+    read_mysql_code, scan_mysql, temporary_tables,
 };
 pub use pgsql::{
     ConfigCall, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, is_pgsql_builtin,

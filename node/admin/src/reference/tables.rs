@@ -111,6 +111,9 @@ fn configuration_table(schema: &Schema, table: &TableDescription) -> String {
         if unbuilt::is_unbuilt_column(&column.name) {
             notes += " Not built.";
         }
+        if let Some(why) = unbuilt::meaningless_column(name, &column.name) {
+            notes += &format!(" No meaning: {why}.");
+        }
         if description.since > table.since {
             notes += &level_note(description.since);
         }

@@ -1,7 +1,7 @@
 //! The one way from a document to the log: `ctl apply`, imports and `LOAD … FROM CONFIG` all end here.
 
 use quorumsql_documents::plan::{DocumentPlan, Goal};
-use quorumsql_documents::{Document, DocumentError, stored, unbuilt};
+use quorumsql_documents::{Document, DocumentError, stored};
 use quorumsql_raft::command::ReadLevel;
 use quorumsql_raft::revisions::{self, RevisionError, RowDiff};
 use quorumsql_raft::tables::Schema;
@@ -92,7 +92,6 @@ impl AdminSession {
         staged: StagedEdits,
         options: ChangeSet,
     ) -> Result<CommitReport, ConfigError> {
-        let unmet_defaults = unbuilt::warning(&document, |is_default| is_default);
         let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
             let plan =
                 DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
@@ -116,7 +115,6 @@ impl AdminSession {
             index,
         ) = planning.await?;
         check_revision(options.if_revision, revision)?;
-        self.warnings.extend(unmet_defaults);
         if let Some(RowDiff { table, key, .. }) = discarded.first() {
             let edits = format!(
                 "MEMORY has edits that are not loaded ({} in all, first {table} {key})",

@@ -95,7 +95,7 @@ pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow:
         let written =
             file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
         written.with_context(|| format!("cannot write {}", path.display()))?;
-        warn(unbuilt::warning(&import.document, |_| true).as_slice());
+        warn(unbuilt::warning(&import.document).as_slice());
         return report(&import, None, args);
     }
     submit(connection, &import, args, &name).await

@@ -71,11 +71,10 @@ impl Dialogue {
         } else {
             self.parameters.default_plugin.clone()
         };
-        let capabilities = if tls {
-            Capabilities::SERVER_DEFAULT.with(Capabilities::SSL)
-        } else {
-            Capabilities::SERVER_DEFAULT
-        };
+        let mut capabilities = Capabilities::SERVER_DEFAULT | Capabilities::COMPRESSION;
+        if tls {
+            capabilities = capabilities.with(Capabilities::SSL);
+        }
         let greeting = Greeting {
             server_version: self.parameters.server_version.clone(),
             connection_id: self.client.connection_id,

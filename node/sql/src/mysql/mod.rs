@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorumsql_raft::PendingLogin;
+use quorumsql_wire::mysql::command::{byte, refusal};
+use quorumsql_wire::mysql::compression::{Algorithm, DEFAULT_LEVEL, Frames, Role};
 use quorumsql_wire::mysql::response::{ErrPacket, OkPacket};
 use quorumsql_wire::mysql::{Capabilities, Command, PacketWriter, Status as Flags, decode_packet};
 use tokio::net::TcpStream;
@@ -29,11 +31,15 @@ pub(super) async fn converse<D: Database>(
 ) -> io::Result<()> {
     let serving_since = client.serving_since;
     let login = login::login(Socket::new(socket), client, &*database, &options);
-    let Some((socket, capabilities, session)) = tokio::time::timeout(LOGIN_TIME, login).await??
+    let Some((mut socket, capabilities, session)) =
+        tokio::time::timeout(LOGIN_TIME, login).await??
     else {
         return Ok(());
     };
     drop(pending_login);
+    if let Some(algorithm) = Algorithm::of(capabilities) {
+        socket.compress(Frames::new(Role::Server, algorithm, DEFAULT_LEVEL));
+    }
     Connection {
         serving_since,
         socket,
@@ -143,17 +149,16 @@ impl<S: Session> Connection<S> {
                 )),
                 sequence,
             ),
-            Command::Other(byte) => self.finish(
-                Err(SqlError::new(
-                    1047,
-                    "08S01",
-                    "0A000",
-                    format!("Unknown command {byte}"),
-                )),
-                sequence,
-            ),
+            Command::Refresh(_) => self.refuse(byte::REFRESH, sequence),
+            Command::BulkExecute { .. } => self.refuse(byte::STMT_BULK_EXECUTE, sequence),
+            Command::Other(command) => self.refuse(command, sequence),
         }
         Ok(true)
+    }
+
+    fn refuse(&mut self, command: u8, sequence: u8) {
+        let error = SqlError::new(1047, "08S01", "0A000", refusal(command));
+        self.finish(Err(error), sequence);
     }
 
     /// Runs all statements of the packet in order; an error stops the rest.

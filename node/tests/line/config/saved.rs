@@ -56,8 +56,8 @@ pub(super) fn a_document_is_read_as_people_save_it(cluster: &Cluster) {
 pub(super) fn warnings_name_what_will_not_happen(cluster: &Cluster) {
     for (document, expected) in [
         (
-            "mysql_variables: {have_compress: true}",
-            Some("mysql-have_compress"),
+            "mysql_variables: {server_capabilities: 11}",
+            Some("mysql-server_capabilities"),
         ),
         ("mysql_variables: {have_compress: false}", None),
         (

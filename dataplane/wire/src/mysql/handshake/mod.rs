@@ -228,6 +228,10 @@ impl<'a> HandshakeResponse<'a> {
         if self.capabilities.contains(Capabilities::CONNECT_ATTRS) {
             out.lenenc_bytes(self.attributes);
         }
+        if self.capabilities.contains(Capabilities::ZSTD) {
+            // The level for the server's answers: its own default.
+            out.u8(3);
+        }
     }
 }
 

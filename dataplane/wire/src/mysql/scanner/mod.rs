@@ -6,6 +6,7 @@
 //! ```text
 //! First ─ column count ─► Definitions ─ [EOF] ─► Rows ─ EOF or OK ─► Done, or First again (MORE_RESULTS)
 //!   ├─ OK ─► Done, or First again          └─ ERR ─► Done
+//!   ├─ request for a file ─► FileRequest ─ the file is sent ─► First
 //!   └─ prepare OK ─► Definitions (parameters) ─ [EOF] ─► Definitions (columns) ─ [EOF] ─► Done
 //! ```
 
@@ -14,6 +15,7 @@ use super::packet::{HEADER_LEN, Header};
 use super::reader::{Reader, WireError};
 use super::response::{EofPacket, ErrPacket, OkPacket, PrepareOk};
 use super::track;
+use super::upload::UploadScanner;
 
 /// Largest packet that must be seen whole (an OK with session state).
 pub const MAX_CONTROL: usize = 1 << 20;
@@ -50,6 +52,7 @@ enum State {
     Definitions { left: u64, then: Then },
     DefinitionsEof { then: Then },
     Rows,
+    FileRequest,
     Done,
 }
 
@@ -103,6 +106,8 @@ pub struct ResponseScanner {
     server: Capabilities,
     /// The client can read session state.
     tells_state: bool,
+    /// A request for a file stops the scan, and is no error.
+    takes_files: bool,
     /// Added to every sequence id.
     sequence_shift: u8,
     /// Statement id that the client is told.
@@ -130,6 +135,7 @@ impl ResponseScanner {
             deprecate_eof: server.contains(Capabilities::DEPRECATE_EOF),
             server,
             tells_state: client.contains(Capabilities::SESSION_TRACK),
+            takes_files: false,
             sequence_shift: 0,
             statement: None,
             last_sequence: None,
@@ -149,6 +155,30 @@ impl ResponseScanner {
     pub const fn with_statement(mut self, id: u32) -> Self {
         self.statement = Some(id);
         self
+    }
+
+    /// A scan stops before a request for a file, which is an error otherwise: see [`Self::asks_for_file`].
+    #[must_use]
+    pub const fn with_file_requests(mut self) -> Self {
+        self.takes_files = true;
+        self
+    }
+
+    /// `true` = the bytes that were kept begin with a whole request for a file, and must not be scanned again.
+    #[must_use]
+    pub fn asks_for_file(&self) -> bool {
+        self.state == State::FileRequest
+    }
+
+    /// The client has got the request, with this id. The answer goes on behind the file.
+    pub const fn begin_upload(&mut self, request: u8) -> UploadScanner {
+        (self.state, self.last_sequence) = (State::First, Some(request));
+        UploadScanner::new(request, self.sequence_shift)
+    }
+
+    /// More of the file has passed.
+    pub const fn follow_upload(&mut self, upload: &UploadScanner) {
+        self.last_sequence = Some(upload.last_sequence());
     }
 
     /// `true` = the whole answer has been scanned.
@@ -232,7 +262,11 @@ impl ResponseScanner {
             if after > end {
                 break;
             }
-            let shorter = self.on_control(first, &mut bytes[at..after])?;
+            let shorter = match self.on_control(first, &mut bytes[at..after]) {
+                Ok(shorter) => shorter,
+                Err(_) if self.takes_files && self.asks_for_file() => break,
+                Err(error) => return Err(error),
+            };
             if shorter > 0 {
                 bytes.copy_within(after..end, after - shorter);
                 end -= shorter;
@@ -287,7 +321,9 @@ impl ResponseScanner {
                 *self.answer.last_rows.get_or_insert(0) += u64::from(is_row);
                 Ok(is_row)
             }
-            State::First | State::DefinitionsEof { .. } | State::Done => Ok(false),
+            State::First | State::DefinitionsEof { .. } | State::FileRequest | State::Done => {
+                Ok(false)
+            }
         }
     }
 
@@ -351,10 +387,12 @@ impl ResponseScanner {
             }
             (ResponseKind::Simple, 0xfe) if payload.len() <= 5 => self.on_eof(packet).map(|()| 0),
             (ResponseKind::Simple, 0xfe) => self.on_ok(packet),
-            // No client offers files to servers: whoever asks is after one that it should not have (LOAD DATA LOCAL is refused before).
-            (ResponseKind::Results, 0xfb) => Err(WireError::Malformed(
-                "the server asks for a file of the client",
-            )),
+            (ResponseKind::Results, 0xfb) => {
+                self.state = State::FileRequest;
+                Err(WireError::Malformed(
+                    "the server asks for a file of the client",
+                ))
+            }
             (ResponseKind::Results, _) => {
                 let left = Reader::new(payload).lenenc("column count")?;
                 if left == 0 || left > MAX_COLUMNS {

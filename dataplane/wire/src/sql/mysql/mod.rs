@@ -4,6 +4,7 @@ mod classify;
 mod code;
 mod command;
 mod digest;
+mod files;
 mod functions;
 pub(super) mod lexer;
 mod named;
@@ -14,6 +15,7 @@ mod similarity;
 
 pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
+pub use files::local_files;
 pub(super) use lexer::Lexer;
 pub use named::{TableName, TemporaryTables, lock_names, temporary_tables};
 pub use nearest::{DistanceCall, NearestRows, SelectedDistance, nearest_rows};

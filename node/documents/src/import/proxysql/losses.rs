@@ -46,15 +46,11 @@ const ATTRIBUTES: [(&str, &str); 1] = [(
 )];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 12] = [
+const VARIABLES: [(&str, &str); 11] = [
     ("automatic_detect_sqli", "SQL injection is not detected"),
     (
         "throttle_max_bytes_per_second_to_client",
         "results are not throttled",
-    ),
-    (
-        "enable_load_data_local_infile",
-        "LOAD DATA LOCAL INFILE is refused",
     ),
     (
         "passthrough_auth_enabled",

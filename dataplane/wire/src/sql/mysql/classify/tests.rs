@@ -487,12 +487,12 @@ fn statements_with_effects() {
         (
             "LOAD DATA LOCAL INFILE 'x' INTO TABLE t",
             StatementClass::Write,
-            Effects::READS_CLIENT,
+            Effects::READS_CLIENT | Effects::LAST_INSERT_ID,
         ),
         (
             "LOAD DATA LOW_PRIORITY LOCAL INFILE 'x' INTO TABLE t",
             StatementClass::Write,
-            Effects::READS_CLIENT,
+            Effects::READS_CLIENT | Effects::LAST_INSERT_ID,
         ),
     ];
     for (sql, class, effects) in table {

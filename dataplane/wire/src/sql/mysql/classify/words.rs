@@ -86,8 +86,7 @@ impl Statement<'_> {
             }
             Lead::Unlock => {}
             Lead::Load if word == Keyword::Infile && self.is_after(Keyword::Local) => {
-                self.effects |= Effects::READS_CLIENT;
-                self.lead = Lead::Rest;
+                self.effects |= Effects::READS_CLIENT | Effects::LAST_INSERT_ID;
             }
             Lead::Load if word == Keyword::Infile => self.effects |= Effects::LAST_INSERT_ID,
             Lead::Load => {}

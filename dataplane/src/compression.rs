@@ -1,0 +1,39 @@
+//! MySQL's compressed protocol on a link, towards a client or a server.
+
+use std::io;
+
+use quorumsql_io::{Codec, Endpoint, Link};
+use quorumsql_wire::mysql::Capabilities;
+use quorumsql_wire::mysql::compression::{Algorithm, Frames, Role};
+
+struct Compression {
+    frames: Frames,
+    peer: Endpoint,
+}
+
+/// Right behind a login: compresses from now on, if the agreed `capabilities` say so.
+pub(crate) fn start(link: &mut Link, role: Role, capabilities: Capabilities, level: u32) {
+    if let Some(algorithm) = Algorithm::of(capabilities) {
+        let (frames, peer) = (Frames::new(role, algorithm, level), *link.peer_addr());
+        link.start_codec(Box::new(Compression { frames, peer }));
+    }
+}
+
+impl Codec for Compression {
+    fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>) {
+        self.frames.encode(plain, out);
+    }
+
+    fn decode(
+        &mut self,
+        arrived: &[u8],
+        plain: &mut Vec<u8>,
+        last_words: &mut Vec<u8>,
+    ) -> io::Result<usize> {
+        self.frames.decode(arrived, plain).map_err(|error| {
+            tracing::warn!(peer = %self.peer, "connection is closed: {error}");
+            self.frames.refuse(error, last_words);
+            io::Error::new(io::ErrorKind::InvalidData, error)
+        })
+    }
+}
