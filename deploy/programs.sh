@@ -6,6 +6,9 @@ programs=$PWD/target/deploy
 # The newest servers are outside target/, which their accounts may be unable to read.
 newer_servers=${TMPDIR:-/tmp}/quorumsql-newer
 
+# shellcheck source=deploy/programs/mysql-protocol.sh
+. deploy/programs/mysql-protocol.sh
+
 # Tells the tests where an earlier run has installed their programs. Installs nothing.
 locate_programs() {
     export PATH="$programs/bin:$HOME/.cargo/bin:$PATH"
@@ -15,6 +18,7 @@ locate_programs() {
     export QUORUMSQL_TOXIPROXY="$programs/toxiproxy/server"
     export QUORUMSQL_CORPUS_GO="$programs/bin/corpus"
     export QUORUMSQL_CORPUS_JAVA="$programs/java:$programs/java/*"
+    locate_mysql_drivers
     export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
     export QUORUMSQL_GRAPHILE_MODULES="$programs/graphile/node_modules"
     export QUORUMSQL_MCP="$programs/mcp"
@@ -251,6 +255,7 @@ install_test_programs() {
     go_clients
     node_clients
     java_clients
+    install_mysql_drivers
     install_mcp_sdks
     install_embedding_model
     if [ -n "${QUORUMSQL_LONG:-}" ]; then

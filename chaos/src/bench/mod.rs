@@ -4,6 +4,7 @@
 mod ai;
 pub(crate) mod clients;
 mod compare;
+mod compression;
 mod consensus;
 mod full_pool;
 mod leader_loss;
@@ -46,6 +47,8 @@ enum Part {
     Workload,
     /// Idle clients, big results, rules that do not match.
     Memory,
+    /// A compressed result of 10 MB: directly and through one node.
+    Compression,
     /// The four parts that follow.
     Ai,
     /// The MCP server beside MCP Toolbox and DBHub: tokens, the time of a call, point selects under a flood. Needs --chinook.
@@ -172,6 +175,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         Part::Rules,
         Part::Workload,
         Part::Memory,
+        Part::Compression,
         Part::AiMcp,
         Part::AiScifact,
         Part::AiScan,
@@ -213,6 +217,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Ai | Part::AiMcp | Part::AiScifact | Part::AiScan | Part::AiIngest => {
                 vec![agents(&runtime, part, args, extent.seconds)]
             }
+            Part::Compression => vec![runtime.block_on(compression::run(extent.seconds))],
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],

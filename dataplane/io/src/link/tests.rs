@@ -158,3 +158,68 @@ fn an_idle_connection_is_checked_without_waiting() {
         assert!(matches!(back.check_idle(), IdleCheck::Closed));
     });
 }
+
+/// Frames of a length byte and so many bytes. A length of 0 is an error.
+struct Counted;
+
+impl Codec for Counted {
+    fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>) {
+        for piece in plain.chunks(255) {
+            out.push(piece.len() as u8);
+            out.extend_from_slice(piece);
+        }
+    }
+
+    fn decode(
+        &mut self,
+        arrived: &[u8],
+        plain: &mut Vec<u8>,
+        _: &mut Vec<u8>,
+    ) -> io::Result<usize> {
+        match arrived {
+            [0, ..] => Err(io::ErrorKind::InvalidData.into()),
+            [length, rest @ ..] if rest.len() >= usize::from(*length) => {
+                plain.extend_from_slice(&rest[..usize::from(*length)]);
+                Ok(usize::from(*length) + 1)
+            }
+            _ => Ok(0),
+        }
+    }
+}
+
+#[test]
+fn a_codec_holds_a_sender_back_and_loses_nothing() {
+    run(async {
+        let pool = ChunkPool::new();
+        let (mut a, mut b) = pair(&pool);
+        a.start_codec(Box::new(Counted));
+        b.start_codec(Box::new(Counted));
+        let sent: Vec<u8> = (0..2_000_000_u32).map(|at| (at % 251) as u8).collect();
+        a.send_bytes(&sent);
+        assert!(a.unsent() > sent.len() / 2);
+        let mut received = Vec::new();
+        while received.len() < sent.len() {
+            let chunk = poll_fn(|cx| {
+                let _ = a.poll_sent(cx);
+                b.poll_recv(cx)
+            });
+            let chunk = chunk.await.unwrap();
+            assert!(chunk.len() <= LARGE);
+            received.extend_from_slice(&chunk);
+        }
+        assert!(received == sent && matches!(b.check_idle(), IdleCheck::Quiet));
+        assert_eq!(pool.lent(), 0);
+    });
+}
+
+#[test]
+fn a_codec_takes_what_came_early_and_gives_what_came_before_an_error() {
+    run(async {
+        let pool = ChunkPool::new();
+        let (_a, mut b) = pair(&pool);
+        b.unread(pool.copy_of(b"\x02ab\0\x01c"));
+        b.start_codec(Box::new(Counted));
+        assert_eq!(&b.recv().await.unwrap()[..], b"ab");
+        assert!(b.recv().await.is_err() && b.recv().await.is_err());
+    });
+}

@@ -1,0 +1,17 @@
+# shellcheck shell=bash
+# Sourced by deploy/programs.sh: the drivers of node/tests/protocol that no other test needs.
+
+mariadb_jdbc_version=3.5.6
+
+locate_mysql_drivers() {
+    export QUORUMSQL_MARIADB_JDBC="${programs:?}/mariadb-jdbc/mariadb-java-client-$mariadb_jdbc_version.jar"
+}
+
+# After java_clients, which brings Maven.
+install_mysql_drivers() {
+    packages php-cli php-mysql
+    [ -e "$QUORUMSQL_MARIADB_JDBC" ] && return
+    say "installing MariaDB Connector/J $mariadb_jdbc_version"
+    mvn -q -B dependency:copy "-Dartifact=org.mariadb.jdbc:mariadb-java-client:$mariadb_jdbc_version" \
+        "-DoutputDirectory=${QUORUMSQL_MARIADB_JDBC%/*}" || die "mvn failed"
+}

@@ -1,0 +1,209 @@
+//! One server behind three nodes, and a file to load.
+
+use std::cell::Cell;
+use std::process::{Command, Stdio};
+
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::run;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
+use tempfile::NamedTempFile;
+
+/// Rows of [`Lab::file`]. PHP sends them in more than 256 packets, so that the ids wrap.
+pub(crate) const ROWS: usize = 5000;
+pub(crate) const PASSWORD: &str = "secret";
+
+/// A busy machine is not to cost the cluster its leader.
+const PATIENT: [(&str, &str); 4] = [
+    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
+    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
+    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
+    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
+];
+
+pub(crate) enum Server {
+    MariaDb(MariaDb),
+    Mysql9(Mysql9),
+}
+
+/// Where a program connects, and as whom.
+pub(crate) struct Target {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) user: &'static str,
+    pub(crate) password: &'static str,
+}
+
+pub(crate) struct Lab {
+    demo: Demo,
+    server: Server,
+    /// MySQL's programs can read it, too, if they run in a root directory of their own.
+    file: NamedTempFile,
+    user: &'static str,
+    last_node: Cell<usize>,
+}
+
+impl Lab {
+    pub(crate) fn start(server: Server) -> Self {
+        let address = match &server {
+            Server::MariaDb(server) => server.address(),
+            Server::Mysql9(server) => server.address(),
+        };
+        let file = NamedTempFile::with_prefix_in("it's ", Mysql9::chroot().join("tmp")).unwrap();
+        let row = |id| format!("{id}\t{}\n", format!("{id:05}").repeat(44));
+        std::fs::write(&file, (1..=ROWS).map(row).collect::<String>()).unwrap();
+        let lab = Self {
+            demo: Demo::start_with(3, &["--mysql", &address], &PATIENT),
+            server,
+            file,
+            user: "",
+            last_node: Cell::new(0),
+        };
+        lab.root("CREATE TABLE loaded (id INT PRIMARY KEY, v LONGTEXT)");
+        lab
+    }
+
+    /// Goes on as a new user, all of whose server connections are therefore opened from now on.
+    pub(crate) fn compress_servers(&mut self, is_on: bool) {
+        let user = if is_on { "packed" } else { "plain" };
+        self.user = user;
+        self.root(&format!(
+            "CREATE USER {user} IDENTIFIED BY '{PASSWORD}'; GRANT ALL ON *.* TO {user}"
+        ));
+        let insert = format!(
+            "INSERT INTO mysql_users (username, password, default_hostgroup) \
+             VALUES ('{user}', '{PASSWORD}', 10)"
+        );
+        self.load("USERS", &insert);
+        let update = format!("UPDATE mysql_servers SET compression = {}", u8::from(is_on));
+        self.load("SERVERS", &update);
+        let status =
+            "SHOW SESSION STATUS WHERE Variable_name IN ('Compression', 'Compression_algorithm')";
+        let status = self.node().mariadb(&["-e", status]).unwrap();
+        assert_eq!(status.contains("\tON"), is_on, "{status}");
+        assert_eq!(
+            status.contains("zstd"),
+            is_on && !self.is_mariadb(),
+            "{status}"
+        );
+    }
+
+    pub(crate) fn is_mariadb(&self) -> bool {
+        matches!(self.server, Server::MariaDb(_))
+    }
+
+    pub(crate) fn file(&self) -> &str {
+        self.file.path().to_str().unwrap()
+    }
+
+    /// Runs statements on the server itself, in the database `demo`.
+    pub(crate) fn root(&self, sql: &str) -> String {
+        let sql = format!("USE demo; {sql}");
+        let output = match &self.server {
+            Server::MariaDb(server) => server.root(&sql),
+            Server::Mysql9(server) => server.root(&sql),
+        };
+        output.trim().to_owned()
+    }
+
+    fn target(&self, host: String, port: u16) -> Target {
+        let (user, password) = (self.user, PASSWORD);
+        Target {
+            host,
+            port,
+            user,
+            password,
+        }
+    }
+
+    pub(crate) fn direct(&self) -> Target {
+        let port = match &self.server {
+            Server::MariaDb(server) => server.port,
+            Server::Mysql9(server) => server.port,
+        };
+        self.target("127.0.0.1".into(), port)
+    }
+
+    /// The nodes take turns.
+    pub(crate) fn node(&self) -> Target {
+        self.last_node.set(self.last_node.get() % 3 + 1);
+        self.target(self.demo.host(self.last_node.get()), 6033)
+    }
+
+    pub(crate) fn admin(&self) -> Target {
+        Target {
+            user: "admin",
+            password: "admin",
+            ..self.target(self.demo.host(1), 6032)
+        }
+    }
+
+    /// Makes a change, and puts `module` in force on all nodes.
+    pub(crate) fn load(&self, module: &str, change: &str) {
+        let sql = format!("{change}; LOAD MYSQL {module} TO RUNTIME FORCE WAIT ALL 60000");
+        self.admin().run(&["mariadb"], &["-e", &sql]).unwrap();
+    }
+
+    /// What a program gives directly, which must be what it gives through a node.
+    pub(crate) fn same(&self, what: &str, program: impl Fn(&Target) -> String) -> String {
+        let direct = program(&self.direct());
+        let through = program(&self.node());
+        assert!(
+            direct == through,
+            "{what} as {}:\n{direct:.2000}\nthrough a node:\n{through:.2000}",
+            self.user
+        );
+        direct
+    }
+}
+
+impl Target {
+    /// Runs a program that takes the usual options. An error is what it has printed as one.
+    pub(crate) fn run(&self, program: &[&str], options: &[&str]) -> Result<String, String> {
+        let output = Command::new(program[0])
+            .args(&program[1..])
+            .args(["--no-defaults", "-h", &self.host, "-u", self.user])
+            .arg(format!("--port={}", self.port))
+            .args(options)
+            .env("MYSQL_PWD", self.password)
+            .stdin(Stdio::null())
+            .output()
+            .unwrap();
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stderr))
+        }
+    }
+
+    pub(crate) fn mariadb(&self, options: &[&str]) -> Result<String, String> {
+        self.run(
+            &["mariadb"],
+            &[&["-N", "--local-infile", "demo"], options].concat(),
+        )
+    }
+
+    /// Runs one of `programs/`, whose first arguments say where to connect.
+    pub(crate) fn script(&self, interpreter: &str, name: &str, arguments: &[&str]) -> String {
+        let (path, port) = (program(name), self.port.to_string());
+        let first = [
+            interpreter,
+            &path,
+            &self.host,
+            &port,
+            self.user,
+            self.password,
+        ];
+        run(&[&first, arguments].concat())
+    }
+}
+
+pub(crate) fn program(name: &str) -> String {
+    format!("tests/protocol/programs/{name}")
+}
+
+/// The statement that loads a file into the lab's table.
+pub(crate) fn load_data(file: &str) -> String {
+    let file = file.replace('\'', "''");
+    format!("LOAD DATA LOCAL INFILE '{file}' INTO TABLE loaded")
+}

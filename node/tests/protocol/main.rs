@@ -1,0 +1,65 @@
+//! The optional parts of the protocols with real programs: each runs directly and through three
+//! nodes, and must get the same results.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+mod drivers;
+mod guards;
+mod lab;
+mod tools;
+
+use lab::{Lab, Server};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::run;
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+
+const OPTIONS: [&str; 3] = [
+    "--local-infile=1",
+    "--log-bin=log",
+    "--max-allowed-packet=64M",
+];
+
+/// First over plain server connections, then over compressed ones.
+fn check_programs(lab: &mut Lab) {
+    for compresses in [false, true] {
+        lab.compress_servers(compresses);
+        drivers::php(lab);
+        drivers::rust(lab);
+        tools::command_lines(lab);
+    }
+    drivers::java(lab);
+}
+
+#[test]
+fn programs_get_the_results_of_mariadb() {
+    let mut lab = Lab::start(Server::MariaDb(MariaDb::start(1, &OPTIONS)));
+    check_programs(&mut lab);
+    tools::flush_logs(&lab);
+    tools::admin_port(&lab);
+    guards::check(&lab);
+}
+
+#[test]
+fn programs_get_the_results_of_mysql_9() {
+    check_programs(&mut Lab::start(Server::Mysql9(Mysql9::start(1, &OPTIONS))));
+}
+
+#[test]
+fn postgresql_reads_start_up_parameters_as_it_does_directly() {
+    let server = Postgres::start(&[]);
+    let demo = Demo::start(1, &["--pgsql", &format!("127.0.0.1:{}", server.port)]);
+    let show = |host: &str, port: u16| {
+        let target = format!(
+            "host={host} port={port} user=demo password=demo dbname=demo \
+             application_name=café options='-c statement-timeout=61234'"
+        );
+        let sql =
+            "SELECT current_setting('statement_timeout'), current_setting('application_name')";
+        run(&["psql", "-XAtc", sql, &target])
+    };
+    let direct = show("127.0.0.1", server.port);
+    assert!(direct.starts_with("61234ms|caf"), "{direct}");
+    assert_eq!(show(&demo.host(1), 6133), direct);
+}
