@@ -19,6 +19,7 @@ pub use crate::cache::CacheSettings;
 pub use crate::consistency::ReadConsistency;
 use crate::firewall::Whitelist;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
+pub use crate::logins::config::{ANY_NAME, Accounts, AuthMethod, Database, LoginSettings};
 use crate::logs::LogSettings;
 pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
 use crate::probe::ProbeAccount;
@@ -73,6 +74,8 @@ impl RuntimeConfig {
 pub struct ProtocolConfig {
     /// Active frontend users by name.
     pub users: HashMap<String, Arc<User>>,
+    /// Accounts on the servers, names of databases, and how other users are looked up.
+    pub accounts: Arc<Accounts>,
     /// Active rules, compiled.
     pub rules: Arc<RuleSet>,
     /// The firewall's rows. They count only if [`Variables::firewall_enabled`].

@@ -10,6 +10,7 @@ mod handover;
 mod interfaces;
 mod kill;
 mod local;
+mod logins;
 mod logs;
 mod recovery;
 mod scheduler;

@@ -241,7 +241,7 @@ fn start_dataplane(
     dataplane.set_zone(config.node.zone.clone());
     dataplane.write_logs_to(logs_dir(config));
     logs::rotate_on_signal(dataplane.clone())?;
-    dataplane.hide_users_with(certificates.secret()?);
+    crate::logins::set_secrets(config, consensus, certificates, &dataplane)?;
     certificates.include_peers(consensus.clone());
     kill::connect(consensus, &dataplane);
     Ok((runtime, dataplane))

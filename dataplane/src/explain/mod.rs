@@ -22,6 +22,7 @@ use crate::config::{
 };
 use crate::consistency::{ReaderChoice, Refusals};
 use crate::firewall::Verdict;
+use crate::logins::mapping::Mapping;
 use crate::origin::Origin;
 use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::hints::HintResult;
@@ -160,12 +161,13 @@ pub(crate) fn explain(
 struct NewSession<'a> {
     question: &'a ExplainQuery,
     user: Option<&'a Arc<User>>,
+    mapping: Mapping<'a>,
     origin: Arc<Origin>,
 }
 
 impl<'a> NewSession<'a> {
     fn new(side: &'a ProtocolConfig, question: &'a ExplainQuery) -> Self {
-        let user = side.users.get(question.user.as_str());
+        let user = side.user(&question.user);
         let schema = question
             .schema
             .as_deref()
@@ -185,6 +187,7 @@ impl<'a> NewSession<'a> {
         Self {
             question,
             user,
+            mapping: side.mapping(&question.user, schema).unwrap_or_default(),
             origin,
         }
     }
@@ -217,7 +220,7 @@ impl SessionFacts for NewSession<'_> {
         rules: &RuleOutcome,
     ) -> Option<ExplainStep> {
         let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
-        answered(facts).or_else(|| has_no_hostgroup.then(|| default(None, self.question)))
+        answered(facts).or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
     }
 
     fn route_input<'a>(
@@ -227,9 +230,8 @@ impl SessionFacts for NewSession<'_> {
         rules: &'a RuleOutcome,
     ) -> RouteInput<'a> {
         let protocol = self.protocol();
-        let default_hostgroup = self
-            .user
-            .map_or(HostgroupId(0), |user| user.default_hostgroup);
+        let of_user = self.user.map_or(HostgroupId(0), |user| user.default_hostgroup);
+        let default_hostgroup = self.mapping.hostgroup.unwrap_or(of_user);
         // What a PostgreSQL session has learned of functions is its worker's.
         let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
         RouteInput {
@@ -336,7 +338,7 @@ impl Context for Recorder<'_> {
     ) {
         let mut steps = self.steps.borrow_mut();
         if !input.rules.is_answer() && input.rules.destination.is_none() {
-            steps.push(default(self.session.user, self.session.question));
+            steps.push(default(self.session.user, self.session.mapping.hostgroup, self.session.question));
         }
         if !input.rules.is_answer() {
             let of_user = self.session.workload_class();

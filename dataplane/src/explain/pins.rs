@@ -94,13 +94,13 @@ fn of_stored_code(
     }
     let (protocol, origin) = (session.question.protocol, &session.origin);
     let (scope, schema) = match protocol {
-        Protocol::Mysql => (&origin.user, &*origin.schema),
-        Protocol::Pgsql => (&origin.schema, ""),
+        Protocol::Mysql => (session.mapping.backend.map_or(&*origin.user, |(name, _)| name), &*origin.schema),
+        Protocol::Pgsql => (session.mapping.dbname.unwrap_or(&origin.schema), ""),
     };
     let catalog = databases.catalog(&Key {
         protocol,
         hostgroup: writer,
-        scope: (**scope).into(),
+        scope: scope.into(),
     })?;
     let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
         catalog.judge_calls(protocol, schema, facts, |_| true)

@@ -50,9 +50,10 @@ fn entry_of(side: &ProtocolConfig, row: &DigestRow, cache: &mut RuleCache) -> Op
     let rules = side
         .rules
         .evaluate(&input, &OriginCache::default(), cache, |_| {});
+    let user = side.firewall_name(&row.user);
     (row.hostgroup.is_some() || !rules.is_answer()).then(|| Entry {
-        user: row.user.clone(),
-        client_address: side.firewall.account(&row.user, &row.client).0.into(),
+        user: user.into(),
+        client_address: side.firewall.account(user, &row.client).0.into(),
         schema: row.schema.clone(),
         flag: rules.flag,
         digest: row.digest,

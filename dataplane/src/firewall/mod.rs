@@ -131,6 +131,10 @@ impl Whitelist {
         self.0.is_empty()
     }
 
+    pub(crate) fn has_rows(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
     /// Whether a row names a mode for the user, from some address.
     #[must_use]
     pub fn has_mode(&self, user: &str) -> bool {

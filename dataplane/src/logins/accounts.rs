@@ -7,7 +7,8 @@ use std::sync::{Arc, OnceLock};
 use quorumsql_wire::{mysql, pgsql};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::config::{HostgroupId, Protocol, User};
+use super::lookup::Key;
+use crate::config::{AuthMethod, HostgroupId, Protocol, User};
 
 /// Who a client says it is.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub(crate) struct Account {
     pub(crate) user: Arc<User>,
     /// Whether there is such a user. Only to be asked once the password is right.
     pub(crate) exists: bool,
+    /// Of a name that is not in the tables, and that servers are asked about.
+    pub(crate) lookup: Option<Key>,
 }
 
 /// What accounts that stand in for others are made from: with the same secret, they always look the same.
@@ -58,16 +61,16 @@ impl StandIns {
     }
 
     /// The account for a name that is none.
-    pub(crate) fn account(&self, protocol: Protocol, name: &str, secret: &Secret) -> Account {
+    pub(crate) fn account(&self, protocol: Protocol, method: AuthMethod, name: &str, secret: &Secret) -> Account {
         let at = self
             .0
             .partition_point(|(other, _)| *other < place(secret, name));
         let like = self.0.get(at).or(self.0.first()).map(|(_, user)| user);
-        let stand_in = match protocol {
-            Protocol::Mysql => mysql::auth::StoredPassword::stand_in,
-            Protocol::Pgsql => pgsql::password::StoredPassword::stand_in,
+        let hidden = |stored: &str| {
+            // By this method only users with a verifier are asked for SCRAM.
+            let is_md5 = method == AuthMethod::Md5 && pgsql::scram::Verifier::parse(stored).is_none();
+            unknown_password(protocol, if is_md5 { MD5_FORM } else { stored }, name, secret)
         };
-        let hidden = |stored: &str| stand_in(stored, secret.bytes(), name);
         let user = User {
             name: name.to_owned(),
             password: hidden(like.map_or("", |like| &like.password)),
@@ -88,8 +91,20 @@ impl StandIns {
         Account {
             user: Arc::new(user),
             exists: false,
+            lookup: None,
         }
     }
+}
+
+const MD5_FORM: &str = "md500000000000000000000000000000000";
+
+/// A stored password that nobody knows, for which clients are asked as for `like`.
+pub(super) fn unknown_password(protocol: Protocol, like: &str, name: &str, secret: &Secret) -> String {
+    let stand_in = match protocol {
+        Protocol::Mysql => mysql::auth::StoredPassword::stand_in,
+        Protocol::Pgsql => pgsql::password::StoredPassword::stand_in,
+    };
+    stand_in(like, secret.bytes(), name)
 }
 
 fn place(secret: &Secret, name: &str) -> u64 {
@@ -106,7 +121,7 @@ mod tests {
 
     fn users(forms: &[&str], count: usize) -> HashMap<String, Arc<User>> {
         let like = StandIns(Vec::new())
-            .account(Protocol::Mysql, "", &Secret::default())
+            .account(Protocol::Mysql, AuthMethod::Scram, "", &Secret::default())
             .user;
         let user = |number: usize| {
             let name = format!("user{number}");
@@ -140,7 +155,7 @@ mod tests {
             (0..1000)
                 .map(|number| {
                     among
-                        .account(Protocol::Mysql, &format!("no{number}"), &secret)
+                        .account(Protocol::Mysql, AuthMethod::Scram, &format!("no{number}"), &secret)
                         .user
                         .password
                         .clone()
@@ -162,8 +177,10 @@ mod tests {
             .filter(|(before, after)| before != after)
             .count();
         assert!(changed < 50, "three more users change few: {changed}");
+        let by_md5 = few.account(Protocol::Pgsql, AuthMethod::Md5, "x", &secret);
+        assert!(by_md5.user.password.starts_with("md5"));
         let nobody =
-            StandIns::among(&HashMap::new(), &secret).account(Protocol::Pgsql, "x", &secret);
+            StandIns::among(&HashMap::new(), &secret).account(Protocol::Pgsql, AuthMethod::Scram, "x", &secret);
         assert!(!nobody.exists && nobody.user.password.starts_with("SCRAM-SHA-256$4096:"));
     }
 }

@@ -7,22 +7,27 @@
 //! | time of one | `connect_timeout_client`, from the first byte to the end of the login | `frontend::login_with_timeout` |
 //! | memory of one | a buffer of 16 KiB for what has arrived, one more within TLS | `MAX_LOGIN_PACKET`, `io/src/tls.rs` |
 //! | a worker's CPU | parsing, one TLS handshake, some SHA-256 | |
-//! | the hashing thread's CPU | one hash of 256 bytes and 100,000 rounds a login, in turns by address | [`Hashing`], `Sha2Hash::rounds_for` |
+//! | the hashing thread's CPU | one RSA decryption and one hash of 256 bytes and 100,000 rounds a login, in turns by address | [`Hashing`], `Sha2Hash::rounds_for` |
+//! | lookups at the servers | of a hostgroup 4 at a time, and 20 a second that find nobody | `lookup::lane` |
 //! | log lines | 4 of an address and 256 in all in a minute, of 300 bytes of the client's | [`RefusalLog`] |
 //!
 //! And what they can learn: not whether a user exists. Who does not has an account too, with a password that nobody knows
 //! (`accounts`), and a refusal comes so long after the client's last word as if the dearest check had been made.
 
 pub(crate) mod accounts;
+pub(crate) mod config;
+pub(crate) mod lookup;
+pub(crate) mod mapping;
 pub(crate) mod versions;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex as StdMutex};
+use std::sync::{Arc, Mutex as StdMutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_wire::mysql::server_auth::ServerKey;
 use quorumsql_wire::pgsql::client_keys::KnownKeys;
 use tokio::sync::{Mutex as Turn, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
@@ -54,6 +59,10 @@ pub(crate) struct Logins {
     pub(crate) servers: Hashing,
     /// Passwords behind MySQL's stored hashes.
     pub(crate) known: Arc<KnownPasswords>,
+    /// For MySQL's clients without TLS; unless one is set, it follows from `secret`.
+    pub(crate) rsa_key: OnceLock<Arc<ServerKey>>,
+    /// Users that are not in the tables.
+    pub(crate) lookups: lookup::Lookups,
     /// Keys that PostgreSQL's servers have asked for.
     pub(crate) keys: Arc<StdMutex<KnownKeys>>,
     /// Addresses of MySQL's and PostgreSQL's servers.
@@ -69,6 +78,13 @@ pub(crate) struct Logins {
     /// Goes up when older server connections no longer suit somebody: what new PostgreSQL sessions
     /// begin with has changed (`ALTER ROLE … SET`), or a catalog has shown code that leaves state.
     pub(crate) new_defaults: AtomicU64,
+}
+
+impl Logins {
+    pub(crate) fn rsa_key(&self) -> Arc<ServerKey> {
+        let derive = || Arc::new(ServerKey::derived(self.secret.bytes()));
+        Arc::clone(self.rsa_key.get_or_init(derive))
+    }
 }
 
 /// Passwords that a full authentication proved, by stored hash: the fast path needs them. In memory only.

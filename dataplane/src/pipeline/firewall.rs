@@ -77,7 +77,11 @@ fn judge(
     text: &[u8],
     digest: impl FnOnce() -> u64,
 ) -> Result<(), RouteError> {
-    let (client_address, account) = side.firewall.account(&origin.user, &origin.client_addr);
+    let rows_of = |user| side.firewall.account(user, &origin.client_addr);
+    let (client_address, account) = match rows_of(&origin.user) {
+        (_, None) => rows_of(side.firewall_name(&origin.user)),
+        own => own,
+    };
     let mode = Account::mode(account);
     let digest = if mode == Mode::Off { 0 } else { digest() };
     let verdict = Verdict {

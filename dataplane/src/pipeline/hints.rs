@@ -72,7 +72,7 @@ fn follow(
 fn wins_over_rules(side: &ProtocolConfig, user: &str) -> Result<bool, &'static str> {
     match side.variables.hint_order {
         HintOrder::Never => Err("query_processor_first_comment_parsing is 0"),
-        _ if !side.users.get(user).is_some_and(|user| user.hints) => {
+        _ if !side.user(user).is_some_and(|user| user.hints) => {
             Err("the user is unknown, or has the attribute \"hints\": false")
         }
         order => Ok(order != HintOrder::BeforeRules),

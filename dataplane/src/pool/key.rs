@@ -22,6 +22,8 @@ pub struct KeyParts {
     pub collation: u8,
     /// The target of a private session; empty for others.
     pub target: String,
+    /// User and database as the client names them, where a mapping applies.
+    pub client: Option<Box<(String, String)>>,
 }
 
 /// Shared [`KeyParts`] with their hash. Take one per session from its pool, clone it freely. Two that share are equal at a glance.

@@ -8,8 +8,9 @@ use std::time::Instant;
 
 use super::pick::is_candidate;
 use super::{ServerRow, ServerRows};
-use crate::config::{HostgroupId, Placement, Protocol, RuntimeConfig, Server, Variables};
+use crate::config::{ANY_NAME, HostgroupId, Placement, Protocol, RuntimeConfig, Server, Variables};
 use crate::logins::accounts::StandIns;
+use crate::logins::lookup::pass_through;
 use crate::logins::{Account, Secret};
 
 /// A configuration as this worker uses it; derefs to it. Held behind an `Rc`, so that no reference count is shared among
@@ -92,16 +93,21 @@ impl Snapshot {
 
     /// The account behind a name, be it a user's or not.
     pub(crate) fn account(&self, protocol: Protocol, name: &str, secret: &Secret) -> Account {
-        let users = &self.side(protocol).users;
+        let side = self.side(protocol);
+        let users = &side.users;
         // For those who exist too, so that the first login under a configuration takes as long for all.
         let stand_ins =
             self.stand_ins[protocol.index()].get_or_init(|| StandIns::among(users, secret));
-        match users.get(name) {
+        if protocol == Protocol::Mysql && let Some(account) = pass_through::account(side, name) {
+            return account;
+        }
+        match users.get(name).filter(|_| name != ANY_NAME) {
             Some(user) => Account {
                 user: Arc::clone(user),
                 exists: true,
+                lookup: None,
             },
-            None => stand_ins.account(protocol, name, secret),
+            None => stand_ins.account(protocol, side.accounts.settings.method, name, secret),
         }
     }
 
@@ -109,7 +115,8 @@ impl Snapshot {
     pub(crate) fn stand_in(&self, protocol: Protocol, name: &str, secret: &Secret) -> Account {
         let among = || StandIns::among(&self.side(protocol).users, secret);
         let stand_ins = self.stand_ins[protocol.index()].get_or_init(among);
-        stand_ins.account(protocol, name, secret)
+        let method = self.side(protocol).accounts.settings.method;
+        stand_ins.account(protocol, method, name, secret)
     }
 
     /// One protocol's variables. Borrow them from the snapshot on the query path: a clone of the `Arc` behind them writes to

@@ -258,7 +258,16 @@ impl ProbeConnection {
         self.query_up_to(sql, MAX_ANSWER).await
     }
 
-    /// The same for an answer of at most `limit` bytes.
+    /// Runs a PostgreSQL statement with `value` as its `$1`, and returns its first two rows.
+    pub(crate) async fn query_for(&mut self, sql: &str, value: &str) -> Result<QueryRows, ConnectError> {
+        let ended = || ConnectError::Protocol("the connection has ended".into());
+        let mut link = self.link.take().ok_or_else(ended)?;
+        let rows = pgsql::ask_for(&mut link, sql, value, MAX_ANSWER).await;
+        self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
+        rows
+    }
+
+    /// As [`Self::query`] for an answer of at most `limit` bytes.
     pub(crate) async fn query_up_to(
         &mut self,
         sql: &str,

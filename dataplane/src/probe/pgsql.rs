@@ -39,6 +39,19 @@ pub(super) async fn ask(
     Ok(rows(MessageReader::new(link, limit)).await?)
 }
 
+pub(super) async fn ask_for(link: &mut Link, sql: &str, value: &str, limit: usize) -> Result<QueryRows, ConnectError> {
+    let length = u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes();
+    // No formats, which means text, and one value.
+    let values = [&[0, 0, 0, 1][..], &length, value.as_bytes(), &[0, 0]].concat();
+    let mut request = Vec::new();
+    frontend::parse(&mut request, b"", sql.as_bytes(), &[]);
+    frontend::bind(&mut request, b"", b"", &values);
+    frontend::execute(&mut request, b"", 2);
+    frontend::sync(&mut request);
+    link.send_bytes(&request).await?;
+    Ok(rows(MessageReader::new(link, limit)).await?)
+}
+
 async fn rows(messages: MessageReader<'_>) -> Result<QueryRows, BackendError> {
     let mut rows = QueryRows::default();
     let answer = messages.answer(|tag, body| {

@@ -2,7 +2,8 @@
 
 use std::cell::Cell;
 
-use crate::config::{HostgroupId, Protocol, ReadConsistency, RuntimeConfig, User};
+use crate::config::{ANY_NAME, HostgroupId, Protocol, ReadConsistency, RuntimeConfig, User};
+use crate::logins::mapping::Mapping;
 use crate::workload::Class;
 
 /// The default hostgroup of a session: that of its user's row in force. A session whose user is gone keeps the last one.
@@ -17,6 +18,10 @@ pub(crate) struct DefaultHostgroup {
     index: Cell<u64>,
     /// That of a private session: no user's row changes it, and no statement leaves it.
     is_fixed: bool,
+    /// The hostgroup is that of the session's database, whatever the user's row says.
+    is_of_database: bool,
+    /// The row is `*`, for as long as the user has none.
+    is_looked_up: bool,
 }
 
 impl DefaultHostgroup {
@@ -28,6 +33,18 @@ impl DefaultHostgroup {
             workload_class: Cell::new(user.workload_class),
             index: Cell::new(0),
             is_fixed: false,
+            is_of_database: false,
+            is_looked_up: false,
+        }
+    }
+
+    /// The same for a client whose names are mapped.
+    pub(crate) fn mapped(self, mapping: &Mapping<'_>) -> Self {
+        Self {
+            hostgroup: mapping.hostgroup.map_or(self.hostgroup, Cell::new),
+            is_of_database: mapping.hostgroup.is_some(),
+            is_looked_up: mapping.is_looked_up,
+            ..self
         }
     }
 
@@ -49,15 +66,23 @@ impl DefaultHostgroup {
         protocol: Protocol,
         name: &str,
     ) -> HostgroupId {
-        if self.index.replace(config.index) != config.index
-            && !self.is_fixed
-            && let Some(user) = config.side(protocol).users.get(name)
-        {
-            self.hostgroup.set(user.default_hostgroup);
+        if self.index.replace(config.index) != config.index && !self.is_fixed {
+            self.follow(config, protocol, name);
+        }
+        self.hostgroup.get()
+    }
+
+    #[cold]
+    fn follow(&self, config: &RuntimeConfig, protocol: Protocol, name: &str) {
+        let users = &config.side(protocol).users;
+        let template = || users.get(ANY_NAME).filter(|_| self.is_looked_up);
+        if let Some(user) = users.get(name).or_else(template) {
+            if !self.is_of_database {
+                self.hostgroup.set(user.default_hostgroup);
+            }
             self.read_consistency.set(user.read_consistency);
             self.workload_class.set(user.workload_class);
         }
-        self.hostgroup.get()
     }
 
     /// The user's own read consistency, as of the last [`Self::under`].

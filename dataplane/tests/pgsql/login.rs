@@ -22,7 +22,7 @@ async fn clear_scram_and_md5_passwords_log_in() {
         "demo@demo"
     );
 
-    // A verifier or hash lets clients in; for a server that wants SCRAM, neither can make a proof, and that is said at login.
+    // They let clients in, but neither is what the server stores, so the first statement fails.
     for (name, stored) in [("scram", "a SCRAM verifier"), ("hashed", "an md5 hash")] {
         let mut config = plane.config();
         config.user(name).password("secret");

@@ -32,7 +32,7 @@ pub(crate) fn explain(
     if let Some(user) = command
         .user
         .as_deref()
-        .filter(|user| !dataplane.config().side(protocol).users.contains_key(*user))
+        .filter(|user| dataplane.config().side(protocol).user(user).is_none())
     {
         let table = match protocol {
             Protocol::Mysql => "runtime_mysql_users",

@@ -80,6 +80,7 @@ fn side(
     let variables = variables::dataplane(&from, protocol);
     let config = ProtocolConfig {
         users: side.users.as_ref().clone(),
+        accounts: Arc::new(super::accounts::with_settings(&side.accounts, &from)),
         rules: carried.rules.refresh(
             side,
             (variables.regex_backtracking, variables.rule_iterations),

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod accounts;
 mod attributes;
 mod build;
 mod choice;

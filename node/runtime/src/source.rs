@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Protocol, User};
+use quorumsql_dataplane::config::{Accounts, Protocol, User};
 use quorumsql_dataplane::firewall::Whitelist;
 use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
 use quorumsql_dataplane::workload::WorkloadConfig;
@@ -38,6 +38,8 @@ pub enum SourceError {
 pub struct Side {
     pub servers: Arc<Servers>,
     pub users: Arc<HashMap<String, Arc<User>>>,
+    /// Without the variables.
+    pub(crate) accounts: Arc<Accounts>,
     pub rules: Arc<Vec<RuleRow>>,
     pub(crate) fast_routes: Arc<FastRoutes>,
     pub(crate) firewall: Arc<Whitelist>,
@@ -218,6 +220,9 @@ impl Side {
                     .map(|user| (user.name.clone(), Arc::new(user)))
                     .collect(),
             );
+            let names = ["users", "databases"].map(|end| format!("{name}_{end}"));
+            let tables = existing_tables(connection, &[&names[0], &names[1]])?;
+            side.accounts = Arc::new(super::accounts::parse(&tables).map_err(SourceError::Row)?);
         }
         if changed(&module("QUERY RULES")) {
             let rules = table(connection, &format!("{name}_query_rules"), "rule_id")?;

@@ -50,7 +50,8 @@ impl Validator for RowValidator {
                 None if table.table == "restapi_routes" => super::routes::check(table)?,
                 Some("users") => {
                     super::access::check(table)?;
-                    warnings.extend(check_users(table)?);
+                    let of_accounts = super::accounts::check(tables, protocol)?;
+                    warnings.extend(check_users(table)?.map_or(of_accounts, |text| vec![text]));
                     rows::check_read_consistency(table)?;
                     rows::check_workload_class(table)?;
                 }
@@ -148,7 +149,7 @@ fn check_hostnames(table: &TableRows) -> Result<Vec<String>, String> {
     Ok(warnings.into_iter().flatten().collect())
 }
 
-/// Warns of users of whom none can log in, and of a password that is meant for servers only.
+/// Warns of users of whom none can log in.
 fn check_users(table: &TableRows) -> Result<Option<String>, String> {
     if rows::users(table)?.is_empty() && !table.rows.is_empty() {
         return Ok(Some(format!(
@@ -156,16 +157,7 @@ fn check_users(table: &TableRows) -> Result<Option<String>, String> {
             table.table
         )));
     }
-    let unused = rows::each(table, |row| {
-        let is_unused = row.flag("active")? && !row.flag("frontend")?;
-        Ok(is_unused.then(|| {
-            row.error(
-                "frontend",
-                "is 0, so the row has no effect: servers get the password of the client's login",
-            )
-        }))
-    })?;
-    Ok(unused.into_iter().flatten().next())
+    Ok(None)
 }
 
 /// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.

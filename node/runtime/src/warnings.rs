@@ -56,6 +56,7 @@ pub(super) fn after_load(
         warnings.extend(super::tls::warnings::after_load(
             committed, protocol, loaded,
         ));
+        warnings.extend(super::accounts::warning(committed, protocol, loaded));
     }
     if loaded("FAILOVER") {
         warnings.extend(unused_policies(committed));

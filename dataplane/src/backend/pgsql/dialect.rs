@@ -22,7 +22,7 @@ pub(crate) struct Pgsql;
 /// What a login needs beside the pool key, and what an idle connection must suit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Login {
-    /// Password as stored.
+    /// Password as stored, or what the client has revealed in place of a stored hash.
     pub(crate) password: String,
     /// How often what new sessions begin with had changed before it: older connections are not for it.
     pub(crate) born: u64,

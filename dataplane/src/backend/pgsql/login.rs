@@ -28,7 +28,7 @@ const MAX_PARAMETERS: usize = 256;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Credentials<'a> {
     pub(crate) user: &'a str,
-    /// As stored.
+    /// As stored, or the text of a key that a client has proved.
     pub(crate) password: &'a str,
     pub(crate) database: &'a str,
     /// Parameters that RESET leads back to.

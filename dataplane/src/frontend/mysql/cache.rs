@@ -38,7 +38,7 @@ impl MysqlSession {
         {
             return None;
         }
-        let user = &self.identity.user.name;
+        let user = (&self.identity.user.name, &self.key.parts().user);
         let session = (
             policy.hostgroup,
             user,

@@ -127,6 +127,8 @@ impl ClientLogin {
             user: account.user,
         };
         wire.check_tls(&identity.user)?;
+        let config = Rc::clone(&self.config);
+        let (mapping, proof) = wire.map(&config.mysql, &identity.user, proof)?;
         let (sequence, ok) = (
             wire.sequence,
             OkPacket {
@@ -135,6 +137,7 @@ impl ClientLogin {
             },
         );
         let mut client = self.into_client(&response, identity, proof, profile.status);
+        client.apply_mapping(&mapping);
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });

@@ -9,6 +9,7 @@
 //! One command at a time: what a client sends behind it stays unread. [`Phase`] owns what belongs to each step; what takes several waits in a
 //! row is a [`Task`].
 
+mod accounts;
 mod admission;
 mod cache;
 mod commands;

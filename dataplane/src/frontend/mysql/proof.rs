@@ -14,6 +14,7 @@ use super::reply::send_packets;
 use crate::access;
 use crate::client_limits::Permit;
 use crate::config::{Protocol, User};
+use crate::logins::lookup::pass_through;
 use crate::logins::{Account, REFUSAL_TICKS};
 use crate::logs::AuditEvent;
 use crate::worker::WorkerContext;
@@ -118,11 +119,15 @@ impl LoginWire<'_> {
         }
         let account = access::screen(self.ctx, Protocol::Mysql, self.link, account);
         let (user, ctx) = (&account.user, self.ctx);
-        let known = ctx.shared().logins.known.of(&user.password);
+        let known = match &account.lookup {
+            Some(key) => pass_through::last_password(ctx, key),
+            None => ctx.shared().logins.known.of(&user.password),
+        };
         let (mut auth, asked) = match occasion {
             AuthOccasion::Login => ServerAuth::begin(passwords(user), known, first),
             AuthOccasion::ChangeUser => ServerAuth::change_user(passwords(user), known, first),
         };
+        auth.offer_key(ctx.logins.rsa_key());
         let mut with_password = !first.reply.is_empty();
         let mut reply = match asked {
             None => first.reply.to_vec(),
@@ -131,11 +136,14 @@ impl LoginWire<'_> {
         loop {
             with_password |= !reply.is_empty();
             let heard = ctx.ticker().now();
-            let (next, step) = judge(self.link, ctx, user, auth, reply).await?;
+            let (next, mut step) = judge(self.link, ctx, &account, auth, reply).await?;
             auth = next;
+            if let Some(key) = &account.lookup {
+                step = self.pass_through(key, &mut auth, step).await?;
+            }
             match step {
                 AuthStep::Continue(payload) => reply = self.ask(payload).await?,
-                AuthStep::Accepted { before, proof, .. } if account.exists => {
+                AuthStep::Accepted { before, proof, .. } if account.exists || account.lookup.is_some() => {
                     if !before.is_empty() {
                         self.write(|out| out.extend(before));
                     }
@@ -199,14 +207,20 @@ fn passwords(user: &User) -> Vec<StoredPassword> {
 async fn judge(
     link: &Link,
     ctx: &WorkerContext,
-    user: &User,
+    account: &Account,
     mut auth: ServerAuth,
     reply: Vec<u8>,
 ) -> Option<(ServerAuth, AuthStep)> {
     let logins = &ctx.shared().logins;
     let is_dear = auth.is_dear();
-    let (known, stored) = (Arc::clone(&logins.known), user.password.clone());
+    let (known, stored) = (Arc::clone(&logins.known), account.user.password.clone());
+    let is_looked_up = account.lookup.is_some();
     let work = move || {
+        // All such users have one hash, so nothing may be remembered by it.
+        if is_looked_up {
+            let step = auth.on_reply(&reply);
+            return (auth, step);
+        }
         if is_dear {
             // Others of the same user may have proved it while this one waited.
             auth.learn(known.of(&stored));

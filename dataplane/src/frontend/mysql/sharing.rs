@@ -33,7 +33,7 @@ impl MysqlSession {
     fn view(&self, unit: &PendingCommand) -> Option<Rc<View>> {
         let side = (Protocol::Mysql, &*unit.config.mysql);
         self.sharing
-            .view(&self.ctx, side, unit.hostgroup, &self.identity.user.name)
+            .view(&self.ctx, side, unit.hostgroup, &self.key.parts().user)
     }
 
     /// The schema whose tables and routines a command means.
@@ -61,7 +61,7 @@ impl MysqlSession {
                     }
                     let login = || {
                         ClientLogin::Mysql(
-                            self.identity.user.name.clone(),
+                            self.key.parts().user.clone(),
                             self.server_login.clone(),
                         )
                     };

@@ -104,6 +104,7 @@ impl MysqlSession {
             self.identity.user_place = wire.user_place(&user)?;
         }
         wire.check_tls(&user)?;
+        let (mapping, proof) = wire.map(&config.mysql, &user, proof)?;
         let sequence = wire.sequence;
         self.give_up_connection().await;
         let schema = first_schema(
@@ -118,6 +119,7 @@ impl MysqlSession {
             .unwrap_or(self.state.login_charset);
         let is_same = user.name == self.identity.user.name && schema == self.state.settings.schema;
         self.become_user(user, proof, &schema, charset);
+        self.apply_mapping(&mapping);
         if !is_same && !schema.is_empty() {
             let asked = Box::pin(self.refusal_of_schema(&config));
             if let Ok(Some(refusal)) = self.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {

@@ -145,9 +145,10 @@ impl PgsqlSession {
         let unread = self.link.unsent() + self.output.as_ref().map_or(0, |output| output.len());
         (self.server.is_none() && self.parked.is_empty() && unread <= BACKLOG).then(|| {
             let (origin, state) = (&self.identity.origin, &self.state);
+            let on_server = self.identity.key.parts();
             let session = (
-                &origin.user,
-                &origin.schema,
+                (&origin.user, &origin.schema),
+                (&on_server.user, &on_server.database),
                 &state.settings,
                 &state.made_names,
             );

@@ -233,16 +233,16 @@ impl PgsqlSession {
 
     /// [`ack_wait`] as this session's user; it may outlive the session.
     fn ask_ack_wait(&self, key: CancelKey) -> impl Future<Output = AckWait> + use<> {
-        let (ctx, origin, login) = (
+        let (ctx, account, login) = (
             Rc::clone(&self.ctx),
-            Arc::clone(&self.identity.origin),
+            self.identity.key.clone(),
             self.identity.login.clone(),
         );
         async move {
             let credentials = Credentials {
-                user: &origin.user,
+                user: &account.parts().user,
                 password: &login.password,
-                database: &origin.schema,
+                database: &account.parts().database,
                 startup: &[],
             };
             let answer = ctx

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quorumsql_io::{Chunk, Link};
-use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, Method, ServerAuth, ServerStep, password_failed};
+use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupParameters};
@@ -24,8 +24,11 @@ use crate::config::{Protocol, User, UserSharing};
 use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
+use crate::logins::lookup::auth_query;
+use crate::logins::mapping::{Mapping, MappingError};
 use crate::logs::AuditEvent;
 use crate::pool::KeyParts;
+use crate::pool::snapshot::Snapshot;
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
@@ -53,6 +56,16 @@ impl From<io::Error> for Refused {
 impl From<ErrorFields> for Refused {
     fn from(fields: ErrorFields) -> Self {
         Self::Told(fields)
+    }
+}
+
+impl From<MappingError> for Refused {
+    fn from(error: MappingError) -> Self {
+        let code = match error {
+            MappingError::Database(_) => sqlstate::INVALID_CATALOG_NAME,
+            MappingError::Backend(_) => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+        };
+        ErrorFields::fatal(code, error.to_string()).into()
     }
 }
 
@@ -152,9 +165,10 @@ async fn dialogue(
     }
     let worker = ctx.extension(|_| Rc::<PgWorker>::default());
     let target = private_target(session, ctx, &mut parameters)?;
-    let user = match &target {
-        Some(target) => target.user(),
-        None => authenticate(link, ctx, &worker, &parameters, tls.as_deref(), &mut out).await?,
+    let config = ctx.config();
+    let (user, proof) = match &target {
+        Some(target) => (target.user(), None),
+        None => authenticate(link, ctx, &config, &worker, &parameters, tls.as_deref(), &mut out).await?,
     };
     if user.require_tls && tls.is_none() {
         let text = format!(
@@ -163,6 +177,11 @@ async fn dialogue(
         );
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
+    let mapping = match &target {
+        Some(_) => Mapping::default(),
+        None => config.pgsql.mapping(&parameters.user, &parameters.database)?,
+    };
+    let hostgroup = mapping.hostgroup.unwrap_or(user.default_hostgroup);
     // Not before the password is right: strangers would keep users out.
     let limit_name = target.as_ref().map(|target| target.limit_name());
     let places = take_places(ctx, &user, limit_name.as_ref().unwrap_or(&user.name))?;
@@ -180,7 +199,7 @@ async fn dialogue(
     let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
     let mut identity = PgsqlIdentity {
         worker,
-        key: pool.key(KeyParts {
+        key: pool.key(mapping.key(KeyParts {
             user: name,
             database,
             startup: start.opening(),
@@ -188,22 +207,25 @@ async fn dialogue(
                 .as_ref()
                 .map_or_else(String::new, |target| target.id.clone()),
             ..KeyParts::default()
-        }),
+        })),
         pool,
         login: Login {
-            password: user.password.clone(),
+            password: match mapping.backend {
+                Some((_, password)) => password.to_owned(),
+                None => proof.unwrap_or_else(|| user.password.clone()),
+            },
             takes_any_names: user.sharing == UserSharing::Always,
             ..Login::default()
         },
         origin,
-        default_hostgroup: DefaultHostgroup::new(&user).fixed_if(target.is_some()),
+        default_hostgroup: DefaultHostgroup::new(&user).mapped(&mapping).fixed_if(target.is_some()),
         start,
         has_legacy_strings: false,
         sharing: Lookup::new(user.sharing),
         _places: places,
     };
     // The reader of the catalog also notices what has changed of the account.
-    if let Some(view) = identity.view(ctx, &ctx.config(), user.default_hostgroup)
+    if let Some(view) = identity.view(ctx, &ctx.config(), hostgroup)
         && !identity.has_catalog(ctx, &view)
     {
         view.ready(ctx).await;
@@ -215,7 +237,7 @@ async fn dialogue(
         session,
         ctx,
         &identity,
-        user.default_hostgroup,
+        hostgroup,
         &mut out,
     )
     .await?;
@@ -378,31 +400,33 @@ async fn direct_tls(
     Err(Refused::Quiet)
 }
 
+/// The user, and what its client has revealed for logins at servers if only a hash is stored.
 async fn authenticate(
     link: &mut Link,
     ctx: &Rc<WorkerContext>,
+    config: &Snapshot,
     worker: &PgWorker,
     parameters: &StartupParameters,
     tls: Option<&ClientTls>,
     out: &mut Vec<u8>,
-) -> Result<Arc<User>, Refused> {
+) -> Result<(Arc<User>, Option<String>), Refused> {
     if let Some(text) = access::blocked(ctx, Protocol::Pgsql, link) {
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     let logins = &ctx.shared().logins;
-    let account = ctx
-        .config()
-        .account(Protocol::Pgsql, &parameters.user, &logins.secret);
+    let account = auth_query::account(ctx, config, link, &parameters.user, &parameters.database)
+        .await
+        .map_err(|error| ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()))?;
     let account = access::screen(ctx, Protocol::Pgsql, link, &account);
     if access::is_enough(&account) {
         access::note_success(ctx, Protocol::Pgsql, link);
-        return Ok(account.user);
+        return Ok((account.user, None));
     }
     let secrets = worker.secrets(&account, &logins.secret);
     let mut auth = ServerAuth::start(
         &parameters.user,
         secrets,
-        Method::default(),
+        config.pgsql.accounts.settings.method,
         tls.and_then(ClientTls::end_point),
         nonce()?,
         out,
@@ -437,10 +461,13 @@ async fn authenticate(
             ServerStep::Done if account.exists => {
                 access::note_success(ctx, Protocol::Pgsql, messages.link);
                 messages.unread();
-                return Ok(account.user);
+                return Ok((account.user, auth.into_proof()));
             }
             ServerStep::Done | ServerStep::Failed(_) => {
                 access::note_failure(ctx, Protocol::Pgsql, messages.link);
+                if let Some(key) = &account.lookup {
+                    logins.lookups.doubt(key);
+                }
                 ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                 let ServerStep::Failed(fields) = step else {
                     return Err(password_failed(&parameters.user).into());

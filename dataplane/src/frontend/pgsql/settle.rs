@@ -489,7 +489,7 @@ impl PgsqlSession {
                 self.ctx.shared().databases.note_ddl(
                     Protocol::Pgsql,
                     writer,
-                    &self.identity.origin.schema,
+                    &self.identity.key.parts().database,
                 );
             }
             if redefines {

@@ -31,14 +31,14 @@ impl PgsqlIdentity {
             ctx,
             (Protocol::Pgsql, &config.pgsql),
             hostgroup,
-            &self.origin.schema,
+            &self.key.parts().database,
         )
     }
 
     #[inline]
     pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
         view.is_ready(ctx, || {
-            ClientLogin::Pgsql(self.origin.user.to_string(), self.login.password.clone())
+            ClientLogin::Pgsql(self.key.parts().user.clone(), self.login.password.clone())
         })
     }
 }

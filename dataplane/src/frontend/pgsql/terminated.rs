@@ -53,11 +53,11 @@ impl PgsqlSession {
         &mut self,
         Terminated { server, message }: Terminated,
     ) {
-        let origin = &self.identity.origin;
+        let account = self.identity.key.parts();
         let credentials = Credentials {
-            user: &origin.user,
+            user: &account.user,
             password: &self.identity.login.password,
-            database: &origin.schema,
+            database: &account.database,
             startup: &[],
         };
         let target = LoginTarget::of_worker(&self.ctx, &server);

@@ -37,7 +37,6 @@ pub(super) async fn welcome(
             pool,
             key,
             login,
-            origin,
             start,
             ..
         },
@@ -48,8 +47,8 @@ pub(super) async fn welcome(
     let known_by = (
         config.index,
         hostgroup,
-        origin.user.to_string(),
-        origin.schema.to_string(),
+        key.parts().user.clone(),
+        key.parts().database.clone(),
         start.clone(),
         login.born,
     );
@@ -131,7 +130,7 @@ fn made_up_welcome(ctx: &WorkerContext, identity: &PgsqlIdentity, out: &mut Vec<
         ("is_superuser", "off"),
         ("server_encoding", "UTF8"),
         ("server_version", &variables.server_version),
-        ("session_authorization", &identity.origin.user),
+        ("session_authorization", &identity.key.parts().user),
         ("standard_conforming_strings", "on"),
         ("TimeZone", "GMT"),
     ];

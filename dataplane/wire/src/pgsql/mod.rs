@@ -19,6 +19,7 @@ pub mod error_fields;
 pub mod frame;
 pub mod frontend;
 pub mod password;
+pub mod proven_key;
 pub mod scanner;
 pub mod scram;
 pub mod sqlstate;

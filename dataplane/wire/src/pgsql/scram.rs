@@ -11,6 +11,7 @@ use zeroize::Zeroize;
 
 use super::client_keys::KnownKeys;
 use super::password::equal;
+use super::proven_key::ProvenKey;
 
 /// The mechanism's name.
 pub const MECHANISM: &str = "SCRAM-SHA-256";
@@ -47,6 +48,9 @@ pub enum ScramError {
     /// The server asks for more iterations than [`MAX_ITERATIONS`], or none.
     #[error("SCRAM iteration count {0} is out of range")]
     Iterations(u32),
+    /// A client's key does not serve this server, whose salt or iterations are others.
+    #[error("the server has another SCRAM verifier than the one by which the client has logged in")]
+    OtherVerifier,
 }
 
 /// What both sides say of channel binding.
@@ -73,7 +77,7 @@ pub struct Verifier {
     iterations: u32,
     salt: Vec<u8>,
     stored_key: Key,
-    server_key: Key,
+    pub(super) server_key: Key,
 }
 
 impl Verifier {
@@ -252,6 +256,15 @@ impl ServerExchange {
         client_final: &[u8],
         verifiers: &[Verifier],
     ) -> Result<Vec<u8>, ScramError> {
+        Ok(self.finish_with_key(client_final, verifiers)?.0)
+    }
+
+    /// As [`Self::finish`], with the key that the proof reveals.
+    pub(super) fn finish_with_key(
+        &self,
+        client_final: &[u8],
+        verifiers: &[Verifier],
+    ) -> Result<(Vec<u8>, ProvenKey), ScramError> {
         let message = std::str::from_utf8(client_final).map_err(|_| ScramError::Malformed)?;
         let (without_proof, proof) = message.rsplit_once(",p=").ok_or(ScramError::Malformed)?;
         let proof: Key = decode_key(proof).ok_or(ScramError::Malformed)?;
@@ -271,25 +284,25 @@ impl ServerExchange {
             return Err(ScramError::ChannelBinding);
         }
         let auth_message: [&[u8]; 3] = [&self.transcript, b",", without_proof.as_bytes()];
-        let proven = |verifier: &&Verifier| {
+        let proven = |verifier: &Verifier| {
             let client_key = xor(proof, hmac(&verifier.stored_key, &auth_message));
-            equal(&Sha256::digest(client_key), &verifier.stored_key)
+            equal(&Sha256::digest(client_key), &verifier.stored_key).then(|| ProvenKey {
+                verifier: verifier.clone(),
+                client_key,
+            })
         };
-        let verifier = verifiers
-            .iter()
-            .find(proven)
-            .ok_or(ScramError::WrongPassword)?;
-        Ok(format!(
-            "v={}",
-            BASE64.encode(hmac(&verifier.server_key, &auth_message))
-        )
-        .into_bytes())
+        let proven = verifiers.iter().find_map(proven);
+        let proven = proven.ok_or(ScramError::WrongPassword)?;
+        let signature = BASE64.encode(hmac(&proven.verifier.server_key, &auth_message));
+        Ok((format!("v={signature}").into_bytes(), proven))
     }
 }
 
 /// The client's side, for logging in to servers.
 pub struct ClientExchange {
     password: Vec<u8>,
+    /// Used in place of the password.
+    proven: Option<ProvenKey>,
     first_bare: String,
     /// What `c=` will be.
     binding: String,
@@ -315,12 +328,18 @@ impl ClientExchange {
         (
             Self {
                 password: password.to_vec(),
+                proven: None,
                 first_bare,
                 binding,
                 signature: None,
             },
             first,
         )
+    }
+
+    /// Answers with a client's key in place of a password.
+    pub(super) fn pass_through(&mut self, proven: ProvenKey) {
+        self.proven = Some(proven);
     }
 
     /// Answers the server's challenge; returns the data of SASLResponse. Derives the key (PBKDF2) unless it is among the known ones.
@@ -353,7 +372,12 @@ impl ClientExchange {
         if !(1..=MAX_ITERATIONS).contains(&iterations) {
             return Err(ScramError::Iterations(iterations));
         }
-        let keys = known.of(&self.password, &salt, iterations);
+        let keys = match &self.proven {
+            Some(proven) => proven
+                .keys_for(Challenge { salt: &salt, iterations })
+                .ok_or(ScramError::OtherVerifier)?,
+            None => known.of(&self.password, &salt, iterations),
+        };
         let stored_key: Key = Sha256::digest(keys.client).into();
         let without_proof = format!("c={},r={nonce}", self.binding);
         let auth_message: [&[u8]; 5] = [
@@ -391,7 +415,7 @@ impl Drop for ClientExchange {
     }
 }
 
-fn decode_key(text: &str) -> Option<Key> {
+pub(super) fn decode_key(text: &str) -> Option<Key> {
     BASE64.decode(text).ok()?.try_into().ok()
 }
 

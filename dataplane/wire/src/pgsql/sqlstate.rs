@@ -34,6 +34,8 @@ pub const INVALID_SQL_STATEMENT_NAME: &str = "26000";
 pub const INVALID_AUTHORIZATION_SPECIFICATION: &str = "28000";
 /// `invalid_password`.
 pub const INVALID_PASSWORD: &str = "28P01";
+/// `invalid_catalog_name`.
+pub const INVALID_CATALOG_NAME: &str = "3D000";
 /// `serialization_failure`.
 pub const SERIALIZATION_FAILURE: &str = "40001";
 /// `insufficient_privilege`.

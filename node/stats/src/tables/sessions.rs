@@ -106,16 +106,15 @@ fn users(read: &mut TableReading<'_>) -> RowsResult {
         read.of.dataplane.config(),
         read.of.dataplane.clients_by_user(read.protocol),
     );
-    let mut users: Vec<_> = config.side(read.protocol).users.values().collect();
-    users.sort_unstable_by_key(|user| &user.name);
-    Ok(users
-        .iter()
-        .map(|user| {
-            row![
-                user.name.as_str(),
-                clients.get(&user.name).copied().unwrap_or(0),
-                user.max_connections
-            ]
+    let side = config.side(read.protocol);
+    // Looked-up users are listed while they have sessions. Names with a NUL are those of MCP targets.
+    let present = clients.iter().filter(|(name, count)| **count > 0 && !name.contains('\0'));
+    let names: std::collections::BTreeSet<_> = side.users.keys().chain(present.map(|(name, _)| name)).collect();
+    Ok(names
+        .into_iter()
+        .filter_map(|name| {
+            let (user, count) = (side.user(name)?, clients.get(name).copied().unwrap_or(0));
+            Some(row![name.as_str(), count, user.max_connections])
         })
         .collect())
 }

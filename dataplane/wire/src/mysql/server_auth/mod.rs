@@ -4,12 +4,19 @@
 //! begin ─┬─ (the first reply is for the right plugin) ──► on_reply ─► Accepted | Denied | Continue(0x01 0x04) ─► on_reply ─► …
 //!        └─ AuthSwitchRequest ─► the client's next reply ──┘
 //! ```
+//! Without TLS the password behind `0x01 0x04` is encrypted with a [`ServerKey`], for whose public part the client may ask first (`0x02`).
 //! The caller frames these payloads as packets, continuing the sequence. `on_reply` takes milliseconds when [`ServerAuth::is_dear`]:
 //! then it is not called where others wait.
 //!
 //! Nothing here knows whether an account exists: who does not has a stored password too ([`StoredPassword::stand_in`]).
 
+mod key;
+
+use std::sync::Arc;
+
 use zeroize::Zeroizing;
+
+pub use key::ServerKey;
 
 use super::auth::{
     Stage1, StoredPassword, equal, native_stage1, native_stage2, native_verify, sha2_verify,
@@ -42,7 +49,7 @@ impl std::fmt::Debug for Proof {
 pub enum Denial {
     /// Wrong password, unknown user, or a reply that makes no sense: 1045, the same text for all.
     WrongPassword,
-    /// Only the password in clear can be checked against the stored hash, and the connection is not encrypted.
+    /// Only the password in clear can be checked against the stored hash, and there is neither TLS nor a key to encrypt it.
     NeedsSecureChannel,
 }
 
@@ -97,8 +104,10 @@ impl Plugin {
 enum Expect {
     /// The reply of the current plugin to the current scramble.
     Reply,
-    /// The password in clear and a NUL, after `0x01 0x04`.
+    /// The password and a NUL, after `0x01 0x04`, or the request for our key.
     FullPassword,
+    /// The same, encrypted with the key that was sent.
+    EncryptedPassword,
 }
 
 /// One login, from the client's first reply to the end.
@@ -112,6 +121,9 @@ pub struct ServerAuth {
     plugin: Plugin,
     scramble: Scramble,
     expect: Expect,
+    key: Option<Arc<ServerKey>>,
+    /// A password that the client has sent, and that is none of `passwords`.
+    unmatched: Option<Proof>,
 }
 
 /// What the caller knows when a client's first reply has arrived.
@@ -164,6 +176,8 @@ impl ServerAuth {
             plugin,
             scramble,
             expect: Expect::Reply,
+            key: None,
+            unmatched: None,
         };
         let asked = (!answers).then(|| auth.switch_request());
         (auth, asked)
@@ -184,9 +198,21 @@ impl ServerAuth {
             plugin,
             scramble: first.fresh_scramble,
             expect: Expect::Reply,
+            key: None,
+            unmatched: None,
         };
         let asked = auth.switch_request();
         (auth, Some(asked))
+    }
+
+    /// Lets a client without TLS send its password, encrypted with this key.
+    pub fn offer_key(&mut self, key: Arc<ServerKey>) {
+        self.key = Some(key);
+    }
+
+    /// The password that was denied, if the client has sent it as such: a server may know better.
+    pub fn take_unmatched(&mut self) -> Option<Proof> {
+        self.unmatched.take()
     }
 
     /// Another login has proved the primary password meanwhile.
@@ -194,9 +220,12 @@ impl ServerAuth {
         self.known_clear = known_clear.or(self.known_clear.take());
     }
 
-    /// Whether the next reply is checked by a hash that takes milliseconds.
+    /// Whether the next reply is checked by a hash or a key that takes milliseconds.
     #[must_use]
     pub fn is_dear(&self) -> bool {
+        if self.expect != Expect::Reply && !self.secure {
+            return true;
+        }
         let in_clear = self.expect == Expect::FullPassword || self.plugin == Plugin::Clear;
         let known = usize::from(self.known_clear.is_some());
         in_clear
@@ -228,7 +257,13 @@ impl ServerAuth {
     #[must_use]
     pub fn on_reply(&mut self, payload: &[u8]) -> AuthStep {
         match (self.expect, self.plugin) {
-            (Expect::FullPassword, _) | (_, Plugin::Clear) => self.full(payload),
+            (Expect::FullPassword, _) if !self.secure && payload == [2] => self.send_key(),
+            (Expect::FullPassword | Expect::EncryptedPassword, _) if !self.secure => {
+                self.encrypted(payload)
+            }
+            (Expect::FullPassword | Expect::EncryptedPassword, _) | (_, Plugin::Clear) => {
+                self.full(payload)
+            }
             (Expect::Reply, Plugin::Native) => self.native(payload),
             (Expect::Reply, Plugin::CachingSha2) => self.fast(payload),
         }
@@ -291,7 +326,7 @@ impl ServerAuth {
                 };
             }
         }
-        match (only_full, self.secure) {
+        match (only_full, self.secure || self.key.is_some()) {
             (false, _) => AuthStep::Denied(Denial::WrongPassword),
             (true, false) => AuthStep::Denied(Denial::NeedsSecureChannel),
             (true, true) => {
@@ -301,11 +336,25 @@ impl ServerAuth {
         }
     }
 
-    fn full(&self, payload: &[u8]) -> AuthStep {
-        let password = payload.strip_suffix(&[0]).unwrap_or(payload);
-        if !self.secure {
-            return AuthStep::Denied(Denial::NeedsSecureChannel);
+    fn send_key(&mut self) -> AuthStep {
+        self.expect = Expect::EncryptedPassword;
+        match self.key.as_ref().and_then(|key| key.public_pem()) {
+            Some(pem) => AuthStep::Continue([&[1], pem.as_bytes()].concat()),
+            None => AuthStep::Denied(Denial::NeedsSecureChannel),
         }
+    }
+
+    /// Bytes that do not decrypt are denied as a wrong password is, so that they teach nothing about the key.
+    fn encrypted(&mut self, payload: &[u8]) -> AuthStep {
+        let key = self.key.as_ref();
+        match key.and_then(|key| key.decrypt(payload, &self.scramble)) {
+            Some(clear) => self.full(&clear),
+            None => AuthStep::Denied(Denial::WrongPassword),
+        }
+    }
+
+    fn full(&mut self, payload: &[u8]) -> AuthStep {
+        let password = payload.strip_suffix(&[0]).unwrap_or(payload);
         let fits = |(which, stored): (usize, &StoredPassword)| match &self.known_clear {
             Some(known) if which == 0 => equal(known, password),
             _ => stored.verify_clear(password),
@@ -321,7 +370,10 @@ impl ServerAuth {
                 proof: Proof::Clear(Zeroizing::new(password.to_vec())),
                 which,
             },
-            None => AuthStep::Denied(Denial::WrongPassword),
+            None => {
+                self.unmatched = Some(Proof::Clear(Zeroizing::new(password.to_vec())));
+                AuthStep::Denied(Denial::WrongPassword)
+            }
         }
     }
 }

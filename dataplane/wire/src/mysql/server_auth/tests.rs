@@ -126,6 +126,34 @@ fn full_authentication_needs_an_encrypted_connection() {
 }
 
 #[test]
+fn with_a_key_full_authentication_needs_no_tls() {
+    let key = Arc::new(ServerKey::derived(b"secret of the cluster"));
+    let pem = key.public_pem().unwrap();
+    let asked = || {
+        let (mut auth, _) = begin(&sha2_hash(), NATIVE, Some(CACHING_SHA2), b"", false);
+        auth.offer_key(Arc::clone(&key));
+        let step = auth.on_reply(&sha2_reply(b"secret", &FRESH));
+        assert!(step == AuthStep::Continue(vec![1, 4]) && auth.is_dear());
+        auth
+    };
+    let cipher = |password| super::super::auth::rsa_encrypt(pem.as_bytes(), password, &FRESH).unwrap();
+    let (sent, wrong) = (
+        AuthStep::Continue([&[1], pem.as_bytes()].concat()),
+        AuthStep::Denied(Denial::WrongPassword),
+    );
+    let mut auth = asked();
+    assert_eq!(auth.on_reply(&[2]), sent);
+    assert!(auth.is_dear() && accepted(&auth.on_reply(&cipher(b"secret"))));
+    assert!(accepted(&asked().on_reply(&cipher(b"secret"))), "a client that has the key");
+    assert_eq!(asked().on_reply(b"secret\0"), wrong, "never in clear");
+    let mut auth = asked();
+    assert_eq!(auth.on_reply(&cipher(b"other")), wrong);
+    assert_eq!(auth.take_unmatched(), Some(Proof::Clear(b"other".to_vec().into())));
+    let mut auth = asked();
+    assert_eq!((auth.on_reply(&[2]), auth.on_reply(&[2])), (sent, wrong));
+}
+
+#[test]
 fn a_password_learnt_before_gives_the_fast_path() {
     let first = FirstReply {
         offered: CACHING_SHA2,

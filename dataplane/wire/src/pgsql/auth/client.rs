@@ -6,6 +6,7 @@ use thiserror::Error;
 
 use crate::pgsql::client_keys::KnownKeys;
 use crate::pgsql::password::{StoredPassword, md5_answer, md5_answer_of_hash};
+use crate::pgsql::proven_key::ProvenKey;
 use crate::pgsql::scram::{self, Binding, ClientExchange, NONCE_BYTES, ScramError};
 use crate::pgsql::{backend, frontend};
 
@@ -65,6 +66,7 @@ pub enum ClientStep {
 pub struct ClientAuth {
     user: String,
     password: StoredPassword,
+    proven: Option<ProvenKey>,
     cleartext: CleartextPolicy,
     binding: Option<Vec<u8>>,
     known: Arc<Mutex<KnownKeys>>,
@@ -79,13 +81,18 @@ enum ClientState {
 }
 
 impl ClientAuth {
-    /// Prepares to log in as `user` with a stored password.
+    /// Prepares to log in as `user` with a stored password, or with the text of a [`ProvenKey`].
     #[must_use]
     pub fn new(user: &str, stored: &str, cleartext: CleartextPolicy) -> Self {
-        let password = StoredPassword::parse(stored);
+        let proven = ProvenKey::parse(stored);
+        let password = match &proven {
+            Some(proven) => StoredPassword::Scram(proven.verifier.clone()),
+            None => StoredPassword::parse(stored),
+        };
         Self {
             user: user.to_owned(),
             password,
+            proven,
             cleartext,
             binding: None,
             known: Arc::default(),
@@ -182,7 +189,7 @@ impl ClientAuth {
     }
 
     fn answer_sasl(
-        &self,
+        &mut self,
         mechanisms: &[u8],
         random: &[u8; NONCE_BYTES],
         out: &mut Vec<u8>,
@@ -200,10 +207,15 @@ impl ClientAuth {
         if !offers(mechanism) {
             return Err(ClientAuthError::Mechanism);
         }
-        let StoredPassword::Plain(text) = &self.password else {
-            return Err(self.needs_plain("SCRAM-SHA-256", &self.password));
+        let text = match &self.password {
+            StoredPassword::Plain(text) => text.as_bytes(),
+            _ if self.proven.is_some() => &[],
+            other => return Err(self.needs_plain("SCRAM-SHA-256", other)),
         };
-        let (exchange, first) = ClientExchange::start(text.as_bytes(), random, binding);
+        let (mut exchange, first) = ClientExchange::start(text, random, binding);
+        if let Some(proven) = self.proven.take() {
+            exchange.pass_through(proven);
+        }
         frontend::sasl_initial_response(out, mechanism.as_bytes(), &first);
         Ok(ClientState::Challenge(exchange))
     }

@@ -123,6 +123,8 @@ pub struct ServerAuth {
     secrets: Arc<Secrets>,
     binding: Option<Box<[u8]>>,
     state: ServerState,
+    /// What the client has revealed: its password, or the text of its key.
+    revealed: Option<String>,
 }
 
 enum ServerState {
@@ -175,7 +177,16 @@ impl ServerAuth {
             secrets,
             binding: binding.map(Into::into),
             state,
+            revealed: None,
         }
+    }
+
+    /// Behind [`ServerStep::Done`]: what logs the client in to servers better than the hash that
+    /// is stored, as [`ClientAuth::new`](super::ClientAuth::new) takes it.
+    #[must_use]
+    pub fn into_proof(self) -> Option<String> {
+        let is_plain = matches!(self.secrets.password, StoredPassword::Plain(_));
+        self.revealed.filter(|_| !is_plain)
     }
 
     /// Whether the next message is checked by what takes milliseconds.
@@ -194,16 +205,19 @@ impl ServerAuth {
     /// Takes the body of the client's next `p` message.
     pub fn on_message(&mut self, body: &[u8], out: &mut Vec<u8>) -> ServerStep {
         match std::mem::replace(&mut self.state, ServerState::Finished) {
-            ServerState::Cleartext => self.on_password(body, |stored, user, text| {
-                stored.verify_cleartext(user, text)
-            }),
+            ServerState::Cleartext => {
+                let text = frontend::decode_password(body).ok();
+                self.revealed = text.and_then(|text| String::from_utf8(text.to_vec()).ok());
+                self.on_password(body, StoredPassword::verify_cleartext)
+            }
             ServerState::Md5(salt) => self.on_password(body, |stored, user, text| {
                 stored.verify_md5(user, salt, text) == Some(true)
             }),
             ServerState::SaslInitial(nonce) => self.on_sasl_initial(body, &nonce, out),
             ServerState::SaslFinal(exchange) => {
-                match exchange.finish(body, self.secrets.verifiers()) {
-                    Ok(last) => {
+                match exchange.finish_with_key(body, self.secrets.verifiers()) {
+                    Ok((last, proven)) => {
+                        self.revealed = Some(proven.to_text());
                         backend::authentication_sasl_final(out, &last);
                         ServerStep::Done
                     }
@@ -285,7 +299,7 @@ impl ServerAuth {
             ScramError::Malformed | ScramError::ChannelBinding => ServerStep::Failed(
                 ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, error.to_string()),
             ),
-            ScramError::WrongPassword | ScramError::ServerSignature | ScramError::Iterations(_) => {
+            ScramError::WrongPassword | ScramError::ServerSignature | ScramError::Iterations(_) | ScramError::OtherVerifier => {
                 self.failed()
             }
         }

@@ -54,7 +54,7 @@ const VARIABLES: [(&str, &str); 11] = [
     ),
     (
         "passthrough_auth_enabled",
-        "only the users in the tables can log in",
+        "only the users in the tables can log in until mysql_users has a row '*'",
     ),
     ("ldap_user_variable", "there are no LDAP logins"),
     (

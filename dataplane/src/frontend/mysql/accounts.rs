@@ -1,0 +1,68 @@
+//! Logins of users that are not in the tables, and of users with another account on the servers.
+
+use quorumsql_wire::mysql::auth::StoredPassword;
+use quorumsql_wire::mysql::error_code;
+use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, Proof, ServerAuth};
+
+use super::MysqlSession;
+use super::proof::LoginWire;
+use crate::config::{ProtocolConfig, User};
+use crate::logins::lookup::{Key, pass_through};
+use crate::logins::mapping::Mapping;
+use crate::session::DefaultHostgroup;
+
+impl LoginWire<'_> {
+    /// Lets a server overrule the end of a dialogue, which knows only the password that was
+    /// confirmed last.
+    pub(super) async fn pass_through(&mut self, key: &Key, auth: &mut ServerAuth, step: AuthStep) -> Option<AuthStep> {
+        let (before, proof) = match step {
+            AuthStep::Continue(_) => return Some(step),
+            AuthStep::Accepted { before, proof, .. } => (before, Some(proof)),
+            AuthStep::Denied(_) => (Vec::new(), auth.take_unmatched()),
+        };
+        let denied = Some(AuthStep::Denied(Denial::WrongPassword));
+        let Some(Proof::Clear(password)) = proof else {
+            return denied;
+        };
+        let client = self.link.peer_addr().host();
+        match Box::pin(pass_through::confirms(self.ctx, key, &password, &client)).await {
+            Ok(true) => Some(AuthStep::Accepted {
+                before,
+                proof: Proof::Clear(password),
+                which: 0,
+            }),
+            Ok(false) => denied,
+            Err(error) => self.refuse(error_code::CONNECT_FAILURE, &error.to_string()),
+        }
+    }
+
+    /// The user's mapping, and what logs it in to servers: its `proof`, or the password of its
+    /// `backend_user`.
+    pub(super) fn map<'a>(&mut self, side: &'a ProtocolConfig, user: &User, proof: Proof) -> Option<(Mapping<'a>, Proof)> {
+        let mapping = match side.mapping(&user.name, "") {
+            Ok(mapping) => mapping,
+            Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
+        };
+        let Some((name, stored)) = mapping.backend else {
+            return Some((mapping, proof));
+        };
+        match StoredPassword::parse(stored.as_bytes()) {
+            StoredPassword::Empty => Some((mapping, Proof::Empty)),
+            StoredPassword::Clear(clear) => Some((mapping, Proof::Clear(clear))),
+            StoredPassword::Native(_) | StoredPassword::Sha2(_) => {
+                let text = format!("the password of backend_user \"{name}\" is stored as a hash, with which no server can be logged in to");
+                self.refuse(error_code::ACCESS_DENIED, &text)
+            }
+        }
+    }
+}
+
+impl MysqlSession {
+    /// For a session that has just been given the pool key of its user's own name.
+    pub(super) fn apply_mapping(&mut self, mapping: &Mapping<'_>) {
+        if mapping.backend.is_some() {
+            self.key = self.pool.key(mapping.key(self.key.parts().clone()));
+        }
+        self.default_hostgroup = DefaultHostgroup::new(&self.identity.user).mapped(mapping);
+    }
+}

@@ -1,0 +1,178 @@
+//! PostgreSQL: `auth_query` returns the password that a server stores for a user.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_io::{Link, Ticker, driver};
+use quorumsql_wire::pgsql::sqlstate;
+
+use super::{Failure, Key, Lookup, Password, Unavailable};
+use crate::access;
+use crate::config::{Protocol, ProtocolConfig, User};
+use crate::logins::Account;
+use crate::logins::accounts::unknown_password;
+use crate::pool::ConnectError;
+use crate::pool::snapshot::Snapshot;
+use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
+use crate::worker::WorkerContext;
+
+/// Bytes of a name. A server would cut a longer one, and so take it for another.
+const MAX_NAME: usize = 63;
+/// Bytes of a stored password.
+const MAX_PASSWORD: usize = 2048;
+/// Ticks for which a connection is kept for the next lookup: fewer than DROP DATABASE waits.
+const KEPT: u64 = 20;
+
+/// The account behind a name: a user's of the tables, a server's, or one that stands in.
+pub(crate) async fn account(
+    ctx: &Rc<WorkerContext>,
+    config: &Snapshot,
+    link: &Link,
+    name: &str,
+    database: &str,
+) -> Result<Account, Unavailable> {
+    let (side, secret) = (&*config.pgsql, &ctx.logins.secret);
+    let template = side.template_for(name).filter(|row| access::admits(ctx, Protocol::Pgsql, link, name, row));
+    let Some((template, key)) = template.and_then(|row| Some((row, key(side, row, name, database)?))) else {
+        return Ok(config.account(Protocol::Pgsql, name, secret));
+    };
+    let lookup = Lookup {
+        ctx,
+        key: &key,
+        client: &link.peer_addr().host(),
+        ttl: side.accounts.settings.cache_ttl,
+        given: None,
+    };
+    let question = Question {
+        key: key.clone(),
+        password: side.accounts.backends.get(&key.question[0]).cloned(),
+        limit: side.variables.connect_timeout_server.as_millis(),
+        spare: ctx.extension(|_| Rc::default()),
+        ticker: ctx.ticker().clone(),
+    };
+    let found = lookup.run(async move |connector, server| question.ask(connector, server).await);
+    let found = Box::pin(found).await?;
+    let user = User {
+        name: name.to_owned(),
+        password: match &found {
+            Some(stored) => String::from_utf8_lossy(stored).into_owned(),
+            None => unknown_password(Protocol::Pgsql, "", name, secret),
+        },
+        additional_password: None,
+        ..User::clone(template)
+    };
+    Ok(Account {
+        user: Arc::new(user),
+        exists: found.is_some(),
+        lookup: Some(key),
+    })
+}
+
+/// `None` = nobody is asked.
+fn key(side: &ProtocolConfig, template: &User, name: &str, database: &str) -> Option<Key> {
+    let (settings, row) = (&side.accounts.settings, side.accounts.database(database));
+    let first = |texts: &[Option<&str>]| {
+        let text = texts.iter().flatten().find(|text| !text.is_empty());
+        text.map(|text| (*text).to_owned())
+    };
+    let user = first(&[row.map(|row| &*row.auth_user), Some(&settings.auth_user)])?;
+    let query = first(&[row.map(|row| &*row.auth_query), Some(&settings.auth_query)])?;
+    let database = first(&[
+        row.map(|row| &*row.auth_dbname),
+        Some(&settings.auth_dbname),
+        row.map(|row| &*row.dbname),
+        Some(database),
+    ])?;
+    let hostgroup = row.and_then(|row| row.hostgroup).unwrap_or(template.default_hostgroup);
+    let is_asked = name.len().max(database.len()) <= MAX_NAME && row.is_none_or(|row| row.is_active);
+    is_asked.then(|| Key {
+        protocol: Protocol::Pgsql,
+        hostgroup: side.writer_of(hostgroup),
+        name: name.to_owned(),
+        question: [user, database, query],
+    })
+}
+
+/// A worker's connection of the last lookup.
+#[derive(Default)]
+struct Spare {
+    connection: RefCell<Option<(ProbedServer, ProbeAccount, ProbeConnection)>>,
+    uses: Cell<u64>,
+}
+
+struct Question {
+    key: Key,
+    /// That of `auth_user`; `None` = it has no row.
+    password: Option<String>,
+    /// Milliseconds after which nobody waits for the answer.
+    limit: u128,
+    spare: Rc<Spare>,
+    ticker: Ticker,
+}
+
+impl Question {
+    /// The connection has no setting of the client's, and the name travels as a parameter.
+    async fn ask(&self, connector: &ProbeConnector, server: &ProbedServer) -> Result<Option<Password>, Failure> {
+        let [user, database, query] = &self.key.question;
+        let missing = || format!("auth_user \"{user}\" has no active row with backend = 1");
+        let account = ProbeAccount {
+            user: user.clone(),
+            password: self.password.clone().ok_or_else(|| Failure::Refused(missing()))?,
+            database: database.clone(),
+        };
+        let mut spare = self.spare.connection.take().filter(|(at, of, _)| at == server && *of == account);
+        loop {
+            let is_new = spare.is_none();
+            let mut connection = match spare.take() {
+                Some((.., connection)) => connection,
+                None => {
+                    let mut connection = connector.connect(server, &account).await?;
+                    connection.query(&format!("SET statement_timeout = {}", self.limit)).await?;
+                    connection
+                }
+            };
+            match connection.query_for(query, &self.key.name).await {
+                Ok(rows) => {
+                    self.keep((server.clone(), account, connection));
+                    return password(&rows, &self.key.name);
+                }
+                // The server may have ended it meanwhile.
+                Err(_) if !is_new => {}
+                Err(ConnectError::Server { error, .. }) if error.sqlstate == sqlstate::QUERY_CANCELED.as_bytes() => {
+                    return Err(Failure::Unreachable(error.message));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    fn keep(&self, connection: (ProbedServer, ProbeAccount, ProbeConnection)) {
+        let (spare, ticker, uses) = (Rc::clone(&self.spare), self.ticker.clone(), self.spare.uses.get() + 1);
+        spare.connection.replace(Some(connection));
+        spare.uses.set(uses);
+        driver::spawn(async move {
+            ticker.reaches(ticker.now() + KEPT).await;
+            if spare.uses.get() == uses {
+                spare.connection.take();
+            }
+        });
+    }
+}
+
+/// The row must name the user as the client does: another spelling would be another user to the
+/// tables, the firewall and the limits.
+fn password(answer: &QueryRows, name: &str) -> Result<Option<Password>, Failure> {
+    let refused = |text: &str| Err(Failure::Refused(format!("auth_query {text}")));
+    match &answer.rows[..] {
+        [] => Ok(None),
+        [row] => match &row[..] {
+            [Some(found), _] if found != name => refused("returns another name than the client's"),
+            [_, Some(stored)] if stored.len() > MAX_PASSWORD => refused("returns too long a password"),
+            [Some(_), Some(stored)] if !stored.is_empty() => Ok(Some(stored.clone().into_bytes().into())),
+            [_, _] => Ok(None),
+            _ => refused("must return two columns, name and password"),
+        },
+        _ => refused("returns more than one row"),
+    }
+}

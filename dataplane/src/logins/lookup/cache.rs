@@ -1,0 +1,180 @@
+//! What servers have said of accounts, in memory only. Pure.
+
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+use quorumsql_wire::pgsql::password::equal;
+use zeroize::Zeroizing;
+
+use crate::config::{HostgroupId, Protocol};
+
+/// Accounts that are kept.
+const MAX_ACCOUNTS: usize = 10_000;
+/// Names of which it is kept that they are none. They take no account's place.
+const MAX_ABSENT: usize = 1_000;
+/// For how long an answer holds that has made a login fail.
+const DOUBTED: Duration = Duration::from_secs(1);
+
+/// PostgreSQL: as stored. MySQL: in clear.
+pub(super) type Password = Zeroizing<Vec<u8>>;
+
+/// All that an answer depends on.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Key {
+    pub(super) protocol: Protocol,
+    /// That of the writers.
+    pub(super) hostgroup: HostgroupId,
+    pub(super) name: String,
+    /// PostgreSQL: who asks, in which database, and what.
+    pub(super) question: [String; 3],
+}
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Known {
+    /// No server need be asked; `None` = there is no such account.
+    Fresh(Option<Password>),
+    /// It was confirmed, but too long ago.
+    Stale,
+    Nothing,
+}
+
+struct Entry {
+    password: Password,
+    asked: Instant,
+    is_doubted: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Cache {
+    accounts: HashMap<Key, Entry>,
+    absent: HashMap<Key, Instant>,
+}
+
+impl Cache {
+    /// What is known of an account, or with `given` of that password for it.
+    pub(super) fn get(&self, key: &Key, given: Option<&Password>, ttl: Duration, now: Instant) -> Known {
+        let holds = |asked: Instant, is_doubted: bool| {
+            now.saturating_duration_since(asked) < if is_doubted { ttl.min(DOUBTED) } else { ttl }
+        };
+        match self.entry(key, given) {
+            Some(entry) if holds(entry.asked, entry.is_doubted) => {
+                Known::Fresh(Some(entry.password.clone()))
+            }
+            Some(_) => Known::Stale,
+            None if self.absent.get(key).is_some_and(|asked| holds(*asked, true)) => Known::Fresh(None),
+            None => Known::Nothing,
+        }
+    }
+
+    /// The password that was confirmed last, however long ago.
+    pub(super) fn last(&self, key: &Key) -> Option<Password> {
+        Some(self.accounts.get(key)?.password.clone())
+    }
+
+    fn entry(&self, key: &Key, given: Option<&Password>) -> Option<&Entry> {
+        let entry = self.accounts.get(key)?;
+        given.is_none_or(|given| equal(given, &entry.password)).then_some(entry)
+    }
+
+    /// Notes an answer. That a `given` password is wrong says nothing about another one, and an
+    /// answer that has been overtaken counts for nothing.
+    pub(super) fn put(&mut self, key: Key, given: Option<&Password>, answer: Option<Password>, asked: Instant) {
+        let last = self.accounts.get(&key).map(|entry| entry.asked);
+        if last.or(self.absent.get(&key).copied()) > Some(asked) {
+            return;
+        }
+        let Some(password) = answer else {
+            if self.entry(&key, given).is_some() {
+                self.accounts.remove(&key);
+            }
+            if given.is_none() {
+                if self.absent.len() >= MAX_ABSENT {
+                    self.absent.clear();
+                }
+                self.absent.insert(key, asked);
+            }
+            return;
+        };
+        self.absent.remove(&key);
+        if last.is_none() && self.accounts.len() >= MAX_ACCOUNTS {
+            self.forget_older_half();
+        }
+        let is_doubted = false;
+        self.accounts.insert(key, Entry { password, asked, is_doubted });
+    }
+
+    fn forget_older_half(&mut self) {
+        let mut times: Vec<_> = self.accounts.values().map(|entry| entry.asked).collect();
+        let middle = *times.select_nth_unstable(self.accounts.len() / 2).1;
+        self.accounts.retain(|_, entry| entry.asked > middle);
+    }
+
+    pub(super) fn doubt(&mut self, key: &Key) {
+        if let Some(entry) = self.accounts.get_mut(key) {
+            entry.is_doubted = true;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TTL: Duration = Duration::from_secs(10);
+
+    fn key(name: impl ToString) -> Key {
+        Key {
+            protocol: Protocol::Pgsql,
+            hostgroup: HostgroupId(1),
+            name: name.to_string(),
+            question: Default::default(),
+        }
+    }
+
+    fn password(text: &str) -> Option<Password> {
+        Some(text.as_bytes().to_vec().into())
+    }
+
+    #[test]
+    fn answers_age_and_doubted_ones_age_sooner() {
+        let (mut cache, start) = (Cache::default(), Instant::now());
+        let at = |millis| start + Duration::from_millis(millis);
+        let get = |cache: &Cache, millis| cache.get(&key("ann"), None, TTL, at(millis));
+        cache.put(key("ann"), None, password("a"), at(0));
+        assert_eq!(get(&cache, 9_999), Known::Fresh(password("a")));
+        assert_eq!(get(&cache, 10_000), Known::Stale);
+        cache.doubt(&key("ann"));
+        assert_eq!(get(&cache, 999), Known::Fresh(password("a")));
+        assert_eq!(get(&cache, 1_000), Known::Stale);
+        cache.put(key("ann"), None, None, at(2_000));
+        cache.put(key("ann"), None, password("overtaken"), at(1_500));
+        assert_eq!(get(&cache, 2_999), Known::Fresh(None));
+        assert_eq!(get(&cache, 3_000), Known::Nothing);
+    }
+
+    #[test]
+    fn a_wrong_password_neither_passes_nor_displaces_the_right_one() {
+        let (mut cache, now) = (Cache::default(), Instant::now());
+        let (right, wrong) = (password("right"), password("wrong"));
+        cache.put(key("ann"), right.as_ref(), right.clone(), now);
+        cache.put(key("ann"), wrong.as_ref(), None, now);
+        assert_eq!(cache.get(&key("ann"), wrong.as_ref(), TTL, now), Known::Nothing);
+        assert_eq!(cache.get(&key("ann"), right.as_ref(), TTL, now), Known::Fresh(right.clone()));
+        cache.put(key("ann"), right.as_ref(), None, now);
+        assert_eq!(cache.last(&key("ann")), None);
+    }
+
+    #[test]
+    fn it_is_bounded_and_unknown_names_displace_no_account() {
+        let (mut cache, start) = (Cache::default(), Instant::now());
+        let at = |number: usize| start + Duration::from_micros(number as u64);
+        for number in 0..=MAX_ACCOUNTS {
+            cache.put(key(number), None, password("a"), at(number));
+        }
+        for number in 0..2 * MAX_ACCOUNTS {
+            cache.put(key(format!("no{number}")), None, None, at(MAX_ACCOUNTS + number));
+        }
+        assert!(cache.accounts.len() <= MAX_ACCOUNTS && cache.absent.len() <= MAX_ABSENT);
+        assert!(cache.last(&key(0)).is_none() && cache.last(&key(MAX_ACCOUNTS - 1)).is_some());
+    }
+}

@@ -1,0 +1,175 @@
+//! Users that are not in the tables. PostgreSQL is asked for their stored password (`auth_query`);
+//! MySQL is given the password that they send (`pass_through`).
+//!
+//! ```text
+//! login ─► Cache ─ not fresh ─► Lane: a place, the cache again, the pace ─► a task asks ─► Cache
+//! ```
+//! Each hostgroup has one lane for accounts that its servers have confirmed before and one for all
+//! others, so that a flood of unknown names delays no known user.
+
+pub(crate) mod auth_query;
+mod cache;
+mod lane;
+pub(crate) mod pass_through;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorumsql_io::driver;
+use tokio::sync::oneshot;
+
+pub(crate) use cache::Key;
+use cache::{Cache, Known, Password};
+use lane::Lane;
+
+use crate::config::{HostgroupId, Protocol};
+use crate::pool::{ConnectError, Fault};
+use crate::probe::{ProbeConnector, ProbedServer};
+use crate::worker::WorkerContext;
+
+/// Servers that one lookup tries.
+const MAX_SERVERS: usize = 3;
+
+/// What a node knows of such users, for all its workers.
+#[derive(Default)]
+pub(crate) struct Lookups {
+    cache: Mutex<Cache>,
+    /// By protocol, hostgroup, and whether it is that of confirmed accounts.
+    lanes: Mutex<HashMap<(Protocol, HostgroupId, bool), Arc<Lane>>>,
+}
+
+/// No server has answered. The log says why; a client that has not logged in is not told.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the account cannot be checked now, because no server answers; try again")]
+pub(crate) struct Unavailable;
+
+/// Why a server confirms no account.
+enum Failure {
+    /// It has answered, and would say the same again.
+    Refused(String),
+    /// Another server may do better.
+    Unreachable(String),
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        match error.fault() {
+            Fault::Client => Self::Refused(error.to_string()),
+            Fault::Server | Fault::Starting | Fault::Full => Self::Unreachable(error.to_string()),
+        }
+    }
+}
+
+/// One client's lookup.
+struct Lookup<'a> {
+    ctx: &'a WorkerContext,
+    key: &'a Key,
+    /// The client's address.
+    client: &'a str,
+    ttl: Duration,
+    /// MySQL: the password that is to be checked.
+    given: Option<&'a Password>,
+}
+
+impl Lookups {
+    /// A login has failed with what is known of an account, which may have changed.
+    pub(crate) fn doubt(&self, key: &Key) {
+        self.cache.lock().doubt(key);
+    }
+}
+
+impl Lookup<'_> {
+    fn known(&self) -> Known {
+        let cache = self.ctx.logins.lookups.cache.lock();
+        cache.get(self.key, self.given, self.ttl, Instant::now())
+    }
+
+    /// The account's password, from the cache or as `ask` has it from a server; `None` = there is
+    /// no such account.
+    async fn run(
+        self,
+        ask: impl AsyncFn(&ProbeConnector, &ProbedServer) -> Result<Option<Password>, Failure> + 'static,
+    ) -> Result<Option<Password>, Unavailable> {
+        let (ctx, key) = (self.ctx, self.key);
+        let is_confirmed = match self.known() {
+            Known::Fresh(password) => return Ok(password),
+            Known::Stale => true,
+            Known::Nothing => false,
+        };
+        let id = (key.protocol, key.hostgroup, is_confirmed);
+        let lane = Arc::clone(ctx.logins.lookups.lanes.lock().entry(id).or_default());
+        let place = lane.place(self.client).await.ok_or(Unavailable)?;
+        if let Known::Fresh(password) = self.known() {
+            return Ok(password);
+        }
+        while !is_confirmed && !lane.take_token() {
+            ctx.ticker().next_tick().await;
+        }
+        let (servers, connector) = (servers(ctx, key), ProbeConnector::of_worker(ctx));
+        let limit = ctx.config().variables(key.protocol).connect_timeout_server;
+        let (logins, ticker) = (Arc::clone(&ctx.logins), ctx.ticker().clone());
+        let (key, given, client) = (key.clone(), self.given.cloned(), self.client.to_owned());
+        let (tell, told) = oneshot::channel();
+        // A task of its own, which the client's end does not cut short: MySQL shuts out a host
+        // that leaves many logins unfinished.
+        driver::spawn(async move {
+            let (began, hostgroup) = (Instant::now(), key.hostgroup.0);
+            let mut answer = Err(Failure::Unreachable("it has no server that is ONLINE".into()));
+            for server in &servers {
+                let asked = ticker.guard(limit, Box::pin(ask(&connector, server))).await;
+                answer = asked.unwrap_or_else(|_| Err(ConnectError::Timeout.into()));
+                if !matches!(answer, Err(Failure::Unreachable(_))) {
+                    break;
+                }
+            }
+            if let Err(Failure::Refused(why) | Failure::Unreachable(why)) = &answer {
+                let text = format!("hostgroup {hostgroup} does not confirm the user: {why}");
+                logins.refusals.log(&client, &text);
+            }
+            let answer = match answer {
+                Ok(password) => Ok(password),
+                Err(Failure::Refused(_)) => Ok(None),
+                Err(Failure::Unreachable(_)) => Err(Unavailable),
+            };
+            if let Ok(password) = &answer {
+                let mut cache = logins.lookups.cache.lock();
+                cache.put(key, given.as_ref(), password.clone(), began);
+            }
+            if !is_confirmed && matches!(answer, Ok(Some(_))) {
+                lane.return_token();
+            }
+            drop(place);
+            // The client may be gone.
+            let _ = tell.send(answer);
+        });
+        told.await.unwrap_or(Err(Unavailable))
+    }
+}
+
+/// Whom to ask: the writers, which know of a change first, then their readers; shunned ones last.
+fn servers(ctx: &WorkerContext, key: &Key) -> Vec<ProbedServer> {
+    let (config, candidates, protocol) = (ctx.config(), ctx.candidates(), key.protocol);
+    let pairs = config.side(protocol).pairs.iter();
+    let readers = pairs.filter(|pair| pair.writer == key.hostgroup).map(|pair| pair.reader);
+    let mut open: Vec<_> = std::iter::once(key.hostgroup)
+        .chain(readers)
+        .flat_map(|hostgroup| candidates.of(protocol, hostgroup))
+        .filter(|candidate| candidate.open)
+        // Through a Unix socket, MySQL may let the node's own user in with any password.
+        .filter(|candidate| protocol == Protocol::Pgsql || candidate.server.address.port != 0)
+        .collect();
+    open.sort_by_key(|candidate| !candidate.takes_work());
+    let mut servers: Vec<ProbedServer> = Vec::new();
+    for server in open.iter().map(|candidate| &candidate.server) {
+        if servers.len() < MAX_SERVERS && servers.iter().all(|one| one.address != server.address) {
+            servers.push(ProbedServer {
+                protocol,
+                address: server.address.clone(),
+                tls: server.tls.clone(),
+            });
+        }
+    }
+    servers
+}

@@ -1,0 +1,74 @@
+//! From the names that a client gives to those that servers get.
+//!
+//! Rules, the firewall, limits, statistics and KILL know a session by the client's names (its
+//! `Origin`). Servers and their catalogs know it by those of its pool key. A mapped session has
+//! both in its pool key and in its keys of the query cache, so it shares neither connections nor
+//! results with a client that has other names.
+
+use super::config::ANY_NAME;
+use crate::config::{HostgroupId, ProtocolConfig};
+use crate::pool::KeyParts;
+
+/// What becomes of a client's names.
+#[derive(Default)]
+pub(crate) struct Mapping<'a> {
+    /// Name and stored password of the account on the servers; `None` = the client's own.
+    pub(crate) backend: Option<(&'a str, &'a str)>,
+    /// `None` = the database that the client names.
+    pub(crate) dbname: Option<&'a str>,
+    /// `None` = the user's `default_hostgroup`.
+    pub(crate) hostgroup: Option<HostgroupId>,
+    /// The user's settings are those of the row `*`.
+    pub(crate) is_looked_up: bool,
+}
+
+/// Why a client whose password is right is not let in.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum MappingError {
+    #[error("database \"{0}\" does not exist")]
+    Database(String),
+    #[error("backend_user \"{0}\" has no active row with backend = 1")]
+    Backend(String),
+}
+
+impl ProtocolConfig {
+    /// For a user, and for PostgreSQL's database.
+    pub(crate) fn mapping(&self, user: &str, database: &str) -> Result<Mapping<'_>, MappingError> {
+        let (accounts, is_looked_up) = (&*self.accounts, self.template_for(user).is_some());
+        let row = accounts.database(database);
+        if row.is_some_and(|row| !row.is_active) {
+            return Err(MappingError::Database(database.into()));
+        }
+        let of_user = accounts.backend_users.get(if is_looked_up { ANY_NAME } else { user });
+        let forced = row.map(|row| &row.backend_user).filter(|name| !name.is_empty());
+        let backend = forced.or(of_user).map(|name| match accounts.backends.get(name) {
+            Some(password) => Ok((name.as_str(), password.as_str())),
+            None => Err(MappingError::Backend(name.clone())),
+        });
+        // What the client has proved serves where the hash in its own row would not.
+        let is_own = |(name, password): &(&str, &str)| {
+            *name == user && self.users.get(user).is_some_and(|own| own.password == *password)
+        };
+        Ok(Mapping {
+            backend: backend.transpose()?.filter(|backend| !is_own(backend)),
+            dbname: row.map(|row| row.dbname.as_str()).filter(|name| !name.is_empty()),
+            hostgroup: row.and_then(|row| row.hostgroup),
+            is_looked_up,
+        })
+    }
+}
+
+impl Mapping<'_> {
+    /// The pool key of a client, from that with its own names.
+    pub(crate) fn key(&self, own: KeyParts) -> KeyParts {
+        if self.backend.is_none() && self.dbname.is_none() && self.hostgroup.is_none() {
+            return own;
+        }
+        KeyParts {
+            user: self.backend.map_or(&*own.user, |(name, _)| name).into(),
+            database: self.dbname.unwrap_or(&own.database).into(),
+            client: Some(Box::new((own.user, own.database))),
+            ..own
+        }
+    }
+}

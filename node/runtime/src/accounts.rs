@@ -1,0 +1,152 @@
+//! Accounts on the servers, `pgsql_databases`, and the variables of logins.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol};
+use quorumsql_raft::command::TableRows;
+use quorumsql_wire::{mysql, pgsql};
+
+use super::rows::{self, Row};
+use super::source::Committed;
+use super::variables::{Prefixed, prefix};
+
+/// Parses those of a module's `tables` that say something of accounts.
+pub(super) fn parse(tables: &[TableRows]) -> Result<Accounts, String> {
+    let mut accounts = Accounts::default();
+    for table in tables {
+        match table.table.as_str() {
+            "mysql_users" | "pgsql_users" => rows::each(table, |row| add_user(&mut accounts, &row))?,
+            "pgsql_databases" => rows::each(table, |row| add_database(&mut accounts, &row))?,
+            _ => continue,
+        };
+    }
+    Ok(accounts)
+}
+
+fn add_user(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
+    let name = row.text("username")?;
+    if row.flag("active")? {
+        if row.flag("backend")? && name != ANY_NAME {
+            let password = row.optional_text("password")?.unwrap_or_default();
+            accounts.backends.insert(name.clone(), password);
+        }
+        let attributes: serde_json::Value = serde_json::from_str(&row.text("attributes")?).unwrap_or_default();
+        if let Some(backend) = attributes.get("backend_user").filter(|_| row.flag("frontend") == Ok(true)) {
+            // What is no text names no row, and LOAD says so.
+            let backend = backend.as_str().map_or_else(|| backend.to_string(), str::to_owned);
+            accounts.backend_users.insert(name.clone(), backend);
+        }
+    }
+    accounts.names.insert(name);
+    Ok(())
+}
+
+fn add_database(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
+    let text = |column| match row.text(column)? {
+        text if text.contains('\0') => Err(row.error(column, "must not have a NUL")),
+        text => Ok(text),
+    };
+    let database = Database {
+        is_active: row.flag("active")?,
+        dbname: text("dbname")?,
+        hostgroup: row.optional_number("hostgroup")?.map(HostgroupId),
+        backend_user: text("backend_user")?,
+        auth_user: text("auth_user")?,
+        auth_query: text("auth_query")?,
+        auth_dbname: text("auth_dbname")?,
+    };
+    accounts.databases.insert(text("name")?, database);
+    Ok(())
+}
+
+/// The rows' accounts under the variables.
+pub(super) fn with_settings(accounts: &Accounts, from: &Prefixed<'_>) -> Accounts {
+    let text = |name| from.text(name).unwrap_or_default().to_owned();
+    let settings = LoginSettings {
+        method: match from.number("authentication_method", 3) {
+            1 => AuthMethod::Cleartext,
+            2 => AuthMethod::Md5,
+            _ => AuthMethod::Scram,
+        },
+        passes_through: from.flag("passthrough_auth_enabled", false),
+        auth_user: text("auth_user"),
+        auth_query: text("auth_query"),
+        auth_dbname: text("auth_dbname"),
+        cache_ttl: from.millis("auth_cache_ttl_ms", Duration::from_secs(10)),
+    };
+    Accounts {
+        settings,
+        ..accounts.clone()
+    }
+}
+
+/// Refuses a LOAD whose rows name an account that has no row. Warns of accounts that cannot log
+/// in to a server, and of one that nothing names.
+pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<String>, String> {
+    let (accounts, users) = (parse(tables)?, format!("{}_users", prefix(protocol)));
+    let mut named = BTreeSet::new();
+    for (user, backend) in &accounts.backend_users {
+        named.insert((format!("{users} ({user}): backend_user"), backend));
+    }
+    for (name, row) in accounts.databases.iter().filter(|(_, row)| row.is_active) {
+        for (column, account) in [("backend_user", &row.backend_user), ("auth_user", &row.auth_user)] {
+            if !account.is_empty() {
+                named.insert((format!("pgsql_databases ({name}): {column}"), account));
+            }
+        }
+    }
+    let mut warnings = Vec::new();
+    for (place, account) in &named {
+        warnings.extend(check_account(&accounts, protocol, place, account)?);
+    }
+    for table in tables.iter().filter(|table| table.table == users) {
+        let unused = rows::each(table, |row| {
+            let name = row.text("username")?;
+            let is_named = named.iter().any(|(_, account)| **account == name);
+            let is_unused = row.flag("active")? && !row.flag("frontend")? && !is_named;
+            let text = match protocol {
+                Protocol::Mysql => "is 0, so the row has no effect: servers get the password of the client's login",
+                Protocol::Pgsql => "is 0, so the row has no effect unless pgsql-auth_user names it",
+            };
+            Ok(is_unused.then(|| row.error("frontend", text)))
+        })?;
+        warnings.extend(unused.into_iter().flatten().next());
+    }
+    Ok(warnings)
+}
+
+/// An error if `place` names an account without a row, a warning if its password is of no use.
+fn check_account(accounts: &Accounts, protocol: Protocol, place: &str, name: &str) -> Result<Option<String>, String> {
+    let Some(stored) = accounts.backends.get(name) else {
+        let users = prefix(protocol);
+        return Err(format!("{place} names '{name}', which has no active row with backend = 1 in {users}_users"));
+    };
+    let is_useless = match protocol {
+        Protocol::Mysql => {
+            use mysql::auth::StoredPassword;
+            matches!(StoredPassword::parse(stored.as_bytes()), StoredPassword::Native(_) | StoredPassword::Sha2(_))
+        }
+        Protocol::Pgsql => pgsql::scram::Verifier::parse(stored).is_some(),
+    };
+    Ok(is_useless.then(|| format!("{place} names '{name}', whose password is stored as a hash that no server takes; store it in clear")))
+}
+
+/// What a LOAD tells of lookups that are set up by half.
+pub(super) fn warning(committed: &Committed, protocol: Protocol, loaded: impl Fn(&str) -> bool) -> Option<String> {
+    let (name, side) = (prefix(protocol), committed.side(protocol));
+    if !loaded(&format!("{name} USERS")) && !loaded(&format!("{name} VARIABLES")) {
+        return None;
+    }
+    let accounts = with_settings(&side.accounts, &committed.variables.of(protocol));
+    let switch = match protocol {
+        Protocol::Mysql => "mysql-passthrough_auth_enabled",
+        Protocol::Pgsql => "pgsql-auth_user",
+    };
+    match (accounts.has_lookups(), side.users.contains_key(ANY_NAME)) {
+        (true, false) => Some(format!("nobody is looked up until {name}_users has an active row with the username '*', whose settings such users get")),
+        (false, true) => Some(format!("{name}_users (*) has no effect until {switch} is set")),
+        _ if accounts.settings.auth_user.is_empty() => None,
+        _ => check_account(&accounts, protocol, switch, &accounts.settings.auth_user).unwrap_or_else(Some),
+    }
+}

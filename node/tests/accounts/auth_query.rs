@@ -1,0 +1,56 @@
+//! PostgreSQL is asked for the passwords of users that are not in the tables.
+
+use crate::lab::Lab;
+use crate::{NODES, create, denied, looked_up, raw, seen};
+
+/// PgBouncer's advice, with a counter.
+const FUNCTION: &str = "CREATE SEQUENCE asked; SELECT nextval('asked'); \
+    CREATE FUNCTION user_lookup(IN i_username text, OUT uname text, OUT phash text) RETURNS record AS $$ BEGIN \
+    PERFORM nextval('public.asked'); SELECT rolname, CASE WHEN rolvaliduntil < now() THEN NULL ELSE rolpassword END \
+    FROM pg_authid WHERE rolname = i_username AND rolcanlogin INTO uname, phash; RETURN; END $$ \
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp";
+
+pub(crate) async fn check(lab: &Lab) {
+    let default = "SELECT variable_value FROM global_variables WHERE variable_name = 'pgsql-auth_query'";
+    let default = lab.admin(1, default).await.concat().concat();
+    create(lab, "asker", "its own");
+    lab.root(FUNCTION);
+    lab.load("USERS", &["INSERT INTO pgsql_users (username, password, frontend) VALUES ('asker', 'its own', 0)"]).await;
+    lab.set("auth_query", "SELECT * FROM user_lookup($1)").await;
+    let asked = || lab.root("SELECT last_value FROM asked").parse().unwrap();
+    looked_up::check(lab, ("auth_user", "asker"), asked).await;
+    for node in NODES {
+        let (code, salt) = raw::challenge(lab, node, "nobody");
+        assert_eq!((code, &salt), (10, &raw::challenge(lab, 1, "nobody").1));
+        assert_eq!(salt.len(), raw::challenge(lab, node, "postgres").1.len());
+    }
+
+    // A stranger cannot tell a database without the function, or none at all, from a wrong password.
+    let erin = ("erin", "hers");
+    create(lab, erin.0, erin.1);
+    for database in ["sbtest", "none"] {
+        assert_eq!(seen(lab, 3, erin, database).await, denied(lab));
+    }
+    lab.set("auth_dbname", "demo").await;
+    assert_eq!(seen(lab, 3, erin, "sbtest").await, "erin/sbtest");
+
+    // The default query, as a database's own setting.
+    lab.root("CREATE ROLE mighty SUPERUSER LOGIN PASSWORD 'its own'");
+    let rows = [
+        "INSERT INTO pgsql_users (username, password, frontend) VALUES ('mighty', 'its own', 0)",
+        &format!(
+            "INSERT INTO pgsql_databases (name, dbname, auth_user, auth_dbname, auth_query) \
+             VALUES ('own', 'sbtest', 'mighty', 'postgres', '{default}')"
+        ),
+    ];
+    lab.load("USERS", &rows).await;
+    let (long, before) = ("l".repeat(63), asked());
+    create(lab, &long, "hers");
+    assert_eq!(seen(lab, 2, erin, "own").await, "erin/sbtest");
+    assert_eq!(seen(lab, 2, (&long, "hers"), "own").await, format!("{long}/sbtest"));
+    for name in [&format!("{long}x"), "dave", "ERIN"] {
+        assert_eq!(seen(lab, 2, (name, "hers"), "own").await, denied(lab), "{name}");
+    }
+    assert_eq!(asked(), before);
+    looked_up::needs_a_server(lab).await;
+}

@@ -1,0 +1,75 @@
+//! Logins without passwords in clear, users that are not in the tables, and mapped names: through
+//! three nodes in front of PostgreSQL, MySQL 9 and MariaDB.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+mod auth_query;
+#[expect(dead_code, reason = "the tests of rules use the rest")]
+#[path = "../rules/client.rs"]
+mod client;
+mod hashes;
+#[expect(dead_code, reason = "the tests of rules use the rest")]
+#[path = "../rules/lab.rs"]
+mod lab;
+mod looked_up;
+mod mapping;
+mod pass_through;
+mod raw;
+
+use client::Form;
+use lab::{Lab, Server};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
+
+const NODES: [usize; 3] = [1, 2, 3];
+
+/// As whom and where the server runs a login's statements, as `user/database`; or the error's code.
+async fn seen(lab: &Lab, node: usize, account: (&str, &str), database: &str) -> String {
+    let sql = lab.pick(
+        "SELECT CONCAT(SUBSTRING_INDEX(CURRENT_USER(), '@', 1), '/', DATABASE())",
+        "SELECT current_user || '/' || current_database()",
+    );
+    let answer = match lab.login(node, account, database).await {
+        Ok(mut client) => client.run(Form::Text, sql).await,
+        Err(error) => return format!("login {}", error.code),
+    };
+    answer.map_or_else(|error| format!("statement {}", error.code), |rows| rows.concat().concat())
+}
+
+/// What [`seen`] says of a wrong password.
+fn denied(lab: &Lab) -> &'static str {
+    lab.pick("login 1045", "login 28P01")
+}
+
+/// Creates an account on the server.
+fn create(lab: &Lab, name: &str, password: &str) {
+    lab.root(&lab.pick(
+        format!("CREATE USER {name} IDENTIFIED BY '{password}'; GRANT ALL ON demo.* TO {name}"),
+        format!("CREATE ROLE {name} LOGIN PASSWORD '{password}'"),
+    ));
+}
+
+#[tokio::test]
+async fn accounts_on_postgresql() {
+    let lab = &Lab::start(Server::Postgres(Postgres::start(&[]))).await;
+    Box::pin(hashes::verifiers_pass_through(lab)).await;
+    Box::pin(hashes::clients_are_asked_by_the_method(lab)).await;
+    Box::pin(mapping::users(lab)).await;
+    Box::pin(mapping::databases(lab)).await;
+    Box::pin(auth_query::check(lab)).await;
+}
+
+#[tokio::test]
+async fn accounts_on_mysql_9() {
+    let lab = &Lab::start(Server::Mysql9(Mysql9::start(1, &[]))).await;
+    Box::pin(hashes::sha2_needs_no_tls(lab)).await;
+    Box::pin(mapping::users(lab)).await;
+    Box::pin(pass_through::check(lab)).await;
+}
+
+#[tokio::test]
+async fn accounts_on_mariadb() {
+    let lab = &Lab::start(Server::MariaDb(MariaDb::start(1, &[]))).await;
+    Box::pin(pass_through::check(lab)).await;
+}

@@ -1,0 +1,41 @@
+//! MySQL checks the passwords of users that are not in the tables.
+
+use quorumsql_harness::process::run;
+
+use crate::client::{Client, Form};
+use crate::lab::Lab;
+use crate::{create, denied, looked_up, seen};
+
+pub(crate) async fn check(lab: &Lab) {
+    // Logins that were refused, and those that were followed by the question for their account.
+    lab.root("SET GLOBAL log_output = 'TABLE', GLOBAL general_log = 1");
+    let asked = || {
+        let count = "SELECT COUNT(*) FROM mysql.general_log \
+            WHERE argument LIKE 'SELECT CURRENT_USER() LIMIT%' OR argument LIKE 'stranger%@%'";
+        lab.root(count).parse().unwrap()
+    };
+    looked_up::check(lab, ("passthrough_auth_enabled", "true"), asked).await;
+
+    // Names that the server takes for another account.
+    lab.root("CREATE USER ''@'%' IDENTIFIED BY 'anybody'");
+    for account in [("'barred'", "hers"), ("barred ", "hers"), ("somebody", "anybody")] {
+        assert_eq!(seen(lab, 1, account, "demo").await, denied(lab), "{account:?}");
+    }
+    lab.root("DROP USER ''@'%'");
+
+    create(lab, "erin", "hers");
+    create(lab, "fay", "other");
+    for (node, tls) in [(1, "--skip-ssl"), (2, "--ssl")] {
+        let host = format!("--host={}", lab.demo.host(node));
+        let options = ["mariadb", "--no-defaults", &host, "-P6033", tls, "-uerin", "-phers", "-Ne", "SELECT CURRENT_USER()"];
+        assert_eq!(run(&options).trim(), "erin@%");
+    }
+    assert_eq!(seen(lab, 1, ("fay", "hers"), "demo").await, denied(lab), "another's password");
+    let mut client = lab.client(1).await;
+    if let Client::Mysql(conn) = &mut client {
+        let fay = mysql_async::ChangeUserOpts::new().with_user(Some("fay".into())).with_pass(Some("other".into()));
+        conn.change_user(fay).await.unwrap();
+    }
+    assert_eq!(client.values(Form::Text, "SELECT CURRENT_USER()").await, "fay@%");
+    looked_up::needs_a_server(lab).await;
+}
