@@ -10,18 +10,29 @@ use quorumsql_runtime::tls::Certificates;
 /// Under the data directory: an RSA key of the operator's, for clients that have its public part.
 const RSA_KEY: &str = "tls/mysql-rsa-key.pem";
 
-pub(crate) fn set_secrets(config: &NodeConfig, consensus: &Consensus, certificates: &Certificates, dataplane: &DataPlane) -> anyhow::Result<()> {
+pub(crate) fn set_secrets(
+    config: &NodeConfig,
+    consensus: &Consensus,
+    certificates: &Certificates,
+    dataplane: &DataPlane,
+) -> anyhow::Result<()> {
     match consensus.login_secret() {
         Some(secret) => dataplane.share_login_secret(&secret),
         None => {
-            tracing::info!("this learner has joined through an earlier version: it shows unknown users other salts than the voters do, until it joins anew or is promoted");
+            tracing::info!(
+                "this learner has joined through an earlier version: it shows unknown users other salts than the voters do, until it joins anew or is promoted"
+            );
             dataplane.hide_users_with(certificates.secret()?);
         }
     }
     let path = config.node.data_dir.join(RSA_KEY);
     if path.exists() {
         let pem = user_file::read(&path, 1 << 20).with_context(|| path.display().to_string())?;
-        ensure!(dataplane.use_rsa_key(&pem), "{}: expected an RSA private key of 2048 to 4096 bits, as PEM without a passphrase", path.display());
+        ensure!(
+            dataplane.use_rsa_key(&pem),
+            "{}: expected an RSA private key of 2048 to 4096 bits, as PEM without a passphrase",
+            path.display()
+        );
     }
     Ok(())
 }

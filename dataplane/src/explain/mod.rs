@@ -230,7 +230,9 @@ impl SessionFacts for NewSession<'_> {
         rules: &'a RuleOutcome,
     ) -> RouteInput<'a> {
         let protocol = self.protocol();
-        let of_user = self.user.map_or(HostgroupId(0), |user| user.default_hostgroup);
+        let of_user = self
+            .user
+            .map_or(HostgroupId(0), |user| user.default_hostgroup);
         let default_hostgroup = self.mapping.hostgroup.unwrap_or(of_user);
         // What a PostgreSQL session has learned of functions is its worker's.
         let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
@@ -338,7 +340,11 @@ impl Context for Recorder<'_> {
     ) {
         let mut steps = self.steps.borrow_mut();
         if !input.rules.is_answer() && input.rules.destination.is_none() {
-            steps.push(default(self.session.user, self.session.mapping.hostgroup, self.session.question));
+            steps.push(default(
+                self.session.user,
+                self.session.mapping.hostgroup,
+                self.session.question,
+            ));
         }
         if !input.rules.is_answer() {
             let of_user = self.session.workload_class();

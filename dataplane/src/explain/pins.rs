@@ -94,7 +94,13 @@ fn of_stored_code(
     }
     let (protocol, origin) = (session.question.protocol, &session.origin);
     let (scope, schema) = match protocol {
-        Protocol::Mysql => (session.mapping.backend.map_or(&*origin.user, |(name, _)| name), &*origin.schema),
+        Protocol::Mysql => (
+            session
+                .mapping
+                .backend
+                .map_or(&*origin.user, |(name, _)| name),
+            &*origin.schema,
+        ),
         Protocol::Pgsql => (session.mapping.dbname.unwrap_or(&origin.schema), ""),
     };
     let catalog = databases.catalog(&Key {

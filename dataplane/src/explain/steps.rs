@@ -81,11 +81,20 @@ pub(super) fn answered(scan: &StatementFacts) -> Option<ExplainStep> {
 }
 
 /// The database's or the user's own hostgroup, for want of one of the rules.
-pub(super) fn default(user: Option<&Arc<User>>, of_database: Option<crate::config::HostgroupId>, question: &ExplainQuery) -> ExplainStep {
+pub(super) fn default(
+    user: Option<&Arc<User>>,
+    of_database: Option<crate::config::HostgroupId>,
+    question: &ExplainQuery,
+) -> ExplainStep {
     let no_rule = "no rule names a hostgroup";
     if let Some(hostgroup) = of_database {
         let detail = format!("{no_rule}: hostgroup of pgsql_databases");
-        return ExplainStep::new("default", "applied", detail, format!("hostgroup {}", hostgroup.0));
+        return ExplainStep::new(
+            "default",
+            "applied",
+            detail,
+            format!("hostgroup {}", hostgroup.0),
+        );
     }
     if let Some(user) = user {
         let detail = format!("{no_rule}: default_hostgroup of '{}'", user.name);

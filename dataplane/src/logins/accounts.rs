@@ -61,15 +61,27 @@ impl StandIns {
     }
 
     /// The account for a name that is none.
-    pub(crate) fn account(&self, protocol: Protocol, method: AuthMethod, name: &str, secret: &Secret) -> Account {
+    pub(crate) fn account(
+        &self,
+        protocol: Protocol,
+        method: AuthMethod,
+        name: &str,
+        secret: &Secret,
+    ) -> Account {
         let at = self
             .0
             .partition_point(|(other, _)| *other < place(secret, name));
         let like = self.0.get(at).or(self.0.first()).map(|(_, user)| user);
         let hidden = |stored: &str| {
             // By this method only users with a verifier are asked for SCRAM.
-            let is_md5 = method == AuthMethod::Md5 && pgsql::scram::Verifier::parse(stored).is_none();
-            unknown_password(protocol, if is_md5 { MD5_FORM } else { stored }, name, secret)
+            let is_md5 =
+                method == AuthMethod::Md5 && pgsql::scram::Verifier::parse(stored).is_none();
+            unknown_password(
+                protocol,
+                if is_md5 { MD5_FORM } else { stored },
+                name,
+                secret,
+            )
         };
         let user = User {
             name: name.to_owned(),
@@ -99,7 +111,12 @@ impl StandIns {
 const MD5_FORM: &str = "md500000000000000000000000000000000";
 
 /// A stored password that nobody knows, for which clients are asked as for `like`.
-pub(super) fn unknown_password(protocol: Protocol, like: &str, name: &str, secret: &Secret) -> String {
+pub(super) fn unknown_password(
+    protocol: Protocol,
+    like: &str,
+    name: &str,
+    secret: &Secret,
+) -> String {
     let stand_in = match protocol {
         Protocol::Mysql => mysql::auth::StoredPassword::stand_in,
         Protocol::Pgsql => pgsql::password::StoredPassword::stand_in,
@@ -155,7 +172,12 @@ mod tests {
             (0..1000)
                 .map(|number| {
                     among
-                        .account(Protocol::Mysql, AuthMethod::Scram, &format!("no{number}"), &secret)
+                        .account(
+                            Protocol::Mysql,
+                            AuthMethod::Scram,
+                            &format!("no{number}"),
+                            &secret,
+                        )
                         .user
                         .password
                         .clone()
@@ -179,8 +201,12 @@ mod tests {
         assert!(changed < 50, "three more users change few: {changed}");
         let by_md5 = few.account(Protocol::Pgsql, AuthMethod::Md5, "x", &secret);
         assert!(by_md5.user.password.starts_with("md5"));
-        let nobody =
-            StandIns::among(&HashMap::new(), &secret).account(Protocol::Pgsql, AuthMethod::Scram, "x", &secret);
+        let nobody = StandIns::among(&HashMap::new(), &secret).account(
+            Protocol::Pgsql,
+            AuthMethod::Scram,
+            "x",
+            &secret,
+        );
         assert!(!nobody.exists && nobody.user.password.starts_with("SCRAM-SHA-256$4096:"));
     }
 }

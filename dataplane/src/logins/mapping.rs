@@ -39,19 +39,31 @@ impl ProtocolConfig {
         if row.is_some_and(|row| !row.is_active) {
             return Err(MappingError::Database(database.into()));
         }
-        let of_user = accounts.backend_users.get(if is_looked_up { ANY_NAME } else { user });
-        let forced = row.map(|row| &row.backend_user).filter(|name| !name.is_empty());
-        let backend = forced.or(of_user).map(|name| match accounts.backends.get(name) {
-            Some(password) => Ok((name.as_str(), password.as_str())),
-            None => Err(MappingError::Backend(name.clone())),
-        });
+        let of_user = accounts
+            .backend_users
+            .get(if is_looked_up { ANY_NAME } else { user });
+        let forced = row
+            .map(|row| &row.backend_user)
+            .filter(|name| !name.is_empty());
+        let backend = forced
+            .or(of_user)
+            .map(|name| match accounts.backends.get(name) {
+                Some(password) => Ok((name.as_str(), password.as_str())),
+                None => Err(MappingError::Backend(name.clone())),
+            });
         // What the client has proved serves where the hash in its own row would not.
         let is_own = |(name, password): &(&str, &str)| {
-            *name == user && self.users.get(user).is_some_and(|own| own.password == *password)
+            *name == user
+                && self
+                    .users
+                    .get(user)
+                    .is_some_and(|own| own.password == *password)
         };
         Ok(Mapping {
             backend: backend.transpose()?.filter(|backend| !is_own(backend)),
-            dbname: row.map(|row| row.dbname.as_str()).filter(|name| !name.is_empty()),
+            dbname: row
+                .map(|row| row.dbname.as_str())
+                .filter(|name| !name.is_empty()),
             hostgroup: row.and_then(|row| row.hostgroup),
             is_looked_up,
         })

@@ -98,7 +98,9 @@ impl Snapshot {
         // For those who exist too, so that the first login under a configuration takes as long for all.
         let stand_ins =
             self.stand_ins[protocol.index()].get_or_init(|| StandIns::among(users, secret));
-        if protocol == Protocol::Mysql && let Some(account) = pass_through::account(side, name) {
+        if protocol == Protocol::Mysql
+            && let Some(account) = pass_through::account(side, name)
+        {
             return account;
         }
         match users.get(name).filter(|_| name != ANY_NAME) {

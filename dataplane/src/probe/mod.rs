@@ -259,7 +259,11 @@ impl ProbeConnection {
     }
 
     /// Runs a PostgreSQL statement with `value` as its `$1`, and returns its first two rows.
-    pub(crate) async fn query_for(&mut self, sql: &str, value: &str) -> Result<QueryRows, ConnectError> {
+    pub(crate) async fn query_for(
+        &mut self,
+        sql: &str,
+        value: &str,
+    ) -> Result<QueryRows, ConnectError> {
         let ended = || ConnectError::Protocol("the connection has ended".into());
         let mut link = self.link.take().ok_or_else(ended)?;
         let rows = pgsql::ask_for(&mut link, sql, value, MAX_ANSWER).await;

@@ -39,7 +39,12 @@ pub(super) async fn ask(
     Ok(rows(MessageReader::new(link, limit)).await?)
 }
 
-pub(super) async fn ask_for(link: &mut Link, sql: &str, value: &str, limit: usize) -> Result<QueryRows, ConnectError> {
+pub(super) async fn ask_for(
+    link: &mut Link,
+    sql: &str,
+    value: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
     let length = u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes();
     // No formats, which means text, and one value.
     let values = [&[0, 0, 0, 1][..], &length, value.as_bytes(), &[0, 0]].concat();

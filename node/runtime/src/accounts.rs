@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol};
+use quorumsql_dataplane::config::{
+    ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol,
+};
 use quorumsql_raft::command::TableRows;
 use quorumsql_wire::{mysql, pgsql};
 
@@ -16,7 +18,9 @@ pub(super) fn parse(tables: &[TableRows]) -> Result<Accounts, String> {
     let mut accounts = Accounts::default();
     for table in tables {
         match table.table.as_str() {
-            "mysql_users" | "pgsql_users" => rows::each(table, |row| add_user(&mut accounts, &row))?,
+            "mysql_users" | "pgsql_users" => {
+                rows::each(table, |row| add_user(&mut accounts, &row))?
+            }
             "pgsql_databases" => rows::each(table, |row| add_database(&mut accounts, &row))?,
             _ => continue,
         };
@@ -31,10 +35,16 @@ fn add_user(accounts: &mut Accounts, row: &Row<'_>) -> Result<(), String> {
             let password = row.optional_text("password")?.unwrap_or_default();
             accounts.backends.insert(name.clone(), password);
         }
-        let attributes: serde_json::Value = serde_json::from_str(&row.text("attributes")?).unwrap_or_default();
-        if let Some(backend) = attributes.get("backend_user").filter(|_| row.flag("frontend") == Ok(true)) {
+        let attributes: serde_json::Value =
+            serde_json::from_str(&row.text("attributes")?).unwrap_or_default();
+        if let Some(backend) = attributes
+            .get("backend_user")
+            .filter(|_| row.flag("frontend") == Ok(true))
+        {
             // What is no text names no row, and LOAD says so.
-            let backend = backend.as_str().map_or_else(|| backend.to_string(), str::to_owned);
+            let backend = backend
+                .as_str()
+                .map_or_else(|| backend.to_string(), str::to_owned);
             accounts.backend_users.insert(name.clone(), backend);
         }
     }
@@ -90,7 +100,10 @@ pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<Stri
         named.insert((format!("{users} ({user}): backend_user"), backend));
     }
     for (name, row) in accounts.databases.iter().filter(|(_, row)| row.is_active) {
-        for (column, account) in [("backend_user", &row.backend_user), ("auth_user", &row.auth_user)] {
+        for (column, account) in [
+            ("backend_user", &row.backend_user),
+            ("auth_user", &row.auth_user),
+        ] {
             if !account.is_empty() {
                 named.insert((format!("pgsql_databases ({name}): {column}"), account));
             }
@@ -106,7 +119,9 @@ pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<Stri
             let is_named = named.iter().any(|(_, account)| **account == name);
             let is_unused = row.flag("active")? && !row.flag("frontend")? && !is_named;
             let text = match protocol {
-                Protocol::Mysql => "is 0, so the row has no effect: servers get the password of the client's login",
+                Protocol::Mysql => {
+                    "is 0, so the row has no effect: servers get the password of the client's login"
+                }
                 Protocol::Pgsql => "is 0, so the row has no effect unless pgsql-auth_user names it",
             };
             Ok(is_unused.then(|| row.error("frontend", text)))
@@ -117,15 +132,25 @@ pub(super) fn check(tables: &[TableRows], protocol: Protocol) -> Result<Vec<Stri
 }
 
 /// An error if `place` names an account without a row, a warning if its password is of no use.
-fn check_account(accounts: &Accounts, protocol: Protocol, place: &str, name: &str) -> Result<Option<String>, String> {
+fn check_account(
+    accounts: &Accounts,
+    protocol: Protocol,
+    place: &str,
+    name: &str,
+) -> Result<Option<String>, String> {
     let Some(stored) = accounts.backends.get(name) else {
         let users = prefix(protocol);
-        return Err(format!("{place} names '{name}', which has no active row with backend = 1 in {users}_users"));
+        return Err(format!(
+            "{place} names '{name}', which has no active row with backend = 1 in {users}_users"
+        ));
     };
     let is_useless = match protocol {
         Protocol::Mysql => {
             use mysql::auth::StoredPassword;
-            matches!(StoredPassword::parse(stored.as_bytes()), StoredPassword::Native(_) | StoredPassword::Sha2(_))
+            matches!(
+                StoredPassword::parse(stored.as_bytes()),
+                StoredPassword::Native(_) | StoredPassword::Sha2(_)
+            )
         }
         Protocol::Pgsql => pgsql::scram::Verifier::parse(stored).is_some(),
     };
@@ -133,7 +158,11 @@ fn check_account(accounts: &Accounts, protocol: Protocol, place: &str, name: &st
 }
 
 /// What a LOAD tells of lookups that are set up by half.
-pub(super) fn warning(committed: &Committed, protocol: Protocol, loaded: impl Fn(&str) -> bool) -> Option<String> {
+pub(super) fn warning(
+    committed: &Committed,
+    protocol: Protocol,
+    loaded: impl Fn(&str) -> bool,
+) -> Option<String> {
     let (name, side) = (prefix(protocol), committed.side(protocol));
     if !loaded(&format!("{name} USERS")) && !loaded(&format!("{name} VARIABLES")) {
         return None;
@@ -144,9 +173,14 @@ pub(super) fn warning(committed: &Committed, protocol: Protocol, loaded: impl Fn
         Protocol::Pgsql => "pgsql-auth_user",
     };
     match (accounts.has_lookups(), side.users.contains_key(ANY_NAME)) {
-        (true, false) => Some(format!("nobody is looked up until {name}_users has an active row with the username '*', whose settings such users get")),
-        (false, true) => Some(format!("{name}_users (*) has no effect until {switch} is set")),
+        (true, false) => Some(format!(
+            "nobody is looked up until {name}_users has an active row with the username '*', whose settings such users get"
+        )),
+        (false, true) => Some(format!(
+            "{name}_users (*) has no effect until {switch} is set"
+        )),
         _ if accounts.settings.auth_user.is_empty() => None,
-        _ => check_account(&accounts, protocol, switch, &accounts.settings.auth_user).unwrap_or_else(Some),
+        _ => check_account(&accounts, protocol, switch, &accounts.settings.auth_user)
+            .unwrap_or_else(Some),
     }
 }

@@ -11,11 +11,16 @@ const FUNCTION: &str = "CREATE SEQUENCE asked; SELECT nextval('asked'); \
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp";
 
 pub(crate) async fn check(lab: &Lab) {
-    let default = "SELECT variable_value FROM global_variables WHERE variable_name = 'pgsql-auth_query'";
+    let default =
+        "SELECT variable_value FROM global_variables WHERE variable_name = 'pgsql-auth_query'";
     let default = lab.admin(1, default).await.concat().concat();
     create(lab, "asker", "its own");
     lab.root(FUNCTION);
-    lab.load("USERS", &["INSERT INTO pgsql_users (username, password, frontend) VALUES ('asker', 'its own', 0)"]).await;
+    lab.load(
+        "USERS",
+        &["INSERT INTO pgsql_users (username, password, frontend) VALUES ('asker', 'its own', 0)"],
+    )
+    .await;
     lab.set("auth_query", "SELECT * FROM user_lookup($1)").await;
     let asked = || lab.root("SELECT last_value FROM asked").parse().unwrap();
     looked_up::check(lab, ("auth_user", "asker"), asked).await;
@@ -47,9 +52,16 @@ pub(crate) async fn check(lab: &Lab) {
     let (long, before) = ("l".repeat(63), asked());
     create(lab, &long, "hers");
     assert_eq!(seen(lab, 2, erin, "own").await, "erin/sbtest");
-    assert_eq!(seen(lab, 2, (&long, "hers"), "own").await, format!("{long}/sbtest"));
+    assert_eq!(
+        seen(lab, 2, (&long, "hers"), "own").await,
+        format!("{long}/sbtest")
+    );
     for name in [&format!("{long}x"), "dave", "ERIN"] {
-        assert_eq!(seen(lab, 2, (name, "hers"), "own").await, denied(lab), "{name}");
+        assert_eq!(
+            seen(lab, 2, (name, "hers"), "own").await,
+            denied(lab),
+            "{name}"
+        );
     }
     assert_eq!(asked(), before);
     looked_up::needs_a_server(lab).await;

@@ -13,7 +13,9 @@ async fn store(lab: &Lab, name: &str, password: &str) {
 }
 
 async fn copy_role(lab: &Lab, name: &str) {
-    let stored = lab.root(&format!("SELECT quote_literal(rolpassword) FROM pg_authid WHERE rolname = '{name}'"));
+    let stored = lab.root(&format!(
+        "SELECT quote_literal(rolpassword) FROM pg_authid WHERE rolname = '{name}'"
+    ));
     store(lab, name, &stored).await;
 }
 
@@ -27,34 +29,64 @@ pub(crate) async fn verifiers_pass_through(lab: &Lab) {
         "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'local all all trust', \
          'host all all 127.0.0.0/8 md5', current_setting('hba_file')); END $$; SELECT pg_reload_conf()",
     );
-    crate::lab::eventually("the server to take md5", async || seen(lab, 1, ("old", "secret"), "demo").await == "old/demo").await;
+    crate::lab::eventually("the server to take md5", async || {
+        seen(lab, 1, ("old", "secret"), "demo").await == "old/demo"
+    })
+    .await;
     for node in NODES {
-        assert_eq!(seen(lab, node, ("hashed", "secret"), "demo").await, "hashed/demo");
+        assert_eq!(
+            seen(lab, node, ("hashed", "secret"), "demo").await,
+            "hashed/demo"
+        );
         assert_eq!(seen(lab, node, ("old", "secret"), "demo").await, "old/demo");
-        assert_eq!(raw::challenge(lab, node, "nobody"), raw::challenge(lab, 1, "nobody"));
-        assert_eq!(raw::challenge(lab, node, "demo"), raw::challenge(lab, 1, "demo"));
+        assert_eq!(
+            raw::challenge(lab, node, "nobody"),
+            raw::challenge(lab, 1, "nobody")
+        );
+        assert_eq!(
+            raw::challenge(lab, node, "demo"),
+            raw::challenge(lab, 1, "demo")
+        );
     }
     assert_eq!(seen(lab, 1, ("hashed", "wrong"), "demo").await, denied(lab));
     // libpq binds the client's proof to the node's certificate, which the server never sees.
-    let url = format!("postgresql://hashed:secret@{}:6133/sbtest?channel_binding=require", lab.demo.host(2));
-    assert_eq!(run(&["psql", "-XAtc", "SELECT current_user", &url]).trim(), "hashed");
+    let url = format!(
+        "postgresql://hashed:secret@{}:6133/sbtest?channel_binding=require",
+        lab.demo.host(2)
+    );
+    assert_eq!(
+        run(&["psql", "-XAtc", "SELECT current_user", &url]).trim(),
+        "hashed"
+    );
 
     // The same password with a new salt.
     lab.root("ALTER ROLE hashed PASSWORD 'secret'");
-    let mut client = lab.login(3, ("hashed", "secret"), "postgres").await.unwrap();
+    let mut client = lab
+        .login(3, ("hashed", "secret"), "postgres")
+        .await
+        .unwrap();
     let error = client.query("SELECT 1").await.unwrap_err();
     assert_eq!(error.code, "08001", "{error:?}");
     copy_role(lab, "hashed").await;
-    assert_eq!(seen(lab, 3, ("hashed", "secret"), "postgres").await, "hashed/postgres");
+    assert_eq!(
+        seen(lab, 3, ("hashed", "secret"), "postgres").await,
+        "hashed/postgres"
+    );
 }
 
 pub(crate) async fn clients_are_asked_by_the_method(lab: &Lab) {
     // The protocol's codes: 3 = in clear, 5 = md5, 10 = SCRAM.
     for (method, codes) in [("1", [3, 3, 3]), ("2", [5, 5, 10]), ("3", [10, 5, 10])] {
         assert_eq!(lab.set("authentication_method", method).await, "");
-        for ((user, password), code) in [("demo", "demo"), ("old", "secret"), ("hashed", "secret")].into_iter().zip(codes) {
+        for ((user, password), code) in [("demo", "demo"), ("old", "secret"), ("hashed", "secret")]
+            .into_iter()
+            .zip(codes)
+        {
             assert_eq!(raw::challenge(lab, 2, user).0, code, "{method} {user}");
-            assert_eq!(seen(lab, 2, (user, password), "demo").await, format!("{user}/demo"));
+            assert_eq!(
+                seen(lab, 2, (user, password), "demo").await,
+                format!("{user}/demo")
+            );
         }
         assert_eq!(seen(lab, 2, ("hashed", "wrong"), "demo").await, denied(lab));
     }
@@ -62,7 +94,8 @@ pub(crate) async fn clients_are_asked_by_the_method(lab: &Lab) {
 
 pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
     create(lab, "hashed", "a password of more than twenty bytes");
-    let stored = lab.root("SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'hashed'");
+    let stored =
+        lab.root("SELECT HEX(authentication_string) FROM mysql.user WHERE user = 'hashed'");
     store(lab, "hashed", &format!("UNHEX('{stored}')")).await;
     let key = raw::public_key(lab, 1, "hashed");
     assert!(key.starts_with("-----BEGIN PUBLIC KEY-----\n"), "{key}");
@@ -70,8 +103,16 @@ pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
     for node in NODES {
         lab.root("FLUSH PRIVILEGES");
         assert_eq!(raw::public_key(lab, node, "hashed"), key);
-        for (password, expected) in [("wrong", denied(lab)), ("a password of more than twenty bytes", "hashed/demo")].repeat(2) {
-            assert_eq!(seen(lab, node, ("hashed", password), "demo").await, expected);
+        for (password, expected) in [
+            ("wrong", denied(lab)),
+            ("a password of more than twenty bytes", "hashed/demo"),
+        ]
+        .repeat(2)
+        {
+            assert_eq!(
+                seen(lab, node, ("hashed", password), "demo").await,
+                expected
+            );
         }
     }
 }

@@ -32,9 +32,20 @@ pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u
         lab.login(node, CAROL, "demo").await.unwrap();
     }
     assert_eq!(asked(), before, "a second login asks no server");
-    let refused = [("carol", "wrong"), ("carol", ""), ("barred", "hers"), ("*", "unused"), ("nobody", "hers"), ("x' OR '1'='1", "hers")];
+    let refused = [
+        ("carol", "wrong"),
+        ("carol", ""),
+        ("barred", "hers"),
+        ("*", "unused"),
+        ("nobody", "hers"),
+        ("x' OR '1'='1", "hers"),
+    ];
     for account in refused {
-        assert_eq!(seen(lab, 1, account, "demo").await, denied(lab), "{account:?}");
+        assert_eq!(
+            seen(lab, 1, account, "demo").await,
+            denied(lab),
+            "{account:?}"
+        );
     }
     has_the_limits_of_the_template(lab).await;
     has_a_firewall(lab).await;
@@ -43,19 +54,27 @@ pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u
 }
 
 async fn has_the_limits_of_the_template(lab: &Lab) {
-    let limit = |max| format!("UPDATE {{p}}_users SET max_connections = {max} WHERE username = '*'");
+    let limit =
+        |max| format!("UPDATE {{p}}_users SET max_connections = {max} WHERE username = '*'");
     lab.load("USERS", &[&limit(1)]).await;
     let dave = ("dave", "hers");
     let mut session = lab.login(2, dave, "demo").await.unwrap();
-    assert_eq!(seen(lab, 2, dave, "demo").await, lab.pick("login 1226", "login 53300"));
-    let listed = lab.admin(2, "SELECT * FROM stats_{p}_users WHERE username = 'dave'").await;
+    assert_eq!(
+        seen(lab, 2, dave, "demo").await,
+        lab.pick("login 1226", "login 53300")
+    );
+    let listed = lab
+        .admin(2, "SELECT * FROM stats_{p}_users WHERE username = 'dave'")
+        .await;
     assert_eq!(listed.concat()[..3], ["dave", "1", "1"]);
     session.query("SELECT 1 AS of_dave").await.unwrap();
     let digests = "SELECT username FROM stats_{p}_query_digest WHERE digest_text LIKE '%of_dave%'";
     assert_eq!(lab.admin(2, digests).await, [["dave"]]);
     lab.load("USERS", &[&limit(100)]).await;
-    let attributes = |json| format!("UPDATE {{p}}_users SET attributes = '{json}' WHERE username = '*'");
-    lab.load("USERS", &[&attributes(r#"{"allowed_networks": []}"#)]).await;
+    let attributes =
+        |json| format!("UPDATE {{p}}_users SET attributes = '{json}' WHERE username = '*'");
+    lab.load("USERS", &[&attributes(r#"{"allowed_networks": []}"#)])
+        .await;
     assert_eq!(seen(lab, 2, dave, "demo").await, denied(lab));
     lab.load("USERS", &[&attributes("")]).await;
 }
@@ -71,39 +90,68 @@ async fn has_a_firewall(lab: &Lab) {
         VALUES ('*', '', 'OFF', ''), ('dave', '', 'PROTECTING', '')";
     lab.load("FIREWALL", &[modes]).await;
     assert!(runs("carol").await && !runs("dave").await);
-    assert!(lab.client(3).await.query("SELECT 1").await.is_err(), "a stored user is not `*`");
+    assert!(
+        lab.client(3).await.query("SELECT 1").await.is_err(),
+        "a stored user is not `*`"
+    );
     lab.set("firewall_whitelist_enabled", "false").await;
 }
 
 /// The bound grows with the time that has passed, so it holds on any machine.
 async fn is_not_flooded(lab: &Lab, asked: impl Fn() -> u64) {
     let (began, before) = (Instant::now(), asked());
-    let stranger = async |number| seen(lab, 2, (&format!("stranger{number}"), "guess"), "demo").await;
-    let (answers, carol) = tokio::join!(join_all((0..90).map(stranger)), seen(lab, 2, CAROL, "demo"));
+    let stranger =
+        async |number| seen(lab, 2, (&format!("stranger{number}"), "guess"), "demo").await;
+    let (answers, carol) =
+        tokio::join!(join_all((0..90).map(stranger)), seen(lab, 2, CAROL, "demo"));
     let (count, seconds) = (asked() - before, began.elapsed().as_secs_f64());
-    assert!(answers.iter().all(|answer| answer == denied(lab)), "{answers:?}");
+    assert!(
+        answers.iter().all(|answer| answer == denied(lab)),
+        "{answers:?}"
+    );
     assert_eq!(carol, "carol/demo");
-    assert!(count >= 90 && count as f64 <= 55.0 + 20.0 * seconds, "{count} in {seconds} s");
+    assert!(
+        count >= 90 && count as f64 <= 55.0 + 20.0 * seconds,
+        "{count} in {seconds} s"
+    );
 }
 
 async fn is_noticed_to_change(lab: &Lab) {
     let becomes = async |account, expected: &str| {
-        let on = async |node| eventually(expected, async || seen(lab, node, account, "demo").await == expected).await;
+        let on = async |node| {
+            eventually(expected, async || {
+                seen(lab, node, account, "demo").await == expected
+            })
+            .await
+        };
         join_all(NODES.map(on)).await;
     };
     // The new password works long before the cache is due, and ends the old one.
-    lab.root(lab.pick("ALTER USER carol IDENTIFIED BY 'new'", "ALTER ROLE carol PASSWORD 'new'"));
+    lab.root(lab.pick(
+        "ALTER USER carol IDENTIFIED BY 'new'",
+        "ALTER ROLE carol PASSWORD 'new'",
+    ));
     becomes(("carol", "new"), "carol/demo").await;
     assert_eq!(seen(lab, 1, CAROL, "demo").await, denied(lab));
     lab.set("auth_cache_ttl_ms", "100").await;
-    lab.root(lab.pick("DROP USER carol; ALTER USER dave ACCOUNT LOCK", "DROP ROLE carol; ALTER ROLE dave VALID UNTIL '2001-01-01'"));
+    lab.root(lab.pick(
+        "DROP USER carol; ALTER USER dave ACCOUNT LOCK",
+        "DROP ROLE carol; ALTER ROLE dave VALID UNTIL '2001-01-01'",
+    ));
     becomes(("carol", "new"), denied(lab)).await;
     becomes(("dave", "hers"), denied(lab)).await;
 }
 
 /// Without a server nobody can tell, and the client is not told that its password is wrong.
 pub(crate) async fn needs_a_server(lab: &Lab) {
-    lab.load("USERS", &["UPDATE {p}_users SET default_hostgroup = 77 WHERE username = '*'"]).await;
-    assert_eq!(seen(lab, 1, CAROL, "demo").await, lab.pick("login 9002", "login 57P03"));
+    lab.load(
+        "USERS",
+        &["UPDATE {p}_users SET default_hostgroup = 77 WHERE username = '*'"],
+    )
+    .await;
+    assert_eq!(
+        seen(lab, 1, CAROL, "demo").await,
+        lab.pick("login 9002", "login 57P03")
+    );
     assert_eq!(seen(lab, 1, ("demo", "demo"), "demo").await, "demo/demo");
 }

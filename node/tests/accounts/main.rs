@@ -34,7 +34,10 @@ async fn seen(lab: &Lab, node: usize, account: (&str, &str), database: &str) -> 
         Ok(mut client) => client.run(Form::Text, sql).await,
         Err(error) => return format!("login {}", error.code),
     };
-    answer.map_or_else(|error| format!("statement {}", error.code), |rows| rows.concat().concat())
+    answer.map_or_else(
+        |error| format!("statement {}", error.code),
+        |rows| rows.concat().concat(),
+    )
 }
 
 /// What [`seen`] says of a wrong password.

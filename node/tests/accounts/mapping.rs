@@ -9,8 +9,12 @@ async fn value(client: &mut Client, sql: &str) -> String {
 }
 
 async fn set_backend(lab: &Lab, user: &str, backend: &str) -> Result<String, String> {
-    let update = format!("UPDATE {{p}}_users SET attributes = json_object('backend_user', '{backend}') WHERE username = '{user}'");
-    lab.try_load("USERS", &[&update]).await.map_err(|error| error.message)
+    let update = format!(
+        "UPDATE {{p}}_users SET attributes = json_object('backend_user', '{backend}') WHERE username = '{user}'"
+    );
+    lab.try_load("USERS", &[&update])
+        .await
+        .map_err(|error| error.message)
 }
 
 pub(crate) async fn users(lab: &Lab) {
@@ -24,11 +28,18 @@ pub(crate) async fn users(lab: &Lab) {
         ),
     ];
     let warnings = lab.load("USERS", &rows).await;
-    assert!(warnings.contains("(stock): frontend is 0") && !warnings.contains("(shop)"), "{warnings}");
+    assert!(
+        warnings.contains("(stock): frontend is 0") && !warnings.contains("(shop)"),
+        "{warnings}"
+    );
     for node in NODES {
         assert_eq!(seen(lab, node, ("ann", "hers"), "demo").await, "shop/demo");
     }
-    for account in [("ann", "of the server"), ("ann", "his"), ("shop", "of the server")] {
+    for account in [
+        ("ann", "of the server"),
+        ("ann", "his"),
+        ("shop", "of the server"),
+    ] {
         assert_eq!(seen(lab, 1, account, "demo").await, denied(lab));
     }
 
@@ -39,9 +50,13 @@ pub(crate) async fn users(lab: &Lab) {
         "SELECT id FROM information_schema.processlist WHERE info LIKE '%of this%'",
         "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%of this%'",
     );
-    assert_ne!(value(&mut ann, connection).await, value(&mut bob, connection).await);
+    assert_ne!(
+        value(&mut ann, connection).await,
+        value(&mut bob, connection).await
+    );
     lab.root("CREATE TABLE price (n INT); INSERT INTO price VALUES (1); GRANT SELECT ON price TO shop, stock");
-    lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"]).await;
+    lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"])
+        .await;
     let price = "SELECT n FROM price";
     assert_eq!(value(&mut ann, price).await, "1");
     lab.root("UPDATE price SET n = 2");
@@ -49,8 +64,15 @@ pub(crate) async fn users(lab: &Lab) {
     assert_eq!(value(&mut bob, price).await, "2");
     let session = "SELECT SessionID FROM stats_{p}_processlist WHERE user = 'bob'";
     let id = lab.admin(1, session).await.concat().concat();
-    let kill = lab.pick(format!("KILL {id}"), format!("SELECT pg_terminate_backend({id})"));
-    let outcome = ann.query(&kill).await.map(|rows| rows.concat().concat()).unwrap_or_else(|error| error.code);
+    let kill = lab.pick(
+        format!("KILL {id}"),
+        format!("SELECT pg_terminate_backend({id})"),
+    );
+    let outcome = ann
+        .query(&kill)
+        .await
+        .map(|rows| rows.concat().concat())
+        .unwrap_or_else(|error| error.code);
     assert_eq!(outcome, lab.pick("1095", "f"));
     assert_eq!(value(&mut bob, "SELECT 3").await, "3");
 
@@ -60,14 +82,19 @@ pub(crate) async fn users(lab: &Lab) {
     assert_eq!(value(&mut again, price).await, "2");
     assert_eq!(seen(lab, 1, ("ann", "hers"), "demo").await, "stock/demo");
     if let Client::Mysql(conn) = &mut again {
-        let bob = mysql_async::ChangeUserOpts::new().with_user(Some("bob".into())).with_pass(Some("his".into()));
+        let bob = mysql_async::ChangeUserOpts::new()
+            .with_user(Some("bob".into()))
+            .with_pass(Some("his".into()));
         conn.change_user(bob).await.unwrap();
         assert_eq!(value(&mut again, "SELECT CURRENT_USER()").await, "shop@%");
     }
     lab.rules(&[]).await;
 
     let refusal = set_backend(lab, "ann", "nobody").await.unwrap_err();
-    assert!(refusal.contains("(ann): backend_user names 'nobody'"), "{refusal}");
+    assert!(
+        refusal.contains("(ann): backend_user names 'nobody'"),
+        "{refusal}"
+    );
     set_backend(lab, "ann", "stock").await.unwrap();
 }
 
@@ -89,16 +116,30 @@ pub(crate) async fn databases(lab: &Lab) {
             (demo, "sbtest", "demo/sbtest"),
             (demo, "postgres", "login 3D000"),
         ] {
-            assert_eq!(seen(lab, node, account, database).await, expected, "{database}");
+            assert_eq!(
+                seen(lab, node, account, database).await,
+                expected,
+                "{database}"
+            );
         }
     }
-    assert_eq!(seen(lab, 1, ("demo", "wrong"), "postgres").await, denied(lab));
+    assert_eq!(
+        seen(lab, 1, ("demo", "wrong"), "postgres").await,
+        denied(lab)
+    );
     let mut far = lab.login(2, demo, "far").await.unwrap();
     lab.rules(&[]).await;
     value(&mut far, "SELECT 1 AS far_away").await;
     assert_eq!(lab.hostgroups_of(2, "far_away").await, [OTHER]);
-    let steps = lab.admin(2, "EXPLAIN PGSQL RULES 'SELECT 1' USER 'demo' SCHEMA 'far'").await.concat().join("|");
-    assert!(steps.contains(&format!("pgsql_databases|hostgroup {OTHER}")), "{steps}");
+    let steps = lab
+        .admin(2, "EXPLAIN PGSQL RULES 'SELECT 1' USER 'demo' SCHEMA 'far'")
+        .await
+        .concat()
+        .join("|");
+    assert!(
+        steps.contains(&format!("pgsql_databases|hostgroup {OTHER}")),
+        "{steps}"
+    );
 
     // Stored code is read in the real database: this trigger's setting must not reach the next client.
     let mut first = lab.login(1, demo, "sales").await.unwrap();
@@ -111,23 +152,45 @@ pub(crate) async fn databases(lab: &Lab) {
     let mut second = lab.login(1, demo, "sales").await.unwrap();
     assert_eq!(value(&mut second, mark).await, "");
     assert_eq!(value(&mut first, mark).await, "first");
-    first.query("DROP TABLE marks; DROP FUNCTION mark").await.unwrap();
+    first
+        .query("DROP TABLE marks; DROP FUNCTION mark")
+        .await
+        .unwrap();
 
     // A name that is pointed elsewhere does not keep its cached results.
-    lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"]).await;
+    lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"])
+        .await;
     lab.root("GRANT SELECT ON price TO demo");
     let mut before = lab.login(3, demo, "sales").await.unwrap();
     assert_eq!(value(&mut before, "SELECT n FROM price").await, "2");
-    lab.load("USERS", &["UPDATE pgsql_databases SET dbname = 'sbtest' WHERE name = 'sales'"]).await;
+    lab.load(
+        "USERS",
+        &["UPDATE pgsql_databases SET dbname = 'sbtest' WHERE name = 'sales'"],
+    )
+    .await;
     let mut after = lab.login(3, demo, "sales").await.unwrap();
-    assert_eq!(after.query("SELECT n FROM price").await.unwrap_err().code, "42P01");
-    assert_eq!(value(&mut before, "SELECT current_database()").await, "demo");
+    assert_eq!(
+        after.query("SELECT n FROM price").await.unwrap_err().code,
+        "42P01"
+    );
+    assert_eq!(
+        value(&mut before, "SELECT current_database()").await,
+        "demo"
+    );
     lab.rules(&[]).await;
 
-    lab.load("USERS", &["INSERT INTO pgsql_databases (name, active) VALUES ('*', 0)"]).await;
+    lab.load(
+        "USERS",
+        &["INSERT INTO pgsql_databases (name, active) VALUES ('*', 0)"],
+    )
+    .await;
     assert_eq!(seen(lab, 1, demo, "sbtest").await, "login 3D000");
     assert_eq!(seen(lab, 1, demo, "far").await, "demo/sbtest");
-    lab.load("USERS", &["UPDATE pgsql_databases SET active = 1, dbname = 'demo' WHERE name = '*'"]).await;
+    lab.load(
+        "USERS",
+        &["UPDATE pgsql_databases SET active = 1, dbname = 'demo' WHERE name = '*'"],
+    )
+    .await;
     assert_eq!(seen(lab, 1, demo, "anything").await, "demo/demo");
     lab.load("USERS", &["DELETE FROM pgsql_databases"]).await;
 }

@@ -18,8 +18,16 @@ pub(crate) async fn check(lab: &Lab) {
 
     // Names that the server takes for another account.
     lab.root("CREATE USER ''@'%' IDENTIFIED BY 'anybody'");
-    for account in [("'barred'", "hers"), ("barred ", "hers"), ("somebody", "anybody")] {
-        assert_eq!(seen(lab, 1, account, "demo").await, denied(lab), "{account:?}");
+    for account in [
+        ("'barred'", "hers"),
+        ("barred ", "hers"),
+        ("somebody", "anybody"),
+    ] {
+        assert_eq!(
+            seen(lab, 1, account, "demo").await,
+            denied(lab),
+            "{account:?}"
+        );
     }
     lab.root("DROP USER ''@'%'");
 
@@ -27,15 +35,34 @@ pub(crate) async fn check(lab: &Lab) {
     create(lab, "fay", "other");
     for (node, tls) in [(1, "--skip-ssl"), (2, "--ssl")] {
         let host = format!("--host={}", lab.demo.host(node));
-        let options = ["mariadb", "--no-defaults", &host, "-P6033", tls, "-uerin", "-phers", "-Ne", "SELECT CURRENT_USER()"];
+        let options = [
+            "mariadb",
+            "--no-defaults",
+            &host,
+            "-P6033",
+            tls,
+            "-uerin",
+            "-phers",
+            "-Ne",
+            "SELECT CURRENT_USER()",
+        ];
         assert_eq!(run(&options).trim(), "erin@%");
     }
-    assert_eq!(seen(lab, 1, ("fay", "hers"), "demo").await, denied(lab), "another's password");
+    assert_eq!(
+        seen(lab, 1, ("fay", "hers"), "demo").await,
+        denied(lab),
+        "another's password"
+    );
     let mut client = lab.client(1).await;
     if let Client::Mysql(conn) = &mut client {
-        let fay = mysql_async::ChangeUserOpts::new().with_user(Some("fay".into())).with_pass(Some("other".into()));
+        let fay = mysql_async::ChangeUserOpts::new()
+            .with_user(Some("fay".into()))
+            .with_pass(Some("other".into()));
         conn.change_user(fay).await.unwrap();
     }
-    assert_eq!(client.values(Form::Text, "SELECT CURRENT_USER()").await, "fay@%");
+    assert_eq!(
+        client.values(Form::Text, "SELECT CURRENT_USER()").await,
+        "fay@%"
+    );
     looked_up::needs_a_server(lab).await;
 }

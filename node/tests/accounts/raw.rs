@@ -37,7 +37,15 @@ pub(crate) fn public_key(lab: &Lab, node: usize, user: &str) -> String {
     // PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the largest packet; utf8mb4.
     let head = [0, 0x82, 8, 0, 0, 0, 0, 1, 45];
     let plugin = b"caching_sha2_password\0";
-    let response = [&head[..], &[0; 23], user.as_bytes(), &[0, 32], &[7; 32], plugin].concat();
+    let response = [
+        &head[..],
+        &[0; 23],
+        user.as_bytes(),
+        &[0, 32],
+        &[7; 32],
+        plugin,
+    ]
+    .concat();
     loop {
         let mut header = [0; 4];
         socket.read_exact(&mut header).unwrap();

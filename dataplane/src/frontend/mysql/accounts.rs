@@ -14,7 +14,12 @@ use crate::session::DefaultHostgroup;
 impl LoginWire<'_> {
     /// Lets a server overrule the end of a dialogue, which knows only the password that was
     /// confirmed last.
-    pub(super) async fn pass_through(&mut self, key: &Key, auth: &mut ServerAuth, step: AuthStep) -> Option<AuthStep> {
+    pub(super) async fn pass_through(
+        &mut self,
+        key: &Key,
+        auth: &mut ServerAuth,
+        step: AuthStep,
+    ) -> Option<AuthStep> {
         let (before, proof) = match step {
             AuthStep::Continue(_) => return Some(step),
             AuthStep::Accepted { before, proof, .. } => (before, Some(proof)),
@@ -38,7 +43,12 @@ impl LoginWire<'_> {
 
     /// The user's mapping, and what logs it in to servers: its `proof`, or the password of its
     /// `backend_user`.
-    pub(super) fn map<'a>(&mut self, side: &'a ProtocolConfig, user: &User, proof: Proof) -> Option<(Mapping<'a>, Proof)> {
+    pub(super) fn map<'a>(
+        &mut self,
+        side: &'a ProtocolConfig,
+        user: &User,
+        proof: Proof,
+    ) -> Option<(Mapping<'a>, Proof)> {
         let mapping = match side.mapping(&user.name, "") {
             Ok(mapping) => mapping,
             Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
@@ -50,7 +60,9 @@ impl LoginWire<'_> {
             StoredPassword::Empty => Some((mapping, Proof::Empty)),
             StoredPassword::Clear(clear) => Some((mapping, Proof::Clear(clear))),
             StoredPassword::Native(_) | StoredPassword::Sha2(_) => {
-                let text = format!("the password of backend_user \"{name}\" is stored as a hash, with which no server can be logged in to");
+                let text = format!(
+                    "the password of backend_user \"{name}\" is stored as a hash, with which no server can be logged in to"
+                );
                 self.refuse(error_code::ACCESS_DENIED, &text)
             }
         }

@@ -143,7 +143,9 @@ impl LoginWire<'_> {
             }
             match step {
                 AuthStep::Continue(payload) => reply = self.ask(payload).await?,
-                AuthStep::Accepted { before, proof, .. } if account.exists || account.lookup.is_some() => {
+                AuthStep::Accepted { before, proof, .. }
+                    if account.exists || account.lookup.is_some() =>
+                {
                     if !before.is_empty() {
                         self.write(|out| out.extend(before));
                     }

@@ -60,10 +60,7 @@ impl MysqlSession {
                         view.ask_for_calls(self.schema_of(&unit), &unit.facts);
                     }
                     let login = || {
-                        ClientLogin::Mysql(
-                            self.key.parts().user.clone(),
-                            self.server_login.clone(),
-                        )
+                        ClientLogin::Mysql(self.key.parts().user.clone(), self.server_login.clone())
                     };
                     if !view.is_ready(&self.ctx, login) {
                         return self.begin(Task::AwaitCatalog(unit, view));

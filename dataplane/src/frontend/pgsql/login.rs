@@ -168,7 +168,18 @@ async fn dialogue(
     let config = ctx.config();
     let (user, proof) = match &target {
         Some(target) => (target.user(), None),
-        None => authenticate(link, ctx, &config, &worker, &parameters, tls.as_deref(), &mut out).await?,
+        None => {
+            authenticate(
+                link,
+                ctx,
+                &config,
+                &worker,
+                &parameters,
+                tls.as_deref(),
+                &mut out,
+            )
+            .await?
+        }
     };
     if user.require_tls && tls.is_none() {
         let text = format!(
@@ -179,7 +190,9 @@ async fn dialogue(
     }
     let mapping = match &target {
         Some(_) => Mapping::default(),
-        None => config.pgsql.mapping(&parameters.user, &parameters.database)?,
+        None => config
+            .pgsql
+            .mapping(&parameters.user, &parameters.database)?,
     };
     let hostgroup = mapping.hostgroup.unwrap_or(user.default_hostgroup);
     // Not before the password is right: strangers would keep users out.
@@ -199,15 +212,17 @@ async fn dialogue(
     let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
     let mut identity = PgsqlIdentity {
         worker,
-        key: pool.key(mapping.key(KeyParts {
-            user: name,
-            database,
-            startup: start.opening(),
-            target: target
-                .as_ref()
-                .map_or_else(String::new, |target| target.id.clone()),
-            ..KeyParts::default()
-        })),
+        key: pool.key(
+            mapping.key(KeyParts {
+                user: name,
+                database,
+                startup: start.opening(),
+                target: target
+                    .as_ref()
+                    .map_or_else(String::new, |target| target.id.clone()),
+                ..KeyParts::default()
+            }),
+        ),
         pool,
         login: Login {
             password: match mapping.backend {
@@ -218,7 +233,9 @@ async fn dialogue(
             ..Login::default()
         },
         origin,
-        default_hostgroup: DefaultHostgroup::new(&user).mapped(&mapping).fixed_if(target.is_some()),
+        default_hostgroup: DefaultHostgroup::new(&user)
+            .mapped(&mapping)
+            .fixed_if(target.is_some()),
         start,
         has_legacy_strings: false,
         sharing: Lookup::new(user.sharing),
@@ -232,15 +249,7 @@ async fn dialogue(
     }
     identity.login.born = ctx.logins.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
-    welcome(
-        link,
-        session,
-        ctx,
-        &identity,
-        hostgroup,
-        &mut out,
-    )
-    .await?;
+    welcome(link, session, ctx, &identity, hostgroup, &mut out).await?;
     const LEGACY: &[u8] = b"standard_conforming_strings\0off\0";
     identity.has_legacy_strings = out.windows(LEGACY.len()).any(|part| part == LEGACY);
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);

@@ -33,8 +33,12 @@ pub(crate) async fn account(
     database: &str,
 ) -> Result<Account, Unavailable> {
     let (side, secret) = (&*config.pgsql, &ctx.logins.secret);
-    let template = side.template_for(name).filter(|row| access::admits(ctx, Protocol::Pgsql, link, name, row));
-    let Some((template, key)) = template.and_then(|row| Some((row, key(side, row, name, database)?))) else {
+    let template = side
+        .template_for(name)
+        .filter(|row| access::admits(ctx, Protocol::Pgsql, link, name, row));
+    let Some((template, key)) =
+        template.and_then(|row| Some((row, key(side, row, name, database)?)))
+    else {
         return Ok(config.account(Protocol::Pgsql, name, secret));
     };
     let lookup = Lookup {
@@ -84,8 +88,11 @@ fn key(side: &ProtocolConfig, template: &User, name: &str, database: &str) -> Op
         row.map(|row| &*row.dbname),
         Some(database),
     ])?;
-    let hostgroup = row.and_then(|row| row.hostgroup).unwrap_or(template.default_hostgroup);
-    let is_asked = name.len().max(database.len()) <= MAX_NAME && row.is_none_or(|row| row.is_active);
+    let hostgroup = row
+        .and_then(|row| row.hostgroup)
+        .unwrap_or(template.default_hostgroup);
+    let is_asked =
+        name.len().max(database.len()) <= MAX_NAME && row.is_none_or(|row| row.is_active);
     is_asked.then(|| Key {
         protocol: Protocol::Pgsql,
         hostgroup: side.writer_of(hostgroup),
@@ -113,22 +120,35 @@ struct Question {
 
 impl Question {
     /// The connection has no setting of the client's, and the name travels as a parameter.
-    async fn ask(&self, connector: &ProbeConnector, server: &ProbedServer) -> Result<Option<Password>, Failure> {
+    async fn ask(
+        &self,
+        connector: &ProbeConnector,
+        server: &ProbedServer,
+    ) -> Result<Option<Password>, Failure> {
         let [user, database, query] = &self.key.question;
         let missing = || format!("auth_user \"{user}\" has no active row with backend = 1");
         let account = ProbeAccount {
             user: user.clone(),
-            password: self.password.clone().ok_or_else(|| Failure::Refused(missing()))?,
+            password: self
+                .password
+                .clone()
+                .ok_or_else(|| Failure::Refused(missing()))?,
             database: database.clone(),
         };
-        let mut spare = self.spare.connection.take().filter(|(at, of, _)| at == server && *of == account);
+        let mut spare = self
+            .spare
+            .connection
+            .take()
+            .filter(|(at, of, _)| at == server && *of == account);
         loop {
             let is_new = spare.is_none();
             let mut connection = match spare.take() {
                 Some((.., connection)) => connection,
                 None => {
                     let mut connection = connector.connect(server, &account).await?;
-                    connection.query(&format!("SET statement_timeout = {}", self.limit)).await?;
+                    connection
+                        .query(&format!("SET statement_timeout = {}", self.limit))
+                        .await?;
                     connection
                 }
             };
@@ -139,7 +159,9 @@ impl Question {
                 }
                 // The server may have ended it meanwhile.
                 Err(_) if !is_new => {}
-                Err(ConnectError::Server { error, .. }) if error.sqlstate == sqlstate::QUERY_CANCELED.as_bytes() => {
+                Err(ConnectError::Server { error, .. })
+                    if error.sqlstate == sqlstate::QUERY_CANCELED.as_bytes() =>
+                {
                     return Err(Failure::Unreachable(error.message));
                 }
                 Err(error) => return Err(error.into()),
@@ -148,7 +170,11 @@ impl Question {
     }
 
     fn keep(&self, connection: (ProbedServer, ProbeAccount, ProbeConnection)) {
-        let (spare, ticker, uses) = (Rc::clone(&self.spare), self.ticker.clone(), self.spare.uses.get() + 1);
+        let (spare, ticker, uses) = (
+            Rc::clone(&self.spare),
+            self.ticker.clone(),
+            self.spare.uses.get() + 1,
+        );
         spare.connection.replace(Some(connection));
         spare.uses.set(uses);
         driver::spawn(async move {
@@ -168,8 +194,12 @@ fn password(answer: &QueryRows, name: &str) -> Result<Option<Password>, Failure>
         [] => Ok(None),
         [row] => match &row[..] {
             [Some(found), _] if found != name => refused("returns another name than the client's"),
-            [_, Some(stored)] if stored.len() > MAX_PASSWORD => refused("returns too long a password"),
-            [Some(_), Some(stored)] if !stored.is_empty() => Ok(Some(stored.clone().into_bytes().into())),
+            [_, Some(stored)] if stored.len() > MAX_PASSWORD => {
+                refused("returns too long a password")
+            }
+            [Some(_), Some(stored)] if !stored.is_empty() => {
+                Ok(Some(stored.clone().into_bytes().into()))
+            }
             [_, _] => Ok(None),
             _ => refused("must return two columns, name and password"),
         },

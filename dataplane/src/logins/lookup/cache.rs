@@ -52,7 +52,13 @@ pub(super) struct Cache {
 
 impl Cache {
     /// What is known of an account, or with `given` of that password for it.
-    pub(super) fn get(&self, key: &Key, given: Option<&Password>, ttl: Duration, now: Instant) -> Known {
+    pub(super) fn get(
+        &self,
+        key: &Key,
+        given: Option<&Password>,
+        ttl: Duration,
+        now: Instant,
+    ) -> Known {
         let holds = |asked: Instant, is_doubted: bool| {
             now.saturating_duration_since(asked) < if is_doubted { ttl.min(DOUBTED) } else { ttl }
         };
@@ -61,7 +67,13 @@ impl Cache {
                 Known::Fresh(Some(entry.password.clone()))
             }
             Some(_) => Known::Stale,
-            None if self.absent.get(key).is_some_and(|asked| holds(*asked, true)) => Known::Fresh(None),
+            None if self
+                .absent
+                .get(key)
+                .is_some_and(|asked| holds(*asked, true)) =>
+            {
+                Known::Fresh(None)
+            }
             None => Known::Nothing,
         }
     }
@@ -73,12 +85,20 @@ impl Cache {
 
     fn entry(&self, key: &Key, given: Option<&Password>) -> Option<&Entry> {
         let entry = self.accounts.get(key)?;
-        given.is_none_or(|given| equal(given, &entry.password)).then_some(entry)
+        given
+            .is_none_or(|given| equal(given, &entry.password))
+            .then_some(entry)
     }
 
     /// Notes an answer. That a `given` password is wrong says nothing about another one, and an
     /// answer that has been overtaken counts for nothing.
-    pub(super) fn put(&mut self, key: Key, given: Option<&Password>, answer: Option<Password>, asked: Instant) {
+    pub(super) fn put(
+        &mut self,
+        key: Key,
+        given: Option<&Password>,
+        answer: Option<Password>,
+        asked: Instant,
+    ) {
         let last = self.accounts.get(&key).map(|entry| entry.asked);
         if last.or(self.absent.get(&key).copied()) > Some(asked) {
             return;
@@ -100,7 +120,14 @@ impl Cache {
             self.forget_older_half();
         }
         let is_doubted = false;
-        self.accounts.insert(key, Entry { password, asked, is_doubted });
+        self.accounts.insert(
+            key,
+            Entry {
+                password,
+                asked,
+                is_doubted,
+            },
+        );
     }
 
     fn forget_older_half(&mut self) {
@@ -158,8 +185,14 @@ mod tests {
         let (right, wrong) = (password("right"), password("wrong"));
         cache.put(key("ann"), right.as_ref(), right.clone(), now);
         cache.put(key("ann"), wrong.as_ref(), None, now);
-        assert_eq!(cache.get(&key("ann"), wrong.as_ref(), TTL, now), Known::Nothing);
-        assert_eq!(cache.get(&key("ann"), right.as_ref(), TTL, now), Known::Fresh(right.clone()));
+        assert_eq!(
+            cache.get(&key("ann"), wrong.as_ref(), TTL, now),
+            Known::Nothing
+        );
+        assert_eq!(
+            cache.get(&key("ann"), right.as_ref(), TTL, now),
+            Known::Fresh(right.clone())
+        );
         cache.put(key("ann"), right.as_ref(), None, now);
         assert_eq!(cache.last(&key("ann")), None);
     }
@@ -172,7 +205,12 @@ mod tests {
             cache.put(key(number), None, password("a"), at(number));
         }
         for number in 0..2 * MAX_ACCOUNTS {
-            cache.put(key(format!("no{number}")), None, None, at(MAX_ACCOUNTS + number));
+            cache.put(
+                key(format!("no{number}")),
+                None,
+                None,
+                at(MAX_ACCOUNTS + number),
+            );
         }
         assert!(cache.accounts.len() <= MAX_ACCOUNTS && cache.absent.len() <= MAX_ABSENT);
         assert!(cache.last(&key(0)).is_none() && cache.last(&key(MAX_ACCOUNTS - 1)).is_some());

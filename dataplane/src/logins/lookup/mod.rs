@@ -116,7 +116,9 @@ impl Lookup<'_> {
         // that leaves many logins unfinished.
         driver::spawn(async move {
             let (began, hostgroup) = (Instant::now(), key.hostgroup.0);
-            let mut answer = Err(Failure::Unreachable("it has no server that is ONLINE".into()));
+            let mut answer = Err(Failure::Unreachable(
+                "it has no server that is ONLINE".into(),
+            ));
             for server in &servers {
                 let asked = ticker.guard(limit, Box::pin(ask(&connector, server))).await;
                 answer = asked.unwrap_or_else(|_| Err(ConnectError::Timeout.into()));
@@ -152,7 +154,9 @@ impl Lookup<'_> {
 fn servers(ctx: &WorkerContext, key: &Key) -> Vec<ProbedServer> {
     let (config, candidates, protocol) = (ctx.config(), ctx.candidates(), key.protocol);
     let pairs = config.side(protocol).pairs.iter();
-    let readers = pairs.filter(|pair| pair.writer == key.hostgroup).map(|pair| pair.reader);
+    let readers = pairs
+        .filter(|pair| pair.writer == key.hostgroup)
+        .map(|pair| pair.reader);
     let mut open: Vec<_> = std::iter::once(key.hostgroup)
         .chain(readers)
         .flat_map(|hostgroup| candidates.of(protocol, hostgroup))

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::{Failure, Key, Lookup, Password, Unavailable};
+use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, ProtocolConfig, User};
 use crate::logins::Account;
-use crate::backend::mysql::ServerLogin;
 use crate::probe::ProbeAccount;
 use crate::worker::WorkerContext;
 use quorumsql_wire::mysql::charset;
@@ -21,7 +21,9 @@ const NO_HASH: &str = "$A$000$..................................................
 
 /// The account of a name that servers are asked about.
 pub(crate) fn account(side: &ProtocolConfig, name: &str) -> Option<Account> {
-    let template = side.template_for(name).filter(|_| (1..=MAX_NAME).contains(&name.len()))?;
+    let template = side
+        .template_for(name)
+        .filter(|_| (1..=MAX_NAME).contains(&name.len()))?;
     let user = User {
         name: name.to_owned(),
         password: NO_HASH.to_owned(),
@@ -47,7 +49,12 @@ pub(crate) fn last_password(ctx: &WorkerContext, key: &Key) -> Option<Password> 
 }
 
 /// Whether a server takes this password, or has done so a moment ago.
-pub(crate) async fn confirms(ctx: &WorkerContext, key: &Key, password: &Password, client: &str) -> Result<bool, Unavailable> {
+pub(crate) async fn confirms(
+    ctx: &WorkerContext,
+    key: &Key,
+    password: &Password,
+    client: &str,
+) -> Result<bool, Unavailable> {
     if !(1..=MAX_PASSWORD).contains(&password.len()) {
         return Ok(false);
     }
@@ -70,13 +77,26 @@ pub(crate) async fn confirms(ctx: &WorkerContext, key: &Key, password: &Password
             charset: charset::UTF8MB4_GENERAL_CI,
             born: 0,
         };
-        let mut connection = connector.connect_with(server, &account, Some(&login)).await?;
+        let mut connection = connector
+            .connect_with(server, &account, Some(&login))
+            .await?;
         // A server cuts names, strips their quotes, and has accounts for any name. Each would let
         // a client pass under a name that the tables, the firewall and the limits take for another.
         let answer = connection.query("SELECT CURRENT_USER() LIMIT 1").await?;
-        let current = answer.rows.concat().into_iter().flatten().next().unwrap_or_default();
-        if current.rsplit_once('@').is_none_or(|(name, _)| name != account.user) {
-            return Err(Failure::Refused(format!("the server takes it for {current}")));
+        let current = answer
+            .rows
+            .concat()
+            .into_iter()
+            .flatten()
+            .next()
+            .unwrap_or_default();
+        if current
+            .rsplit_once('@')
+            .is_none_or(|(name, _)| name != account.user)
+        {
+            return Err(Failure::Refused(format!(
+                "the server takes it for {current}"
+            )));
         }
         Ok(Some(password.clone()))
     });

@@ -374,7 +374,10 @@ impl ClientExchange {
         }
         let keys = match &self.proven {
             Some(proven) => proven
-                .keys_for(Challenge { salt: &salt, iterations })
+                .keys_for(Challenge {
+                    salt: &salt,
+                    iterations,
+                })
                 .ok_or(ScramError::OtherVerifier)?,
             None => known.of(&self.password, &salt, iterations),
         };

@@ -108,8 +108,14 @@ fn users(read: &mut TableReading<'_>) -> RowsResult {
     );
     let side = config.side(read.protocol);
     // Looked-up users are listed while they have sessions. Names with a NUL are those of MCP targets.
-    let present = clients.iter().filter(|(name, count)| **count > 0 && !name.contains('\0'));
-    let names: std::collections::BTreeSet<_> = side.users.keys().chain(present.map(|(name, _)| name)).collect();
+    let present = clients
+        .iter()
+        .filter(|(name, count)| **count > 0 && !name.contains('\0'));
+    let names: std::collections::BTreeSet<_> = side
+        .users
+        .keys()
+        .chain(present.map(|(name, _)| name))
+        .collect();
     Ok(names
         .into_iter()
         .filter_map(|name| {

@@ -75,7 +75,9 @@ impl ServerKey {
             mgf_digest: Box::<OaepHash>::default(),
             label: None,
         };
-        let clear = self.key()?.decrypt_blinded(&mut Stream::of(seed), padding, cipher);
+        let clear = self
+            .key()?
+            .decrypt_blinded(&mut Stream::of(seed), padding, cipher);
         let mut clear = Zeroizing::new(clear.ok()?);
         for (byte, mask) in clear.iter_mut().zip(scramble.iter().cycle()) {
             *byte ^= mask;
@@ -181,7 +183,10 @@ mod tests {
         let private = key.key().unwrap();
         for pem in [
             private.to_pkcs8_pem(LineEnding::LF).unwrap().to_string(),
-            format!("a note\n{}\n", *private.to_pkcs1_pem(LineEnding::CRLF).unwrap()),
+            format!(
+                "a note\n{}\n",
+                *private.to_pkcs1_pem(LineEnding::CRLF).unwrap()
+            ),
         ] {
             assert_eq!(ServerKey::from_pem(&pem).unwrap().public_pem(), public);
         }

@@ -136,7 +136,8 @@ fn with_a_key_full_authentication_needs_no_tls() {
         assert!(step == AuthStep::Continue(vec![1, 4]) && auth.is_dear());
         auth
     };
-    let cipher = |password| super::super::auth::rsa_encrypt(pem.as_bytes(), password, &FRESH).unwrap();
+    let cipher =
+        |password| super::super::auth::rsa_encrypt(pem.as_bytes(), password, &FRESH).unwrap();
     let (sent, wrong) = (
         AuthStep::Continue([&[1], pem.as_bytes()].concat()),
         AuthStep::Denied(Denial::WrongPassword),
@@ -144,11 +145,17 @@ fn with_a_key_full_authentication_needs_no_tls() {
     let mut auth = asked();
     assert_eq!(auth.on_reply(&[2]), sent);
     assert!(auth.is_dear() && accepted(&auth.on_reply(&cipher(b"secret"))));
-    assert!(accepted(&asked().on_reply(&cipher(b"secret"))), "a client that has the key");
+    assert!(
+        accepted(&asked().on_reply(&cipher(b"secret"))),
+        "a client that has the key"
+    );
     assert_eq!(asked().on_reply(b"secret\0"), wrong, "never in clear");
     let mut auth = asked();
     assert_eq!(auth.on_reply(&cipher(b"other")), wrong);
-    assert_eq!(auth.take_unmatched(), Some(Proof::Clear(b"other".to_vec().into())));
+    assert_eq!(
+        auth.take_unmatched(),
+        Some(Proof::Clear(b"other".to_vec().into()))
+    );
     let mut auth = asked();
     assert_eq!((auth.on_reply(&[2]), auth.on_reply(&[2])), (sent, wrong));
 }

@@ -299,9 +299,10 @@ impl ServerAuth {
             ScramError::Malformed | ScramError::ChannelBinding => ServerStep::Failed(
                 ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, error.to_string()),
             ),
-            ScramError::WrongPassword | ScramError::ServerSignature | ScramError::Iterations(_) | ScramError::OtherVerifier => {
-                self.failed()
-            }
+            ScramError::WrongPassword
+            | ScramError::ServerSignature
+            | ScramError::Iterations(_)
+            | ScramError::OtherVerifier => self.failed(),
         }
     }
 
