@@ -48,7 +48,7 @@ pub(crate) fn check_host_cache(lab: &Lab) {
         let table = format!("stats_{{p}}_client_host_cache{end}");
         let recent = "last_updated > strftime('%s') - 3600";
         lab.admin(
-            3,
+            lab.node,
             &format!("SELECT client_address, error_count FROM {table} WHERE {recent}"),
         )
     };
@@ -67,7 +67,7 @@ pub(crate) fn check_host_cache(lab: &Lab) {
     lab.admits(&other);
     let refused = "SELECT variable_value FROM stats_{p}_global \
                    WHERE variable_name = 'client_host_error_killed_connections'";
-    assert_eq!(lab.admin(3, refused), "1");
+    assert_eq!(lab.admin(lab.node, refused), "1");
     lab.admin(1, "PROXYSQL FLUSH {p} CLIENT HOSTS");
     lab.admits(&one);
 

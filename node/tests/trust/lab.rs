@@ -25,7 +25,9 @@ pub(crate) enum Server {
 }
 
 pub(crate) struct Lab {
-    pub(crate) demo: Demo,
+    demo: Demo,
+    /// The node that clients use. Changes are made at node 1.
+    pub(crate) node: usize,
     server: Server,
     pub(crate) server_port: u16,
 }
@@ -52,6 +54,7 @@ impl Lab {
         let demo = Demo::start_with(nodes, &[flag, &address], &PATIENT);
         let lab = Self {
             demo,
+            node: nodes,
             server,
             server_port,
         };
@@ -83,11 +86,9 @@ impl Lab {
         output.trim().to_owned()
     }
 
-    /// A login at the last node of three, or the only one.
     pub(crate) fn login(&self, user: &'static str, password: &'static str) -> Login {
-        let node = if self.demo.node_dir(3).exists() { 3 } else { 1 };
         Login {
-            address: (self.demo.host(node), self.pick(6033, 6133)),
+            address: (self.demo.host(self.node), self.pick(6033, 6133)),
             user,
             password,
             certificate: None,
@@ -177,7 +178,7 @@ impl Lab {
     }
 
     pub(crate) fn awaits_log(&self, expected: &str) {
-        eventually(expected, || self.demo.logs(3));
+        eventually(expected, || self.demo.logs(self.node));
     }
 }
 

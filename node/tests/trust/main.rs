@@ -15,10 +15,11 @@ mod server_tls;
 
 use lab::{Lab, Server};
 use openssl::Pki;
+use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
-fn check_all(server: Server, pki: &Pki) {
-    let lab = &Lab::start(server, 3);
+fn check_all(server: Server, nodes: usize, pki: &Pki) {
+    let lab = &Lab::start(server, nodes);
     keepalive::check(lab);
     addresses::check_networks(lab);
     addresses::check_host_cache(lab);
@@ -35,7 +36,7 @@ fn certificates_and_addresses_count_with_mariadb() {
         &format!("--ssl-cert={}", pki.path("server.pem")),
         &format!("--ssl-key={}", pki.path("server.key")),
     ];
-    check_all(Server::MariaDb(MariaDb::start(1, &options)), &pki);
+    check_all(Server::MariaDb(MariaDb::start(1, &options)), 3, &pki);
 }
 
 #[test]
@@ -47,5 +48,9 @@ fn certificates_and_addresses_count_with_postgresql() {
         &format!("ssl_cert_file={}", pki.path("server.pem")),
         &format!("ssl_key_file={}", pki.path("server.key")),
     ];
-    check_all(Server::Postgres(Postgres::start(&settings)), &pki);
+    check_all(
+        Server::Postgres(Postgres::start(&settings)),
+        depth(1, 3),
+        &pki,
+    );
 }
