@@ -211,6 +211,6 @@ fn lost_disks_never_make_a_second_cluster() {
     nodes.workspace.shell(&recover);
     nodes.start(3);
     nodes.await_cluster(3);
-    let servers = nodes.ctl(1, &["sql", "SELECT hostname FROM mysql_servers"]);
+    let servers = nodes.ctl(1, &["sql", "-e", "SELECT hostname FROM mysql_servers"]);
     assert!(servers.contains("kept"), "{servers}");
 }

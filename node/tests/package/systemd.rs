@@ -44,10 +44,7 @@ impl Systemd {
             format!("--pid={process}/ns/pid_for_children"),
         ];
         if let Err(output) = workspace.run(&enter, commands) {
-            let [journal, log] = ["dev/console", "var/log/quorumsql/quorumsql.log"].map(|file| {
-                fs::read_to_string(format!("{process}/root/{file}")).unwrap_or_default()
-            });
-            panic!("{output}\nsystemd:\n{journal}\nthe node:\n{log}");
+            panic!("{output}");
         }
     }
 }

@@ -4,17 +4,21 @@ show() { systemctl show --value --property "$1" quorumsql; }
 is() { [ "$(show "$1")" = "$2" ]; }
 has_changed() { ! is "$@"; }
 admin() { mariadb -h 127.0.0.1 -P 6032 -uadmin -p"$(cat /var/lib/quorumsql/admin-password)" -Ne "$1"; }
+has_logged() { journalctl --unit quorumsql | grep -q "$1"; }
 ready() { curl -sf http://127.0.0.1:6070/readyz; }
+
+trap 'journalctl -n 60' EXIT
+await systemctl is-active systemd-journald
 
 : An empty data directory is not tried again.
 cat >/etc/quorumsql/quorumsql.toml <<END
 node = { programs_dir = "/usr/bin", threads = 2 }
-log.file = "/var/log/quorumsql/quorumsql.log"
 drain = { initial_wait = "0s", idle_spread = "0s" }
 END
 if systemctl start quorumsql; then false; fi
 is ActiveState failed
 is ExecMainStatus 78
+await has_logged 'data directory is empty'
 
 : The start returns when the node is ready.
 runuser -u quorumsql quorumsql init
@@ -55,7 +59,7 @@ ready
 kill -STOP "$(show MainPID)"
 await is NRestarts 1
 await is ActiveState active
-grep 'Watchdog timeout' /dev/console
+await has_logged 'Watchdog timeout'
 ready
 
 : A node that is told to stop stays down.
