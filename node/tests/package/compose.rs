@@ -49,6 +49,15 @@ impl Lab<'_> {
                 read_only: volume["read_only"] == true,
             });
         }
+        for target in items(&service["tmpfs"]) {
+            let source = format!("{VOLUMES}/{name}-tmpfs{}", text(target));
+            self.workspace.shell(&format!("mkdir -pm 1777 {source}"));
+            container.mounts.push(Mount {
+                source,
+                target: text(target).into(),
+                read_only: false,
+            });
+        }
         container
     }
 

@@ -126,7 +126,8 @@ impl Container {
             Network::Shared(pid) => format!("nsenter --net --target {pid} unshare --mount --uts"),
         };
         // A mount point that is made in the real root directory would stay there.
-        script += "mkdir -p /run/root; mount -t tmpfs -o mode=755 tmpfs /run/root; cd /run/root
+        script +=
+            "set +x; mkdir -p /run/root; mount -t tmpfs -o mode=755 tmpfs /run/root; cd /run/root
             cp -d /{bin,sbin,lib,lib64} . || true; mkdir -m 1777 tmp
             for name in usr etc var proc sys dev; do mkdir $name; mount --rbind /$name $name; done
             mount -t tmpfs tmpfs dev/shm\n";
@@ -138,7 +139,7 @@ impl Container {
         if self.read_only {
             script += "for name in . usr etc var; do mount -o remount,bind,ro $PWD/$name; done\n";
         }
-        script += &format!("exec chroot . {}", self.as_its_user(&self.command));
+        script += &format!("set -x; exec chroot . {}", self.as_its_user(&self.command));
         let enter: Vec<_> = enter.split(' ').map(String::from).collect();
         let mut process = workspace.start(&enter, &script);
         wait_for(&self.name, LIMIT, || {

@@ -67,6 +67,15 @@ admin 'PROXYSQL SHUTDOWN'
 await is ActiveState inactive
 is Result success
 
+if [ -n "${QUORUMSQL_LONG:-}" ]; then
+    : A drain may take longer than the unit says.
+    printf '[Service]\nTimeoutStopSec=5\nEnvironment=QUORUMSQL_DRAIN__INITIAL_WAIT=10s\n' >/run/units/quorumsql.service.d/drain.conf
+    systemctl daemon-reload
+    systemctl start quorumsql
+    systemctl stop quorumsql
+    is Result success
+fi
+
 : A removal stops the node and keeps its data.
 systemctl start quorumsql
 pid=$(show MainPID)
