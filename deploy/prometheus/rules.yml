@@ -94,6 +94,7 @@ groups:
           summary: "No node decides the failovers of {{ $labels.domain }}."
       - alert: QuorumsqlNodeFenced
         expr: quorumsql_route_fenced == 1
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} refuses writes to {{ $labels.domain }}."

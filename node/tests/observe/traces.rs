@@ -43,6 +43,8 @@ impl Caller {
 }
 
 pub(crate) async fn statements(lab: &Lab, collector: &Collector, protocol: Protocol) {
+    // Slow statements are sampled, and on a busy machine any may be slow.
+    lab.set(protocol, "long_query_time", "1000000").await;
     let client = &mut lab.client(1, protocol).await;
     let unsampled = Caller::new();
     let sql = unsampled.tag("SELECT 1").replace("-01'", "-00'");

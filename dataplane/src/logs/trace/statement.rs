@@ -55,7 +55,11 @@ impl Statement {
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) -> Option<Self> {
-        let settings = variables.logs.clone().filter(|logs| logs.traces());
+        let settings = variables
+            .logs
+            .as_ref()
+            .filter(|logs| logs.traces())
+            .cloned();
         let settings = settings.or_else(|| ctx.exports_spans().then(Arc::default))?;
         let is_selected = settings.selects(rule);
         let needs_text = is_selected || settings.slow_literals;

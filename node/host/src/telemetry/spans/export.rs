@@ -102,21 +102,23 @@ fn own_runtime() -> anyhow::Result<Handle> {
 fn tls(settings: &ExportSettings) -> anyhow::Result<ClientTlsConfig> {
     let mut config = ClientTlsConfig::new().timeout(settings.timeout);
     config = match &settings.authorities {
-        Some(path) => config.ca_certificate(Certificate::from_pem(pem(path)?)),
+        Some(path) => config.ca_certificate(Certificate::from_pem(pem(path, "CERTIFICATE")?)),
         None => config.with_native_roots(),
     };
     if let Some((certificate, key)) = &settings.identity {
-        config = config.identity(Identity::from_pem(pem(certificate)?, pem(key)?));
+        let (certificate, key) = (pem(certificate, "CERTIFICATE")?, pem(key, "PRIVATE KEY")?);
+        config = config.identity(Identity::from_pem(certificate, key));
     }
     Ok(config)
 }
 
-fn pem(path: &Path) -> anyhow::Result<String> {
+/// The library takes a file without a certificate, and would then trust nobody.
+fn pem(path: &Path, label: &str) -> anyhow::Result<String> {
     let text = user_file::read(path, MAX_PEM)
         .with_context(|| format!("cannot read {}", path.display()))?;
     anyhow::ensure!(
-        text.contains("-----BEGIN"),
-        "{} is not a PEM file",
+        text.contains(&format!("{label}-----")),
+        "{} has no {label} in PEM format",
         path.display()
     );
     Ok(text)

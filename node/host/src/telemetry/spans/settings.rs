@@ -20,10 +20,10 @@ pub struct Sampler {
 }
 
 /// Where spans go.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Debug)]
 #[cfg_attr(
     not(feature = "otlp"),
-    expect(dead_code, reason = "nothing is exported")
+    allow(dead_code, reason = "nothing is exported")
 )]
 pub(in crate::telemetry) struct ExportSettings {
     /// With its scheme, in lower case.
