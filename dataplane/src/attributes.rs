@@ -35,6 +35,12 @@ pub struct HostgroupAttributes {
     pub free_connections_pct: Option<u32>,
     /// `connection_warming`: statements open new connections until there are as many as may be idle.
     pub warming: bool,
+    /// `min_pool_size`: connections of each kind that this node keeps to each server.
+    pub min_pool_size: u32,
+    /// `reserve_pool_size`: connections beyond a server's `max_connections`.
+    pub reserve_pool_size: u32,
+    /// `reserve_pool_timeout_ms`: the wait after which a statement may have one of those.
+    pub reserve_pool_timeout: Duration,
     /// `throttle_connections_per_sec`: new connections of this node.
     pub connections_per_second: u32,
     /// `default_query_timeout`; `None` = the variable.
@@ -54,6 +60,9 @@ impl Default for HostgroupAttributes {
             multiplex: true,
             free_connections_pct: None,
             warming: false,
+            min_pool_size: 0,
+            reserve_pool_size: 0,
+            reserve_pool_timeout: Duration::from_secs(5),
             connections_per_second: 1_000_000,
             query_timeout: None,
             handle_warnings: true,

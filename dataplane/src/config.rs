@@ -21,6 +21,7 @@ use crate::firewall::Whitelist;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 pub use crate::logins::config::{ANY_NAME, Accounts, AuthMethod, Database, LoginSettings};
 use crate::logs::LogSettings;
+pub use crate::pool::Paused;
 pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
 use crate::probe::ProbeAccount;
 use crate::rules::RuleSet;
@@ -311,6 +312,14 @@ pub struct Variables {
     pub dns_ttl: Duration,
     /// `connect_retries_on_failure`.
     pub connect_retries_on_failure: u32,
+    /// `connect_retries_delay`: between a failed attempt to open a connection and the next.
+    pub connect_retries_delay: Duration,
+    /// `ping_timeout_server`: time for an idle connection to answer its ping.
+    pub ping_timeout_server: Duration,
+    /// `log_unhealthy_connections`: a server connection that a session loses gets a line in the log.
+    pub log_unhealthy_connections: bool,
+    /// What `PAUSE` has paused (PostgreSQL).
+    pub paused: Paused,
     /// `shun_on_failures`: connect errors within a second that shun a server; 0 = never.
     pub shun_on_failures: u32,
     /// `shun_recovery_time_sec`.
@@ -468,6 +477,10 @@ impl Default for Variables {
             dns_refresh_interval: Duration::from_secs(60),
             dns_ttl: Duration::from_secs(300),
             connect_retries_on_failure: 10,
+            connect_retries_delay: Duration::ZERO,
+            ping_timeout_server: Duration::from_millis(200),
+            log_unhealthy_connections: true,
+            paused: Paused::default(),
             shun_on_failures: 5,
             shun_recovery_time: Duration::from_secs(10),
             reconnect_burst: 64,

@@ -37,6 +37,7 @@ mod identity;
 mod log_store;
 mod machine;
 pub mod mcp_tokens;
+pub mod pauses;
 pub mod membership;
 mod network;
 mod proposer;

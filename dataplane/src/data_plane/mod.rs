@@ -1,5 +1,6 @@
 //! The handle of the data plane: start, listen, swap, count, drain.
 
+mod databases;
 mod logins;
 mod logs;
 mod statistics;

@@ -301,6 +301,7 @@ fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
         },
         origin,
         client: entry.view.client.get(),
+        age: ctx.ticker().since(entry.opened),
         summary,
         time: ctx.ticker().since(*since),
         transaction_time: (summary.in_transaction)

@@ -19,6 +19,7 @@ use std::task::{Context, Poll};
 
 use quorumsql_io::{Chunk, Link};
 
+use crate::config::Protocol;
 use crate::pool::{Dialect, PooledConnection};
 use crate::stats::ProtocolCells;
 use crate::worker::inspect::Inspect;
@@ -177,6 +178,9 @@ pub(super) fn poll_event<D: Dialect>(
                 }
                 Ok(count) => {
                     server.cells().bytes_recv.add(count as u64);
+                    if D::PROTOCOL == Protocol::Pgsql {
+                        server.traffic().bytes_recv.add(count as u64);
+                    }
                     SessionEvent::Server
                 }
                 Err(error) => SessionEvent::ServerClosed(error.to_string()),

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
 
 use super::choice::{Contender, ServerChoice};
@@ -114,15 +115,29 @@ impl<D: Dialect> Pool<D> {
         self: &Rc<Self>,
         config: &Snapshot,
         request: ConnectionRequest<'_, D>,
-        first: Option<Offer<D>>,
+        mut first: Option<Offer<D>>,
     ) -> Result<PooledConnection<D>, AcquireError> {
-        let (started, cause) = (Instant::now(), RefCell::new(String::new()));
+        let (asked, cause) = (Instant::now(), RefCell::new(String::new()));
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
-        let found = self
-            .worker
-            .ticker()
-            .guard(limit, Box::pin(self.search(&request, first, &cause)))
-            .await;
+        let (ticker, mut started) = (self.worker.ticker(), asked);
+        let found = loop {
+            let search = Box::pin(self.search(&request, first.take(), &cause));
+            match ticker.guard(limit, search).await.map(Result::transpose) {
+                Ok(Some(Ok(found))) => break Ok(Ok(found)),
+                Ok(Some(Err(error))) if !self.is_paused(request.key) => break Ok(Err(error)),
+                Err(expired) if !self.is_paused(request.key) => break Err(expired),
+                _ => {}
+            }
+            // Nothing fails during a pause, and the limit begins anew after it.
+            while self.is_paused(request.key) {
+                ticker.next_tick().await;
+            }
+            started = Instant::now();
+        };
+        if let Ok(Ok(found)) = &found {
+            let waited = u64::try_from(asked.elapsed().as_micros()).unwrap_or(0);
+            found.record.traffic.wait_micros.add(waited);
+        }
         let stats = self.worker.stats(D::PROTOCOL);
         stats
             .acquired_later
@@ -162,13 +177,13 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Opens and waits until there is a connection or no sense in going on.
+    /// Opens and waits until there is a connection or no sense in going on; `None` = its database is paused.
     async fn search(
         &self,
         request: &ConnectionRequest<'_, D>,
         mut next: Option<Offer<D>>,
         cause: &RefCell<String>,
-    ) -> Result<Box<ServerConnection<D>>, AcquireError> {
+    ) -> Result<Option<Box<ServerConnection<D>>>, AcquireError> {
         let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
         let mut avoided = Vec::from_iter(request.avoid);
         let enter = |phase| request.log.inspect(|log| log.enter(phase));
@@ -180,7 +195,8 @@ impl<D: Dialect> Pool<D> {
                 .take()
                 .unwrap_or_else(|| self.offer(&config, request, &avoided))
             {
-                Offer::Connection(idle) => return Ok(idle),
+                Offer::Connection(idle) => return Ok(Some(idle)),
+                _ if self.is_paused(request.key) => return Ok(None),
                 Offer::Slot(slot, server) => {
                     let row = Arc::clone(&slot);
                     let is_warming = server.attributes.warming && avoided.is_empty();
@@ -191,7 +207,18 @@ impl<D: Dialect> Pool<D> {
                             biased;
                             () = self.out_of_service(&row) => continue,
                             opened = self.open(slot, &server, request.key, request.login, &side.variables) => match opened {
-                                Ok(opened) if !self.awaits_probe(&server, &row) => return Ok(opened),
+                                // A pause that begins later finds the connection in the ledger.
+                                Ok(opened) if self.is_paused(request.key) => {
+                                    drop(opened.close());
+                                    return Ok(None);
+                                }
+                                Ok(opened) if !self.awaits_probe(&server, &row) => {
+                                    // A login that not even a new connection fits wants one of its own.
+                                    if opened.has_minimum && D::fits(&opened.backend, request.login) {
+                                        self.note_demand(request);
+                                    }
+                                    return Ok(Some(opened));
+                                }
                                 Ok(opened) => {
                                     drop(opened.close());
                                     *cause.borrow_mut() = format!("{} has moved, and has not been checked at its new address", server.address);
@@ -218,6 +245,9 @@ impl<D: Dialect> Pool<D> {
                             (patience + 1).min(PATIENCE)
                         };
                         pause = patience;
+                        if !side.variables.connect_retries_delay.is_zero() {
+                            driver::sleep(side.variables.connect_retries_delay).await;
+                        }
                     }
                     avoided.retain(|other| other.row != row.id);
                     avoided.push(Avoid {
@@ -381,13 +411,18 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// `throttle_connections_per_sec`: whether a connection may be opened now.
+    pub(super) fn throttle_admits(&self, server: &Server) -> bool {
+        self.worker.rows.throttle.lock().admits(
+            (D::PROTOCOL, server.hostgroup),
+            server.attributes.connections_per_second,
+            Instant::now(),
+        )
+    }
+
+    /// The same for a statement, which is told why it waits.
     fn passes_throttle(&self, server: &Server, cause: &RefCell<String>) -> bool {
         let limit = server.attributes.connections_per_second;
-        let passes = self.worker.rows.throttle.lock().admits(
-            (D::PROTOCOL, server.hostgroup),
-            limit,
-            Instant::now(),
-        );
+        let passes = self.throttle_admits(server);
         if !passes {
             self.worker.stats(D::PROTOCOL).throttled.add(1);
             *cause.borrow_mut() = format!("new connections are throttled to {limit} a second");

@@ -34,6 +34,9 @@ pub struct ServerChoice {
     pub slow_start: Duration,
     /// `zones`: each `host` or `host:port`, with its zone.
     pub zones: Vec<ZoneMember>,
+    /// `min_num_servers_lantency_awareness`: among so many servers or more, those that are slower
+    /// than the average are left out. 0 = never.
+    pub latency_aware_from: usize,
 }
 
 /// A server or a host in a zone.
@@ -88,6 +91,11 @@ impl ServerChoice {
         let threshold = random % WARM;
         prefer(&mut servers, |one| one.warmth(self.slow_start) > threshold);
         prefer(&mut servers, |one| one.is_near);
+        if (1..=servers.len()).contains(&self.latency_aware_from) {
+            let measured = servers.iter().filter(|one| one.latency_us > 0).count() as u64;
+            let sum: u64 = servers.iter().map(|one| one.latency_us).sum();
+            prefer(&mut servers, |one| one.latency_us * measured <= sum);
+        }
         match self.balance {
             Balance::Weight => {}
             Balance::LeastConnections => {
@@ -126,7 +134,7 @@ mod tests {
         let choice = ServerChoice {
             balance,
             slow_start: Duration::from_secs(8),
-            zones: Vec::new(),
+            ..ServerChoice::default()
         };
         let contender = |(index, (weight, seconds, is_near, busy, latency_us))| Contender {
             index,
@@ -204,5 +212,27 @@ mod tests {
             assert_eq!(shares(balance, rows), expected, "{name}");
         }
         assert_eq!(ServerChoice::default().choose(Vec::new(), 7), None);
+    }
+
+    #[test]
+    fn among_enough_servers_the_slow_ones_are_left_out() {
+        let contender = |(index, latency_us)| Contender {
+            index,
+            weight: 1,
+            back_for: Duration::ZERO,
+            is_near: false,
+            busy: 0,
+            latency_us,
+        };
+        let servers: Vec<_> = [100, 900, 200].into_iter().enumerate().map(contender).collect();
+        for (latency_aware_from, takes_slow) in [(0, true), (3, false), (4, true)] {
+            let choice = ServerChoice {
+                latency_aware_from,
+                ..ServerChoice::default()
+            };
+            let chosen = [0, 1, 2].map(|turn| choice.choose(servers.clone(), turn * WARM));
+            assert!(chosen.contains(&Some(0)) && chosen.contains(&Some(2)));
+            assert_eq!(chosen.contains(&Some(1)), takes_slow);
+        }
     }
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorumsql_io::{IdleCheck, Link};
 
 use super::key::PoolKey;
+use super::ledger::{Registration, TrafficCells};
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::{Dialect, Pool};
@@ -23,6 +24,7 @@ use crate::tls::ServerTls;
 /// A connection with what the pool knows of it. Times are ticks of the worker's clock.
 pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(super) backend: B,
+    pub(super) record: Registration,
     /// Derefs to the server's row. Behind the backend, so that a connection has ended before its slot is free.
     pub(super) slot: Slot,
     pub(super) tls: ServerTls,
@@ -31,8 +33,10 @@ pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     /// It was opened for a hostgroup without multiplexing, and never serves a second session.
     pub(super) is_reserved: bool,
     pub(super) born: u64,
-    /// That of all rows when it was dialled; with the next, it is retired.
-    pub(super) epoch: u64,
+    /// Its hostgroup had a `min_pool_size` when it was opened.
+    pub(super) has_minimum: bool,
+    /// The last epoch of the gate that has not retired it.
+    pub(super) epoch: Cell<u64>,
     /// By how many 1024ths of the greatest age it ends earlier, so that connections that were opened together do not end together.
     pub(super) age_jitter: u64,
     /// When a session had it last; while one has it, since when.
@@ -65,6 +69,8 @@ impl<D: Dialect, B> ServerConnection<D, B> {
         };
         Ok(ServerConnection {
             backend,
+            record: self.record,
+            has_minimum: self.has_minimum,
             slot: self.slot,
             tls: self.tls,
             key: self.key,
@@ -182,6 +188,11 @@ impl<D: Dialect> PooledConnection<D> {
     #[must_use]
     pub fn cells(&self) -> &RowCells {
         self.pool.worker.row_cells(self.row())
+    }
+
+    /// Its own counters, which add up to those of its database (PostgreSQL).
+    pub(crate) fn traffic(&self) -> &TrafficCells {
+        &self.inner().record.traffic
     }
 
     /// Whether the server is ONLINE: a pinned connection of another one should be given up as soon as its state allows.
@@ -350,14 +361,16 @@ impl<D: Dialect> Pool<D> {
         let row = &connection.slot;
         !row.keeps_connections()
             || connection.has_left()
-            || row.slots.held() > row.slots.max()
+            || row.slots.held() > row.slots.ceiling()
             || self.is_retired(connection, now)
     }
 
     /// Whether a new login must take its place.
     fn is_retired(&self, connection: &ServerConnection<D>, now: u64) -> bool {
+        let gate = self.worker.rows.gate(D::PROTOCOL);
         connection.is_too_old(now, self.max_age.get())
-            || connection.epoch != self.worker.rows.epoch(D::PROTOCOL)
+            || connection.epoch.get() != gate.epoch()
+                && gate.has_retired(&connection.epoch, connection.key.client().1)
             || connection.slot.refuses(&connection.key)
     }
 }

@@ -1,7 +1,8 @@
 //! Idle connections of one worker, by server and key, and their upkeep: once a second, and at once when the configuration has changed.
 
+use std::collections::HashMap;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumsql_io::{TICK, driver};
 
@@ -15,10 +16,10 @@ use crate::intern::HashedMap;
 use crate::stats::inventory::{ConnectionEnds, IdleRow};
 use crate::tls::ServerTls;
 
-/// Time for the answer to a ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Least time for the answer to a ping. With ProxySQL's default of 200 ms, a distant or busy server would lose its connections.
+const MIN_PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that no session has used for so long ends, whatever its age may be: its user or database may be gone.
-const UNUSED: Duration = Duration::from_secs(600);
+pub(super) const UNUSED: Duration = Duration::from_secs(600);
 /// The same beyond `free_connections_pct`. Under load many are idle for a moment, and each that is closed then costs its server a login.
 const SURPLUS: Duration = Duration::from_secs(5);
 
@@ -115,18 +116,26 @@ impl<T> IdleLists<T> {
 
 /// Upkeep of a pool, without naming its dialect.
 pub(crate) trait Sweep {
-    /// Regular upkeep.
-    fn sweep(self: Rc<Self>, config: &Snapshot);
+    /// Regular upkeep. `has_client` says whether the worker has a session with a key.
+    fn sweep(self: Rc<Self>, config: &Snapshot, has_client: &dyn Fn(&PoolKey) -> bool);
     /// Gives idle connections to those who wait for their servers. Cheap; called every tick.
     fn serve_waiters(&self);
     /// Closes idle connections to a PostgreSQL database.
     fn vacate(&self, database: &str);
 }
 
+/// The connections that a sweep is about to close. They still have their slots.
+#[derive(Default)]
+struct Closing {
+    of_row: HashMap<u64, u32>,
+    /// By row and hash of the key.
+    of_kind: HashMap<(u64, u64), u64>,
+}
+
 impl<D: Dialect> Sweep for Pool<D> {
     /// Closes idle connections whose server is not ONLINE or closed them, that are too old or made with other settings, that nobody
     /// uses, or that are too many.
-    fn sweep(self: Rc<Self>, config: &Snapshot) {
+    fn sweep(self: Rc<Self>, config: &Snapshot, has_client: &dyn Fn(&PoolKey) -> bool) {
         let variables = config.variables(D::PROTOCOL);
         self.max_age.set(ticks(variables.connection_max_age));
         let (now, candidates) = (self.worker.ticker().now(), self.worker.candidates());
@@ -134,24 +143,36 @@ impl<D: Dialect> Sweep for Pool<D> {
             // Statistics tell that a server is back, whether somebody has asked for it or not.
             candidate.is_healthy(variables);
         }
-        let is_outdated = |one: &ServerConnection<D>| {
+        let server_of = |one: &ServerConnection<D>| {
             let mut near = candidates.of(D::PROTOCOL, one.slot.hostgroup()).iter();
-            near.any(|candidate| {
-                candidate.row.id == one.slot.id && !one.is_made_for(&candidate.server)
-            })
+            let found = near.find(|candidate| candidate.row.id == one.slot.id);
+            found.map(|candidate| &*candidate.server)
         };
+        let is_outdated = |one: &ServerConnection<D>| server_of(one).is_some_and(|server| !one.is_made_for(server));
         self.close_reserved(|own| !own.slot.keeps_connections() || is_outdated(own));
+        let mut closing = Closing::default();
         let unwanted = self.take_all_idle(|idle| {
-            self.is_unwanted(idle, now)
-                || now - idle.last_used >= ticks(UNUSED)
+            let minimum = server_of(idle).map_or(0, |server| server.attributes.min_pool_size);
+            let is_unwanted = self.is_unwanted(idle, now)
                 || is_outdated(idle)
+                // The login that takes its place tells what the minimum is to be filled with.
+                || minimum > 0 && !idle.has_minimum && !self.is_in_demand(idle)
                 || !idle.is_alive()
-                || now - idle.last_used >= ticks(SURPLUS)
-                    && self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, config)
+                || self.is_spare(idle, config, minimum, &closing);
+            if is_unwanted {
+                *closing.of_row.entry(idle.slot.id).or_default() += 1;
+                *closing.of_kind.entry((idle.slot.id, idle.key.hash())).or_default() += 1;
+            }
+            is_unwanted
         });
         unwanted.into_iter().for_each(|idle| drop(idle.close()));
         self.serve_waiters();
-        self.ping(ticks(variables.ping_interval_server));
+        self.fill_minimums(has_client);
+        self.worker.rows.ledger(D::PROTOCOL).advance(Instant::now());
+        self.ping(
+            ticks(variables.ping_interval_server),
+            variables.ping_timeout_server.max(MIN_PING_TIMEOUT),
+        );
     }
 
     fn vacate(&self, database: &str) {
@@ -205,6 +226,26 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
+    /// Whether a good connection has been idle for too long. The reserve goes first, and the
+    /// `minimum` of its kind stays.
+    fn is_spare(&self, idle: &ServerConnection<D>, config: &Snapshot, minimum: u32, closing: &Closing) -> bool {
+        let (row, kind) = (&idle.slot, idle.key.hash());
+        let idle_for = self.worker.ticker().now() - idle.last_used;
+        if idle_for < ticks(SURPLUS) {
+            return false;
+        }
+        let of_row = closing.of_row.get(&row.id).copied().unwrap_or(0);
+        if row.slots.held().saturating_sub(of_row) > row.slots.max() {
+            return true;
+        }
+        let of_kind = closing.of_kind.get(&(row.id, kind)).copied().unwrap_or(0);
+        let is_needed = minimum > 0
+            && self.is_in_demand(idle)
+            && row.slots.connections(kind) <= u64::from(minimum) + of_kind;
+        !is_needed
+            && (idle_for >= ticks(UNUSED) || self.worker.row_cells(row).free.get() > self.share(row, config))
+    }
+
     /// `free_connections_pct`: this worker's share of what may be idle.
     pub(super) fn share(&self, row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
@@ -232,7 +273,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Pings what has been silent for `interval`, each in a task of its own; meanwhile it counts as used, and is closed unless it answers.
-    fn ping(self: Rc<Self>, interval: u64) {
+    fn ping(self: Rc<Self>, interval: u64, timeout: Duration) {
         let now = self.worker.ticker().now();
         for silent in self.take_all_idle(|idle| now - idle.last_heard >= interval) {
             let pool = Rc::clone(&self);
@@ -241,7 +282,7 @@ impl<D: Dialect> Pool<D> {
                 match pool
                     .worker
                     .ticker()
-                    .guard(PING_TIMEOUT, Box::pin(D::ping(&mut pinged)))
+                    .guard(timeout, Box::pin(D::ping(&mut pinged)))
                     .await
                 {
                     Ok(Ok(())) => match pinged.take() {
@@ -266,7 +307,7 @@ impl<D: Dialect> Drop for Pool<D> {
     }
 }
 
-fn ticks(duration: Duration) -> u64 {
+pub(super) fn ticks(duration: Duration) -> u64 {
     if duration.is_zero() {
         u64::MAX
     } else {

@@ -70,6 +70,14 @@ impl PoolKey {
         (self.parts().user.clone(), self.parts().database.clone())
     }
 
+    /// User and database, as clients name them.
+    pub(crate) fn client(&self) -> (&str, &str) {
+        match self.parts().client.as_deref() {
+            Some((user, database)) => (user, database),
+            None => (&self.parts().user, &self.parts().database),
+        }
+    }
+
     /// Those whom a server's refusal concerns. A target has a password of its own, so its wrong one
     /// says nothing about the user of the same name.
     pub(super) fn credentials(&self) -> (String, (String, String)) {

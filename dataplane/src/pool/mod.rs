@@ -28,10 +28,13 @@ pub(crate) mod choice;
 mod connection;
 mod error;
 mod failover;
+mod gate;
 mod handover;
 mod health;
 mod idle;
 mod key;
+mod ledger;
+mod minimum;
 mod open;
 pub(crate) mod pick;
 mod queue;
@@ -59,8 +62,10 @@ pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub use failover::Avoid;
 pub(crate) use failover::ROLLED_BACK;
+pub use gate::Paused;
 pub(crate) use idle::Sweep;
 pub use key::{KeyParts, PoolKey};
+pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
 pub use resources::WorkerResources;
 pub use row::ServerRow;
 pub use rows::ServerRows;
@@ -93,6 +98,11 @@ pub trait Dialect: Sized + 'static {
 
     /// The backend's socket.
     fn link(backend: &mut Self::Backend) -> &mut Link;
+
+    /// The server's number for the connection, for lists of connections.
+    fn id_on_server(_backend: &Self::Backend) -> Option<u32> {
+        None
+    }
 
     /// Takes apart a clean backend that moves to another worker.
     fn into_parts(backend: Self::Backend) -> (Link, Self::State);
@@ -187,6 +197,7 @@ pub struct Pool<D: Dialect> {
     reserved: RefCell<reserved::Reserved<D>>,
     handed: RefCell<wait::Handed<D>>,
     keys: RefCell<Interner<HashedParts>>,
+    demands: RefCell<minimum::Demands<D>>,
     /// `connection_max_age` in ticks, as the last sweep read it; `u64::MAX` = none.
     max_age: Cell<u64>,
 }
@@ -200,12 +211,20 @@ impl<D: Dialect> Pool<D> {
             reserved: RefCell::default(),
             handed: RefCell::default(),
             keys: RefCell::default(),
+            demands: RefCell::default(),
             max_age: Cell::new(u64::MAX),
         }
     }
 
     /// The key of these values; sessions of one worker share it.
     pub fn key(&self, parts: KeyParts) -> PoolKey {
-        PoolKey::interned(parts, &mut self.keys.borrow_mut())
+        let key = PoolKey::interned(parts, &mut self.keys.borrow_mut());
+        self.note_client(&key);
+        key
+    }
+
+    /// Whether an operator has paused the database of `key`.
+    fn is_paused(&self, key: &PoolKey) -> bool {
+        self.worker.rows.gate(D::PROTOCOL).is_paused(key.client().1)
     }
 }

@@ -14,6 +14,7 @@ use super::snapshot::Candidate;
 use super::{Dialect, Pool};
 use crate::config::{Protocol, Server, Variables};
 use crate::origin::Origin;
+use crate::stats::inventory::{ConnectionEnds, tls_version};
 
 impl<D: Dialect> Pool<D> {
     /// One attempt, under `connect_timeout_server`.
@@ -27,6 +28,7 @@ impl<D: Dialect> Pool<D> {
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
         slot.assign(Some(key.hash()));
         let (dialled, epoch) = (Instant::now(), self.worker.rows.epoch(D::PROTOCOL));
+        let record = self.worker.rows.ledger(D::PROTOCOL).register(key, server, epoch);
         let attempt = pin!(D::connect(&self.worker, server, key, login));
         let outcome = self
             .worker
@@ -52,15 +54,23 @@ impl<D: Dialect> Pool<D> {
                 let (tls, key) = (server.tls.clone(), key.clone());
                 let names = &self.worker.logins.names[D::PROTOCOL.index()];
                 let address = names.watch(&server.address, D::link(&mut backend));
+                let ends = ConnectionEnds {
+                    address: server.address.clone(),
+                    id: D::id_on_server(&backend),
+                    local: *D::link(&mut backend).local_addr(),
+                };
+                record.ends.get_or_init(|| (ends, tls_version(D::link(&mut backend))));
                 Ok(Box::new(ServerConnection {
                     backend,
+                    record,
+                    has_minimum: server.attributes.min_pool_size > 0,
                     slot,
                     tls,
                     key,
                     setup: server.attributes.setup.clone(),
                     is_reserved: !server.attributes.multiplex,
                     born: now,
-                    epoch,
+                    epoch: epoch.into(),
                     age_jitter,
                     last_used: now,
                     last_heard: now,

@@ -117,6 +117,10 @@ impl<W> Queue<W> {
         self.len
     }
 
+    pub(super) fn connections(&self, kind: u64) -> u64 {
+        self.shares.get(&kind).map_or(0, |share| share.connections)
+    }
+
     /// A connection of this kind is being opened.
     pub(super) fn add_connection(&mut self, kind: u64) {
         self.shares.entry(kind).or_default().connections += 1;

@@ -190,7 +190,7 @@ impl ServerRow {
         self.present.store(true, Ordering::Relaxed);
         let was_online = self.is_online();
         self.status.store(server.status as u8, Ordering::Relaxed);
-        self.slots.set_max(server.max_connections);
+        self.slots.set_max(server.max_connections, server.attributes.reserve_pool_size);
         if was_online && !self.is_online() {
             self.slots.dismiss();
         }
@@ -206,7 +206,7 @@ impl ServerRow {
     pub(super) fn leave(&self, status: ServerStatus) {
         self.status.store(status as u8, Ordering::Relaxed);
         self.present.store(false, Ordering::Relaxed);
-        self.slots.set_max(0);
+        self.slots.set_max(0, 0);
         self.slots.dismiss();
     }
 

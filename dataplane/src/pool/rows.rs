@@ -9,7 +9,9 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 
+use super::gate::Gate;
 use super::handover::Handover;
+use super::ledger::Ledger;
 use super::row::ServerRow;
 use super::stall::WriteStall;
 use super::throttle::Throttle;
@@ -48,8 +50,9 @@ pub struct ServerRows {
     has_handovers: AtomicBool,
     /// How many drains have ended.
     drained: AtomicU64,
-    /// By protocol: how often an operator has retired all connections.
-    epochs: [AtomicU64; 2],
+    /// By protocol.
+    gates: [Gate; 2],
+    ledgers: [Arc<Ledger>; 2],
     pub(super) throttle: Mutex<Throttle>,
     /// `[node] zone`.
     pub(crate) zone: OnceLock<String>,
@@ -67,7 +70,8 @@ impl ServerRows {
             offers: [(); 2].map(|()| (0..workers).map(|_| OfferState::default()).collect()),
             has_handovers: AtomicBool::new(false),
             drained: AtomicU64::new(0),
-            epochs: Default::default(),
+            gates: Default::default(),
+            ledgers: Default::default(),
             throttle: Mutex::default(),
             zone: OnceLock::new(),
             fences: Arc::default(),
@@ -113,12 +117,20 @@ impl ServerRows {
 
     /// No connection that is open, or being opened, is given to another client from now on.
     pub(crate) fn retire_connections(&self, protocol: Protocol) {
-        self.epochs[protocol.index()].fetch_add(1, Ordering::Relaxed);
+        self.gate(protocol).retire(None);
     }
 
-    /// Grows with each [`Self::retire_connections`].
+    pub(crate) fn gate(&self, protocol: Protocol) -> &Gate {
+        &self.gates[protocol.index()]
+    }
+
+    pub(crate) fn ledger(&self, protocol: Protocol) -> &Arc<Ledger> {
+        &self.ledgers[protocol.index()]
+    }
+
+    /// Grows whenever connections are retired.
     pub(crate) fn epoch(&self, protocol: Protocol) -> u64 {
-        self.epochs[protocol.index()].load(Ordering::Relaxed)
+        self.gate(protocol).epoch()
     }
 
     /// Has all workers look at what is in force now, and not only at their next tick.
@@ -142,6 +154,7 @@ impl ServerRows {
             .collect();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let side = state.config.side(protocol);
+            self.gate(protocol).follow(&side.variables.paused);
             for server in state.placement.servers(protocol) {
                 let row = self.find(&mut all, protocol, server);
                 let is_opened = row.update(server);

@@ -20,6 +20,8 @@ use crate::client_limits::Gauge;
 pub(crate) struct Slots {
     /// Most connections, as the newest configuration says; 0 for a removed row.
     max: AtomicU32,
+    /// The same with the reserve, which is only for those who have waited long.
+    ceiling: AtomicU32,
     /// A lower limit, while a new writer is being opened.
     pub(super) allowance: AtomicU32,
     held: Gauge,
@@ -109,10 +111,24 @@ impl ServerRow {
     /// Hands free slots to waiters in their order.
     pub(super) fn serve_waiters(self: &Arc<Self>) {
         while self.slots.has_waiters() && self.slots.take() {
-            let slot = Slot::taken(self);
-            if let Some(waiter) = self.slots.with_queue(Queue::next) {
-                slot.grant(waiter);
-            }
+            self.grant_to_first();
+        }
+    }
+
+    /// Hands a slot of the reserve to the one who has waited longest; `false` = none is left.
+    pub(super) fn serve_from_reserve(self: &Arc<Self>) -> bool {
+        let is_taken = self.slots.take_below(self.slots.ceiling());
+        if is_taken {
+            self.grant_to_first();
+        }
+        is_taken
+    }
+
+    /// Passes on a slot that has just been taken.
+    fn grant_to_first(self: &Arc<Self>) {
+        let slot = Slot::taken(self);
+        if let Some(waiter) = self.slots.with_queue(Queue::next) {
+            slot.grant(waiter);
         }
     }
 }
@@ -122,6 +138,7 @@ impl Slots {
     pub(super) fn new(max: u32) -> Self {
         Self {
             max: AtomicU32::new(max),
+            ceiling: AtomicU32::new(max),
             allowance: AtomicU32::new(u32::MAX),
             ..Self::default()
         }
@@ -131,9 +148,20 @@ impl Slots {
         self.max.load(Ordering::Relaxed)
     }
 
-    /// Says how many there are from now on.
-    pub(super) fn set_max(&self, max: u32) {
+    pub(super) fn ceiling(&self) -> u32 {
+        self.ceiling.load(Ordering::Relaxed)
+    }
+
+    /// Says how many there are from now on. A server that may have none has no reserve either.
+    pub(super) fn set_max(&self, max: u32, reserve: u32) {
+        let ceiling = if max == 0 { 0 } else { max.saturating_add(reserve) };
         self.max.store(max, Ordering::Relaxed);
+        self.ceiling.store(ceiling, Ordering::Relaxed);
+    }
+
+    /// Connections of one kind on all workers, with those that are being opened.
+    pub(super) fn connections(&self, kind: u64) -> u64 {
+        self.queue.lock().connections(kind)
     }
 
     /// Slots that are held now.
@@ -147,9 +175,13 @@ impl Slots {
     }
 
     fn take(&self) -> bool {
+        self.take_below(self.max())
+    }
+
+    fn take_below(&self, limit: u32) -> bool {
         let taken = self
             .held
-            .try_take(self.max().min(self.allowance.load(Ordering::Relaxed)));
+            .try_take(limit.min(self.allowance.load(Ordering::Relaxed)));
         if taken {
             self.peak.fetch_max(self.held.get(), Ordering::Relaxed);
         }

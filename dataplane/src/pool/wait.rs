@@ -1,6 +1,7 @@
 //! Waiting at a server's limit, and passing connections to waiters, also to those of other workers.
 //! [`super::queue`] decides whose turn it is.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
@@ -87,7 +88,12 @@ impl<D: Dialect> Pool<D> {
         if self.worker.row_cells(row).free.get() > 0 {
             self.offer_idle();
         }
-        match place.granted().await? {
+        let grant = tokio::select! {
+            biased;
+            grant = place.granted() => grant?,
+            never = self.draw_on_reserve(row, &server), if server.attributes.reserve_pool_size > 0 => match never {},
+        };
+        match grant {
             Grant::Slot(slot) => Some(Offer::Slot(slot, server)),
             grant => {
                 let mut connection = self.receive(grant, (row.id, place.ticket))?;
@@ -95,6 +101,22 @@ impl<D: Dialect> Pool<D> {
                 connection.key = request.key.clone();
                 Some(Offer::Connection(connection))
             }
+        }
+    }
+
+    /// Asks for a slot of the reserve at each tick, once its waiter has waited long enough.
+    async fn draw_on_reserve(&self, row: &Arc<ServerRow>, server: &Server) -> Infallible {
+        let (ticker, timeout) = (self.worker.ticker(), server.attributes.reserve_pool_timeout);
+        if !timeout.is_zero() {
+            let timer = ticker.timer();
+            timer.arm(timeout);
+            timer.expired().await;
+        }
+        loop {
+            if row.serve_from_reserve() {
+                tracing::warn!(server = %server.address, hostgroup = server.hostgroup.0, "taking a connection from the reserve pool");
+            }
+            ticker.next_tick().await;
         }
     }
 

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_io::Endpoint;
+use quorumsql_io::{Endpoint, Link};
+use rustls::ProtocolVersion;
 
 use crate::ids::{HostgroupId, ServerAddress};
 use crate::origin::Origin;
@@ -16,6 +17,15 @@ const MAX_TEXT: usize = 2048;
 /// A digest text as it is shown.
 pub(crate) fn shown(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
+}
+
+/// The TLS version of a connection; empty = none.
+pub(crate) fn tls_version(link: &Link) -> &'static str {
+    match link.tls().and_then(|tls| tls.protocol_version()) {
+        None => "",
+        Some(ProtocolVersion::TLSv1_2) => "TLSv1.2",
+        Some(_) => "TLSv1.3",
+    }
 }
 
 /// What is known of a session even while it waits for a server connection.
@@ -44,6 +54,12 @@ pub struct SessionRow {
     pub origin: Option<Arc<Origin>>,
     /// The client's address.
     pub client: Endpoint,
+    /// Time since it connected.
+    pub age: Duration,
+    /// Its TLS version (PostgreSQL). Empty also while it waits for a server connection.
+    pub tls: &'static str,
+    /// Its `application_name`, likewise.
+    pub application_name: String,
     /// Hostgroup and transaction.
     pub summary: SessionSummary,
     /// The server connection that it holds.

@@ -122,7 +122,7 @@ impl WorkerContext {
     }
 
     /// Counts a statement that began at `started` (of [`ticker::micros`]) and ends now. It ran on `hostgroup`; `None` = it was answered here.
-    /// `scanned` is what its text scanned to, and `class` its workload class.
+    /// `scanned` is what its text scanned to, and `class` its workload class. Returns its microseconds.
     pub(crate) fn count(
         &self,
         config: &Snapshot,
@@ -132,13 +132,14 @@ impl WorkerContext {
         (scanned, class): (&KnownStatement, Class),
         started: u64,
         rows: RowCounts,
-    ) {
+    ) -> u64 {
         let tick = self.ticker().now();
         let taken = ticker::micros().saturating_sub(started);
         let variables = config.variables(protocol);
         let cells = || hostgroup.map(|hostgroup| self.class_cells(protocol, class, hostgroup));
         if !variables.query_digests {
-            return cells().iter().for_each(|cells| cells.record(taken));
+            cells().iter().for_each(|cells| cells.record(taken));
+            return taken;
         }
         let by_client = variables.query_digests_track_hostname;
         let entry = || {
@@ -183,6 +184,7 @@ impl WorkerContext {
         if taken > variables.long_query_micros {
             self.stats(protocol).slow.add(1);
         }
+        taken
     }
 
     /// One protocol's statements by digest.

@@ -27,7 +27,7 @@ use crate::logins::{Hashing, Logins};
 use crate::logs::Logs;
 use crate::notifiers::Notifiers;
 use crate::pipeline::hints::IgnoredKeys;
-use crate::pool::ServerRows;
+use crate::pool::{PoolKey, ServerRows};
 use crate::private::Targets;
 use crate::sharing::Databases;
 use crate::sharing::pins::PinCauses;
@@ -356,10 +356,15 @@ impl WorkerContext {
     /// Closes the idle connections that are not wanted any more.
     pub(crate) fn sweep_pools(&self) {
         let config = self.config();
+        let has_client = |key: &PoolKey| {
+            let (user, database) = key.client();
+            // A MySQL key has no database.
+            self.sessions.any(|entry| entry.is_of(user) && (database.is_empty() || entry.is_in_database(database)))
+        };
         self.pools
             .borrow()
             .iter()
-            .for_each(|pool| Rc::clone(pool).sweep(&config));
+            .for_each(|pool| Rc::clone(pool).sweep(&config, &has_client));
     }
 
     /// Gives idle connections to those who wait for their servers.

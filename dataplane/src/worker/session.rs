@@ -90,6 +90,8 @@ pub struct SessionEntry {
     origin: RefCell<Option<Arc<Origin>>>,
     /// For process lists: the tick since which it runs a statement or is idle, and that statement (MySQL).
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
+    /// The tick at which the client connected.
+    pub(crate) opened: u64,
     /// The tick at which its last transaction began.
     pub(crate) transaction_began: Cell<u64>,
     /// It is killed because that is older than `max_transaction_time`.
@@ -113,6 +115,7 @@ impl SessionEntry {
             timer: ticker.timer(),
             origin: RefCell::default(),
             activity: RefCell::new((ticker.now(), None)),
+            opened: ticker.now(),
             transaction_began: Cell::new(ticker.now()),
             is_overdue: Cell::new(false),
             view: SessionView::default(),

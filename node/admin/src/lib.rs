@@ -24,6 +24,7 @@ mod member_ports;
 mod mistakes;
 pub mod modules;
 mod parse;
+mod pgbouncer;
 mod progress;
 mod read;
 mod readers;
@@ -70,10 +71,10 @@ impl AdminServer {
         facts: Arc<dyn LocalTables>,
         import_dir: PathBuf,
     ) -> Self {
+        let context = Arc::new(Context::new(consensus, dataplane, facts, import_dir));
+        pgbouncer::members::answer_others(&context);
         Self {
-            database: Arc::new(AdminDatabase::new(Arc::new(Context::new(
-                consensus, dataplane, facts, import_dir,
-            )))),
+            database: Arc::new(AdminDatabase::new(context)),
         }
     }
 

@@ -28,7 +28,8 @@ pub(crate) struct Running {
 
 #[derive(Debug)]
 struct Entry {
-    since: Instant,
+    /// `None` = it has no place.
+    since: Option<Instant>,
     owner: Option<Owner>,
     cancelled: Arc<AtomicBool>,
 }
@@ -58,17 +59,26 @@ impl Running {
                 Err(_) => self.make_room(Instant::now()),
             }
         };
+        Some(self.add(owner, Some(permit)))
+    }
+
+    /// For a command that only waits: it takes no place, and `owner` can interrupt it.
+    pub(crate) fn wait(&self, owner: Option<Owner>) -> RunPermit<'_> {
+        self.add(owner, None)
+    }
+
+    fn add(&self, owner: Option<Owner>, permit: Option<OwnedSemaphorePermit>) -> RunPermit<'_> {
         let cancel = Cancel::default();
         self.list.lock().push(Entry {
-            since: Instant::now(),
+            since: permit.is_some().then(Instant::now),
             owner,
             cancelled: cancel.flag(),
         });
-        Some(RunPermit {
+        RunPermit {
             running: self,
             cancel,
-            permit: Some(permit),
-        })
+            permit,
+        }
     }
 
     /// Interrupts what `owner` runs; `false` = nothing.
@@ -84,7 +94,7 @@ impl Running {
     fn make_room(&self, now: Instant) {
         let list = self.list.lock();
         let long = |entry: &&Entry| {
-            now.saturating_duration_since(entry.since) >= PATIENCE
+            entry.since.is_some_and(|since| now.saturating_duration_since(since) >= PATIENCE)
                 && !entry.cancelled.load(Ordering::Relaxed)
         };
         if let Some(oldest) = list.iter().filter(long).min_by_key(|entry| entry.since) {

@@ -76,6 +76,13 @@ pub(super) fn parse(
         let mut settings = json(&row, SETTINGS, OBJECT)?;
         let [timeout, handle_warnings, lag_when_null, times @ ..] =
             numbers(&row, SETTINGS, &mut settings, keys)?;
+        let keys = [
+            ("min_pool_size", 0..=1_000_000),
+            ("reserve_pool_size", 0..=1_000_000),
+            ("reserve_pool_timeout_ms", 0..=3_600_000),
+        ];
+        let [min_pool_size, reserve_pool_size, reserve_timeout] = numbers(&row, SETTINGS, &mut settings, keys)?;
+        let default = HostgroupAttributes::default();
         let choice =
             choice::parse(&mut settings, times).map_err(|why| row.error(SETTINGS, &why))?;
         let shares_connections = match settings.remove("max_connections_scope") {
@@ -125,7 +132,10 @@ pub(super) fn parse(
                 query_timeout: timeout.map(|millis| Duration::from_millis(millis.into())),
                 emulates_distance,
                 choice,
-                ..HostgroupAttributes::default()
+                min_pool_size: min_pool_size.unwrap_or(0),
+                reserve_pool_size: reserve_pool_size.unwrap_or(0),
+                reserve_pool_timeout: reserve_timeout.map_or(default.reserve_pool_timeout, |millis| Duration::from_millis(millis.into())),
+                ..default
             },
         };
         Ok((HostgroupId(row.number("hostgroup_id")?), attributes))
@@ -148,6 +158,7 @@ pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Proto
             default.connections_per_second,
         ),
         handle_warnings: from.flag("handle_warnings", default.handle_warnings),
+        choice: choice::with_variables(None, from),
         ..default
     };
     let of_row = |row: &AttributeRow| {
@@ -167,6 +178,7 @@ pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Proto
             handle_warnings: row
                 .handle_warnings
                 .map_or(others.handle_warnings, |on| on == 1),
+            choice: choice::with_variables(row.plain.choice.as_ref(), from),
             ..row.plain.clone()
         }
     };

@@ -7,6 +7,8 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{Balance, ServerChoice, ZoneMember};
 use serde_json::Value;
 
+use crate::variables::Prefixed;
+
 /// Most entries of `zones`: each choice looks through them.
 const MAX_ZONE_MEMBERS: usize = 1000;
 
@@ -29,8 +31,21 @@ pub(super) fn parse(
         },
         slow_start: Duration::from_millis(slow_start_ms.unwrap_or(0).into()),
         zones: settings.remove("zones").map_or(Ok(Vec::new()), zones)?,
+        latency_aware_from: 0,
     };
     Ok((choice != ServerChoice::default()).then(|| Arc::new(choice)))
+}
+
+/// Adds `min_num_servers_lantency_awareness`. Its default of 1000 is meant to be out of reach, and
+/// must not put every hostgroup on the slower way of choosing.
+pub(super) fn with_variables(choice: Option<&Arc<ServerChoice>>, from: &Prefixed<'_>) -> Option<Arc<ServerChoice>> {
+    match from.number("min_num_servers_lantency_awareness", 0) {
+        latency_aware_from @ 1..1000 => Some(Arc::new(ServerChoice {
+            latency_aware_from,
+            ..choice.map(Arc::as_ref).cloned().unwrap_or_default()
+        })),
+        _ => choice.cloned(),
+    }
 }
 
 fn zones(json: Value) -> Result<Vec<ZoneMember>, String> {

@@ -76,7 +76,7 @@ pub struct Committed {
     pub mcp: Arc<Mcp>,
     /// The value of `index` at which `mcp` was last found changed.
     pub mcp_index: u64,
-    /// This node's rows of `node_overrides`, also in `variables`.
+    /// This node's rows of `node_overrides` and the cluster's pauses, also in `variables`.
     pub overrides: Vec<(String, String)>,
     /// By module: the log index that changed it last.
     indexes: HashMap<String, u64>,
@@ -272,8 +272,9 @@ fn node_overrides(
     node_id: u64,
 ) -> Result<Vec<(String, String)>, rusqlite::Error> {
     let mut statement = connection
-        .prepare("SELECT name, value FROM node_overrides WHERE node_id = ?1 ORDER BY name")?;
-    let rows = statement.query_map([i64::try_from(node_id).unwrap_or(i64::MAX)], |row| {
+        .prepare("SELECT name, value FROM node_overrides WHERE node_id IN (?1, ?2) ORDER BY name")?;
+    let ids = [node_id, quorumsql_raft::pauses::ALL_NODES];
+    let rows = statement.query_map(ids.map(|id| i64::try_from(id).unwrap_or(i64::MAX)), |row| {
         Ok((row.get(0)?, row.get(1)?))
     })?;
     rows.collect()

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{
-    CacheSettings, GuardMode, HintOrder, MysqlProtocol, Protocol, TlsMode, Variables,
+    CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Protocol, TlsMode, Variables,
 };
 use quorumsql_dataplane::tls::TlsVersions;
+use quorumsql_raft::pauses;
 use quorumsql_raft::tables::Schema;
 use quorumsql_topology::{FailoverVariables, Policy};
 use quorumsql_wire::sql::ScanOptions;
@@ -186,6 +187,10 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         dns_ttl: from.millis("monitor_local_dns_cache_ttl", d.dns_ttl),
         connect_retries_on_failure: from
             .number("connect_retries_on_failure", d.connect_retries_on_failure),
+        connect_retries_delay: from.millis("connect_retries_delay", d.connect_retries_delay),
+        ping_timeout_server: from.millis("ping_timeout_server", d.ping_timeout_server),
+        log_unhealthy_connections: from.flag("log_unhealthy_connections", d.log_unhealthy_connections),
+        paused: paused(from, protocol),
         reconnect_burst: from
             .map
             .of_failover()
@@ -266,6 +271,16 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             d.auto_increment_delay_multiplex_timeout,
         ),
     }
+}
+
+fn paused(from: &Prefixed<'_>, protocol: Protocol) -> Paused {
+    let mut paused = Paused::default();
+    if protocol == Protocol::Pgsql && !from.flag("ignore_pause", false) {
+        let names = from.map.values.keys().filter_map(|name| pauses::database(name));
+        paused.databases = names.map(String::from).collect();
+        paused.all = paused.databases.remove("");
+    }
+    paused
 }
 
 fn cache_settings(from: &Prefixed<'_>) -> CacheSettings {

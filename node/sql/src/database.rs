@@ -125,6 +125,8 @@ pub enum ColumnKind {
     Integer,
     /// INT / int4. SQLite stores 64 bits in any column: the binary form shows the nearest value that fits.
     Int4,
+    /// BIGINT / numeric, for whole numbers.
+    Numeric,
     /// DOUBLE / float8.
     Real,
     /// BLOB / bytea.

@@ -46,7 +46,7 @@ pub(crate) fn real_text(number: f64) -> String {
 
 /// What a column of this kind can carry in a binary form: SQLite lets any value into any column.
 pub(crate) fn as_kind(value: &Value, kind: ColumnKind) -> Cow<'_, Value> {
-    let kind = if kind == ColumnKind::Int4 {
+    let kind = if matches!(kind, ColumnKind::Int4 | ColumnKind::Numeric) {
         ColumnKind::Integer
     } else {
         kind
@@ -69,7 +69,7 @@ pub(crate) fn as_kind(value: &Value, kind: ColumnKind) -> Cow<'_, Value> {
         (ColumnKind::Real, Value::Integer(number)) => Cow::Owned(Value::Real(*number as f64)),
         (ColumnKind::Real, Value::Text(digits)) => Cow::Owned(Value::Real(parsed(digits))),
         (ColumnKind::Real, Value::Blob(_)) => Cow::Owned(Value::Real(0.0)),
-        (ColumnKind::Text | ColumnKind::Blob | ColumnKind::Int4, other) => {
+        (ColumnKind::Text | ColumnKind::Blob | ColumnKind::Int4 | ColumnKind::Numeric, other) => {
             Cow::Owned(Value::Blob(text(other).unwrap_or_default().into_owned()))
         }
     }

@@ -69,6 +69,8 @@ pub struct Statistics {
     pub rag: rag::RagStats,
     /// Makes what the web console shows of this node.
     views: std::sync::OnceLock<views::ViewSource>,
+    /// Answers what the consoles of other members ask.
+    pub console: std::sync::OnceLock<members::ConsoleHandler>,
 }
 
 impl Statistics {
@@ -98,6 +100,7 @@ impl Statistics {
             mcp: mcp::McpStats::default(),
             rag: rag::RagStats::default(),
             views: Default::default(),
+            console: std::sync::OnceLock::new(),
         });
         statistics.answer_members();
         statistics

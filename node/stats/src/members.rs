@@ -21,7 +21,12 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A KILL has no partial result to show instead.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of a list: a message between nodes may have 8 MiB.
-const MAX_BYTES: usize = 7 << 20;
+pub const MAX_BYTES: usize = 7 << 20;
+/// Begins the requests of PgBouncer's console, which the admin interface answers.
+pub const CONSOLE_PREFIX: &str = "console ";
+
+/// Answers such a request, without its prefix. It may block.
+pub type ConsoleHandler = Box<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
 
 /// What KILL ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -67,19 +72,22 @@ pub(super) enum StatsRequest {
 
 /// The first rows of a list.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Excerpt<Row> {
-    pub(super) rows: Vec<Row>,
+pub struct Excerpt<Row> {
+    /// Those that fit.
+    pub rows: Vec<Row>,
     /// Rows that did not fit.
-    pub(super) omitted: usize,
+    pub omitted: usize,
 }
 
 impl<Row: Serialize> Excerpt<Row> {
-    pub(crate) fn whole(rows: Vec<Row>) -> Self {
+    /// Nothing is left out yet.
+    pub fn whole(rows: Vec<Row>) -> Self {
         Self { rows, omitted: 0 }
     }
 
     /// As much of it as fits into `max_bytes` of JSON.
-    pub(super) fn cut(mut self, max_bytes: usize) -> Self {
+    #[must_use]
+    pub fn cut(mut self, max_bytes: usize) -> Self {
         let mut bytes = 0;
         let fits = |row: &&Row| {
             bytes += serde_json::to_vec(row).map_or(0, |text| text.len() + 1);
@@ -118,6 +126,9 @@ impl Statistics {
             let statistics = statistics.upgrade();
             Box::pin(async move {
                 let statistics = statistics.ok_or_else(|| Status::unavailable("it is stopping"))?;
+                if let Some(request) = request.strip_prefix(CONSOLE_PREFIX) {
+                    return statistics.answer_console(request.to_owned()).await;
+                }
                 let request = serde_json::from_str(&request)
                     .map_err(|error| Status::unimplemented(error.to_string()))?;
                 // A long list must not hold up the threads of consensus or of failover.
@@ -132,6 +143,15 @@ impl Statistics {
                     .map_err(|error| Status::internal(error.to_string()))?
             })
         }));
+    }
+
+    async fn answer_console(self: Arc<Self>, request: String) -> Result<String, Status> {
+        let answer = self.control.clone().spawn_blocking(move || {
+            let handler = self.console.get().ok_or("it is starting")?;
+            handler(&request)
+        });
+        let answer = answer.await.unwrap_or_else(|error| Err(error.to_string()));
+        answer.map_err(Status::internal)
     }
 
     async fn answer(&self, request: StatsRequest, max_bytes: usize) -> Result<String, Status> {

@@ -249,6 +249,7 @@ impl Batch<'_> {
 
     fn check(&self, op: &pb::log_entry::Op) -> Result<(), String> {
         match op {
+            pb::log_entry::Op::NodeOverride(op) if crate::pauses::is_pause(op) => Ok(()),
             pb::log_entry::Op::NodeOverride(pb::NodeOverride {
                 name,
                 value: Some(value),

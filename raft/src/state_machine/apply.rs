@@ -93,6 +93,7 @@ pub(crate) fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::LayerCopy(op) if op.only.is_some() => crate::command::LayerCopy::LEVEL_OF_ONLY,
         Op::Change(_) | Op::LayerCopy(_) | Op::Tick(_) | Op::JoinToken(_) => 1,
         Op::NodeUpsert(op) if op.replaces.is_some() || op.cert_sha256().len() > 32 => 4,
+        Op::NodeOverride(op) if crate::pauses::is_pause(op) => crate::pauses::LEVEL,
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,
         Op::LockAcquire(_) | Op::Decision(_) => crate::failover::LEVEL,
         Op::FeedAppend(_) | Op::FeedCut(_) | Op::Curate(_) => crate::feeds::LEVEL,

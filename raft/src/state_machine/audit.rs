@@ -64,6 +64,7 @@ pub(super) fn record(context: &Context<'_>, result: &ApplyResult) -> rusqlite::R
 /// What was asked for. Only SQL brings its own text along.
 fn statement(entry: &pb::LogEntry, op: &Op) -> String {
     match op {
+        Op::NodeOverride(op) if crate::pauses::is_pause(op) => crate::pauses::statement(op),
         Op::NodeOverride(pb::NodeOverride {
             node_id,
             name,

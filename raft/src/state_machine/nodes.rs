@@ -294,7 +294,7 @@ pub(crate) fn set_override(
         .connection
         .prepare_cached(sql)?
         .query_row([signed(op.node_id)], |row| row.get(0))?;
-    if members != 1 {
+    if members != 1 && !crate::pauses::is_pause(op) {
         return member_changed(context, op.node_id, 0);
     }
     let affected = write_override(context, op.node_id, &op.name, op.value.as_deref())?;

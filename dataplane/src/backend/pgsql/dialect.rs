@@ -72,6 +72,10 @@ impl Dialect for Pgsql {
         &mut backend.link
     }
 
+    fn id_on_server(backend: &Self::Backend) -> Option<u32> {
+        backend.state.key.as_ref().map(|key| key.pid)
+    }
+
     fn into_parts(backend: Self::Backend) -> (Link, ConnectionState) {
         // On a clean connection the rest is as on a new one.
         let PgBackend {

@@ -214,7 +214,9 @@ impl MysqlSession {
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {
-                tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
+                if self.ctx.config().variables(Protocol::Mysql).log_unhealthy_connections {
+                    tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
+                }
                 server.suspect();
                 self.ctx
                     .note_failure(server.row(), &error_code::SERVER_LOST.code);

@@ -5,7 +5,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use super::{AttachedServer, PgsqlSession};
 use crate::session::pgsql::pins::Pin;
 use crate::stats::inventory::{
-    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
+    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
 };
 use crate::worker::inspect::Inspect;
 
@@ -34,6 +34,8 @@ impl Inspect for PgsqlSession {
 
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
+        row.tls = tls_version(&self.link);
+        row.application_name = shown(self.state.settings.get("application_name").unwrap_or_default().as_bytes());
         let Some(AttachedServer {
             conn,
             unit,

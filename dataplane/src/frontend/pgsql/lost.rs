@@ -72,7 +72,9 @@ impl PgsqlSession {
             self.state.settings = before;
         }
         self.state.portals.clear();
-        tracing::info!(session.id = self.guard.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
+        if self.ctx.config().variables(Protocol::Pgsql).log_unhealthy_connections {
+            tracing::info!(session.id = self.guard.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
+        }
         if server.conn.scanner.pending() > 0 {
             // A row that was begun cannot be finished, so that no error can be told.
             return Err(End::Quiet);

@@ -460,6 +460,7 @@ impl PgsqlSession {
             && let Some(output) = server.output.take()
         {
             server.conn.cells().bytes_sent.add(output.len() as u64);
+            server.conn.traffic().bytes_sent.add(output.len() as u64);
             server.conn.link().send(output);
         }
     }

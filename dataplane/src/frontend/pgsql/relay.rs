@@ -176,6 +176,11 @@ impl PgsqlSession {
                     ends.map(StatementClass::Transaction)
                         .contains(&server.unit.class)
                 };
+                if status == TransactionStatus::Idle && was != status {
+                    // By the coarse clock, whose errors cancel out in a sum.
+                    let lasted = self.ctx.ticker().since(self.guard.transaction_began.get());
+                    server.conn.traffic().transaction_micros.add(lasted.as_micros() as u64);
+                }
                 if status != TransactionStatus::Idle
                     && (was == TransactionStatus::Idle || is_chained())
                 {
@@ -194,6 +199,9 @@ impl PgsqlSession {
             .is_some_and(|head| head.audience == Audience::Proxy);
         if let Some(done) = server.conn.due.take(message)? {
             let ends_unit = message == tag::READY && done.expects != Expects::OwnCommands;
+            if ends_unit && server.conn.status == TransactionStatus::Idle {
+                server.conn.traffic().transactions.add(1);
+            }
             self.on_success(done);
             if ends_unit {
                 self.settle();

@@ -208,7 +208,7 @@ impl PgsqlSession {
     /// Counts a statement that has ended.
     pub(super) fn count(&self, config: &Snapshot, timer: &StatementTimer) {
         let hostgroup = self.server.as_ref().map(|server| server.conn.hostgroup());
-        self.ctx.count(
+        let taken = self.ctx.count(
             config,
             Protocol::Pgsql,
             &self.identity.origin,
@@ -217,6 +217,14 @@ impl PgsqlSession {
             timer.started,
             timer.rows,
         );
+        if let Some(server) = &self.server {
+            let traffic = server.conn.traffic();
+            traffic.query_micros.add(taken);
+            // A transaction of several statements is timed as a whole.
+            if server.conn.status == TransactionStatus::Idle && !server.unit.ends {
+                traffic.transaction_micros.add(taken);
+            }
+        }
     }
 }
 

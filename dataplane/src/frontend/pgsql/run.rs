@@ -281,6 +281,7 @@ impl PgsqlSession {
                 .on_sent(&config.pgsql, server.conn.hostgroup(), server.conn.row());
         }
         server.conn.cells().queries.add(1);
+        server.conn.traffic().queries.add(1);
         server.pins.follow_rule(unit.multiplex);
         server.awaits_write = unit.writes;
         server.unit = unit;

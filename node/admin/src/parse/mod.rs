@@ -10,6 +10,7 @@ mod firewall;
 mod layers;
 mod mcp;
 mod node;
+pub(crate) mod pgbouncer;
 mod set;
 mod show;
 mod stats;
@@ -26,6 +27,7 @@ pub(crate) use files::{FileCommand, ImportCommand};
 pub(crate) use layers::CopyCommand;
 pub(crate) use mcp::McpCommand;
 pub(crate) use node::NodeCommand;
+pub(crate) use pgbouncer::{ConsoleCommand, ConsoleList};
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
 pub(crate) use stats::StatsCommand;
@@ -72,6 +74,8 @@ pub(crate) enum Command {
     Tool(ToolCommand),
     /// What acts on this node alone.
     Node(NodeCommand),
+    /// What PgBouncer's console has.
+    Pgbouncer(ConsoleCommand),
     /// USE.
     Use,
     /// KILL, and what empties or saves digests.

@@ -9,7 +9,7 @@ use rusqlite::types::Value;
 
 use super::AdminSession;
 use crate::masking;
-use crate::parse::{Command, FailoverCommand, McpCommand};
+use crate::parse::{Command, ConsoleCommand, FailoverCommand, McpCommand};
 use crate::progress::RunningChange;
 
 /// What a statement can change.
@@ -27,6 +27,7 @@ fn scope(command: &Command) -> StatementScope {
         Command::Read
         | Command::Show(_)
         | Command::ShowConfig(_)
+        | Command::Pgbouncer(ConsoleCommand::Show(_))
         | Command::ExplainRules(_)
         | Command::Mcp(McpCommand::Explain(_))
         | Command::DollarProbe => StatementScope::Nothing,

@@ -194,7 +194,7 @@ impl AdminSession {
     }
 
     /// One of these that failed halfway could not be taken out of a larger transaction again.
-    fn refuse_in_transaction(&self) -> Result<(), SqlError> {
+    pub(super) fn refuse_in_transaction(&self) -> Result<(), SqlError> {
         if self.transaction.is_open() {
             return Err(handler_error(
                 "this command is a transaction by itself: COMMIT or ROLLBACK the open one first",

@@ -4,7 +4,7 @@ use quorumsql_sql::lexer::{Kind, tokens};
 use quorumsql_sql::{Description, Rows, SqlError};
 
 use crate::error::{handler_error, syntax_error};
-use crate::parse::{Command, CopyCommand};
+use crate::parse::{Command, ConsoleCommand, CopyCommand};
 use crate::read::{Audience, describe_query};
 use crate::{complexity, explain, failover, show_config};
 
@@ -37,6 +37,10 @@ impl AdminSession {
             Command::File(command) if !command.columns().is_empty() => {
                 Ok(text_columns(command.columns()))
             }
+            Command::Pgbouncer(ConsoleCommand::Show(list)) => Ok(Description {
+                parameters: 0,
+                columns: Some(crate::pgbouncer::columns(list)),
+            }),
             Command::ExplainRules(_) => Ok(text_columns(&explain::COLUMNS)),
             Command::Failover(command) => Ok(Description {
                 parameters: 0,

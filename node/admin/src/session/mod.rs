@@ -10,6 +10,7 @@ mod firewall;
 mod mcp;
 mod node;
 mod partial;
+mod pgbouncer;
 mod reads;
 mod set;
 mod stats;
@@ -34,7 +35,7 @@ use rusqlite::types::Value;
 use super::context::Context;
 use super::error::{handler_error, syntax_error};
 use super::explain::explain;
-use super::parse::{Command, FailoverCommand, ShowCommand, parse};
+use super::parse::{Command, FailoverCommand, ShowCommand};
 use super::read::Audience;
 use super::secrets::Secrets;
 use super::variables::value_or_default;
@@ -168,6 +169,7 @@ impl AdminSession {
             }
             Command::Failover(command) => self.failover(command).await.map(StatementResult::Rows),
             Command::Mcp(command) => self.mcp(command).await,
+            Command::Pgbouncer(command) => self.console(command).await,
             Command::Stats(command) => self.stats_command(command).await.map(done),
             Command::Shutdown => {
                 tracing::warn!(user = %self.login.user, client = %self.login.peer, "shutdown asked for on the admin port");
@@ -271,9 +273,9 @@ impl Session for AdminSession {
                 .unwrap_or_default()
         };
         let command = if params.is_empty() {
-            parse(sql)
+            self.parse(sql)
         } else {
-            parse(&rewrite::with_parameters(sql, value))
+            self.parse(&rewrite::with_parameters(sql, value))
         };
         let about_warnings = matches!(
             command,
@@ -299,7 +301,7 @@ impl Session for AdminSession {
 
     async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
         let mut parameters = 0;
-        let command = parse(&rewrite::with_parameters(sql, |at| {
+        let command = self.parse(&rewrite::with_parameters(sql, |at| {
             parameters = parameters.max(at + 1);
             "1".into()
         }));

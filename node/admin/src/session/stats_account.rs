@@ -4,7 +4,7 @@ use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::tokens;
 
 use crate::error::{handler_error, sql_error, syntax_error};
-use crate::parse::{Command, FailoverCommand, SetCommand, ShowCommand};
+use crate::parse::{Command, ConsoleCommand, FailoverCommand, SetCommand, ShowCommand};
 
 /// What an account of admin-stats_credentials may not do, in the words that such an account gets.
 pub(super) fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
@@ -26,6 +26,8 @@ pub(super) fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlE
                 "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER",
             ))
         }
+        Command::Pgbouncer(ConsoleCommand::Show(_)) => Ok(()),
+        Command::Pgbouncer(_) => Err(SqlError::new(1227, "42000", "42501", "admin access needed")),
         Command::Show(ShowCommand::Rows { table, .. }) => {
             Err(sql_error(format!("no such table: {table}")))
         }

@@ -56,6 +56,7 @@ const fn type_oid(kind: ColumnKind) -> u32 {
         ColumnKind::Text => oid::TEXT,
         ColumnKind::Integer => oid::INT8,
         ColumnKind::Int4 => oid::INT4,
+        ColumnKind::Numeric => oid::NUMERIC,
         ColumnKind::Real => oid::FLOAT8,
         ColumnKind::Blob => oid::BYTEA,
     }
@@ -100,11 +101,26 @@ fn binary(value: &Value, kind: ColumnKind) -> Option<Vec<u8>> {
                 i32::try_from(*number).unwrap_or(if *number < 0 { i32::MIN } else { i32::MAX });
             Some(nearest.to_be_bytes().to_vec())
         }
+        Value::Integer(number) if kind == ColumnKind::Numeric => Some(numeric(*number)),
         Value::Integer(number) => Some(number.to_be_bytes().to_vec()),
         Value::Real(number) => Some(number.to_be_bytes().to_vec()),
         Value::Text(text) => Some(text.as_bytes().to_vec()),
         Value::Blob(bytes) => Some(bytes.clone()),
     }
+}
+
+/// The binary form of `numeric`: count of digits, weight of the first, sign, scale, and the digits
+/// to the base 10,000.
+fn numeric(number: i64) -> Vec<u8> {
+    let (mut digits, mut rest) = (Vec::new(), number.unsigned_abs());
+    while rest > 0 {
+        digits.push((rest % 10_000) as u16);
+        rest /= 10_000;
+    }
+    let (count, sign) = (digits.len() as u16, if number < 0 { 0x4000 } else { 0 });
+    let head = [count, count.saturating_sub(1), sign, 0];
+    let words = head.into_iter().chain(digits.into_iter().rev());
+    words.flat_map(u16::to_be_bytes).collect()
 }
 
 /// The command tag: the statement's own words, and rows where PostgreSQL counts them.
@@ -137,6 +153,12 @@ pub(super) fn tag(done: &Done, sql: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn whole_numbers_are_numeric_as_numeric_send_has_them() {
+        assert_eq!(numeric(0), [0; 8]);
+        assert_eq!(numeric(-20_003), [0, 2, 0, 1, 0x40, 0, 0, 0, 0, 2, 0, 3]);
+    }
 
     #[test]
     fn tags_are_the_words_of_the_statement() {

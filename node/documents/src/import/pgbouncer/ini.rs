@@ -79,7 +79,7 @@ pub(super) fn user_list(text: &str) -> Result<Settings, DocumentError> {
 }
 
 /// Lines with their numbers. Only whole lines can be comments.
-fn lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
+pub(super) fn lines(text: &str) -> impl Iterator<Item = (&str, usize)> {
     text.lines()
         .zip(1..)
         .flat_map(|(line, number)| line.split('\r').map(move |part| (part.trim(), number)))

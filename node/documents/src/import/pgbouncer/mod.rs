@@ -1,20 +1,24 @@
-//! `pgbouncer.ini` and its user list as PostgreSQL servers, rules, users and variables.
+//! `pgbouncer.ini` and its user list as PostgreSQL servers, databases, users and variables.
 
 mod databases;
+mod hba;
 mod ini;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod users;
 mod values;
 
 use std::path::Path;
 
+use self::hba::Hba;
 use self::ini::{Ini, Settings};
+pub use self::settings::{TIMES, VALUES};
 use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use super::files::{self, FileScope, SourceText};
 use super::{Import, ImportError};
 
-/// Reads the file, and `user_list` or else its `auth_file`.
+/// Reads the file, its `auth_hba_file`, and `user_list` or else its `auth_file`.
 pub fn read(
     path: &Path,
     user_list: Option<&Path>,
@@ -35,7 +39,9 @@ pub fn read(
             .map_err(|error| ImportError::Content(file.to_owned(), error))?,
         None => Settings::new(),
     };
-    let mut import = convert(ini, &passwords);
+    let mut import = Import::default();
+    let hba = read_hba(&mut import, &mut ini, path, scope);
+    let mut import = convert(import, ini, &passwords, hba.as_ref());
     if let Some(file) = user_list
         .or(auth_file.as_deref())
         .filter(|_| passwords.is_empty())
@@ -49,10 +55,32 @@ pub fn read(
     Ok(import.finish())
 }
 
-fn convert(mut ini: Ini, passwords: &Settings) -> Import {
-    let mut import = Import::default();
-    databases::convert(&mut import, &mut ini, passwords.len());
-    convert_users(&mut import, &mut ini, passwords);
+/// As in PgBouncer, the file counts only with `auth_type = hba`.
+fn read_hba(import: &mut Import, ini: &mut Ini, beside: &Path, scope: FileScope<'_>) -> Option<Hba> {
+    let name = ini.pgbouncer.remove(hba::SETTING);
+    if ini.pgbouncer.get("auth_type").is_none_or(|kind| kind != "hba") {
+        if name.is_some() {
+            import.report(Ignored, hba::SETTING, "auth_type is not hba");
+        }
+        return None;
+    }
+    let file = beside.with_file_name(name.filter(|name| !name.is_empty())?);
+    let text = files::read(&file, scope).map_err(|error| error.to_string());
+    match text.and_then(|text| Hba::parse(&text, import)) {
+        Ok(hba) => {
+            ini.pgbouncer.remove("auth_type");
+            Some(hba)
+        }
+        Err(why) => {
+            import.report(NeedsDecision, hba::SETTING, why);
+            None
+        }
+    }
+}
+
+fn convert(mut import: Import, mut ini: Ini, passwords: &Settings, hba: Option<&Hba>) -> Import {
+    let accounts = databases::convert(&mut import, &mut ini, passwords.len());
+    users::convert(&mut import, &mut ini, passwords, accounts, hba);
     for (section, entries) in [("databases", &ini.databases), ("users", &ini.users)] {
         for (name, unused) in entries.iter().filter(|(_, unused)| !unused.is_empty()) {
             let keys: Vec<_> = unused.keys().map(String::as_str).collect();
@@ -80,54 +108,6 @@ fn convert(mut ini: Ini, passwords: &Settings) -> Import {
         "the nodes check the servers with the account of pgsql-monitor_username; create it there",
     );
     import.finish()
-}
-
-fn convert_users(import: &mut Import, ini: &mut Ini, passwords: &Settings) {
-    let tls = ini
-        .pgbouncer
-        .remove("client_tls_sslmode")
-        .unwrap_or_default();
-    if tls.starts_with("verify") {
-        import.report(
-            NeedsDecision,
-            "client_tls_sslmode",
-            "clients must use TLS, but their certificates are not checked",
-        );
-    }
-    let use_ssl = u8::from(tls == "require" || tls.starts_with("verify")).to_string();
-    let common_limit = ini.pgbouncer.remove("max_user_client_connections");
-    for (name, password) in passwords {
-        if password.is_empty() {
-            import.report(
-                NeedsDecision,
-                &format!("user {name}"),
-                "left out: it has no password, so anybody could log in with it",
-            );
-            continue;
-        }
-        if password.starts_with("SCRAM-SHA-256$") {
-            import.report(
-                NeedsDecision,
-                "SCRAM verifiers",
-                "they let clients in, but servers need the passwords: set them in pgsql_users",
-            );
-        }
-        let limit = ini
-            .users
-            .get_mut(name)
-            .and_then(|own| own.remove("max_user_client_connections"))
-            .or_else(|| common_limit.clone());
-        let limit = limit
-            .filter(|limit| limit != "0")
-            .or_else(|| ini.pgbouncer.get("max_client_conn").cloned());
-        let mut columns = vec![
-            ("username", name.as_str()),
-            ("password", password),
-            ("use_ssl", &use_ssl),
-        ];
-        columns.extend(limit.as_deref().map(|limit| ("max_connections", limit)));
-        add_row(import, "pgsql_users", &columns);
-    }
 }
 
 fn add_row(import: &mut Import, table: &str, columns: &[(&str, &str)]) {

@@ -6,8 +6,8 @@ use super::ini::Settings;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use crate::import::Import;
 
-/// Seconds there, milliseconds here.
-const TIMES: [(&str, &str); 7] = [
+/// PgBouncer's times, in seconds, and the variables that have them in milliseconds.
+pub const TIMES: [(&str, &str); 7] = [
     ("client_idle_timeout", "pgsql-wait_timeout"),
     ("client_login_timeout", "pgsql-connect_timeout_client"),
     (
@@ -20,8 +20,11 @@ const TIMES: [(&str, &str); 7] = [
     ("server_lifetime", "pgsql-connection_max_age_ms"),
 ];
 
-/// The same value under another name.
-const VALUES: [(&str, &str); 5] = [
+/// Its settings whose values are the same in these variables.
+pub const VALUES: [(&str, &str); 8] = [
+    ("auth_dbname", "pgsql-auth_dbname"),
+    ("auth_query", "pgsql-auth_query"),
+    ("auth_user", "pgsql-auth_user"),
     ("max_client_conn", "pgsql-max_connections"),
     ("server_login_retry", "pgsql-shun_recovery_time_sec"),
     ("server_tls_ca_file", "pgsql-ssl_p2s_ca"),
@@ -84,7 +87,7 @@ const OTHER_DEFAULTS: [(&str, &str); 8] = [
 
 /// Whether the setting is imported as a time.
 pub(super) fn is_time(name: &str) -> bool {
-    name == "server_login_retry" || TIMES.iter().any(|(theirs, _)| *theirs == name)
+    matches!(name, "server_login_retry" | "reserve_pool_timeout") || TIMES.iter().any(|(theirs, _)| *theirs == name)
 }
 
 /// Imports the defaults of the settings that the file lacks.
@@ -122,17 +125,16 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         return import.set(variable, value);
     }
     match (name, value.to_ascii_lowercase().trim_end_matches(';')) {
-        ("auth_type", "md5" | "scram-sha-256" | "plain")
-        | ("server_reset_query", "" | "discard all") => {}
+        ("auth_type", "plain") => import.set("pgsql-authentication_method", "1".into()),
+        ("auth_type", "md5") => import.set("pgsql-authentication_method", "2".into()),
+        ("auth_type", "scram-sha-256") => import.set("pgsql-authentication_method", "3".into()),
+        ("tcp_keepalive", on @ ("0" | "1")) => import.set("pgsql-use_tcp_keepalive", (on == "1").to_string()),
+        ("tcp_keepidle", seconds) if seconds != "0" => import.set("pgsql-tcp_keepalive_time", seconds.into()),
+        ("server_reset_query", "" | "discard all") => {}
         ("auth_type", _) => import.report(
             NeedsDecision,
             name,
             format!("{value} is not imported: users log in by password, from any address"),
-        ),
-        ("auth_query" | "auth_user", _) => import.report(
-            NotSupported,
-            name,
-            "only the users in pgsql_users can log in",
         ),
         ("ignore_startup_parameters", list) => report_ignored_parameters(import, name, list),
         ("client_tls_protocols", "tlsv1.3") => {

@@ -1,11 +1,93 @@
 use super::*;
 
 fn summary(text: &str, users: &str) -> String {
-    convert(ini::parse(text).unwrap(), &ini::user_list(users).unwrap()).summary()
+    with_hba(text, users, None).summary()
+}
+
+fn with_hba(text: &str, users: &str, hba: Option<&str>) -> Import {
+    let mut import = Import::default();
+    let hba = hba.map(|text| Hba::parse(text, &mut import).unwrap());
+    let (ini, users) = (ini::parse(text).unwrap(), ini::user_list(users).unwrap());
+    convert(import, ini, &users, hba.as_ref())
+}
+
+#[track_caller]
+fn assert_lines(found: &str, expected: &[&str]) {
+    for line in expected {
+        assert!(found.contains(line), "no {line} in\n{found}");
+    }
 }
 
 #[test]
-fn databases_become_hostgroups_and_rules() {
+fn aliases_forced_users_lookups_and_pool_sizes_are_carried() {
+    let text = "[databases]
+        shop_ro = host=db2 dbname=shop user=reader password=r pool_size=4 reserve_pool=2 min_pool_size=9
+        shop = host=db1 dbname=shop auth_dbname=postgres max_db_connections=45
+        jobs = host=db3 user=ann password=other reserve_pool_size=0 min_pool_size=0
+        [pgbouncer]
+        auth_user = lookup
+        auth_query = SELECT * FROM lookup($1);
+        min_pool_size = 2
+        reserve_pool_size = 5
+        reserve_pool_timeout = 1.5";
+    let found = summary(text, "\"ann\" \"SCRAM-SHA-256$x\"\n\"lookup\" \"l\"");
+    assert_lines(
+        &found,
+        &[
+            r#"auth_query: "SELECT * FROM lookup($1);""#,
+            r#"auth_user: "lookup""#,
+            r#"{name: "*", active: 0}"#,
+            r#"{name: "shop", hostgroup: 1, auth_dbname: "postgres"}"#,
+            r#"{name: "shop_ro", dbname: "shop", hostgroup: 2, backend_user: "reader"}"#,
+            r#"{hostgroup_id: 0, init_connect: "", multiplex: 0}"#,
+            r#"{\"min_pool_size\":2,\"reserve_pool_size\":5,\"reserve_pool_timeout_ms\":1500}"#,
+            r#"{\"min_pool_size\":4,\"reserve_pool_size\":2,"#,
+            r#"hostname: "db2", port: 5432, max_connections: 4,"#,
+            r#"{username: "*", password: "", use_ssl: 0}"#,
+            r#"{username: "ann", password: "SCRAM-SHA-256$x", use_ssl: 0, backend: 0}"#,
+            r#"{username: "ann", password: "other", frontend: 0}"#,
+            r#"{username: "lookup", password: "l", use_ssl: 0}"#,
+            r#"{username: "reader", password: "r", frontend: 0}"#,
+        ],
+    );
+    let serious = |line: &&str| line.starts_with("needs") || line.starts_with("not supported");
+    assert_eq!(found.lines().filter(serious).collect::<Vec<_>>(), ["needs decision: user reader"]);
+}
+
+#[test]
+fn an_hba_file_becomes_networks_and_tls_of_users() {
+    let hba = "# TYPE DATABASE USER ADDRESS METHOD
+        host pgbouncer all 192.0.2.0/24 trust
+        host all bob 10.128.0.0 255.128.0.0 reject
+        hostnossl all ann all reject  # TLS only
+        host all \"ann\", bob 10.0.0.0/8 scram-sha-256
+        local all bob md5
+        host all all 0.0.0.0/0 reject";
+    let users = "\"ann\" \"a\"\n\"bob\" \"b\"";
+    let import = with_hba("", users, Some(hba));
+    assert!(!import.needs_consent(), "{:?}", import.findings);
+    assert_lines(
+        &import.summary(),
+        &[
+            r#""a", use_ssl: 1, attributes: "{\"allowed_networks\":[\"10.0.0.0/8\"]}""#,
+            r#""b", use_ssl: 0, attributes: "{\"allowed_networks\":[\"10.0.0.0/9\",\"local\"]}""#,
+        ],
+    );
+    for (line, expected) in [
+        ("host shop all 10.0.0.0/8 md5", "line 1: it now holds for all databases"),
+        ("host all all 10.0.0.0/8 trust", "line 1: these clients now need their passwords"),
+        ("hostssl all all 10.0.0.0/8 cert", "user ann: it cannot log in"),
+        ("host all all db.example md5", "line 1: left out: expected a network"),
+        ("host all @admins 10.0.0.0/8 reject", "line 1: left out: files"),
+        ("host all all 10.0.0.0/8 md5\nhostssl all all ::/0 md5", "demands TLS from some"),
+    ] {
+        let findings = with_hba("", users, Some(line)).findings;
+        assert_lines(&findings.iter().map(ToString::to_string).collect::<String>(), &[expected]);
+    }
+}
+
+#[test]
+fn databases_become_hostgroups_and_names() {
     let text = "[databases]
         shop = host=db1 pool_size=5
         \"my blog\" = host = db1  port=5432 max_db_connections=3
@@ -31,14 +113,16 @@ fn databases_become_hostgroups_and_rules() {
   shun_recovery_time_sec: 15
   ssl_p2s_mode: "verify_full"
   wait_timeout: 0
+pgsql_databases:
+  - {name: "*", hostgroup: 0}
+  - {name: "jobs", hostgroup: 1}
+  - {name: "my blog", hostgroup: 0}
+  - {name: "shop", hostgroup: 0}
 pgsql_hostgroup_attributes:
   - {hostgroup_id: 0, init_connect: "", multiplex: 1}
   - {hostgroup_id: 1, init_connect: "SET x.y = 'a b'", multiplex: 0}
 pgsql_query_rules:
-  - {rule_id: 10, active: 1, database: "jobs", destination_hostgroup: 1, apply: 1}
-  - {rule_id: 20, active: 1, database: "my blog", destination_hostgroup: 0, apply: 1}
-  - {rule_id: 30, active: 1, database: "shop", destination_hostgroup: 0, apply: 1}
-  - {rule_id: 40, active: 1, destination_hostgroup: 0, apply: 1}
+  - {rule_id: 1000000, active: 1, apply: 1, comment: "pgsql_databases names the hostgroup of each database"}
 pgsql_servers:
   - {hostgroup_id: 0, hostname: "db1", port: 5432, max_connections: 53, use_ssl: 1}
   - {hostgroup_id: 1, hostname: "db1", port: 5432, max_connections: 40, use_ssl: 1}
@@ -80,30 +164,13 @@ fn what_clients_would_notice_is_reported() {
             "[pgbouncer]\nauth_type = trust",
             "needs decision: auth_type",
         ),
-        (
-            "[pgbouncer]\nauth_hba_file = x",
-            "not supported: auth_hba_file",
-        ),
-        (
-            "[databases]\na = host=h user=u password=hunter2",
-            "needs decision: [databases] a",
-        ),
-        (
-            "[databases]\na = host=h\nb = host=i",
-            "needs decision: hostgroup 1",
-        ),
+        ("[pgbouncer]\nauth_type = hba", "needs decision: auth_type"),
+        ("[pgbouncer]\nauth_query = SELECT 1", "ignored: auth_query"),
         (
             "[databases]\na = host=h timezone=UTC",
             "not supported: [databases] a",
         ),
-        (
-            "[databases]\na = host=h",
-            r#"{rule_id: 20, active: 1, error_msg: "no such database""#,
-        ),
-        (
-            "[databases]\n* = host=h\na = host=h dbname=b",
-            r#"database: "a", error_msg"#,
-        ),
+        ("[databases]\n* = host=h\na = dbname=b password=hunter2 user=u", r#"{name: "a", active: 0}"#),
     ] {
         let found = summary(text, r#""open" """#);
         assert!(

@@ -32,8 +32,11 @@ const WORDS: [(&str, &[&str]); 5] = [
     ),
 ];
 
-const NUMBERS: [&str; 6] = [
+const NUMBERS: [&str; 9] = [
     "port",
+    "min_pool_size",
+    "reserve_pool",
+    "reserve_pool_size",
     "pool_size",
     "default_pool_size",
     "max_client_conn",
@@ -71,6 +74,7 @@ pub(super) fn normalize(name: &str, value: &str) -> Result<String, String> {
             Err(wrong("a number of seconds"))
         }
         "host" | "ignore_startup_parameters" if has_comment => Err(wrong("names")),
+        "auth_user" | "auth_dbname" if ends_in_comment => Err(wrong("a name")),
         _ if name.ends_with("_file") && ends_in_comment => Err(wrong("a path")),
         _ => Ok(value.to_owned()),
     }

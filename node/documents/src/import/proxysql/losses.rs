@@ -18,32 +18,14 @@ const TABLES: [(&str, &str); 2] = [
 ];
 
 /// The end of the table's name, a column, its values that ask for nothing, and what is lost.
-const COLUMNS: [(&str, &str, &[&str], &str); 3] = [
+const COLUMNS: [(&str, &str, &[&str], &str); 1] = [
     (
         "_servers_ssl_params",
         "ssl_cipher",
         &[""],
         "the ciphers towards the server are not restricted to this list",
     ),
-    (
-        "sql_users",
-        "schema_locked",
-        &["0"],
-        "the user can change the schema",
-    ),
-    (
-        "sql_users",
-        "fast_forward",
-        &["0"],
-        "the user's statements go by the rules and share connections",
-    ),
 ];
-
-/// A key in the `attributes` of a user, and what is lost.
-const ATTRIBUTES: [(&str, &str); 1] = [(
-    "default-transaction_isolation",
-    "sessions begin with the server's isolation level",
-)];
 
 /// A variable without its prefix, and what is lost.
 const VARIABLES: [(&str, &str); 11] = [
@@ -126,19 +108,13 @@ pub(super) fn report(import: &mut Import) {
     }
 }
 
-/// The columns and attributes by which `row` asks for what is lost, with the loss.
+/// The columns by which `row` asks for what is lost, with the loss.
 fn of_row(table: &str, row: &Row) -> impl Iterator<Item = (&'static str, &'static str)> {
     let columns = COLUMNS.into_iter().filter(move |(end, column, unused, _)| {
         let value = row.get(*column).and_then(Option::as_deref);
         table.ends_with(end) && value.is_some_and(|value| !unused.contains(&value))
     });
-    let json: serde_json::Value = serde_json::from_str(text(row, "attributes")).unwrap_or_default();
-    let attributes = ATTRIBUTES
-        .into_iter()
-        .filter(move |(key, _)| table.ends_with("sql_users") && json.get(key).is_some());
-    columns
-        .map(|(_, column, _, loss)| (column, loss))
-        .chain(attributes)
+    columns.map(|(_, column, _, loss)| (column, loss))
 }
 
 fn row_name(row: &Row) -> String {

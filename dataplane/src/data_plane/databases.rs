@@ -1,0 +1,35 @@
+//! The PostgreSQL pools by database, as clients name it: what PgBouncer's console asks and orders.
+
+use super::DataPlane;
+use crate::config::Protocol::Pgsql;
+use crate::pool::{OpenConnection, Paused, TrafficReport};
+
+impl DataPlane {
+    /// The pauses in force. No connection to these databases is used that
+    /// [`Self::open_connections`] does not list afterwards.
+    #[must_use]
+    pub fn paused(&self) -> Paused {
+        self.plane.shared.rows.gate(Pgsql).paused()
+    }
+
+    /// The connections of the pools: idle, in use, or being opened.
+    #[must_use]
+    pub fn open_connections(&self) -> Vec<OpenConnection> {
+        let rows = &self.plane.shared.rows;
+        rows.ledger(Pgsql).connections(rows.gate(Pgsql))
+    }
+
+    /// What these connections and their predecessors have carried.
+    #[must_use]
+    pub fn traffic_by_database(&self) -> TrafficReport {
+        self.plane.shared.rows.ledger(Pgsql).traffic()
+    }
+
+    /// As [`Self::retire_connections`], for one database.
+    pub async fn retire_connections_to(&self, database: &str) {
+        let shared = &self.plane.shared;
+        shared.rows.gate(Pgsql).retire(Some(database));
+        let mut swept = shared.ask(|ctx| ctx.sweep_pools()).await;
+        while swept.recv().await.is_some() {}
+    }
+}

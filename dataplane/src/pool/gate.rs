@@ -1,0 +1,123 @@
+//! What operators have said about the connections of databases: which are paused, and which are
+//! retired. Databases have the names that clients use.
+//!
+//! Neither costs a statement anything. A pause retires the database's connections, so its clients
+//! find no idle one and meet the pause where they would open another.
+
+use std::cell::Cell;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+/// Databases whose last retirement is remembered. One more retires all connections.
+const MAX_RETIRED: usize = 1024;
+
+/// The databases whose clients wait instead of getting a connection.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Paused {
+    /// Every database, whatever `databases` says.
+    pub all: bool,
+    /// Those that were paused by name.
+    pub databases: BTreeSet<String>,
+}
+
+impl Paused {
+    /// Whether the clients of `database` wait.
+    #[must_use]
+    pub fn covers(&self, database: &str) -> bool {
+        self.all || self.databases.contains(database)
+    }
+}
+
+/// The pauses and retirements of one protocol on this node.
+#[derive(Debug, Default)]
+pub(crate) struct Gate {
+    /// Counts retirements. A connection remembers the count at which it was dialled.
+    epoch: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    paused: Paused,
+    /// The epoch that the last retirement of all connections began.
+    all_retired: u64,
+    retired: HashMap<String, u64>,
+}
+
+impl Gate {
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn paused(&self) -> Paused {
+        self.state.lock().paused.clone()
+    }
+
+    pub(crate) fn is_paused(&self, database: &str) -> bool {
+        self.state.lock().paused.covers(database)
+    }
+
+    /// Puts the pauses of a configuration in force.
+    pub(super) fn follow(&self, paused: &Paused) {
+        let state = &mut *self.state.lock();
+        if state.paused == *paused {
+            return;
+        }
+        tracing::warn!(all = paused.all, databases = ?paused.databases, "PAUSE or RESUME: the paused databases have changed");
+        let before = std::mem::replace(&mut state.paused, paused.clone());
+        if paused.all && !before.all {
+            self.retire_in(state, None);
+        }
+        for database in paused.databases.difference(&before.databases) {
+            self.retire_in(state, Some(database));
+        }
+    }
+
+    /// No connection to `database` (`None` = to any) that is open, or being opened, is given to
+    /// another client from now on.
+    pub(crate) fn retire(&self, database: Option<&str>) {
+        self.retire_in(&mut self.state.lock(), database);
+    }
+
+    fn retire_in(&self, state: &mut State, database: Option<&str>) {
+        let epoch = self.epoch.fetch_add(1, Ordering::Relaxed) + 1;
+        match database.filter(|_| state.retired.len() < MAX_RETIRED) {
+            Some(database) => drop(state.retired.insert(database.into(), epoch)),
+            None => {
+                state.retired.clear();
+                state.all_retired = epoch;
+            }
+        }
+    }
+
+    /// Whether a retirement since `epoch` concerns `database`. If none does, `epoch` moves to the
+    /// present, so that its connection need not ask again.
+    #[cold]
+    pub(super) fn has_retired(&self, epoch: &Cell<u64>, database: &str) -> bool {
+        let state = self.state.lock();
+        let by_name = state.retired.get(database).copied().unwrap_or(0);
+        let is_retired = by_name.max(state.all_retired) > epoch.get();
+        if !is_retired {
+            epoch.set(self.epoch());
+        }
+        is_retired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retirement_concerns_its_database_and_the_connections_from_before() {
+        let (gate, shop, blog) = (Gate::default(), Cell::new(0), Cell::new(0));
+        gate.retire(Some("shop"));
+        assert!(gate.has_retired(&shop, "shop") && !gate.has_retired(&blog, "blog"));
+        assert_eq!((shop.get(), blog.get()), (0, gate.epoch()));
+        assert!(!gate.has_retired(&Cell::new(gate.epoch()), "shop"));
+        (0..MAX_RETIRED).for_each(|number| gate.retire(Some(&number.to_string())));
+        assert!(gate.has_retired(&shop, "shop") && gate.has_retired(&blog, "blog"));
+    }
+}

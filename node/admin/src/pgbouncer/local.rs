@@ -1,0 +1,239 @@
+//! This node's part of the console's lists, in the form in which it is sent to the node that asks.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, UNIX_EPOCH};
+
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::config::{Protocol, ServerAddress};
+use quorumsql_dataplane::pool::{OpenConnection, Traffic};
+use quorumsql_dataplane::stats::inventory::{ConnectionEnds, SessionRow};
+use serde::{Deserialize, Serialize};
+
+use crate::context::Context;
+
+/// The clients and connections of one user in one database. Clients that have not logged in have
+/// neither.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Pool {
+    pub(super) database: String,
+    pub(super) user: String,
+    /// The lowest for which a connection was opened.
+    pub(super) hostgroup: Option<u32>,
+    pub(super) active_clients: u64,
+    pub(super) waiting_clients: u64,
+    pub(super) active_servers: u64,
+    pub(super) idle_servers: u64,
+    pub(super) new_servers: u64,
+    pub(super) longest_wait: Duration,
+}
+
+/// A row of `SHOW CLIENTS` or `SHOW SERVERS`. Times are seconds since 1970.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Socket {
+    pub(super) is_server: bool,
+    pub(super) user: String,
+    pub(super) database: String,
+    pub(super) state: String,
+    pub(super) remote: (String, u16),
+    pub(super) local: (String, u16),
+    pub(super) connected: u64,
+    pub(super) requested: u64,
+    pub(super) wait: Duration,
+    pub(super) is_retired: bool,
+    pub(super) id: String,
+    pub(super) link: String,
+    pub(super) pid: u32,
+    pub(super) tls: String,
+    pub(super) application_name: String,
+}
+
+/// The counters are in the order of `SHOW STATS`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct DatabaseStats {
+    pub(super) database: String,
+    pub(super) total: [u64; 7],
+    pub(super) recent: [u64; 7],
+    /// The time that `recent` is about.
+    pub(super) period: Duration,
+}
+
+/// How far a PAUSE has come on one node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Drain {
+    pub(crate) is_paused: bool,
+    pub(crate) connections: usize,
+    /// The node has had a connection to the database.
+    pub(crate) is_known: bool,
+}
+
+/// The sessions and connections of a moment.
+pub(super) struct Census {
+    sessions: Vec<SessionRow>,
+    connections: Vec<OpenConnection>,
+    /// For how long each idle connection has been so.
+    idle: HashMap<Ends, Duration>,
+    now: Duration,
+}
+
+/// What tells server connections apart: the server, our port, and the server's process.
+type Ends = (ServerAddress, Option<u16>, Option<u32>);
+
+fn ends(ends: &ConnectionEnds) -> Ends {
+    (ends.address.clone(), ends.local.port(), ends.id)
+}
+
+fn is_waiting(session: &SessionRow) -> bool {
+    session.command == "Connect"
+}
+
+/// A client's is the id that KILL takes.
+fn client_id(session: &SessionRow) -> String {
+    session.id.to_string()
+}
+
+fn server_id(context: &Context, connection: &OpenConnection) -> String {
+    format!("{}-{}", context.consensus.identity().node_id, connection.id)
+}
+
+impl Census {
+    pub(super) async fn take(plane: &DataPlane) -> Self {
+        let sessions = plane.sessions(Protocol::Pgsql).await;
+        let idle = plane.idle_connections(Protocol::Pgsql).await;
+        let mut connections = plane.open_connections();
+        connections.sort_by_key(|connection| connection.id);
+        Self {
+            sessions,
+            connections,
+            idle: idle.iter().map(|row| (ends(&row.ends), row.idle)).collect(),
+            now: UNIX_EPOCH.elapsed().unwrap_or_default(),
+        }
+    }
+
+    fn ago(&self, time: Duration) -> u64 {
+        self.now.saturating_sub(time).as_secs()
+    }
+
+    fn idle_for(&self, connection: &OpenConnection) -> Option<Duration> {
+        self.idle.get(&ends(&connection.ends.as_ref()?.0)).copied()
+    }
+
+    pub(super) fn pools(&self) -> Vec<Pool> {
+        let mut pools = BTreeMap::<(&str, &str), Pool>::new();
+        for session in &self.sessions {
+            let origin = session.origin.as_deref();
+            let names = origin.map_or(("", ""), |origin| (&*origin.schema, &*origin.user));
+            let pool = pools.entry(names).or_default();
+            if is_waiting(session) {
+                pool.waiting_clients += 1;
+                pool.longest_wait = pool.longest_wait.max(session.time);
+            } else {
+                pool.active_clients += 1;
+            }
+        }
+        for connection in &self.connections {
+            let pool = pools.entry((&connection.database, &connection.user)).or_default();
+            pool.hostgroup = pool.hostgroup.into_iter().chain([connection.hostgroup.0]).min();
+            match (&connection.ends, self.idle_for(connection)) {
+                (None, _) => pool.new_servers += 1,
+                (_, None) => pool.active_servers += 1,
+                (_, Some(_)) => pool.idle_servers += 1,
+            }
+        }
+        let named = |((database, user), pool): ((&str, &str), Pool)| Pool {
+            database: database.into(),
+            user: user.into(),
+            ..pool
+        };
+        pools.into_iter().map(named).collect()
+    }
+
+    /// Those that use a server or wait for one come first, in case the list is cut.
+    pub(super) fn clients(mut self, context: &Context) -> Vec<Socket> {
+        self.sessions.sort_by_key(|session| (session.summary.hostgroup.is_none(), session.id));
+        let connections: HashMap<_, _> = (self.connections.iter())
+            .filter_map(|open| Some((ends(&open.ends.as_ref()?.0), open)))
+            .collect();
+        let socket = |session: &SessionRow| {
+            let origin = session.origin.as_deref()?;
+            let held = session.server.as_ref().and_then(|held| connections.get(&ends(held)));
+            Some(Socket {
+                user: origin.user.to_string(),
+                database: origin.schema.to_string(),
+                state: if is_waiting(session) { "waiting" } else { "active" }.into(),
+                remote: (session.client.host(), session.client.port().unwrap_or(0)),
+                local: (origin.proxy_addr.to_string(), origin.proxy_port),
+                connected: self.ago(session.age),
+                requested: self.ago(session.time),
+                wait: if is_waiting(session) { session.time } else { Duration::ZERO },
+                id: client_id(session),
+                link: held.map_or_else(String::new, |held| server_id(context, held)),
+                tls: session.tls.into(),
+                application_name: session.application_name.clone(),
+                ..Socket::default()
+            })
+        };
+        self.sessions.iter().filter_map(socket).collect()
+    }
+
+    pub(super) fn servers(&self, context: &Context) -> Vec<Socket> {
+        let holders: HashMap<_, _> = (self.sessions.iter())
+            .filter_map(|session| Some((ends(session.server.as_ref()?), session)))
+            .collect();
+        let socket = |connection: &OpenConnection| {
+            let (own, tls) = connection.ends.clone().unzip();
+            let holder = own.as_ref().and_then(|own| holders.get(&ends(own)));
+            let idle_for = self.idle_for(connection);
+            let state = match (&own, idle_for) {
+                (None, _) => "new",
+                (_, None) => "active",
+                (_, Some(_)) => "idle",
+            };
+            let last_use = holder.map(|session| session.time).or(idle_for);
+            let local = own.as_ref().map(|own| (own.local.host(), own.local.port().unwrap_or(0)));
+            Socket {
+                is_server: true,
+                user: connection.user.clone(),
+                database: connection.database.clone(),
+                state: state.into(),
+                remote: (connection.address.host.to_string(), connection.address.port),
+                local: local.unwrap_or_default(),
+                connected: self.ago(connection.age),
+                requested: self.ago(last_use.unwrap_or(connection.age)),
+                wait: Duration::ZERO,
+                is_retired: connection.is_retired,
+                id: server_id(context, connection),
+                link: holder.map_or_else(String::new, |session| client_id(session)),
+                pid: own.and_then(|own| own.id).unwrap_or(0),
+                tls: tls.unwrap_or_default().into(),
+                application_name: holder.map_or_else(String::new, |session| session.application_name.clone()),
+            }
+        };
+        self.connections.iter().map(socket).collect()
+    }
+}
+
+pub(super) fn stats(plane: &DataPlane) -> Vec<DatabaseStats> {
+    // PgBouncer "receives" what clients send, and "sends" what servers answer.
+    let counters = |of: Traffic| {
+        [of.transactions, of.queries, of.bytes_sent, of.bytes_recv, of.transaction_micros, of.query_micros, of.wait_micros]
+    };
+    let report = plane.traffic_by_database();
+    let stats = |(database, [total, recent])| DatabaseStats {
+        database,
+        total: counters(total),
+        recent: counters(recent),
+        period: report.recent,
+    };
+    report.databases.into_iter().map(stats).collect()
+}
+
+pub(super) fn drain(plane: &DataPlane, database: Option<&str>) -> Drain {
+    // Before the count: only then is a count of 0 final.
+    let paused = plane.paused();
+    let is_meant = |open: &&OpenConnection| database.is_none_or(|name| open.database == name);
+    Drain {
+        is_paused: database.map_or(paused.all, |name| paused.databases.contains(name)),
+        connections: plane.open_connections().iter().filter(is_meant).count(),
+        is_known: database.is_none_or(|name| plane.traffic_by_database().databases.contains_key(name)),
+    }
+}

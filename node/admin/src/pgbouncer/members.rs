@@ -1,0 +1,143 @@
+//! What the console asks of every member. It needs neither a leader nor a quorum.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_raft::MemberStatus;
+use quorumsql_stats::members::{CONSOLE_PREFIX, Excerpt, MAX_BYTES};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use super::local;
+use crate::context::Context;
+
+/// How long a member may take for a list. A scrape of an exporter asks for four.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it may take for a command, which has no partial result to show instead.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sent as JSON, and answered by an [`Excerpt`]. `None` = all databases.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Request {
+    /// [`local::Pool`]s.
+    Pools,
+    /// [`local::DatabaseStats`].
+    Stats,
+    /// [`local::Socket`]s.
+    Clients,
+    Servers,
+    /// One [`local::Drain`].
+    Drain(Option<String>),
+    /// No rows.
+    Reconnect(Option<String>),
+    ReloadTls,
+}
+
+/// Why a member's answer is missing.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Silence {
+    #[error("it runs an older build")]
+    OlderBuild,
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// Answers the other members from now on. Call it on the control plane's runtime.
+pub(crate) fn answer_others(context: &Arc<Context>) {
+    let weak = Arc::downgrade(context);
+    let handler = move |request: &str| {
+        let context = weak.upgrade().ok_or("it is stopping")?;
+        let request = serde_json::from_str(request).map_err(|error| error.to_string())?;
+        answer(&context, &request, MAX_BYTES)
+    };
+    let _ = context.facts.statistics().console.set(Box::new(handler));
+}
+
+/// Blocks.
+fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<String, String> {
+    fn json<Row: Serialize>(rows: Vec<Row>, max_bytes: usize) -> Result<String, String> {
+        serde_json::to_string(&Excerpt::whole(rows).cut(max_bytes)).map_err(|error| error.to_string())
+    }
+    let (plane, done) = (&context.dataplane, || json(Vec::<()>::new(), 0));
+    let answer = async {
+        match request {
+            Request::Pools => json(local::Census::take(plane).await.pools(), max_bytes),
+            Request::Clients => json(local::Census::take(plane).await.clients(context), max_bytes),
+            Request::Servers => json(local::Census::take(plane).await.servers(context), max_bytes),
+            Request::Stats => json(local::stats(plane), max_bytes),
+            Request::Drain(database) => json(vec![local::drain(plane, database.as_deref())], max_bytes),
+            Request::Reconnect(None) => {
+                plane.retire_connections(Protocol::Pgsql).await;
+                done()
+            }
+            Request::Reconnect(Some(database)) => {
+                plane.retire_connections_to(database).await;
+                done()
+            }
+            Request::ReloadTls => context.facts.reload_tls().and_then(|()| done()),
+        }
+    };
+    let limited = async { tokio::time::timeout(COMMAND_TIMEOUT, answer).await };
+    Handle::current().block_on(limited).map_err(|_| "one of its workers is stuck")?
+}
+
+async fn ask(context: Arc<Context>, member: &MemberStatus, request: Request) -> Result<String, Silence> {
+    if member.node_id == context.consensus.identity().node_id {
+        let own = tokio::task::spawn_blocking(move || answer(&context, &request, usize::MAX));
+        let own = own.await.unwrap_or_else(|error| Err(error.to_string()));
+        return own.map_err(Silence::Failed);
+    }
+    let limit = match request {
+        Request::Pools | Request::Stats | Request::Clients | Request::Servers | Request::Drain(_) => LIST_TIMEOUT,
+        Request::Reconnect(_) | Request::ReloadTls => COMMAND_TIMEOUT,
+    };
+    let text = format!("{CONSOLE_PREFIX}{}", serde_json::json!(request));
+    let answer = context.consensus.stats_of(member, text, limit).await;
+    answer.map_err(|status| match status.code() {
+        tonic::Code::Unimplemented => Silence::OlderBuild,
+        _ => Silence::Failed(status.message().into()),
+    })
+}
+
+/// Asks all members at once. The answers are in the order of their names.
+pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
+    context: &Arc<Context>,
+    request: &Request,
+) -> Vec<(String, Result<Excerpt<Row>, Silence>)> {
+    let mut calls = JoinSet::new();
+    for member in context.consensus.status().members {
+        let (context, request) = (Arc::clone(context), request.clone());
+        calls.spawn(async move {
+            let read = |text: String| serde_json::from_str(&text).map_err(|error| Silence::Failed(error.to_string()));
+            let answer = ask(context, &member, request).await.and_then(read);
+            (member.name, answer)
+        });
+    }
+    let mut answers = calls.join_all().await;
+    answers.sort_by(|(one, _), (other, _)| one.cmp(other));
+    answers
+}
+
+/// The rows of all members, and a warning for each whose rows are missing.
+pub(super) async fn rows<Row: DeserializeOwned + Send + 'static>(
+    context: &Arc<Context>,
+    request: Request,
+    warnings: &mut Vec<String>,
+) -> Vec<Row> {
+    let mut all = Vec::new();
+    for (member, answer) in ask_all(context, &request).await {
+        match answer {
+            Ok(Excerpt { rows, omitted }) => {
+                all.extend(rows);
+                if omitted > 0 {
+                    warnings.push(format!("member {member} has {omitted} more rows; its own admin port lists all"));
+                }
+            }
+            Err(why) => warnings.push(format!("member {member} does not answer ({why}): its part is missing")),
+        }
+    }
+    all
+}

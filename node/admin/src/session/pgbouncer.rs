@@ -1,0 +1,178 @@
+//! PgBouncer's console: PAUSE, RESUME, RECONNECT and RELOAD, each for the whole cluster.
+
+use std::collections::HashMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use quorumsql_raft::pauses;
+use quorumsql_sql::{Done, Face, SqlError, StatementResult};
+use quorumsql_stats::members::Excerpt;
+
+use super::transaction::AfterCommit;
+use super::{AdminSession, done};
+use crate::error::handler_error;
+use crate::parse::{self, Command, ConsoleCommand, CopyCommand};
+use crate::pgbouncer::local::Drain;
+use crate::pgbouncer::members::{Request, Silence, ask_all};
+use crate::pgbouncer::settings::Settings;
+
+/// How long a member is waited for that does not confirm a command.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Between two questions of a PAUSE.
+const POLL: Duration = Duration::from_millis(50);
+/// What RELOAD puts in force.
+const MODULES: [&str; 4] = ["PGSQL SERVERS", "PGSQL USERS", "PGSQL QUERY RULES", "PGSQL VARIABLES"];
+
+type Drains = Vec<(String, Result<Excerpt<Drain>, Silence>)>;
+
+impl AdminSession {
+    /// A statement as this session's port and database read it.
+    pub(super) fn parse(&self, sql: &str) -> Command {
+        let is_in_console = self.login.database == parse::pgbouncer::CONSOLE;
+        let console = (self.login.face == Face::Pgsql).then(|| parse::pgbouncer::parse(sql, is_in_console));
+        console.flatten().unwrap_or_else(|| parse::parse(sql))
+    }
+
+    pub(super) async fn console(&mut self, command: ConsoleCommand) -> Result<StatementResult, SqlError> {
+        if !matches!(command, ConsoleCommand::Show(_)) {
+            self.refuse_in_transaction()?;
+        }
+        match command {
+            ConsoleCommand::Show(list) => {
+                let rows = crate::pgbouncer::show(&self.context, list).await?;
+                rows.notices.iter().for_each(|note| self.warn(note.clone()));
+                return Ok(StatementResult::Rows(rows));
+            }
+            ConsoleCommand::Pause(database) => self.pause(database).await?,
+            ConsoleCommand::Resume(database) => self.resume(database).await?,
+            ConsoleCommand::Reconnect(database) => {
+                self.check_database(database.as_deref()).await?;
+                self.tell_all(&Request::Reconnect(database), "it may keep its server connections").await;
+            }
+            ConsoleCommand::Reload => self.reload().await?,
+        }
+        Ok(done(Done::default()))
+    }
+
+    async fn pause(&mut self, database: Option<String>) -> Result<(), SqlError> {
+        let before = self.check_database(database.as_deref()).await?;
+        if let Some((member, _)) = before.iter().find(|(_, drain)| matches!(drain, Err(Silence::OlderBuild))) {
+            return Err(handler_error(format!("nothing is paused: member {member} runs an older build, which cannot pause")));
+        }
+        self.submit(pauses::op(database.as_deref(), true)).await?;
+        let waiting = self.context.running.wait(self.owner());
+        let (request, mut confirmed) = (Request::Drain(database.clone()), HashMap::new());
+        loop {
+            // Members that have not confirmed the pause for too long, and those that still may.
+            let (mut lost, mut is_awaited, mut in_use) = (Vec::new(), false, 0);
+            for (member, answer) in ask_all::<Drain>(&self.context, &request).await {
+                let last = confirmed.entry(member.clone()).or_insert_with(Instant::now);
+                let why = match answer.map(|mut answer| answer.rows.pop()) {
+                    Ok(Some(drain)) if drain.is_paused => {
+                        (*last, in_use) = (Instant::now(), in_use + drain.connections);
+                        continue;
+                    }
+                    Ok(_) => "it has not put the pause in force".to_owned(),
+                    Err(silence) => silence.to_string(),
+                };
+                if !self.is_paused(database.as_deref()).await? {
+                    return Err(handler_error("a RESUME has ended the pause before it was complete"));
+                }
+                if last.elapsed() < PATIENCE {
+                    is_awaited = true;
+                } else {
+                    lost.push(format!("{member} ({why})"));
+                }
+            }
+            if in_use == 0 && !is_awaited {
+                return lost.is_empty().then_some(()).ok_or_else(|| {
+                    handler_error(format!(
+                        "not confirmed by {}: a member that runs may still use its servers. The others are paused, until RESUME",
+                        lost.join(", ")
+                    ))
+                });
+            }
+            if waiting.flag().load(Ordering::Relaxed) {
+                let text = format!("canceled while {in_use} server connections were in use; the pause stays in force until RESUME");
+                return Err(SqlError::new(1317, "70100", "57014", text));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    async fn resume(&mut self, database: Option<String>) -> Result<(), SqlError> {
+        let mut committed = self.submit(pauses::op(database.as_deref(), false)).await?;
+        let left = self.pauses().await?;
+        let names: Vec<_> = left.iter().map(|name| if name.is_empty() { "all databases" } else { name }).collect();
+        let left = (!left.is_empty()).then(|| format!("still paused: {}", names.join(", ")));
+        if committed.affected == 0 {
+            let text = database.map_or("pooler is not paused".into(), |name| format!("database {name} is not paused"));
+            let parts: Vec<_> = [text].into_iter().chain(left).collect();
+            return Err(console_error(parts.join("; ")));
+        }
+        left.into_iter().for_each(|left| self.warn(left));
+        let after = AfterCommit {
+            modules: Vec::new(),
+            wait_all: Some(PATIENCE),
+        };
+        self.after_commit(after, &mut committed).await;
+        Ok(())
+    }
+
+    async fn reload(&mut self) -> Result<(), SqlError> {
+        let load = CopyCommand {
+            comment: "RELOAD".into(),
+            wait_all: Some(PATIENCE),
+            ..CopyCommand::load(MODULES.into())
+        };
+        self.copy(load).await?;
+        self.tell_all(&Request::ReloadTls, "it may keep its TLS files").await;
+        Ok(())
+    }
+
+    /// Warns of each member that does not confirm a request, and of the `consequence`.
+    async fn tell_all(&mut self, request: &Request, consequence: &str) {
+        for (member, answer) in ask_all::<()>(&self.context, request).await {
+            if let Err(why) = answer {
+                self.warn(format!("not confirmed by {member} ({why}): {consequence}"));
+            }
+        }
+    }
+
+    /// A misspelt name must not look like a success. Returns what the members know of the database.
+    async fn check_database(&mut self, database: Option<&str>) -> Result<Drains, SqlError> {
+        let drains: Drains = ask_all(&self.context, &Request::Drain(database.map(String::from))).await;
+        let Some(name) = database else {
+            return Ok(drains);
+        };
+        let settings = Settings::read(&self.context).await?;
+        let mut answers = drains.iter().flat_map(|(_, answer)| answer).flat_map(|answer| &answer.rows);
+        if !settings.databases.contains_key(name) && !answers.any(|drain| drain.is_known) {
+            if settings.database(name).is_some_and(|any| !any.is_active) {
+                return Err(console_error(format!("no such database: {name}")));
+            }
+            self.warn(format!("no node has had a connection to a database named {name}"));
+        }
+        Ok(drains)
+    }
+
+    async fn is_paused(&self, database: Option<&str>) -> Result<bool, SqlError> {
+        Ok(self.pauses().await?.iter().any(|name| name == database.unwrap_or_default()))
+    }
+
+    /// The committed pauses; an empty name = that of all databases.
+    async fn pauses(&self) -> Result<Vec<String>, SqlError> {
+        let names = self.context.read(None, |_, tables| {
+            let mut rows = tables.prepare("SELECT name FROM main.node_overrides WHERE node_id = ?1")?;
+            let names = rows.query_map([pauses::ALL_NODES.cast_signed()], |row| row.get(0))?;
+            Ok(names.collect::<Result<Vec<String>, _>>()?)
+        });
+        let names = names.await?;
+        Ok(names.iter().filter_map(|name| pauses::database(name)).map(String::from).collect())
+    }
+}
+
+/// With the SQLSTATE that PgBouncer gives.
+fn console_error(text: String) -> SqlError {
+    SqlError::new(1105, "HY000", "08P01", text)
+}
