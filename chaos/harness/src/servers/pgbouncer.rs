@@ -43,7 +43,7 @@ impl PgBouncer {
         };
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
-             auth_type = scram-sha-256\nauth_file = {base}/users\npool_mode = transaction\nmax_client_conn = 12000\n\
+             stats_users = demo\nauth_type = scram-sha-256\nauth_file = {base}/users\npool_mode = transaction\nmax_client_conn = 12000\n\
              default_pool_size = {connections}\nlog_connections = 0\nlog_disconnections = 0\n{prepared}"
         );
         fs::write(dir.path().join("users"), "\"demo\" \"demo\"\n").expect("the directory is ours");

@@ -3,6 +3,7 @@
 mod connects;
 mod full;
 mod idle;
+mod sizes;
 mod waits;
 
 use std::collections::VecDeque;

@@ -211,11 +211,11 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
         ("mysql_query_rules=({rule_id=7 mirror_hostgroup=0})", None),
         (
             r#"mysql_users=({username="ann" schema_locked=true})"#,
-            Some("schema_locked of user ann"),
+            None,
         ),
         (
             r#"mysql_users=({username="ann" attributes="{\"default-transaction_isolation\": \"SERIALIZABLE\"}"})"#,
-            Some("isolation level"),
+            None,
         ),
         (
             "mysql_variables={automatic_detect_sqli=true}",

@@ -1,0 +1,110 @@
+//! The minimum, the reserve, and pauses.
+
+use super::*;
+use crate::config::{HostgroupAttributes, Paused, RuntimeState};
+
+fn with(max_connections: u32, attributes: HostgroupAttributes) -> RuntimeState {
+    let attributes = Arc::new(attributes);
+    config(1, &[Server { attributes, ..server(1, "a", max_connections) }])
+}
+
+fn with_minimum(min_pool_size: u32) -> RuntimeState {
+    with(4, HostgroupAttributes { min_pool_size, ..HostgroupAttributes::default() })
+}
+
+fn paused(mut state: RuntimeState) -> RuntimeState {
+    let side = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
+    Arc::make_mut(&mut side.variables).paused = Paused { all: true, ..Paused::default() };
+    state
+}
+
+/// A second passes, and the tasks that it starts run.
+async fn sweep(workers: &Workers) {
+    workers.advance(10);
+    next_turn().await;
+}
+
+#[test]
+fn a_minimum_is_filled_within_the_limit_and_outlasts_the_surplus() {
+    block_on(async {
+        let (workers, script) = (Workers::new(2, with_minimum(9)), Arc::default());
+        for worker in [0, 1] {
+            User::new(&workers, worker, "u", &script).take(1).release();
+        }
+        sweep(&workers).await;
+        assert_eq!(counts(&workers, 0), (0, 4, 4));
+        workers.swap(with_minimum(3));
+        workers.advance(60);
+        next_turn().await;
+        assert_eq!(counts(&workers, 0), (0, 3, 4));
+    });
+}
+
+#[test]
+fn a_minimum_rests_during_a_pause_and_ends_with_a_refused_login() {
+    block_on(async {
+        let (workers, script) = (Workers::new(1, with_minimum(2)), Arc::<Script>::default());
+        User::new(&workers, 0, "u", &script).take(1).release();
+        workers.swap(paused(with_minimum(2)));
+        sweep(&workers).await;
+        assert_eq!(counts(&workers, 0), (0, 0, 1));
+        script.answers.lock().push_back(Answer::Refuse(Fault::Client));
+        workers.swap(with_minimum(2));
+        for _ in 0..3 {
+            sweep(&workers).await;
+        }
+        assert_eq!((counts(&workers, 0), row(&workers, 0).err), ((0, 0, 1), 1));
+    });
+}
+
+#[test]
+fn the_reserve_is_for_those_who_have_waited_and_goes_when_idle() {
+    with_runtime(|| {
+        let attributes = HostgroupAttributes {
+            reserve_pool_size: 1,
+            reserve_pool_timeout: Duration::from_secs(1),
+            free_connections_pct: Some(100),
+            ..HostgroupAttributes::default()
+        };
+        let (workers, script) = (Workers::new(1, with(1, attributes)), Arc::default());
+        let [mut one, mut two, mut three] = [(); 3].map(|()| User::new(&workers, 0, "u", &script));
+        let _held = one.take(1);
+        let (mut second, mut third) = (two.acquire(1), three.acquire(1));
+        for ticks in [0, 9, 2] {
+            assert_eq!(counts(&workers, 0), (1, 0, 1));
+            workers.advance(ticks);
+            waits(&mut third);
+        }
+        let of_reserve = ready(&mut third).unwrap();
+        waits(&mut second);
+        workers.advance(20);
+        waits(&mut second);
+        of_reserve.release();
+        ready(&mut second).unwrap().release();
+        assert_eq!(counts(&workers, 0), (1, 1, 2));
+        workers.advance(60);
+        assert_eq!(counts(&workers, 0), (1, 0, 2));
+    });
+}
+
+#[test]
+fn nobody_fails_or_is_served_during_a_pause() {
+    with_runtime(|| {
+        let state = || config(1, &[server(1, "a", 1)]);
+        let (workers, script) = (Workers::new(1, state()), Arc::default());
+        let [mut one, mut two] = [(); 2].map(|()| User::new(&workers, 0, "u", &script));
+        let held = one.take(1);
+        let mut queued = two.acquire(1);
+        waits(&mut queued);
+        workers.swap(paused(state()));
+        workers.advance(200);
+        waits(&mut queued);
+        held.release();
+        workers.advance(200);
+        waits(&mut queued);
+        assert_eq!(counts(&workers, 0), (0, 0, 1));
+        workers.swap(state());
+        workers.advance(1);
+        assert_eq!(ready(&mut queued).unwrap().number, 1);
+    });
+}

@@ -1,0 +1,27 @@
+//! What PgBouncer's users expect, through three nodes in front of PostgreSQL: its console with
+//! psql and Debian's exporter, its pool sizes, and its files.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+mod commands;
+mod import;
+mod lab;
+mod lists;
+mod pools;
+
+/// The parts build on each other.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn pgbouncers_users_feel_at_home() {
+    let lab = &mut lab::Lab::start();
+    lists::columns_and_types_are_pgbouncers(lab);
+    lists::lists_cover_all_nodes(lab).await;
+    lists::debians_exporter_works(lab).await;
+    commands::others_are_refused_by_name(lab);
+    commands::reconnect_replaces_the_connections_of_one_database(lab).await;
+    commands::pause_waits_for_transactions_and_clients_wait_for_resume(lab).await;
+    commands::a_node_that_was_down_joins_the_pause(lab).await;
+    pools::minimum_and_reserve_hold_after_reload(lab).await;
+    import::aliases_forced_users_and_lookups_work(lab).await;
+}
