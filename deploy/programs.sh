@@ -237,7 +237,7 @@ install_test_programs() {
     newest_packages mariadb-server mariadb-client galera-4 \
         postgresql-15 postgresql-client postgresql-client-15 libpq5 \
         haproxy sysbench curl ca-certificates iproute2 util-linux rsync lsof nftables \
-        libfaketime openssl gdb libdbd-mariadb-perl
+        libfaketime openssl gdb libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter
     install_nextest
     install_package_judges
     install_mysql9

@@ -69,8 +69,8 @@ pub struct Statistics {
     pub rag: rag::RagStats,
     /// Makes what the web console shows of this node.
     views: std::sync::OnceLock<views::ViewSource>,
-    /// Answers what the consoles of other members ask.
-    pub console: std::sync::OnceLock<members::ConsoleHandler>,
+    /// Answers what PgBouncer's console asks through other members.
+    pub pgbouncer: std::sync::OnceLock<members::PgbouncerHandler>,
 }
 
 impl Statistics {
@@ -100,7 +100,7 @@ impl Statistics {
             mcp: mcp::McpStats::default(),
             rag: rag::RagStats::default(),
             views: Default::default(),
-            console: std::sync::OnceLock::new(),
+            pgbouncer: std::sync::OnceLock::new(),
         });
         statistics.answer_members();
         statistics

@@ -23,10 +23,10 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of a list: a message between nodes may have 8 MiB.
 pub const MAX_BYTES: usize = 7 << 20;
 /// Begins the requests of PgBouncer's console, which the admin interface answers.
-pub const CONSOLE_PREFIX: &str = "console ";
+pub const PGBOUNCER_PREFIX: &str = "pgbouncer ";
 
 /// Answers such a request, without its prefix. It may block.
-pub type ConsoleHandler = Box<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
+pub type PgbouncerHandler = Box<dyn Fn(&str) -> Result<String, String> + Send + Sync>;
 
 /// What KILL ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -126,8 +126,8 @@ impl Statistics {
             let statistics = statistics.upgrade();
             Box::pin(async move {
                 let statistics = statistics.ok_or_else(|| Status::unavailable("it is stopping"))?;
-                if let Some(request) = request.strip_prefix(CONSOLE_PREFIX) {
-                    return statistics.answer_console(request.to_owned()).await;
+                if let Some(request) = request.strip_prefix(PGBOUNCER_PREFIX) {
+                    return statistics.answer_pgbouncer(request.to_owned()).await;
                 }
                 let request = serde_json::from_str(&request)
                     .map_err(|error| Status::unimplemented(error.to_string()))?;
@@ -145,9 +145,9 @@ impl Statistics {
         }));
     }
 
-    async fn answer_console(self: Arc<Self>, request: String) -> Result<String, Status> {
+    async fn answer_pgbouncer(self: Arc<Self>, request: String) -> Result<String, Status> {
         let answer = self.control.clone().spawn_blocking(move || {
-            let handler = self.console.get().ok_or("it is starting")?;
+            let handler = self.pgbouncer.get().ok_or("it is starting")?;
             handler(&request)
         });
         let answer = answer.await.unwrap_or_else(|error| Err(error.to_string()));

@@ -218,7 +218,7 @@ pub(super) fn stats(plane: &DataPlane) -> Vec<DatabaseStats> {
         [of.transactions, of.queries, of.bytes_sent, of.bytes_recv, of.transaction_micros, of.query_micros, of.wait_micros]
     };
     let report = plane.traffic_by_database();
-    let stats = |(database, [total, recent])| DatabaseStats {
+    let stats = |(database, [total, recent]): (String, [Traffic; 2])| DatabaseStats {
         database,
         total: counters(total),
         recent: counters(recent),

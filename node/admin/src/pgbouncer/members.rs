@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::MemberStatus;
-use quorumsql_stats::members::{CONSOLE_PREFIX, Excerpt, MAX_BYTES};
+use quorumsql_stats::members::{PGBOUNCER_PREFIX, Excerpt, MAX_BYTES};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -53,7 +53,7 @@ pub(crate) fn answer_others(context: &Arc<Context>) {
         let request = serde_json::from_str(request).map_err(|error| error.to_string())?;
         answer(&context, &request, MAX_BYTES)
     };
-    let _ = context.facts.statistics().console.set(Box::new(handler));
+    let _ = context.facts.statistics().pgbouncer.set(Box::new(handler));
 }
 
 /// Blocks.
@@ -94,7 +94,7 @@ async fn ask(context: Arc<Context>, member: &MemberStatus, request: Request) -> 
         Request::Pools | Request::Stats | Request::Clients | Request::Servers | Request::Drain(_) => LIST_TIMEOUT,
         Request::Reconnect(_) | Request::ReloadTls => COMMAND_TIMEOUT,
     };
-    let text = format!("{CONSOLE_PREFIX}{}", serde_json::json!(request));
+    let text = format!("{PGBOUNCER_PREFIX}{}", serde_json::json!(request));
     let answer = context.consensus.stats_of(member, text, limit).await;
     answer.map_err(|status| match status.code() {
         tonic::Code::Unimplemented => Silence::OlderBuild,
