@@ -7,7 +7,7 @@ use quorumsql_harness::process::wait_for;
 use crate::lab::{LIMIT, Lab, value};
 
 pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
-    lab.server.root(
+    let _ = lab.server.root(
         "postgres",
         "CREATE ROLE reader LOGIN PASSWORD 'r'; CREATE ROLE lookup LOGIN SUPERUSER PASSWORD 'l';
          CREATE ROLE ann LOGIN PASSWORD 'a'; CREATE ROLE far LOGIN PASSWORD 'f'",

@@ -44,7 +44,7 @@ pub fn read(
     let mut import = convert(import, ini, &passwords, hba.as_ref());
     if let Some(file) = user_list
         .or(auth_file.as_deref())
-        .filter(|_| passwords.is_empty())
+        .filter(|_| passwords.is_empty() && !import.document.tables.contains_key("pgsql_users"))
     {
         let explanation = format!(
             "{} has no users; pgsql_users stays as it is",

@@ -82,6 +82,10 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, passwords: &Settings, 
         add_row(import, "pgsql_users", &columns);
     }
     add_server_accounts(import, &accounts, &listed);
+    if listed.is_empty() && !accounts.has_lookups && !accounts.passwords.is_empty() {
+        let text = "it gets only the forced users, so no client can log in: give a user list";
+        import.report(NeedsDecision, "pgsql_users", text);
+    }
     if accounts.has_lookups {
         let named = hba.into_iter().flat_map(Hba::named_users);
         for name in named.filter(|name| !listed.contains_key(name)) {
