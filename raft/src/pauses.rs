@@ -37,7 +37,11 @@ pub(crate) fn is_pause(op: &NodeOverride) -> bool {
 
 /// The command, for the audit.
 pub(crate) fn statement(op: &NodeOverride) -> String {
-    let verb = if op.value.is_some() { "PAUSE" } else { "RESUME" };
+    let verb = if op.value.is_some() {
+        "PAUSE"
+    } else {
+        "RESUME"
+    };
     let text = format!("{verb} {}", database(&op.name).unwrap_or_default());
     text.trim_end().into()
 }

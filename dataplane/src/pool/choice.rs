@@ -224,7 +224,11 @@ mod tests {
             busy: 0,
             latency_us,
         };
-        let servers: Vec<_> = [100, 900, 200].into_iter().enumerate().map(contender).collect();
+        let servers: Vec<_> = [100, 900, 200]
+            .into_iter()
+            .enumerate()
+            .map(contender)
+            .collect();
         for (latency_aware_from, takes_slow) in [(0, true), (3, false), (4, true)] {
             let choice = ServerChoice {
                 latency_aware_from,

@@ -148,7 +148,9 @@ impl<D: Dialect> Sweep for Pool<D> {
             let found = near.find(|candidate| candidate.row.id == one.slot.id);
             found.map(|candidate| &*candidate.server)
         };
-        let is_outdated = |one: &ServerConnection<D>| server_of(one).is_some_and(|server| !one.is_made_for(server));
+        let is_outdated = |one: &ServerConnection<D>| {
+            server_of(one).is_some_and(|server| !one.is_made_for(server))
+        };
         self.close_reserved(|own| !own.slot.keeps_connections() || is_outdated(own));
         let mut closing = Closing::default();
         let unwanted = self.take_all_idle(|idle| {
@@ -161,7 +163,10 @@ impl<D: Dialect> Sweep for Pool<D> {
                 || self.is_spare(idle, config, minimum, &closing);
             if is_unwanted {
                 *closing.of_row.entry(idle.slot.id).or_default() += 1;
-                *closing.of_kind.entry((idle.slot.id, idle.key.hash())).or_default() += 1;
+                *closing
+                    .of_kind
+                    .entry((idle.slot.id, idle.key.hash()))
+                    .or_default() += 1;
             }
             is_unwanted
         });
@@ -228,7 +233,13 @@ impl<D: Dialect> Pool<D> {
 
     /// Whether a good connection has been idle for too long. The reserve goes first, and the
     /// `minimum` of its kind stays.
-    fn is_spare(&self, idle: &ServerConnection<D>, config: &Snapshot, minimum: u32, closing: &Closing) -> bool {
+    fn is_spare(
+        &self,
+        idle: &ServerConnection<D>,
+        config: &Snapshot,
+        minimum: u32,
+        closing: &Closing,
+    ) -> bool {
         let (row, kind) = (&idle.slot, idle.key.hash());
         let idle_for = self.worker.ticker().now() - idle.last_used;
         if idle_for < ticks(SURPLUS) {
@@ -243,7 +254,8 @@ impl<D: Dialect> Pool<D> {
             && self.is_in_demand(idle)
             && row.slots.connections(kind) <= u64::from(minimum) + of_kind;
         !is_needed
-            && (idle_for >= ticks(UNUSED) || self.worker.row_cells(row).free.get() > self.share(row, config))
+            && (idle_for >= ticks(UNUSED)
+                || self.worker.row_cells(row).free.get() > self.share(row, config))
     }
 
     /// `free_connections_pct`: this worker's share of what may be idle.

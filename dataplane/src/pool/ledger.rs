@@ -138,7 +138,12 @@ impl Default for Ledger {
 
 impl Ledger {
     /// A connection is dialled in this `epoch` of the gate.
-    pub(super) fn register(self: &Arc<Self>, key: &PoolKey, to: &Server, epoch: u64) -> Registration {
+    pub(super) fn register(
+        self: &Arc<Self>,
+        key: &PoolKey,
+        to: &Server,
+        epoch: u64,
+    ) -> Registration {
         let mut books = self.0.lock();
         books.last_id += 1;
         let record = Arc::new(Record {
@@ -213,7 +218,10 @@ impl Record {
         let (_, database) = self.key.client();
         let has_room = totals.len() < MAX_DATABASES || totals.contains_key(database);
         if self.ends.get().is_some() && has_room {
-            totals.entry(database.into()).or_default().add(&self.traffic);
+            totals
+                .entry(database.into())
+                .or_default()
+                .add(&self.traffic);
         }
     }
 }

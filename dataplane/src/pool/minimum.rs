@@ -83,7 +83,9 @@ impl<D: Dialect> Pool<D> {
             !is_due || has_client(&demand.key)
         });
         for (kind, demand) in self.demands.borrow_mut().iter_mut() {
-            if !demand.is_filling && let Some(first) = self.lack(demand) {
+            if !demand.is_filling
+                && let Some(first) = self.lack(demand)
+            {
                 demand.is_filling = true;
                 driver::spawn(Rc::clone(self).fill(*kind, first));
             }
@@ -102,7 +104,8 @@ impl<D: Dialect> Pool<D> {
             let mut slot = is_short.then(|| Slot::take(row))??;
             // From here on the other workers count it.
             slot.assign(Some(kind));
-            self.throttle_admits(server).then(|| (slot, Arc::clone(server)))
+            self.throttle_admits(server)
+                .then(|| (slot, Arc::clone(server)))
         };
         let hostgroups = demand.hostgroups.iter();
         hostgroups

@@ -28,7 +28,11 @@ impl<D: Dialect> Pool<D> {
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
         slot.assign(Some(key.hash()));
         let (dialled, epoch) = (Instant::now(), self.worker.rows.epoch(D::PROTOCOL));
-        let record = self.worker.rows.ledger(D::PROTOCOL).register(key, server, epoch);
+        let record = self
+            .worker
+            .rows
+            .ledger(D::PROTOCOL)
+            .register(key, server, epoch);
         let attempt = pin!(D::connect(&self.worker, server, key, login));
         let outcome = self
             .worker
@@ -59,7 +63,9 @@ impl<D: Dialect> Pool<D> {
                     id: D::id_on_server(&backend),
                     local: *D::link(&mut backend).local_addr(),
                 };
-                record.ends.get_or_init(|| (ends, tls_version(D::link(&mut backend))));
+                record
+                    .ends
+                    .get_or_init(|| (ends, tls_version(D::link(&mut backend))));
                 Ok(Box::new(ServerConnection {
                     backend,
                     record,

@@ -190,7 +190,8 @@ impl ServerRow {
         self.present.store(true, Ordering::Relaxed);
         let was_online = self.is_online();
         self.status.store(server.status as u8, Ordering::Relaxed);
-        self.slots.set_max(server.max_connections, server.attributes.reserve_pool_size);
+        self.slots
+            .set_max(server.max_connections, server.attributes.reserve_pool_size);
         if was_online && !self.is_online() {
             self.slots.dismiss();
         }

@@ -154,7 +154,11 @@ impl Slots {
 
     /// Says how many there are from now on. A server that may have none has no reserve either.
     pub(super) fn set_max(&self, max: u32, reserve: u32) {
-        let ceiling = if max == 0 { 0 } else { max.saturating_add(reserve) };
+        let ceiling = if max == 0 {
+            0
+        } else {
+            max.saturating_add(reserve)
+        };
         self.max.store(max, Ordering::Relaxed);
         self.ceiling.store(ceiling, Ordering::Relaxed);
     }

@@ -359,7 +359,9 @@ impl WorkerContext {
         let has_client = |key: &PoolKey| {
             let (user, database) = key.client();
             // A MySQL key has no database.
-            self.sessions.any(|entry| entry.is_of(user) && (database.is_empty() || entry.is_in_database(database)))
+            self.sessions.any(|entry| {
+                entry.is_of(user) && (database.is_empty() || entry.is_in_database(database))
+            })
         };
         self.pools
             .borrow()

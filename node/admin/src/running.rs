@@ -94,7 +94,9 @@ impl Running {
     fn make_room(&self, now: Instant) {
         let list = self.list.lock();
         let long = |entry: &&Entry| {
-            entry.since.is_some_and(|since| now.saturating_duration_since(since) >= PATIENCE)
+            entry
+                .since
+                .is_some_and(|since| now.saturating_duration_since(since) >= PATIENCE)
                 && !entry.cancelled.load(Ordering::Relaxed)
         };
         if let Some(oldest) = list.iter().filter(long).min_by_key(|entry| entry.since) {

@@ -81,7 +81,8 @@ pub(super) fn parse(
             ("reserve_pool_size", 0..=1_000_000),
             ("reserve_pool_timeout_ms", 0..=3_600_000),
         ];
-        let [min_pool_size, reserve_pool_size, reserve_timeout] = numbers(&row, SETTINGS, &mut settings, keys)?;
+        let [min_pool_size, reserve_pool_size, reserve_timeout] =
+            numbers(&row, SETTINGS, &mut settings, keys)?;
         let default = HostgroupAttributes::default();
         let choice =
             choice::parse(&mut settings, times).map_err(|why| row.error(SETTINGS, &why))?;
@@ -134,7 +135,10 @@ pub(super) fn parse(
                 choice,
                 min_pool_size: min_pool_size.unwrap_or(0),
                 reserve_pool_size: reserve_pool_size.unwrap_or(0),
-                reserve_pool_timeout: reserve_timeout.map_or(default.reserve_pool_timeout, |millis| Duration::from_millis(millis.into())),
+                reserve_pool_timeout: reserve_timeout
+                    .map_or(default.reserve_pool_timeout, |millis| {
+                        Duration::from_millis(millis.into())
+                    }),
                 ..default
             },
         };

@@ -38,7 +38,10 @@ pub(super) fn parse(
 
 /// Adds `min_num_servers_lantency_awareness`. Its default of 1000 is meant to be out of reach, and
 /// must not put every hostgroup on the slower way of choosing.
-pub(super) fn with_variables(choice: Option<&Arc<ServerChoice>>, from: &Prefixed<'_>) -> Option<Arc<ServerChoice>> {
+pub(super) fn with_variables(
+    choice: Option<&Arc<ServerChoice>>,
+    from: &Prefixed<'_>,
+) -> Option<Arc<ServerChoice>> {
     match from.number("min_num_servers_lantency_awareness", 0) {
         latency_aware_from @ 1..1000 => Some(Arc::new(ServerChoice {
             latency_aware_from,

@@ -271,8 +271,9 @@ fn node_overrides(
     connection: &Connection,
     node_id: u64,
 ) -> Result<Vec<(String, String)>, rusqlite::Error> {
-    let mut statement = connection
-        .prepare("SELECT name, value FROM node_overrides WHERE node_id IN (?1, ?2) ORDER BY name")?;
+    let mut statement = connection.prepare(
+        "SELECT name, value FROM node_overrides WHERE node_id IN (?1, ?2) ORDER BY name",
+    )?;
     let ids = [node_id, quorumsql_raft::pauses::ALL_NODES];
     let rows = statement.query_map(ids.map(|id| i64::try_from(id).unwrap_or(i64::MAX)), |row| {
         Ok((row.get(0)?, row.get(1)?))

@@ -189,7 +189,8 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             .number("connect_retries_on_failure", d.connect_retries_on_failure),
         connect_retries_delay: from.millis("connect_retries_delay", d.connect_retries_delay),
         ping_timeout_server: from.millis("ping_timeout_server", d.ping_timeout_server),
-        log_unhealthy_connections: from.flag("log_unhealthy_connections", d.log_unhealthy_connections),
+        log_unhealthy_connections: from
+            .flag("log_unhealthy_connections", d.log_unhealthy_connections),
         paused: paused(from, protocol),
         reconnect_burst: from
             .map
@@ -276,7 +277,11 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
 fn paused(from: &Prefixed<'_>, protocol: Protocol) -> Paused {
     let mut paused = Paused::default();
     if protocol == Protocol::Pgsql && !from.flag("ignore_pause", false) {
-        let names = from.map.values.keys().filter_map(|name| pauses::database(name));
+        let names = from
+            .map
+            .values
+            .keys()
+            .filter_map(|name| pauses::database(name));
         paused.databases = names.map(String::from).collect();
         paused.all = paused.databases.remove("");
     }

@@ -9,7 +9,10 @@ pub(crate) fn others_are_refused_by_name(lab: &Lab) {
         ("SUSPEND", "PgBouncer's SUSPEND is not available"),
         ("KILL demo", "PgBouncer's KILL db is not available"),
         ("SHOW MEM", "PgBouncer's SHOW MEM is not available"),
-        ("SET default_pool_size = 5", "PgBouncer's SET default_pool_size is not available"),
+        (
+            "SET default_pool_size = 5",
+            "PgBouncer's SET default_pool_size is not available",
+        ),
         ("RESUME demo", "database demo is not paused"),
         ("BEGIN; PAUSE", "COMMIT or ROLLBACK"),
     ] {
@@ -21,12 +24,20 @@ pub(crate) fn others_are_refused_by_name(lab: &Lab) {
 }
 
 pub(crate) async fn reconnect_replaces_the_connections_of_one_database(lab: &Lab) {
-    let (idle, busy, other) = (lab.client(2, "demo").await, lab.client(3, "demo").await, lab.client(2, "sbtest").await);
+    let (idle, busy, other) = (
+        lab.client(2, "demo").await,
+        lab.client(3, "demo").await,
+        lab.client(2, "sbtest").await,
+    );
     busy.batch_execute("BEGIN").await.unwrap();
     let before = [pid(&idle).await, pid(&busy).await, pid(&other).await];
     lab.console(1, "RECONNECT demo");
     lab.await_end(&before[0]);
-    lab.await_row(1, "SHOW SERVERS", &[("remote_pid", &before[1]), ("close_needed", "1")]);
+    lab.await_row(
+        1,
+        "SHOW SERVERS",
+        &[("remote_pid", &before[1]), ("close_needed", "1")],
+    );
     assert_eq!(pid(&busy).await, before[1]);
     busy.batch_execute("COMMIT").await.unwrap();
     lab.await_end(&before[1]);
@@ -35,7 +46,11 @@ pub(crate) async fn reconnect_replaces_the_connections_of_one_database(lab: &Lab
 }
 
 pub(crate) async fn pause_waits_for_transactions_and_clients_wait_for_resume(lab: &Lab) {
-    let (busy, late, other) = (lab.client(3, "demo").await, lab.client(2, "demo").await, lab.client(2, "sbtest").await);
+    let (busy, late, other) = (
+        lab.client(3, "demo").await,
+        lab.client(2, "demo").await,
+        lab.client(2, "sbtest").await,
+    );
     busy.batch_execute("BEGIN").await.unwrap();
     let held = pid(&busy).await;
 
@@ -46,7 +61,15 @@ pub(crate) async fn pause_waits_for_transactions_and_clients_wait_for_resume(lab
     let mut pause = lab.psql(2, "admin", "pgbouncer", "PAUSE demo");
     lab.await_row(1, "SHOW POOLS", &[("database", "demo"), ("sv_idle", "0")]);
     let late = tokio::spawn(async move { value(&late, "SELECT 7").await });
-    lab.await_row(1, "SHOW POOLS", &[("database", "demo"), ("cl_waiting", "1"), ("sv_active", "1")]);
+    lab.await_row(
+        1,
+        "SHOW POOLS",
+        &[
+            ("database", "demo"),
+            ("cl_waiting", "1"),
+            ("sv_active", "1"),
+        ],
+    );
     signal_pid(given_up.id(), Signal::INT);
     Answer::of(given_up).assert_fails("the pause stays in force");
     assert_eq!(value(&other, "SELECT 1").await, "1");
@@ -56,11 +79,16 @@ pub(crate) async fn pause_waits_for_transactions_and_clients_wait_for_resume(lab
     busy.batch_execute("COMMIT").await.unwrap();
     let paused = Answer::of(pause);
     assert!(paused.is_ok, "{paused:?}");
-    assert!(lab.console(3, "SHOW SERVERS").iter().all(|row| row["database"] != "demo"));
+    assert!(
+        lab.console(3, "SHOW SERVERS")
+            .iter()
+            .all(|row| row["database"] != "demo")
+    );
     lab.await_end(&held);
     // A pause is no part of the configuration.
     lab.console(1, "ROLLBACK CONFIG TO 1 FOR PGSQL VARIABLES FORCE");
-    lab.try_console(1, "RESUME").assert_fails("still paused: demo");
+    lab.try_console(1, "RESUME")
+        .assert_fails("still paused: demo");
     assert!(!late.is_finished());
     lab.console(3, "RESUME demo");
     assert_eq!(late.await.unwrap(), "7");
@@ -69,27 +97,56 @@ pub(crate) async fn pause_waits_for_transactions_and_clients_wait_for_resume(lab
 pub(crate) async fn a_node_that_was_down_joins_the_pause(lab: &mut Lab) {
     lab.console(1, "SET pgsql-connect_timeout_server_max = 4000; RELOAD");
     let early = lab.client(1, "sbtest").await;
-    let follower = lab.console(1, "SELECT name FROM stats_cluster_nodes WHERE role = 'follower' ORDER BY name DESC");
+    let follower = lab.console(
+        1,
+        "SELECT name FROM stats_cluster_nodes WHERE role = 'follower' ORDER BY name DESC",
+    );
     let name = &follower[0]["name"];
     let down: usize = name.trim_start_matches("node").parse().unwrap();
     lab.demo.kill(down);
     let warned = lab.try_console(1, "SHOW POOLS");
-    assert!(warned.is_ok && warned.messages.contains(&format!("member {name} does not answer")), "{warned:?}");
+    assert!(
+        warned.is_ok
+            && warned
+                .messages
+                .contains(&format!("member {name} does not answer")),
+        "{warned:?}"
+    );
 
     let pause = lab.psql(1, "admin", "pgbouncer", "PAUSE");
-    lab.await_row(1, "SHOW DATABASES", &[("name", "sbtest"), ("paused", "1"), ("current_connections", "0")]);
+    lab.await_row(
+        1,
+        "SHOW DATABASES",
+        &[
+            ("name", "sbtest"),
+            ("paused", "1"),
+            ("current_connections", "0"),
+        ],
+    );
     let early = tokio::spawn(async move { value(&early, "SELECT 1").await });
     Answer::of(pause).assert_fails(&format!("not confirmed by {name}"));
 
     lab.demo.restart(down);
-    wait_for("all to confirm", LIMIT, || lab.try_console(1, "PAUSE").is_ok.then_some(()));
-    wait_for("the node to be ready", LIMIT, || lab.demo.http(down, "/readyz").filter(|(status, _)| *status == 200));
+    wait_for("all to confirm", LIMIT, || {
+        lab.try_console(1, "PAUSE").is_ok.then_some(())
+    });
+    wait_for("the node to be ready", LIMIT, || {
+        lab.demo
+            .http(down, "/readyz")
+            .filter(|(status, _)| *status == 200)
+    });
     let late = lab.client(down, "sbtest").await;
     let late = tokio::spawn(async move { value(&late, "SELECT 2").await });
-    wait_for("both to wait, and one for longer than the limit", LIMIT, || {
-        let mut pools = lab.console(1, "SHOW POOLS").into_iter();
-        pools.find(|pool| pool["cl_waiting"] == "2" && pool["maxwait"].parse::<u32>().unwrap() > 4)
-    });
+    wait_for(
+        "both to wait, and one for longer than the limit",
+        LIMIT,
+        || {
+            let mut pools = lab.console(1, "SHOW POOLS").into_iter();
+            pools.find(|pool| {
+                pool["cl_waiting"] == "2" && pool["maxwait"].parse::<u32>().unwrap() > 4
+            })
+        },
+    );
     lab.console(down, "RESUME");
     assert_eq!([early.await.unwrap(), late.await.unwrap()], ["1", "2"]);
     lab.console(1, "SET pgsql-connect_timeout_server_max = 60000; RELOAD");

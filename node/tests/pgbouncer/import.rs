@@ -27,29 +27,60 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
     let hba = "host all far 127.0.0.0/8 reject\nhost all all 0.0.0.0/0 scram-sha-256\n";
     let users = "\"demo\" \"demo\"\n\"lookup\" \"l\"\n\"far\" \"f\"\n";
     fs::create_dir_all(&directory).unwrap();
-    for (name, text) in [("pgbouncer.ini", &*ini), ("hba.conf", hba), ("users.txt", users)] {
+    for (name, text) in [
+        ("pgbouncer.ini", &*ini),
+        ("hba.conf", hba),
+        ("users.txt", users),
+    ] {
         fs::write(directory.join(name), text).unwrap();
     }
-    lab.console(1, "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS; RELOAD");
+    lab.console(
+        1,
+        "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini' IGNORE WARNINGS; RELOAD",
+    );
 
     let who = "SELECT session_user || ' in ' || current_database()";
     let looked_up = lab.login(2, ("ann", "a"), "shop").await.unwrap();
     assert_eq!(value(&looked_up, who).await, "ann in demo");
     let forced = lab.client(3, "shop_ro").await;
     assert_eq!(value(&forced, who).await, "reader in demo");
-    for (account, database) in [(("demo", "demo"), "sbtest"), (("far", "f"), "shop"), (("reader", "r"), "shop")] {
-        assert!(lab.login(2, account, database).await.is_err(), "{account:?} in {database}");
+    for (account, database) in [
+        (("demo", "demo"), "sbtest"),
+        (("far", "f"), "shop"),
+        (("reader", "r"), "shop"),
+    ] {
+        assert!(
+            lab.login(2, account, database).await.is_err(),
+            "{account:?} in {database}"
+        );
     }
-    let entry = [("name", "shop_ro"), ("database", "demo"), ("force_user", "reader"), ("reserve_pool", "3")];
+    let entry = [
+        ("name", "shop_ro"),
+        ("database", "demo"),
+        ("force_user", "reader"),
+        ("reserve_pool", "3"),
+    ];
     lab.await_row(1, "SHOW DATABASES", &entry);
-    lab.await_row(1, "SHOW POOLS", &[("database", "shop_ro"), ("user", "demo"), ("sv_idle", "2")]);
+    lab.await_row(
+        1,
+        "SHOW POOLS",
+        &[("database", "shop_ro"), ("user", "demo"), ("sv_idle", "2")],
+    );
 
     // The console goes by the clients' names.
-    lab.try_console(1, "PAUSE shpo").assert_fails("no such database: shpo");
+    lab.try_console(1, "PAUSE shpo")
+        .assert_fails("no such database: shpo");
     lab.console(1, "PAUSE shop_ro");
     let forced = tokio::spawn(async move { value(&forced, "SELECT 1").await });
-    let is_waiting = || lab.console(1, "SHOW CLIENTS").into_iter().find(|row| row["state"] == "waiting");
-    assert_eq!(wait_for("a waiting client", LIMIT, is_waiting)["database"], "shop_ro");
+    let is_waiting = || {
+        lab.console(1, "SHOW CLIENTS")
+            .into_iter()
+            .find(|row| row["state"] == "waiting")
+    };
+    assert_eq!(
+        wait_for("a waiting client", LIMIT, is_waiting)["database"],
+        "shop_ro"
+    );
     assert_eq!(value(&looked_up, "SELECT 1").await, "1");
     lab.console(2, "RESUME shop_ro");
     assert_eq!(forced.await.unwrap(), "1");

@@ -43,14 +43,19 @@ impl Answer {
         let names = lines.next().into_iter().flatten();
         Self {
             is_ok: output.status.success(),
-            rows: lines.map(|line| names.clone().zip(line).collect()).collect(),
+            rows: lines
+                .map(|line| names.clone().zip(line).collect())
+                .collect(),
             messages: String::from_utf8(output.stderr).unwrap(),
         }
     }
 
     #[track_caller]
     pub(crate) fn assert_fails(&self, text: &str) {
-        assert!(!self.is_ok && self.messages.contains(text), "no {text} in {self:?}");
+        assert!(
+            !self.is_ok && self.messages.contains(text),
+            "no {text} in {self:?}"
+        );
     }
 }
 
@@ -60,14 +65,25 @@ impl Lab {
         let demo = Demo::start_with(3, &["--pgsql", &server.address()], &PATIENT);
         let lab = Self { demo, server };
         // All statements go to the writer hostgroup, 10.
-        lab.console(1, "DELETE FROM pgsql_query_rules; LOAD PGSQL QUERY RULES TO RUNTIME FORCE WAIT ALL 60000");
+        lab.console(
+            1,
+            "DELETE FROM pgsql_query_rules; LOAD PGSQL QUERY RULES TO RUNTIME FORCE WAIT ALL 60000",
+        );
         lab
     }
 
     /// Starts psql on the admin port. The passwords of `admin` and `stats` are their names.
     pub(crate) fn psql(&self, node: usize, user: &str, database: &str, sql: &str) -> Child {
         Command::new("psql")
-            .args(["-XA", "-P", "footer=off", "-h", &self.demo.host(node), "-p", "6132"])
+            .args([
+                "-XA",
+                "-P",
+                "footer=off",
+                "-h",
+                &self.demo.host(node),
+                "-p",
+                "6132",
+            ])
             .args(["-U", user, "-d", database, "-c", sql])
             .env("PGPASSWORD", user)
             .stdout(Stdio::piped())
@@ -90,10 +106,17 @@ impl Lab {
     /// Waits until a list has a row with these values, and returns it.
     pub(crate) fn await_row(&self, node: usize, sql: &str, values: &[(&str, &str)]) -> Row {
         let has_all = |row: &Row| values.iter().all(|(name, value)| row[*name] == *value);
-        wait_for(&format!("{values:?} in {sql}"), LIMIT, || self.console(node, sql).into_iter().find(has_all))
+        wait_for(&format!("{values:?} in {sql}"), LIMIT, || {
+            self.console(node, sql).into_iter().find(has_all)
+        })
     }
 
-    pub(crate) async fn login(&self, node: usize, account: (&str, &str), database: &str) -> Result<Client, tokio_postgres::Error> {
+    pub(crate) async fn login(
+        &self,
+        node: usize,
+        account: (&str, &str),
+        database: &str,
+    ) -> Result<Client, tokio_postgres::Error> {
         let (client, connection) = tokio_postgres::Config::new()
             .host(self.demo.host(node))
             .port(6133)

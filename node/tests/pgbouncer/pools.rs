@@ -3,7 +3,8 @@
 use crate::lab::{Lab, pid, value};
 
 pub(crate) async fn minimum_and_reserve_hold_after_reload(lab: &Lab) {
-    let settings = r#"{"min_pool_size": 2, "reserve_pool_size": 1, "reserve_pool_timeout_ms": 200}"#;
+    let settings =
+        r#"{"min_pool_size": 2, "reserve_pool_size": 1, "reserve_pool_timeout_ms": 200}"#;
     lab.console(
         1,
         &format!(
@@ -15,7 +16,16 @@ pub(crate) async fn minimum_and_reserve_hold_after_reload(lab: &Lab) {
     let mut clients = vec![lab.client(2, "demo").await];
     value(&clients[0], "SELECT 1").await;
     lab.await_row(3, "SHOW POOLS", &[("database", "demo"), ("sv_idle", "2")]);
-    lab.await_row(3, "SHOW DATABASES", &[("name", "demo"), ("pool_size", "6"), ("min_pool_size", "6"), ("reserve_pool", "3")]);
+    lab.await_row(
+        3,
+        "SHOW DATABASES",
+        &[
+            ("name", "demo"),
+            ("pool_size", "6"),
+            ("min_pool_size", "6"),
+            ("reserve_pool", "3"),
+        ],
+    );
     // It is filled again without any statement.
     lab.console(1, "RECONNECT demo");
     lab.await_row(3, "SHOW POOLS", &[("database", "demo"), ("sv_idle", "2")]);
@@ -29,7 +39,15 @@ pub(crate) async fn minimum_and_reserve_hold_after_reload(lab: &Lab) {
     }
     let of_reserve = pid(&clients[2]).await;
     let last = tokio::spawn(async move { pid(&last).await });
-    lab.await_row(1, "SHOW POOLS", &[("database", "demo"), ("sv_active", "3"), ("cl_waiting", "1")]);
+    lab.await_row(
+        1,
+        "SHOW POOLS",
+        &[
+            ("database", "demo"),
+            ("sv_active", "3"),
+            ("cl_waiting", "1"),
+        ],
+    );
     clients[2].batch_execute("COMMIT").await.unwrap();
     assert_eq!(last.await.unwrap(), of_reserve);
 }

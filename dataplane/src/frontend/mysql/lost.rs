@@ -214,7 +214,12 @@ impl MysqlSession {
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {
-                if self.ctx.config().variables(Protocol::Mysql).log_unhealthy_connections {
+                if self
+                    .ctx
+                    .config()
+                    .variables(Protocol::Mysql)
+                    .log_unhealthy_connections
+                {
                     tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 }
                 server.suspect();

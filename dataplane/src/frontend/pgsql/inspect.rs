@@ -35,7 +35,13 @@ impl Inspect for PgsqlSession {
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
         row.tls = tls_version(&self.link);
-        row.application_name = shown(self.state.settings.get("application_name").unwrap_or_default().as_bytes());
+        row.application_name = shown(
+            self.state
+                .settings
+                .get("application_name")
+                .unwrap_or_default()
+                .as_bytes(),
+        );
         let Some(AttachedServer {
             conn,
             unit,

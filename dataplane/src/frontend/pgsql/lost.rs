@@ -72,7 +72,12 @@ impl PgsqlSession {
             self.state.settings = before;
         }
         self.state.portals.clear();
-        if self.ctx.config().variables(Protocol::Pgsql).log_unhealthy_connections {
+        if self
+            .ctx
+            .config()
+            .variables(Protocol::Pgsql)
+            .log_unhealthy_connections
+        {
             tracing::info!(session.id = self.guard.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
         }
         if server.conn.scanner.pending() > 0 {

@@ -179,7 +179,11 @@ impl PgsqlSession {
                 if status == TransactionStatus::Idle && was != status {
                     // By the coarse clock, whose errors cancel out in a sum.
                     let lasted = self.ctx.ticker().since(self.guard.transaction_began.get());
-                    server.conn.traffic().transaction_micros.add(lasted.as_micros() as u64);
+                    server
+                        .conn
+                        .traffic()
+                        .transaction_micros
+                        .add(lasted.as_micros() as u64);
                 }
                 if status != TransactionStatus::Idle
                     && (was == TransactionStatus::Idle || is_chained())

@@ -5,16 +5,31 @@ use crate::config::{HostgroupAttributes, Paused, RuntimeState};
 
 fn with(max_connections: u32, attributes: HostgroupAttributes) -> RuntimeState {
     let attributes = Arc::new(attributes);
-    config(1, &[Server { attributes, ..server(1, "a", max_connections) }])
+    config(
+        1,
+        &[Server {
+            attributes,
+            ..server(1, "a", max_connections)
+        }],
+    )
 }
 
 fn with_minimum(min_pool_size: u32) -> RuntimeState {
-    with(4, HostgroupAttributes { min_pool_size, ..HostgroupAttributes::default() })
+    with(
+        4,
+        HostgroupAttributes {
+            min_pool_size,
+            ..HostgroupAttributes::default()
+        },
+    )
 }
 
 fn paused(mut state: RuntimeState) -> RuntimeState {
     let side = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
-    Arc::make_mut(&mut side.variables).paused = Paused { all: true, ..Paused::default() };
+    Arc::make_mut(&mut side.variables).paused = Paused {
+        all: true,
+        ..Paused::default()
+    };
     state
 }
 
@@ -48,7 +63,10 @@ fn a_minimum_rests_during_a_pause_and_ends_with_a_refused_login() {
         workers.swap(paused(with_minimum(2)));
         sweep(&workers).await;
         assert_eq!(counts(&workers, 0), (0, 0, 1));
-        script.answers.lock().push_back(Answer::Refuse(Fault::Client));
+        script
+            .answers
+            .lock()
+            .push_back(Answer::Refuse(Fault::Client));
         workers.swap(with_minimum(2));
         for _ in 0..3 {
             sweep(&workers).await;

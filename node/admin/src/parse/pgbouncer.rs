@@ -10,10 +10,29 @@ pub(crate) const CONSOLE: &str = "pgbouncer";
 const MAX_NAME: usize = 255;
 const AVAILABLE: &str = "the console has SHOW POOLS|STATS|CLIENTS|SERVERS|DATABASES|LISTS|CONFIG|VERSION, \
                          PAUSE [db], RESUME [db], RECONNECT [db] and RELOAD";
-const OTHER_VERBS: [&str; 6] = ["DISABLE", "ENABLE", "KILL_CLIENT", "SHUTDOWN", "SUSPEND", "WAIT_CLOSE"];
+const OTHER_VERBS: [&str; 6] = [
+    "DISABLE",
+    "ENABLE",
+    "KILL_CLIENT",
+    "SHUTDOWN",
+    "SUSPEND",
+    "WAIT_CLOSE",
+];
 const OTHER_LISTS: [&str; 14] = [
-    "ACTIVE_SOCKETS", "DNS_HOSTS", "DNS_ZONES", "FDS", "HELP", "MEM", "PEERS", "PEER_POOLS", "SOCKETS", "STATE",
-    "STATS_AVERAGES", "STATS_TOTALS", "TOTALS", "USERS",
+    "ACTIVE_SOCKETS",
+    "DNS_HOSTS",
+    "DNS_ZONES",
+    "FDS",
+    "HELP",
+    "MEM",
+    "PEERS",
+    "PEER_POOLS",
+    "SOCKETS",
+    "STATE",
+    "STATS_AVERAGES",
+    "STATS_TOTALS",
+    "TOTALS",
+    "USERS",
 ];
 /// How PgBouncer's settings begin, and none that a driver sets.
 const SETTINGS: &str = "admin_users application_name_add auth_ autodb_ cancel_wait client_idle client_login client_tls \
@@ -49,7 +68,9 @@ pub(crate) enum ConsoleList {
 pub(crate) fn parse(sql: &str, is_in_console: bool) -> Option<Command> {
     let mut found = tokens(sql);
     found.pop_if(|last| last.is_sign(';'));
-    let (verb, rest) = found.split_first().filter(|(verb, _)| verb.kind == Kind::Word)?;
+    let (verb, rest) = found
+        .split_first()
+        .filter(|(verb, _)| verb.kind == Kind::Word)?;
     let verb = verb.text.to_ascii_uppercase();
     let with_database = |command: fn(Option<String>) -> ConsoleCommand| match database(rest) {
         Ok(database) => Command::Pgbouncer(command(database)),
@@ -60,7 +81,9 @@ pub(crate) fn parse(sql: &str, is_in_console: bool) -> Option<Command> {
         ("RESUME", _) => Some(with_database(ConsoleCommand::Resume)),
         ("RECONNECT", _) => Some(with_database(ConsoleCommand::Reconnect)),
         ("RELOAD", []) => Some(Command::Pgbouncer(ConsoleCommand::Reload)),
-        ("SHOW", [name]) if name.kind == Kind::Word => show(&name.text.to_ascii_uppercase(), is_in_console),
+        ("SHOW", [name]) if name.kind == Kind::Word => {
+            show(&name.text.to_ascii_uppercase(), is_in_console)
+        }
         _ if !is_in_console => None,
         ("KILL", []) => Some(unavailable("KILL")),
         ("KILL", [name]) if name.is_name() => Some(unavailable("KILL db")),
@@ -83,7 +106,11 @@ fn show(name: &str, is_in_console: bool) -> Option<Command> {
         "DATABASES" => ConsoleList::Databases,
         "CONFIG" => ConsoleList::Config,
         "VERSION" => ConsoleList::Version,
-        _ => return OTHER_LISTS.contains(&name).then(|| unavailable(&format!("SHOW {name}"))),
+        _ => {
+            return OTHER_LISTS
+                .contains(&name)
+                .then(|| unavailable(&format!("SHOW {name}")));
+        }
     };
     Some(Command::Pgbouncer(ConsoleCommand::Show(list)))
 }
@@ -95,7 +122,11 @@ fn database(rest: &[Token<'_>]) -> Result<Option<String>, &'static str> {
         [] => return Ok(None),
         [name] if matches!(name.kind, Kind::Word | Kind::Number) => name.text.to_owned(),
         [name] if name.kind == Kind::DoubleQuoted && is_closed(name) => name.unquoted(),
-        _ => return Err("expected one name, in double quotes if it has other signs than letters, digits and _"),
+        _ => {
+            return Err(
+                "expected one name, in double quotes if it has other signs than letters, digits and _",
+            );
+        }
     };
     if name.is_empty() || name.len() > MAX_NAME || name.contains(char::is_control) {
         return Err("a name has 1 to 255 bytes, and no control characters");
@@ -109,7 +140,9 @@ fn is_setting(name: &Token<'_>) -> bool {
 }
 
 fn unavailable(command: &str) -> Command {
-    Command::Refused(format!("PgBouncer's {command} is not available; {AVAILABLE}"))
+    Command::Refused(format!(
+        "PgBouncer's {command} is not available; {AVAILABLE}"
+    ))
 }
 
 #[cfg(test)]
@@ -118,18 +151,47 @@ mod tests {
 
     #[test]
     fn statements_of_the_admin_interface_keep_their_meaning() {
-        for sql in ["SHOW DATABASES", "SHOW CONFIG", "show version", "SHOW USERS", "SHUTDOWN", "KILL x", "SET verbose = 1"] {
-            assert!(parse(sql, false).is_none() && parse(sql, true).is_some(), "{sql}");
+        for sql in [
+            "SHOW DATABASES",
+            "SHOW CONFIG",
+            "show version",
+            "SHOW USERS",
+            "SHUTDOWN",
+            "KILL x",
+            "SET verbose = 1",
+        ] {
+            assert!(
+                parse(sql, false).is_none() && parse(sql, true).is_some(),
+                "{sql}"
+            );
         }
-        for sql in ["SHOW CONFIG HISTORY", "KILL 7", "PROXYSQL PAUSE", "SET application_name = 'a'", "SET pgsql-max_connections = 5", "SELECT 1", ""] {
+        for sql in [
+            "SHOW CONFIG HISTORY",
+            "KILL 7",
+            "PROXYSQL PAUSE",
+            "SET application_name = 'a'",
+            "SET pgsql-max_connections = 5",
+            "SELECT 1",
+            "",
+        ] {
             assert_eq!(parse(sql, true), None, "{sql}");
         }
     }
 
     #[test]
     fn a_name_that_cannot_be_read_never_means_all_databases() {
-        for sql in ["PAUSE a b", "PAUSE my-db", "PAUSE \"\"", "PAUSE \"shop", "PAUSE 'shop'", "RESUME *"] {
-            assert!(matches!(parse(sql, true), Some(Command::Refused(_))), "{sql}");
+        for sql in [
+            "PAUSE a b",
+            "PAUSE my-db",
+            "PAUSE \"\"",
+            "PAUSE \"shop",
+            "PAUSE 'shop'",
+            "RESUME *",
+        ] {
+            assert!(
+                matches!(parse(sql, true), Some(Command::Refused(_))),
+                "{sql}"
+            );
         }
     }
 
@@ -138,7 +200,9 @@ mod tests {
         bolero::check!().with_type::<String>().for_each(|name| {
             let _ = parse(&format!("PAUSE {name}"), true);
             match parse(&format!("pause \"{}\";", name.replace('"', "\"\"")), false) {
-                Some(Command::Pgbouncer(read)) => assert_eq!(read, ConsoleCommand::Pause(Some(name.clone()))),
+                Some(Command::Pgbouncer(read)) => {
+                    assert_eq!(read, ConsoleCommand::Pause(Some(name.clone())))
+                }
                 other => assert!(matches!(other, Some(Command::Refused(_))), "{other:?}"),
             }
         });

@@ -73,7 +73,10 @@ pub(super) fn pools(pools: &Pools, settings: &Settings) -> Vec<Row> {
 /// of its connections.
 fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, (Option<u32>, u64)> {
     let listed = settings.databases.keys().chain(&settings.paused.databases);
-    let mut names: BTreeMap<_, _> = listed.filter(|name| *name != ANY).map(|name| (&**name, (None, 0))).collect();
+    let mut names: BTreeMap<_, _> = listed
+        .filter(|name| *name != ANY)
+        .map(|name| (&**name, (None, 0)))
+        .collect();
     for ((database, _), pool) in &pools.named {
         let (hostgroup, connections) = names.entry(database).or_default();
         *hostgroup = hostgroup.iter().copied().chain(pool.hostgroup).min();
@@ -84,13 +87,19 @@ fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, (Opt
 
 pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
     let row = |(name, (hostgroup, connections)): (&str, _)| {
-        let (to, entry) = (settings.destination(name, hostgroup), settings.database(name));
+        let (to, entry) = (
+            settings.destination(name, hostgroup),
+            settings.database(name),
+        );
         let set = |text: &'_ str| (!text.is_empty()).then(|| text.to_owned());
         row![
             name,
             set(&to.hosts.join(",")).as_deref(),
             u64::from(to.port),
-            entry.and_then(|entry| set(&entry.dbname)).as_deref().unwrap_or(name),
+            entry
+                .and_then(|entry| set(&entry.dbname))
+                .as_deref()
+                .unwrap_or(name),
             entry.and_then(|entry| set(&entry.backend_user)).as_deref(),
             to.size,
             to.minimum,
@@ -108,10 +117,15 @@ pub(super) fn databases(pools: &Pools, settings: &Settings) -> Vec<Row> {
 /// `SHOW LISTS`. What is "free" is the room below the limits.
 pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
     let all = || pools.named.values();
-    let clients: u64 = all().map(|pool| pool.active_clients + pool.waiting_clients).sum();
+    let clients: u64 = all()
+        .map(|pool| pool.active_clients + pool.waiting_clients)
+        .sum();
     let connections: u64 = all().map(Pool::servers).sum();
     let servers = settings.placement.servers(Protocol::Pgsql).iter();
-    let room: u64 = servers.clone().map(|server| u64::from(server.max_connections)).sum();
+    let room: u64 = servers
+        .clone()
+        .map(|server| u64::from(server.max_connections))
+        .sum();
     let host_names: BTreeSet<&str> = servers
         .map(|server| &*server.address.host)
         .filter(|host| host.parse::<IpAddr>().is_err() && !host.starts_with('/'))
@@ -120,17 +134,26 @@ pub(super) fn counts(pools: &Pools, settings: &Settings) -> Vec<Row> {
         ("databases", names(pools, settings).len() as u64),
         ("users", settings.side.users.len() as u64),
         ("pools", pools.named.len() as u64),
-        ("free_clients", settings.max_clients().saturating_sub(clients)),
+        (
+            "free_clients",
+            settings.max_clients().saturating_sub(clients),
+        ),
         ("used_clients", clients + pools.logins),
         ("login_clients", pools.logins),
-        ("free_servers", (room * settings.members).saturating_sub(connections)),
+        (
+            "free_servers",
+            (room * settings.members).saturating_sub(connections),
+        ),
         ("used_servers", connections),
         ("dns_names", host_names.len() as u64),
         ("dns_zones", 0),
         ("dns_queries", 0),
         ("dns_pending", 0),
     ];
-    counts.into_iter().map(|(list, items)| row![list, items]).collect()
+    counts
+        .into_iter()
+        .map(|(list, items)| row![list, items])
+        .collect()
 }
 
 pub(super) fn stats(parts: Vec<DatabaseStats>) -> Vec<Row> {
@@ -151,11 +174,28 @@ pub(super) fn stats(parts: Vec<DatabaseStats>) -> Vec<Row> {
         }
     }
     let row = |(database, sum): (String, Sum)| {
-        let [transactions, queries, _, _, transaction_time, query_time, wait_time] = sum.recent;
+        let [
+            transactions,
+            queries,
+            _,
+            _,
+            transaction_time,
+            query_time,
+            wait_time,
+        ] = sum.recent;
         let each = |time: u64, count| time.checked_div(count).unwrap_or(0);
         let rates = sum.per_second.map(|rate| rate as u64);
-        let times = [each(transaction_time, transactions), each(query_time, queries), each(wait_time, transactions)];
-        let numbers = sum.total.iter().chain(&rates[..4]).chain(&times).chain([&sum.total[1]]);
+        let times = [
+            each(transaction_time, transactions),
+            each(query_time, queries),
+            each(wait_time, transactions),
+        ];
+        let numbers = sum
+            .total
+            .iter()
+            .chain(&rates[..4])
+            .chain(&times)
+            .chain([&sum.total[1]]);
         let mut row = row![&*database];
         row.extend(numbers.flat_map(|number| row![*number]));
         row
@@ -166,7 +206,8 @@ pub(super) fn stats(parts: Vec<DatabaseStats>) -> Vec<Row> {
 /// `SHOW CLIENTS` and `SHOW SERVERS`. SQLite is the calendar.
 pub(super) fn sockets(clock: &Connection, sockets: &[Socket]) -> rusqlite::Result<Vec<Row>> {
     let mut calendar = clock.prepare("SELECT datetime(?1, 'unixepoch') || ' UTC'")?;
-    let mut time = |seconds: u64| calendar.query_row([seconds.cast_signed()], |row| row.get::<_, String>(0));
+    let mut time =
+        |seconds: u64| calendar.query_row([seconds.cast_signed()], |row| row.get::<_, String>(0));
     let row = |socket: &Socket| {
         Ok(row![
             if socket.is_server { "S" } else { "C" },
@@ -206,7 +247,15 @@ mod tests {
             recent,
             period: Duration::from_secs(seconds),
         };
-        let rows = stats(vec![part([60, 120, 600, 0, 900, 0, 0], 60), part([240, 480, 0, 1200, 0, 1200, 1500], 120)]);
-        assert_eq!(rows, [row!["shop", 2, 4, 6, 8, 10, 12, 14, 3, 6, 10, 10, 3, 2, 5, 4]]);
+        let rows = stats(vec![
+            part([60, 120, 600, 0, 900, 0, 0], 60),
+            part([240, 480, 0, 1200, 0, 1200, 1500], 120),
+        ]);
+        assert_eq!(
+            rows,
+            [row![
+                "shop", 2, 4, 6, 8, 10, 12, 14, 3, 6, 10, 10, 3, 2, 5, 4
+            ]]
+        );
     }
 }

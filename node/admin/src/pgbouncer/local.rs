@@ -131,8 +131,14 @@ impl Census {
             }
         }
         for connection in &self.connections {
-            let pool = pools.entry((&connection.database, &connection.user)).or_default();
-            pool.hostgroup = pool.hostgroup.into_iter().chain([connection.hostgroup.0]).min();
+            let pool = pools
+                .entry((&connection.database, &connection.user))
+                .or_default();
+            pool.hostgroup = pool
+                .hostgroup
+                .into_iter()
+                .chain([connection.hostgroup.0])
+                .min();
             match (&connection.ends, self.idle_for(connection)) {
                 (None, _) => pool.new_servers += 1,
                 (_, None) => pool.active_servers += 1,
@@ -149,22 +155,35 @@ impl Census {
 
     /// Those that use a server or wait for one come first, in case the list is cut.
     pub(super) fn clients(mut self, context: &Context) -> Vec<Socket> {
-        self.sessions.sort_by_key(|session| (session.summary.hostgroup.is_none(), session.id));
+        self.sessions
+            .sort_by_key(|session| (session.summary.hostgroup.is_none(), session.id));
         let connections: HashMap<_, _> = (self.connections.iter())
             .filter_map(|open| Some((ends(&open.ends.as_ref()?.0), open)))
             .collect();
         let socket = |session: &SessionRow| {
             let origin = session.origin.as_deref()?;
-            let held = session.server.as_ref().and_then(|held| connections.get(&ends(held)));
+            let held = session
+                .server
+                .as_ref()
+                .and_then(|held| connections.get(&ends(held)));
             Some(Socket {
                 user: origin.user.to_string(),
                 database: origin.schema.to_string(),
-                state: if is_waiting(session) { "waiting" } else { "active" }.into(),
+                state: if is_waiting(session) {
+                    "waiting"
+                } else {
+                    "active"
+                }
+                .into(),
                 remote: (session.client.host(), session.client.port().unwrap_or(0)),
                 local: (origin.proxy_addr.to_string(), origin.proxy_port),
                 connected: self.ago(session.age),
                 requested: self.ago(session.time),
-                wait: if is_waiting(session) { session.time } else { Duration::ZERO },
+                wait: if is_waiting(session) {
+                    session.time
+                } else {
+                    Duration::ZERO
+                },
                 id: client_id(session),
                 link: held.map_or_else(String::new, |held| server_id(context, held)),
                 tls: session.tls.into(),
@@ -189,7 +208,9 @@ impl Census {
                 (_, Some(_)) => "idle",
             };
             let last_use = holder.map(|session| session.time).or(idle_for);
-            let local = own.as_ref().map(|own| (own.local.host(), own.local.port().unwrap_or(0)));
+            let local = own
+                .as_ref()
+                .map(|own| (own.local.host(), own.local.port().unwrap_or(0)));
             Socket {
                 is_server: true,
                 user: connection.user.clone(),
@@ -205,7 +226,8 @@ impl Census {
                 link: holder.map_or_else(String::new, |session| client_id(session)),
                 pid: own.and_then(|own| own.id).unwrap_or(0),
                 tls: tls.unwrap_or_default().into(),
-                application_name: holder.map_or_else(String::new, |session| session.application_name.clone()),
+                application_name: holder
+                    .map_or_else(String::new, |session| session.application_name.clone()),
             }
         };
         self.connections.iter().map(socket).collect()
@@ -215,7 +237,15 @@ impl Census {
 pub(super) fn stats(plane: &DataPlane) -> Vec<DatabaseStats> {
     // PgBouncer "receives" what clients send, and "sends" what servers answer.
     let counters = |of: Traffic| {
-        [of.transactions, of.queries, of.bytes_sent, of.bytes_recv, of.transaction_micros, of.query_micros, of.wait_micros]
+        [
+            of.transactions,
+            of.queries,
+            of.bytes_sent,
+            of.bytes_recv,
+            of.transaction_micros,
+            of.query_micros,
+            of.wait_micros,
+        ]
     };
     let report = plane.traffic_by_database();
     let stats = |(database, [total, recent]): (String, [Traffic; 2])| DatabaseStats {
@@ -234,6 +264,7 @@ pub(super) fn drain(plane: &DataPlane, database: Option<&str>) -> Drain {
     Drain {
         is_paused: database.map_or(paused.all, |name| paused.databases.contains(name)),
         connections: plane.open_connections().iter().filter(is_meant).count(),
-        is_known: database.is_none_or(|name| plane.traffic_by_database().databases.contains_key(name)),
+        is_known: database
+            .is_none_or(|name| plane.traffic_by_database().databases.contains_key(name)),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::MemberStatus;
-use quorumsql_stats::members::{PGBOUNCER_PREFIX, Excerpt, MAX_BYTES};
+use quorumsql_stats::members::{Excerpt, MAX_BYTES, PGBOUNCER_PREFIX};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
@@ -59,7 +59,8 @@ pub(crate) fn answer_others(context: &Arc<Context>) {
 /// Blocks.
 fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<String, String> {
     fn json<Row: Serialize>(rows: Vec<Row>, max_bytes: usize) -> Result<String, String> {
-        serde_json::to_string(&Excerpt::whole(rows).cut(max_bytes)).map_err(|error| error.to_string())
+        serde_json::to_string(&Excerpt::whole(rows).cut(max_bytes))
+            .map_err(|error| error.to_string())
     }
     let (plane, done) = (&context.dataplane, || json(Vec::<()>::new(), 0));
     let answer = async {
@@ -68,7 +69,9 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
             Request::Clients => json(local::Census::take(plane).await.clients(context), max_bytes),
             Request::Servers => json(local::Census::take(plane).await.servers(context), max_bytes),
             Request::Stats => json(local::stats(plane), max_bytes),
-            Request::Drain(database) => json(vec![local::drain(plane, database.as_deref())], max_bytes),
+            Request::Drain(database) => {
+                json(vec![local::drain(plane, database.as_deref())], max_bytes)
+            }
             Request::Reconnect(None) => {
                 plane.retire_connections(Protocol::Pgsql).await;
                 done()
@@ -81,17 +84,27 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
         }
     };
     let limited = async { tokio::time::timeout(COMMAND_TIMEOUT, answer).await };
-    Handle::current().block_on(limited).map_err(|_| "one of its workers is stuck")?
+    Handle::current()
+        .block_on(limited)
+        .map_err(|_| "one of its workers is stuck")?
 }
 
-async fn ask(context: Arc<Context>, member: &MemberStatus, request: Request) -> Result<String, Silence> {
+async fn ask(
+    context: Arc<Context>,
+    member: &MemberStatus,
+    request: Request,
+) -> Result<String, Silence> {
     if member.node_id == context.consensus.identity().node_id {
         let own = tokio::task::spawn_blocking(move || answer(&context, &request, usize::MAX));
         let own = own.await.unwrap_or_else(|error| Err(error.to_string()));
         return own.map_err(Silence::Failed);
     }
     let limit = match request {
-        Request::Pools | Request::Stats | Request::Clients | Request::Servers | Request::Drain(_) => LIST_TIMEOUT,
+        Request::Pools
+        | Request::Stats
+        | Request::Clients
+        | Request::Servers
+        | Request::Drain(_) => LIST_TIMEOUT,
         Request::Reconnect(_) | Request::ReloadTls => COMMAND_TIMEOUT,
     };
     let text = format!("{PGBOUNCER_PREFIX}{}", serde_json::json!(request));
@@ -111,7 +124,9 @@ pub(crate) async fn ask_all<Row: DeserializeOwned + Send + 'static>(
     for member in context.consensus.status().members {
         let (context, request) = (Arc::clone(context), request.clone());
         calls.spawn(async move {
-            let read = |text: String| serde_json::from_str(&text).map_err(|error| Silence::Failed(error.to_string()));
+            let read = |text: String| {
+                serde_json::from_str(&text).map_err(|error| Silence::Failed(error.to_string()))
+            };
             let answer = ask(context, &member, request).await.and_then(read);
             (member.name, answer)
         });
@@ -133,10 +148,14 @@ pub(super) async fn rows<Row: DeserializeOwned + Send + 'static>(
             Ok(Excerpt { rows, omitted }) => {
                 all.extend(rows);
                 if omitted > 0 {
-                    warnings.push(format!("member {member} has {omitted} more rows; its own admin port lists all"));
+                    warnings.push(format!(
+                        "member {member} has {omitted} more rows; its own admin port lists all"
+                    ));
                 }
             }
-            Err(why) => warnings.push(format!("member {member} does not answer ({why}): its part is missing")),
+            Err(why) => warnings.push(format!(
+                "member {member} does not answer ({why}): its part is missing"
+            )),
         }
     }
     all

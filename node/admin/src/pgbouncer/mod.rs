@@ -87,7 +87,10 @@ pub(crate) fn columns(list: ConsoleList) -> Vec<Column> {
             Some((name, "int")) => (name, ColumnKind::Int4),
             Some((name, _)) => (name, ColumnKind::Numeric),
         };
-        Column { name: name.into(), kind }
+        Column {
+            name: name.into(),
+            kind,
+        }
     };
     names.split(' ').map(column).collect()
 }
@@ -96,13 +99,23 @@ pub(crate) fn columns(list: ConsoleList) -> Vec<Column> {
 pub(crate) async fn show(context: &Arc<Context>, list: ConsoleList) -> Result<Rows, SqlError> {
     let mut notices = Vec::new();
     let rows = match list {
-        ConsoleList::Version => vec![row![&*format!("{VERSION} (quorumsql {})", context.facts.build())]],
+        ConsoleList::Version => vec![row![&*format!(
+            "{VERSION} (quorumsql {})",
+            context.facts.build()
+        )]],
         ConsoleList::Config => Settings::read(context).await?.config(),
-        ConsoleList::Stats => lists::stats(members::rows(context, Request::Stats, &mut notices).await),
+        ConsoleList::Stats => {
+            lists::stats(members::rows(context, Request::Stats, &mut notices).await)
+        }
         ConsoleList::Clients | ConsoleList::Servers => {
-            let request = if list == ConsoleList::Clients { Request::Clients } else { Request::Servers };
+            let request = if list == ConsoleList::Clients {
+                Request::Clients
+            } else {
+                Request::Servers
+            };
             let sockets = members::rows(context, request, &mut notices).await;
-            let render = move |_: &Context, clock: &mut Connection| Ok(lists::sockets(clock, &sockets)?);
+            let render =
+                move |_: &Context, clock: &mut Connection| Ok(lists::sockets(clock, &sockets)?);
             context.read(None, render).await?
         }
         ConsoleList::Pools | ConsoleList::Databases | ConsoleList::Lists => {
@@ -115,5 +128,9 @@ pub(crate) async fn show(context: &Arc<Context>, list: ConsoleList) -> Result<Ro
             }
         }
     };
-    Ok(Rows { columns: columns(list), rows, notices })
+    Ok(Rows {
+        columns: columns(list),
+        rows,
+        notices,
+    })
 }

@@ -57,7 +57,9 @@ impl Settings {
             usual_hostgroup: hostgroups.min().unwrap_or(0),
             side,
             placement: context.dataplane.placement(),
-            databases: context.read(None, |_, tables| Ok(databases(tables)?)).await?,
+            databases: context
+                .read(None, |_, tables| Ok(databases(tables)?))
+                .await?,
             paused: context.dataplane.paused(),
             members: context.consensus.status().members.len() as u64,
             variables: context.variables().await?,
@@ -79,17 +81,29 @@ impl Settings {
         let hostgroup = HostgroupId(own.or(seen).unwrap_or(self.usual_hostgroup));
         let attributes = self.side.hostgroups.of(hostgroup);
         let servers = self.placement.servers(Protocol::Pgsql).iter();
-        let servers: Vec<_> = servers.filter(|server| server.hostgroup == hostgroup).collect();
-        let size: u64 = servers.iter().map(|server| u64::from(server.max_connections)).sum();
+        let servers: Vec<_> = servers
+            .filter(|server| server.hostgroup == hostgroup)
+            .collect();
+        let size: u64 = servers
+            .iter()
+            .map(|server| u64::from(server.max_connections))
+            .sum();
         let pools = servers.len() as u64 * self.members;
         Destination {
-            hosts: servers.iter().map(|server| server.address.host.to_string()).collect(),
+            hosts: servers
+                .iter()
+                .map(|server| server.address.host.to_string())
+                .collect(),
             port: servers.first().map_or(0, |server| server.address.port),
             size: size * self.members,
             minimum: u64::from(attributes.min_pool_size) * pools,
             reserve: u64::from(attributes.reserve_pool_size) * pools,
             reserve_timeout: attributes.reserve_pool_timeout,
-            mode: if attributes.multiplex { "transaction" } else { "session" },
+            mode: if attributes.multiplex {
+                "transaction"
+            } else {
+                "session"
+            },
         }
     }
 
@@ -99,8 +113,16 @@ impl Settings {
 
     /// `SHOW CONFIG`: the settings that have a counterpart. None is a secret.
     pub(super) fn config(&self) -> Vec<Row> {
-        let seconds = |millis: &str| millis.parse().map_or(millis.into(), |millis: f64| (millis / 1000.0).to_string());
-        let default = |name| Schema::newest().variable(name).map_or("", |variable| variable.default);
+        let seconds = |millis: &str| {
+            millis
+                .parse()
+                .map_or(millis.into(), |millis: f64| (millis / 1000.0).to_string())
+        };
+        let default = |name| {
+            Schema::newest()
+                .variable(name)
+                .map_or("", |variable| variable.default)
+        };
         let mut all = BTreeMap::new();
         for (key, name) in TIMES {
             let value = seconds(value_or_default(&self.variables, name));
@@ -117,12 +139,19 @@ impl Settings {
             ("min_pool_size", usual.minimum.to_string()),
             ("pool_mode", usual.mode.into()),
             ("reserve_pool_size", usual.reserve.to_string()),
-            ("reserve_pool_timeout", usual.reserve_timeout.as_secs_f64().to_string()),
+            (
+                "reserve_pool_timeout",
+                usual.reserve_timeout.as_secs_f64().to_string(),
+            ),
         ] {
             all.insert(key, (value, None, "yes"));
         }
-        let listener = value_or_default(&self.variables, "pgsql-interfaces").split(';').next();
-        let (address, port) = listener.and_then(|first| first.rsplit_once(':')).unwrap_or_default();
+        let listener = value_or_default(&self.variables, "pgsql-interfaces")
+            .split(';')
+            .next();
+        let (address, port) = listener
+            .and_then(|first| first.rsplit_once(':'))
+            .unwrap_or_default();
         for (key, value) in [
             ("listen_addr", address.into()),
             ("listen_port", port.into()),
@@ -131,7 +160,10 @@ impl Settings {
             all.insert(key, (value, None, "no"));
         }
         let rows = all.iter();
-        rows.map(|(key, (value, default, changeable))| row![*key, &**value, default.as_deref(), *changeable]).collect()
+        rows.map(|(key, (value, default, changeable))| {
+            row![*key, &**value, default.as_deref(), *changeable]
+        })
+        .collect()
     }
 }
 

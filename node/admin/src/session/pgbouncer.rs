@@ -21,7 +21,12 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two questions of a PAUSE.
 const POLL: Duration = Duration::from_millis(50);
 /// What RELOAD puts in force.
-const MODULES: [&str; 4] = ["PGSQL SERVERS", "PGSQL USERS", "PGSQL QUERY RULES", "PGSQL VARIABLES"];
+const MODULES: [&str; 4] = [
+    "PGSQL SERVERS",
+    "PGSQL USERS",
+    "PGSQL QUERY RULES",
+    "PGSQL VARIABLES",
+];
 
 type Drains = Vec<(String, Result<Excerpt<Drain>, Silence>)>;
 
@@ -29,11 +34,15 @@ impl AdminSession {
     /// A statement as this session's port and database read it.
     pub(super) fn parse(&self, sql: &str) -> Command {
         let is_in_console = self.login.database == parse::pgbouncer::CONSOLE;
-        let console = (self.login.face == Face::Pgsql).then(|| parse::pgbouncer::parse(sql, is_in_console));
+        let console =
+            (self.login.face == Face::Pgsql).then(|| parse::pgbouncer::parse(sql, is_in_console));
         console.flatten().unwrap_or_else(|| parse::parse(sql))
     }
 
-    pub(super) async fn console(&mut self, command: ConsoleCommand) -> Result<StatementResult, SqlError> {
+    pub(super) async fn console(
+        &mut self,
+        command: ConsoleCommand,
+    ) -> Result<StatementResult, SqlError> {
         if !matches!(command, ConsoleCommand::Show(_)) {
             self.refuse_in_transaction()?;
         }
@@ -47,7 +56,11 @@ impl AdminSession {
             ConsoleCommand::Resume(database) => self.resume(database).await?,
             ConsoleCommand::Reconnect(database) => {
                 self.check_database(database.as_deref()).await?;
-                self.tell_all(&Request::Reconnect(database), "it may keep its server connections").await;
+                self.tell_all(
+                    &Request::Reconnect(database),
+                    "it may keep its server connections",
+                )
+                .await;
             }
             ConsoleCommand::Reload => self.reload().await?,
         }
@@ -56,8 +69,13 @@ impl AdminSession {
 
     async fn pause(&mut self, database: Option<String>) -> Result<(), SqlError> {
         let before = self.check_database(database.as_deref()).await?;
-        if let Some((member, _)) = before.iter().find(|(_, drain)| matches!(drain, Err(Silence::OlderBuild))) {
-            return Err(handler_error(format!("nothing is paused: member {member} runs an older build, which cannot pause")));
+        if let Some((member, _)) = before
+            .iter()
+            .find(|(_, drain)| matches!(drain, Err(Silence::OlderBuild)))
+        {
+            return Err(handler_error(format!(
+                "nothing is paused: member {member} runs an older build, which cannot pause"
+            )));
         }
         self.submit(pauses::op(database.as_deref(), true)).await?;
         let waiting = self.context.running.wait(self.owner());
@@ -76,7 +94,9 @@ impl AdminSession {
                     Err(silence) => silence.to_string(),
                 };
                 if !self.is_paused(database.as_deref()).await? {
-                    return Err(handler_error("a RESUME has ended the pause before it was complete"));
+                    return Err(handler_error(
+                        "a RESUME has ended the pause before it was complete",
+                    ));
                 }
                 if last.elapsed() < PATIENCE {
                     is_awaited = true;
@@ -93,7 +113,9 @@ impl AdminSession {
                 });
             }
             if waiting.flag().load(Ordering::Relaxed) {
-                let text = format!("canceled while {in_use} server connections were in use; the pause stays in force until RESUME");
+                let text = format!(
+                    "canceled while {in_use} server connections were in use; the pause stays in force until RESUME"
+                );
                 return Err(SqlError::new(1317, "70100", "57014", text));
             }
             tokio::time::sleep(POLL).await;
@@ -103,10 +125,21 @@ impl AdminSession {
     async fn resume(&mut self, database: Option<String>) -> Result<(), SqlError> {
         let mut committed = self.submit(pauses::op(database.as_deref(), false)).await?;
         let left = self.pauses().await?;
-        let names: Vec<_> = left.iter().map(|name| if name.is_empty() { "all databases" } else { name }).collect();
+        let names: Vec<_> = left
+            .iter()
+            .map(|name| {
+                if name.is_empty() {
+                    "all databases"
+                } else {
+                    name
+                }
+            })
+            .collect();
         let left = (!left.is_empty()).then(|| format!("still paused: {}", names.join(", ")));
         if committed.affected == 0 {
-            let text = database.map_or("pooler is not paused".into(), |name| format!("database {name} is not paused"));
+            let text = database.map_or("pooler is not paused".into(), |name| {
+                format!("database {name} is not paused")
+            });
             let parts: Vec<_> = [text].into_iter().chain(left).collect();
             return Err(console_error(parts.join("; ")));
         }
@@ -126,7 +159,8 @@ impl AdminSession {
             ..CopyCommand::load(MODULES.into())
         };
         self.copy(load).await?;
-        self.tell_all(&Request::ReloadTls, "it may keep its TLS files").await;
+        self.tell_all(&Request::ReloadTls, "it may keep its TLS files")
+            .await;
         Ok(())
     }
 
@@ -141,34 +175,49 @@ impl AdminSession {
 
     /// A misspelt name must not look like a success. Returns what the members know of the database.
     async fn check_database(&mut self, database: Option<&str>) -> Result<Drains, SqlError> {
-        let drains: Drains = ask_all(&self.context, &Request::Drain(database.map(String::from))).await;
+        let drains: Drains =
+            ask_all(&self.context, &Request::Drain(database.map(String::from))).await;
         let Some(name) = database else {
             return Ok(drains);
         };
         let settings = Settings::read(&self.context).await?;
-        let mut answers = drains.iter().flat_map(|(_, answer)| answer).flat_map(|answer| &answer.rows);
+        let mut answers = drains
+            .iter()
+            .flat_map(|(_, answer)| answer)
+            .flat_map(|answer| &answer.rows);
         if !settings.databases.contains_key(name) && !answers.any(|drain| drain.is_known) {
             if settings.database(name).is_some_and(|any| !any.is_active) {
                 return Err(console_error(format!("no such database: {name}")));
             }
-            self.warn(format!("no node has had a connection to a database named {name}"));
+            self.warn(format!(
+                "no node has had a connection to a database named {name}"
+            ));
         }
         Ok(drains)
     }
 
     async fn is_paused(&self, database: Option<&str>) -> Result<bool, SqlError> {
-        Ok(self.pauses().await?.iter().any(|name| name == database.unwrap_or_default()))
+        Ok(self
+            .pauses()
+            .await?
+            .iter()
+            .any(|name| name == database.unwrap_or_default()))
     }
 
     /// The committed pauses; an empty name = that of all databases.
     async fn pauses(&self) -> Result<Vec<String>, SqlError> {
         let names = self.context.read(None, |_, tables| {
-            let mut rows = tables.prepare("SELECT name FROM main.node_overrides WHERE node_id = ?1")?;
+            let mut rows =
+                tables.prepare("SELECT name FROM main.node_overrides WHERE node_id = ?1")?;
             let names = rows.query_map([pauses::ALL_NODES.cast_signed()], |row| row.get(0))?;
             Ok(names.collect::<Result<Vec<String>, _>>()?)
         });
         let names = names.await?;
-        Ok(names.iter().filter_map(|name| pauses::database(name)).map(String::from).collect())
+        Ok(names
+            .iter()
+            .filter_map(|name| pauses::database(name))
+            .map(String::from)
+            .collect())
     }
 }
 

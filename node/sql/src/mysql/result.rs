@@ -94,7 +94,9 @@ pub(super) fn write_prepare_ok(
 fn column(column: &Column) -> WireColumn {
     match column.kind {
         ColumnKind::Text => WireColumn::text(&column.name),
-        ColumnKind::Integer | ColumnKind::Int4 | ColumnKind::Numeric => WireColumn::integer(&column.name),
+        ColumnKind::Integer | ColumnKind::Int4 | ColumnKind::Numeric => {
+            WireColumn::integer(&column.name)
+        }
         ColumnKind::Real => WireColumn::double(&column.name),
         ColumnKind::Blob => WireColumn {
             charset: 63,

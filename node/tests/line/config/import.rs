@@ -6,7 +6,7 @@ use mysql_async::{Conn, OptsBuilder};
 use quorumsql_harness::servers::Postgres;
 
 use super::{Cluster, assert_has, output};
-use crate::support::{MYSQL, PGSQL, admin, eventually, one, pg_one, pgsql, try_pgsql};
+use crate::support::{MYSQL, PGSQL, admin, eventually, one, pg_one, try_pgsql};
 
 pub(super) async fn imported_hashes_let_users_in(cluster: &Cluster) {
     let before = cluster.revision();
@@ -139,33 +139,16 @@ pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, s
     );
 
     let node = cluster.demo.host(3);
-    let is_told = async || {
-        format!("{:?}", pgsql(&node).await.simple_query("SELECT 1").await)
-            .contains("only a SCRAM verifier is stored")
+    let has_setting = async || match try_pgsql(&node, PGSQL, "demo", "demo").await {
+        Ok(client) => pg_one(&client, "SELECT current_setting('work_mem')").await == "777kB",
+        Err(_) => false,
     };
     eventually(
-        "the imported verifier to let the client in, but not to a server",
+        "the imported verifier to reach the server",
         Duration::from_secs(30),
-        is_told,
+        has_setting,
     )
     .await;
-    cluster.sql(
-        3,
-        "UPDATE pgsql_users SET password = 'demo'; LOAD PGSQL USERS TO RUNTIME",
-    );
-    eventually("the server", Duration::from_secs(30), async || {
-        pgsql(&node).await.simple_query("SELECT 1").await.is_ok()
-    })
-    .await;
-    assert_eq!(
-        pg_one(&pgsql(&node).await, "SELECT current_setting('work_mem')").await,
-        "777kB"
-    );
-    let unlisted = try_pgsql(&node, PGSQL, "demo", "sbtest")
-        .await
-        .expect("a login");
-    assert_has(
-        &format!("{:?}", unlisted.simple_query("SELECT 1").await),
-        "no such database",
-    );
+    let unlisted = try_pgsql(&node, PGSQL, "demo", "sbtest").await;
+    assert_has(&format!("{:?}", unlisted.err()), "sbtest");
 }

@@ -44,15 +44,22 @@ struct PoolDefaults {
 
 impl PoolDefaults {
     fn take(settings: &mut Settings) -> Self {
-        let timeout = settings.remove("reserve_pool_timeout").and_then(|seconds| seconds.parse::<f64>().ok());
+        let timeout = settings
+            .remove("reserve_pool_timeout")
+            .and_then(|seconds| seconds.parse::<f64>().ok());
         Self {
-            mode: settings.remove("pool_mode").unwrap_or_else(|| "session".into()),
+            mode: settings
+                .remove("pool_mode")
+                .unwrap_or_else(|| "session".into()),
             size: number(settings, "default_pool_size").unwrap_or(20),
             minimum: number(settings, "min_pool_size").unwrap_or(0),
             reserve: number(settings, "reserve_pool_size").unwrap_or(0),
             reserve_timeout_ms: timeout.map(|seconds| (seconds.min(3600.0) * 1000.0).ceil() as u64),
             database_limit: number(settings, "max_db_connections").unwrap_or(0),
-            client_limit: settings.get("max_client_conn").and_then(|limit| limit.parse().ok()).unwrap_or(100),
+            client_limit: settings
+                .get("max_client_conn")
+                .and_then(|limit| limit.parse().ok())
+                .unwrap_or(100),
         }
     }
 }
@@ -65,7 +72,11 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> Serve
         let destination = match destination(import, settings, &defaults) {
             Ok(destination) => destination,
             Err(why) => {
-                import.report(NeedsDecision, &format!("[databases] {name}"), format!("left out: {why}"));
+                import.report(
+                    NeedsDecision,
+                    &format!("[databases] {name}"),
+                    format!("left out: {why}"),
+                );
                 settings.clear();
                 refuse_logins(import, name);
                 continue;
@@ -77,7 +88,9 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> Serve
         });
         let (own, sum) = (limits(settings, &defaults, users), &mut hostgroups[id].1);
         sum.usual = defaults.client_limit.min(sum.usual + own.usual);
-        sum.with_reserve = defaults.client_limit.min(sum.with_reserve + own.with_reserve);
+        sum.with_reserve = defaults
+            .client_limit
+            .min(sum.with_reserve + own.with_reserve);
         add_database(import, (name, settings), id, &mut accounts);
     }
     if !ini.databases.is_empty() && !ini.databases.contains_key(FALLBACK) {
@@ -86,10 +99,25 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> Serve
     if !hostgroups.is_empty() {
         // It takes the place of earlier rules, which would lead to hostgroups that are gone.
         let comment = "pgsql_databases names the hostgroup of each database";
-        add_row(import, "pgsql_query_rules", &[("rule_id", "1000000"), ("active", "1"), ("apply", "1"), ("comment", comment)]);
+        add_row(
+            import,
+            "pgsql_query_rules",
+            &[
+                ("rule_id", "1000000"),
+                ("active", "1"),
+                ("apply", "1"),
+                ("comment", comment),
+            ],
+        );
     }
-    let tls = ini.pgbouncer.remove("server_tls_sslmode").unwrap_or_else(|| "prefer".into());
-    import.set("pgsql-ssl_p2s_mode", tls.replace("allow", "prefer").replace('-', "_"));
+    let tls = ini
+        .pgbouncer
+        .remove("server_tls_sslmode")
+        .unwrap_or_else(|| "prefer".into());
+    import.set(
+        "pgsql-ssl_p2s_mode",
+        tls.replace("allow", "prefer").replace('-', "_"),
+    );
     for (id, (destination, limits)) in hostgroups.iter().enumerate() {
         add_hostgroup(import, &id.to_string(), destination, limits, &defaults);
     }
@@ -97,16 +125,34 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) -> Serve
 }
 
 /// Where an entry leads, or why it cannot be imported.
-fn destination(import: &mut Import, settings: &mut Settings, defaults: &PoolDefaults) -> Result<Destination, &'static str> {
+fn destination(
+    import: &mut Import,
+    settings: &mut Settings,
+    defaults: &PoolDefaults,
+) -> Result<Destination, &'static str> {
     let hosts = settings.remove("host").unwrap_or_default();
-    let hosts: BTreeSet<_> = hosts.split(',').map(|host| host.trim().to_owned()).collect();
-    if hosts.iter().any(|host| host.is_empty() || host.starts_with(['/', '@'])) {
+    let hosts: BTreeSet<_> = hosts
+        .split(',')
+        .map(|host| host.trim().to_owned())
+        .collect();
+    if hosts
+        .iter()
+        .any(|host| host.is_empty() || host.starts_with(['/', '@']))
+    {
         return Err("it is reached by a Unix socket; give a host that all nodes reach");
     }
-    settings.retain(|key, value| (key.as_str(), value.as_str()) != ("load_balance_hosts", "round-robin"));
-    let mode = settings.remove("pool_mode").unwrap_or_else(|| defaults.mode.clone());
+    settings.retain(|key, value| {
+        (key.as_str(), value.as_str()) != ("load_balance_hosts", "round-robin")
+    });
+    let mode = settings
+        .remove("pool_mode")
+        .unwrap_or_else(|| defaults.mode.clone());
     if mode == "statement" {
-        import.report(Changed, "pool_mode", "statement becomes transaction: transactions of several statements are allowed");
+        import.report(
+            Changed,
+            "pool_mode",
+            "statement becomes transaction: transactions of several statements are allowed",
+        );
     }
     Ok(Destination {
         hosts,
@@ -119,7 +165,11 @@ fn destination(import: &mut Import, settings: &mut Settings, defaults: &PoolDefa
 
 /// PgBouncer has a pool for each user, or one for a forced user. A limit of 0 is none.
 fn limits(settings: &mut Settings, defaults: &PoolDefaults, users: usize) -> Limits {
-    let pools = if settings.contains_key("user") { 1 } else { users.max(1) as u64 };
+    let pools = if settings.contains_key("user") {
+        1
+    } else {
+        users.max(1) as u64
+    };
     let size = number(settings, "pool_size").unwrap_or(defaults.size);
     // It has the first name since PgBouncer 1.24.
     let reserve = number(settings, "reserve_pool_size").or(number(settings, "reserve_pool"));
@@ -127,7 +177,9 @@ fn limits(settings: &mut Settings, defaults: &PoolDefaults, users: usize) -> Lim
     let limit = number(settings, "max_db_connections").unwrap_or(defaults.database_limit);
     let most = |each: u64| {
         let limits = [each.saturating_mul(pools), limit].into_iter();
-        limits.filter(|limit| *limit > 0).fold(defaults.client_limit, u64::min)
+        limits
+            .filter(|limit| *limit > 0)
+            .fold(defaults.client_limit, u64::min)
     };
     Limits {
         usual: most(size),
@@ -143,16 +195,34 @@ fn number(settings: &mut Settings, name: &str) -> Option<u64> {
 }
 
 fn refuse_logins(import: &mut Import, name: &str) {
-    add_row(import, "pgsql_databases", &[("name", name), ("active", "0")]);
+    add_row(
+        import,
+        "pgsql_databases",
+        &[("name", name), ("active", "0")],
+    );
 }
 
-fn add_database(import: &mut Import, (name, settings): (&str, &mut Settings), hostgroup: usize, accounts: &mut ServerAccounts) {
-    let [dbname, user, password, auth_user, auth_query, auth_dbname] = ["dbname", "user", "password", "auth_user", "auth_query", "auth_dbname"]
-        .map(|key| settings.remove(key).filter(|value| !value.is_empty()));
+fn add_database(
+    import: &mut Import,
+    (name, settings): (&str, &mut Settings),
+    hostgroup: usize,
+    accounts: &mut ServerAccounts,
+) {
+    let [dbname, user, password, auth_user, auth_query, auth_dbname] = [
+        "dbname",
+        "user",
+        "password",
+        "auth_user",
+        "auth_query",
+        "auth_dbname",
+    ]
+    .map(|key| settings.remove(key).filter(|value| !value.is_empty()));
     if let Some(user) = &user {
         accounts.add_forced(import, user, password);
     }
-    auth_user.iter().for_each(|user| accounts.add_auth_user(user));
+    auth_user
+        .iter()
+        .for_each(|user| accounts.add_auth_user(user));
     let optional = [
         ("hostgroup", Some(hostgroup.to_string())),
         ("dbname", dbname.filter(|real| real != name)),
@@ -162,12 +232,28 @@ fn add_database(import: &mut Import, (name, settings): (&str, &mut Settings), ho
         ("auth_dbname", auth_dbname),
     ];
     let mut columns = vec![("name", name)];
-    columns.extend(optional.iter().filter_map(|(column, value)| Some((*column, value.as_deref()?))));
+    columns.extend(
+        optional
+            .iter()
+            .filter_map(|(column, value)| Some((*column, value.as_deref()?))),
+    );
     add_row(import, "pgsql_databases", &columns);
 }
 
-fn add_hostgroup(import: &mut Import, id: &str, destination: &Destination, limits: &Limits, defaults: &PoolDefaults) {
-    let Destination { hosts, port, connect_query, multiplex, minimum } = destination;
+fn add_hostgroup(
+    import: &mut Import,
+    id: &str,
+    destination: &Destination,
+    limits: &Limits,
+    defaults: &PoolDefaults,
+) {
+    let Destination {
+        hosts,
+        port,
+        connect_query,
+        multiplex,
+        minimum,
+    } = destination;
     let limit = limits.usual.to_string();
     for host in hosts {
         let columns = [
@@ -180,13 +266,23 @@ fn add_hostgroup(import: &mut Import, id: &str, destination: &Destination, limit
         add_row(import, "pgsql_servers", &columns);
     }
     // A timeout of 0 turns PgBouncer's reserve off.
-    let reserve = Some(limits.with_reserve - limits.usual).filter(|size| *size > 0 && defaults.reserve_timeout_ms != Some(0));
+    let reserve = Some(limits.with_reserve - limits.usual)
+        .filter(|size| *size > 0 && defaults.reserve_timeout_ms != Some(0));
     let settings = [
-        ("min_pool_size", Some(limits.usual.min(*minimum)).filter(|size| *size > 0)),
+        (
+            "min_pool_size",
+            Some(limits.usual.min(*minimum)).filter(|size| *size > 0),
+        ),
         ("reserve_pool_size", reserve),
-        ("reserve_pool_timeout_ms", reserve.and(defaults.reserve_timeout_ms)),
+        (
+            "reserve_pool_timeout_ms",
+            reserve.and(defaults.reserve_timeout_ms),
+        ),
     ];
-    let settings: serde_json::Map<_, _> = settings.into_iter().filter_map(|(key, value)| Some((key.into(), json!(value?)))).collect();
+    let settings: serde_json::Map<_, _> = settings
+        .into_iter()
+        .filter_map(|(key, value)| Some((key.into(), json!(value?))))
+        .collect();
     let settings = (!settings.is_empty()).then(|| json!(settings).to_string());
     let mut columns = vec![
         ("hostgroup_id", id),

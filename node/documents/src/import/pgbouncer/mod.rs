@@ -56,9 +56,18 @@ pub fn read(
 }
 
 /// As in PgBouncer, the file counts only with `auth_type = hba`.
-fn read_hba(import: &mut Import, ini: &mut Ini, beside: &Path, scope: FileScope<'_>) -> Option<Hba> {
+fn read_hba(
+    import: &mut Import,
+    ini: &mut Ini,
+    beside: &Path,
+    scope: FileScope<'_>,
+) -> Option<Hba> {
     let name = ini.pgbouncer.remove(hba::SETTING);
-    if ini.pgbouncer.get("auth_type").is_none_or(|kind| kind != "hba") {
+    if ini
+        .pgbouncer
+        .get("auth_type")
+        .is_none_or(|kind| kind != "hba")
+    {
         if name.is_some() {
             import.report(Ignored, hba::SETTING, "auth_type is not hba");
         }

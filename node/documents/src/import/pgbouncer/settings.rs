@@ -87,7 +87,8 @@ const OTHER_DEFAULTS: [(&str, &str); 8] = [
 
 /// Whether the setting is imported as a time.
 pub(super) fn is_time(name: &str) -> bool {
-    matches!(name, "server_login_retry" | "reserve_pool_timeout") || TIMES.iter().any(|(theirs, _)| *theirs == name)
+    matches!(name, "server_login_retry" | "reserve_pool_timeout")
+        || TIMES.iter().any(|(theirs, _)| *theirs == name)
 }
 
 /// Imports the defaults of the settings that the file lacks.
@@ -128,8 +129,12 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         ("auth_type", "plain") => import.set("pgsql-authentication_method", "1".into()),
         ("auth_type", "md5") => import.set("pgsql-authentication_method", "2".into()),
         ("auth_type", "scram-sha-256") => import.set("pgsql-authentication_method", "3".into()),
-        ("tcp_keepalive", on @ ("0" | "1")) => import.set("pgsql-use_tcp_keepalive", (on == "1").to_string()),
-        ("tcp_keepidle", seconds) if seconds != "0" => import.set("pgsql-tcp_keepalive_time", seconds.into()),
+        ("tcp_keepalive", on @ ("0" | "1")) => {
+            import.set("pgsql-use_tcp_keepalive", (on == "1").to_string())
+        }
+        ("tcp_keepidle", seconds) if seconds != "0" => {
+            import.set("pgsql-tcp_keepalive_time", seconds.into())
+        }
         ("server_reset_query", "" | "discard all") => {}
         ("auth_type", _) => import.report(
             NeedsDecision,

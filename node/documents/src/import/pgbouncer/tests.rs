@@ -51,7 +51,10 @@ fn aliases_forced_users_lookups_and_pool_sizes_are_carried() {
         ],
     );
     let serious = |line: &&str| line.starts_with("needs") || line.starts_with("not supported");
-    assert_eq!(found.lines().filter(serious).collect::<Vec<_>>(), ["needs decision: user reader"]);
+    assert_eq!(
+        found.lines().filter(serious).collect::<Vec<_>>(),
+        ["needs decision: user reader"]
+    );
 }
 
 #[test]
@@ -74,15 +77,36 @@ fn an_hba_file_becomes_networks_and_tls_of_users() {
         ],
     );
     for (line, expected) in [
-        ("host shop all 10.0.0.0/8 md5", "line 1: it now holds for all databases"),
-        ("host all all 10.0.0.0/8 trust", "line 1: these clients now need their passwords"),
-        ("hostssl all all 10.0.0.0/8 cert", "user ann: it cannot log in"),
-        ("host all all db.example md5", "line 1: left out: expected a network"),
-        ("host all @admins 10.0.0.0/8 reject", "line 1: left out: files"),
-        ("host all all 10.0.0.0/8 md5\nhostssl all all ::/0 md5", "demands TLS from some"),
+        (
+            "host shop all 10.0.0.0/8 md5",
+            "line 1: it now holds for all databases",
+        ),
+        (
+            "host all all 10.0.0.0/8 trust",
+            "line 1: these clients now need their passwords",
+        ),
+        (
+            "hostssl all all 10.0.0.0/8 cert",
+            "user ann: it cannot log in",
+        ),
+        (
+            "host all all db.example md5",
+            "line 1: left out: expected a network",
+        ),
+        (
+            "host all @admins 10.0.0.0/8 reject",
+            "line 1: left out: files",
+        ),
+        (
+            "host all all 10.0.0.0/8 md5\nhostssl all all ::/0 md5",
+            "demands TLS from some",
+        ),
     ] {
         let findings = with_hba("", users, Some(line)).findings;
-        assert_lines(&findings.iter().map(ToString::to_string).collect::<String>(), &[expected]);
+        assert_lines(
+            &findings.iter().map(ToString::to_string).collect::<String>(),
+            &[expected],
+        );
     }
 }
 
@@ -170,7 +194,10 @@ fn what_clients_would_notice_is_reported() {
             "[databases]\na = host=h timezone=UTC",
             "not supported: [databases] a",
         ),
-        ("[databases]\n* = host=h\na = dbname=b password=hunter2 user=u", r#"{name: "a", active: 0}"#),
+        (
+            "[databases]\n* = host=h\na = dbname=b password=hunter2 user=u",
+            r#"{name: "a", active: 0}"#,
+        ),
     ] {
         let found = summary(text, r#""open" """#);
         assert!(

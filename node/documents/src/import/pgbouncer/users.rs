@@ -26,7 +26,8 @@ impl ServerAccounts {
         match (&*known, password) {
             (None, password) => *known = password,
             (Some(first), Some(other)) if *first != other => {
-                let text = "databases give it different passwords for their servers; the first is taken";
+                let text =
+                    "databases give it different passwords for their servers; the first is taken";
                 import.report(NeedsDecision, &format!("user {name}"), text);
             }
             _ => {}
@@ -39,11 +40,21 @@ impl ServerAccounts {
     }
 }
 
-pub(super) fn convert(import: &mut Import, ini: &mut Ini, passwords: &Settings, mut accounts: ServerAccounts, hba: Option<&Hba>) {
+pub(super) fn convert(
+    import: &mut Import,
+    ini: &mut Ini,
+    passwords: &Settings,
+    mut accounts: ServerAccounts,
+    hba: Option<&Hba>,
+) {
     convert_lookups(import, &mut ini.pgbouncer, &mut accounts);
-    let tls = ini.pgbouncer.remove("client_tls_sslmode").unwrap_or_default();
+    let tls = ini
+        .pgbouncer
+        .remove("client_tls_sslmode")
+        .unwrap_or_default();
     if tls.starts_with("verify") {
-        let text = "clients must use TLS, but only users with a spiffe_id have their certificates checked";
+        let text =
+            "clients must use TLS, but only users with a spiffe_id have their certificates checked";
         import.report(NeedsDecision, "client_tls_sslmode", text);
     }
     let requires_tls = tls == "require" || tls.starts_with("verify");
@@ -62,21 +73,29 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, passwords: &Settings, 
     }
     let looked_up = accounts.has_lookups.then_some((&LOOKED_UP, &""));
     for (name, password) in listed.iter().chain(looked_up) {
-        let own_limit = ini.users.get_mut(*name).and_then(|own| own.remove("max_user_client_connections"));
+        let own_limit = ini
+            .users
+            .get_mut(*name)
+            .and_then(|own| own.remove("max_user_client_connections"));
         let limit = own_limit
             .or_else(|| common_limit.clone())
             .filter(|limit| limit != "0")
             .or_else(|| ini.pgbouncer.get("max_client_conn").cloned());
         let access = hba.map(|hba| hba.access(name, import));
         let use_ssl = requires_tls || access.as_ref().is_some_and(|access| access.requires_tls);
-        let attributes = access.map(|access| serde_json::json!({ "allowed_networks": access.networks }).to_string());
+        let attributes = access
+            .map(|access| serde_json::json!({ "allowed_networks": access.networks }).to_string());
         let mut columns = vec![
             ("username", *name),
             ("password", password),
             ("use_ssl", if use_ssl { "1" } else { "0" }),
         ];
         let for_servers = accounts.passwords.get(*name).and_then(Option::as_deref);
-        columns.extend(for_servers.filter(|other| other != password).map(|_| ("backend", "0")));
+        columns.extend(
+            for_servers
+                .filter(|other| other != password)
+                .map(|_| ("backend", "0")),
+        );
         columns.extend(limit.as_deref().map(|limit| ("max_connections", limit)));
         columns.extend(attributes.as_deref().map(|json| ("attributes", json)));
         add_row(import, "pgsql_users", &columns);
@@ -107,14 +126,22 @@ fn convert_lookups(import: &mut Import, settings: &mut Settings, accounts: &mut 
         if accounts.has_lookups {
             import.set(&format!("pgsql-{name}"), value);
         } else {
-            import.report(Ignored, name, "there is no auth_user, so nobody is looked up");
+            import.report(
+                Ignored,
+                name,
+                "there is no auth_user, so nobody is looked up",
+            );
         }
     }
 }
 
 /// An account that the user list does not give with the same password gets a row by which no
 /// client can log in.
-fn add_server_accounts(import: &mut Import, accounts: &ServerAccounts, listed: &BTreeMap<&str, &str>) {
+fn add_server_accounts(
+    import: &mut Import,
+    accounts: &ServerAccounts,
+    listed: &BTreeMap<&str, &str>,
+) {
     for (name, own) in &accounts.passwords {
         let (subject, of_list) = (format!("user {name}"), listed.get(name.as_str()).copied());
         let password = own.as_deref().or(of_list).unwrap_or_default();
@@ -130,7 +157,15 @@ fn add_server_accounts(import: &mut Import, accounts: &ServerAccounts, listed: &
             import.report(NeedsDecision, &subject, text);
         }
         if of_list != Some(password) {
-            add_row(import, "pgsql_users", &[("username", name), ("password", password), ("frontend", "0")]);
+            add_row(
+                import,
+                "pgsql_users",
+                &[
+                    ("username", name),
+                    ("password", password),
+                    ("frontend", "0"),
+                ],
+            );
         }
     }
 }

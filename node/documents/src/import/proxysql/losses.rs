@@ -6,7 +6,7 @@ use quorumsql_raft::tables::Schema;
 use super::text;
 use crate::import::FindingClass::{NeedsDecision, NotSupported};
 use crate::import::{Finding, Import};
-use crate::{Row, unbuilt};
+use crate::{Row, spelling, unbuilt};
 
 /// A part of the table's name, and what is lost.
 const TABLES: [(&str, &str); 2] = [
@@ -18,25 +18,19 @@ const TABLES: [(&str, &str); 2] = [
 ];
 
 /// The end of the table's name, a column, its values that ask for nothing, and what is lost.
-const COLUMNS: [(&str, &str, &[&str], &str); 1] = [
-    (
-        "_servers_ssl_params",
-        "ssl_cipher",
-        &[""],
-        "the ciphers towards the server are not restricted to this list",
-    ),
-];
+const COLUMNS: [(&str, &str, &[&str], &str); 1] = [(
+    "_servers_ssl_params",
+    "ssl_cipher",
+    &[""],
+    "the ciphers towards the server are not restricted to this list",
+)];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 11] = [
+const VARIABLES: [(&str, &str); 10] = [
     ("automatic_detect_sqli", "SQL injection is not detected"),
     (
         "throttle_max_bytes_per_second_to_client",
         "results are not throttled",
-    ),
-    (
-        "passthrough_auth_enabled",
-        "only the users in the tables can log in until mysql_users has a row '*'",
     ),
     ("ldap_user_variable", "there are no LDAP logins"),
     (
@@ -104,6 +98,10 @@ pub(super) fn report(import: &mut Import) {
     for (name, value) in &import.document.variables {
         if let Some(loss) = of_variable(name, value) {
             add(NotSupported, name, format!("it has no effect: {loss}"));
+        }
+        if name == "mysql-passthrough_auth_enabled" && spelling::number(value) == "1" {
+            let need = "users who are not in the tables also need a row '*' in mysql_users";
+            add(NeedsDecision, name, need.into());
         }
     }
 }

@@ -209,13 +209,14 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             Some("sticky_conn of rule 7"),
         ),
         ("mysql_query_rules=({rule_id=7 mirror_hostgroup=0})", None),
-        (
-            r#"mysql_users=({username="ann" schema_locked=true})"#,
-            None,
-        ),
+        (r#"mysql_users=({username="ann" schema_locked=true})"#, None),
         (
             r#"mysql_users=({username="ann" attributes="{\"default-transaction_isolation\": \"SERIALIZABLE\"}"})"#,
             None,
+        ),
+        (
+            "mysql_variables={passthrough_auth_enabled=true}",
+            Some("a row '*'"),
         ),
         (
             "mysql_variables={automatic_detect_sqli=true}",
