@@ -170,6 +170,7 @@ fn lost_disks_never_make_a_second_cluster() {
         1,
         &[
             "sql",
+            "-e",
             "INSERT INTO mysql_servers (hostname) VALUES ('kept')",
         ],
     );

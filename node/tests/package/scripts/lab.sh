@@ -9,7 +9,7 @@ prints() { "${@:2}" | grep -q "$1"; }
 await my 'CREATE TABLE IF NOT EXISTS t (id INT)'
 await prints '^2$' my 'SELECT @@server_id + count(*) FROM t'
 await pg 'CREATE TABLE IF NOT EXISTS t (id INT)'
-await prints '^0|t$' pg 'SELECT count(*), pg_is_in_recovery() FROM t'
+await prints "^0|$(getent hosts postgres2 | cut -d' ' -f1)$" pg 'SELECT count(*), inet_server_addr() FROM t'
 
 await prints '<html' curl -sf http://haproxy:6080/
 await prints '"3"]' curl -sf 'http://prometheus:9090/api/v1/query?query=sum(up)'
