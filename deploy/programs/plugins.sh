@@ -6,6 +6,7 @@ install_newer_mariadb_plugins() {
     local root=$QUORUMSQL_NEWER_MARIADB_ROOT
     [ -e "$root/usr/lib/mysql/plugin/auth_parsec.so" ] && return
     say "installing the login plugins of MariaDB 11.8"
+    # shellcheck disable=SC2016 # The shell in the chroot expands them.
     chroot "$root" sh -ec 'cd "$(mktemp -d)"
         apt-get -qq update
         apt-get -qq -o APT::Sandbox::User=root download mariadb-server

@@ -37,7 +37,8 @@ pub(crate) fn screen(
 pub(crate) fn is_enough(account: &Account) -> bool {
     let user = &account.user;
     let has_password = !user.password.is_empty() || user.additional_password.is_some();
-    account.exists && user.access.needs_certificate() && !has_password
+    // The `*` row does not vouch for a name: its users prove theirs by a password.
+    account.exists && account.lookup.is_none() && user.access.needs_certificate() && !has_password
 }
 
 /// Whether the client on `link` meets the conditions of the user that it calls `name`.

@@ -64,6 +64,14 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
     assert!(lab.query(&service, "SELECT 1").is_err());
     assert!(lab.query(&with("impostor", &service), "SELECT 1").is_err());
 
+    let mapped = r#"{"spiffe_id": "spiffe://example.org/shop", "backend_user": "demo"}"#;
+    let insert = format!(
+        "INSERT INTO {{p}}_users (username, password, default_hostgroup, backend, attributes) \
+         VALUES ('mapped', '', 10, 0, '{mapped}')"
+    );
+    lab.load("USERS", &insert);
+    lab.admits(&with("shop", &lab.login("mapped", "")));
+
     let list = pki.revoke("shop");
     lab.set(&[("ssl_c2p_crl", &list)]);
     lab.admits(&with("billing", &service));
@@ -79,5 +87,8 @@ pub(crate) fn check(lab: &Lab, pki: &Pki) {
         lab.pick("Access denied", "password"),
     );
     lab.admits(&with("billing", &demo));
-    lab.load("USERS", "DELETE FROM {p}_users WHERE username = 'service'");
+    lab.load(
+        "USERS",
+        "DELETE FROM {p}_users WHERE username IN ('service', 'mapped')",
+    );
 }
