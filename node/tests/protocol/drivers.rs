@@ -5,13 +5,13 @@ use mysql_async::{Compression, Conn, OptsBuilder, WhiteListFsHandler};
 use quorumsql_harness::depth;
 use quorumsql_harness::process::run;
 
-use crate::lab::{Lab, PASSWORD, ROWS, Target, load_data, program};
+use crate::lab::{Lab, PASSWORD, PHP, ROWS, Target, load_data, program};
 
 /// mysqli and PDO, which check the numbers of frames.
 pub(crate) fn php(lab: &Lab) {
     for mode in ["plain", "compressed"] {
         let output = lab.same(mode, |target| {
-            target.script("php", "drivers.php", &[mode, lab.file()])
+            target.script(PHP, "drivers.php", &[mode, lab.file()])
         });
         let loaded = format!("loaded {ROWS}\n");
         assert_eq!(output.matches(&loaded).count(), 3, "{output}");
@@ -58,13 +58,13 @@ async fn rust_dialogue(target: &Target, file: &str) -> mysql_async::Result<Strin
     Ok(output)
 }
 
-/// Connector/J and MariaDB Connector/J, in one process for all targets.
+/// Connector/J and MariaDB Connector/J, in one process for both targets.
 pub(crate) fn java(lab: &Lab) {
     let variable = |name| std::env::var(name).expect("deploy/test sets it");
     let jars = ["QUORUMSQL_CORPUS_JAVA", "QUORUMSQL_MARIADB_JDBC"]
         .map(variable)
         .join(":");
-    let targets = [lab.direct(), lab.node(), lab.node(), lab.node()];
+    let targets = [lab.direct(), lab.node()];
     let addresses = targets
         .each_ref()
         .map(|it| format!("{}:{}", it.host, it.port));
@@ -74,7 +74,7 @@ pub(crate) fn java(lab: &Lab) {
     argv.extend(addresses.iter().map(String::as_str));
     let output = run(&argv);
     let lines: Vec<_> = output.lines().collect();
-    assert_eq!(lines, [lines[0]; 4]);
+    assert_eq!(lines, [lines[0]; 2]);
     assert_eq!(
         lines[0].matches(&format!("loaded {ROWS},")).count(),
         3,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorumsql_harness::process::wait_for;
 
-use crate::lab::{Lab, ROWS, Target, load_data};
+use crate::lab::{Lab, PHP, ROWS, Target, load_data};
 
 pub(crate) fn check(lab: &Lab) {
     for target in [lab.node(), lab.admin()] {
@@ -18,7 +18,7 @@ pub(crate) fn check(lab: &Lab) {
 
 fn packets(target: &Target, case: &str) -> String {
     let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets it");
-    target.script(&python, "packets.py", &[case])
+    target.script(&[&python], "packets.py", &[case])
 }
 
 fn assert_refused(lab: &Lab, sql: &str, why: &str) {
@@ -88,7 +88,7 @@ fn variables_switch_features_off(lab: &Lab) {
         &load_data(lab.file()),
         "mysql-enable_load_data_local_infile",
     );
-    let told = lab.node().script("php", "select.php", &[]);
+    let told = lab.node().script(PHP, "select.php", &[]);
     assert!(told.contains("mysql-have_compress is false"), "{told}");
     assert_eq!(
         lab.node()

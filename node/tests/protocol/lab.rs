@@ -11,6 +11,7 @@ use tempfile::NamedTempFile;
 /// Rows of [`Lab::file`]. PHP sends them in more than 256 packets, so that the ids wrap.
 pub(crate) const ROWS: usize = 5000;
 pub(crate) const PASSWORD: &str = "secret";
+pub(crate) const PHP: &[&str] = &["php", "-d", "mysqli.allow_local_infile=1"];
 
 /// A busy machine is not to cost the cluster its leader.
 const PATIENT: [(&str, &str); 4] = [
@@ -184,17 +185,10 @@ impl Target {
     }
 
     /// Runs one of `programs/`, whose first arguments say where to connect.
-    pub(crate) fn script(&self, interpreter: &str, name: &str, arguments: &[&str]) -> String {
+    pub(crate) fn script(&self, interpreter: &[&str], name: &str, arguments: &[&str]) -> String {
         let (path, port) = (program(name), self.port.to_string());
-        let first = [
-            interpreter,
-            &path,
-            &self.host,
-            &port,
-            self.user,
-            self.password,
-        ];
-        run(&[&first, arguments].concat())
+        let first = [&*path, &self.host, &port, self.user, self.password];
+        run(&[interpreter, &first, arguments].concat())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use quorumsql_harness::servers::Mysql9;
 
-use crate::lab::{Lab, ROWS, load_data};
+use crate::lab::{Lab, PHP, ROWS, load_data};
 
 const ZSTD: &str = "--compression-algorithms=zstd";
 
@@ -28,7 +28,7 @@ pub(crate) fn command_lines(lab: &Lab) {
 
 /// COM_REFRESH.
 pub(crate) fn flush_logs(lab: &Lab) {
-    lab.root("DELETE FROM loaded WHERE id > 100");
+    lab.root("TRUNCATE loaded; INSERT INTO loaded SELECT seq, 'dumped' FROM seq_1_to_100");
     let logs = || lab.root("SHOW BINARY LOGS").lines().count();
     for extra in ["--lock-tables", "--single-transaction"] {
         let dump = lab.same(extra, |target| {
@@ -45,7 +45,7 @@ pub(crate) fn flush_logs(lab: &Lab) {
             format!("{} new\n{dump}", logs() - before)
         });
         assert!(
-            dump.starts_with("1 new") && dump.contains("(100,'00100"),
+            dump.starts_with("1 new") && dump.contains("(100,'dumped')"),
             "{dump:.500}"
         );
     }
@@ -66,5 +66,5 @@ pub(crate) fn admin_port(lab: &Lab) {
     ] {
         assert!(admin.run(program, &[option, "-Ne", sql]).unwrap() == expected);
     }
-    assert_eq!(admin.script("php", "select.php", &[]), "42\n");
+    assert_eq!(admin.script(PHP, "select.php", &[]), "42\n");
 }

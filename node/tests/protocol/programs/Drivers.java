@@ -1,3 +1,7 @@
+import java.io.File;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.BatchUpdateException;
 import java.sql.Connection;
 import java.sql.DriverManager;
@@ -14,22 +18,34 @@ public class Drivers {
         "jdbc:mariadb://%s/demo?useBulkStmts=true",
     };
 
-    public static void main(String[] args) throws SQLException {
+    public static void main(String[] args) throws IOException, SQLException {
+        // MariaDB's driver refuses a name with a quote.
+        File file = File.createTempFile("rows", ".tsv");
+        file.deleteOnExit();
+        Files.write(file.toPath(), Files.readAllBytes(Path.of(args[2])));
         for (int at = 3; at < args.length; at++) {
             for (String url : URLS) {
                 String target = url.formatted(args[at]) + "&allowPublicKeyRetrieval=true&socketTimeout=120000";
+                // With compression, MariaDB's driver fails to send a large file to a server, too.
+                String loader = url.contains("mariadb") ? target.replace("Compression=true", "Compression=false") : target;
+                try (Connection db = DriverManager.getConnection(loader, args[0], args[1])) {
+                    load(db.createStatement(), file.getPath());
+                }
                 try (Connection db = DriverManager.getConnection(target, args[0], args[1])) {
-                    check(db, args[2]);
+                    check(db);
                 }
             }
             System.out.println();
         }
     }
 
-    private static void check(Connection db, String file) throws SQLException {
-        Statement plain = db.createStatement();
+    private static void load(Statement plain, String file) throws SQLException {
         plain.execute("TRUNCATE loaded");
-        show("loaded", plain.executeUpdate("LOAD DATA LOCAL INFILE \"" + file + "\" INTO TABLE loaded"));
+        show("loaded", plain.executeUpdate("LOAD DATA LOCAL INFILE '" + file + "' INTO TABLE loaded"));
+    }
+
+    private static void check(Connection db) throws SQLException {
+        Statement plain = db.createStatement();
         show("rows", hash(plain.executeQuery("SELECT * FROM loaded ORDER BY id LIMIT 600")));
 
         plain.execute("TRUNCATE loaded");

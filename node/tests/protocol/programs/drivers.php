@@ -23,13 +23,15 @@ foreach ([0, 250, 251, 252, 253, 254, 1000] as $count) {
 }
 show('long', $db->query("SELECT '" . str_repeat('long', 50000) . "' AS v")->fetch_all());
 
-$db->multi_query("BEGIN; DELETE FROM loaded; $load; SELECT COUNT(*) FROM loaded; ROLLBACK");
+$db->multi_query("BEGIN; DELETE FROM loaded; SELECT 1; $load");
 do {
     $result = $db->store_result();
-    show($result ? 'loaded' : 'affected', $result ? $result->fetch_row()[0] : $db->affected_rows);
+    show('result', $result ? $result->fetch_all() : $db->affected_rows);
 } while ($db->next_result());
+show('loaded', $db->query('SELECT COUNT(*) FROM loaded')->fetch_row()[0]);
+$db->rollback();
 
-$statement = $db->prepare('SELECT MD5(?)');
+$statement = $db->prepare('SELECT SHA2(?, 256)');
 $blob = null;
 $statement->bind_param('b', $blob);
 $statement->send_long_data(0, str_repeat('a', 70000));
