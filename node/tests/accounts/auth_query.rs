@@ -36,6 +36,10 @@ pub(crate) async fn check(lab: &Lab) {
     for database in ["sbtest", "none"] {
         assert_eq!(seen(lab, 3, erin, database).await, denied(lab));
     }
+    for name in ["erin", "nobody"] {
+        let salts = ["demo", "none"].map(|database| raw::challenge_in(lab, 3, name, database));
+        assert_ne!(salts[0], salts[1], "salts would tell whether {name} exists");
+    }
     lab.set("auth_dbname", "demo").await;
     assert_eq!(seen(lab, 3, erin, "sbtest").await, "erin/sbtest");
 
@@ -49,14 +53,14 @@ pub(crate) async fn check(lab: &Lab) {
         ),
     ];
     lab.load("USERS", &rows).await;
-    let (long, before) = ("l".repeat(63), asked());
-    create(lab, &long, "hers");
+    let before = asked();
     assert_eq!(seen(lab, 2, erin, "own").await, "erin/sbtest");
-    assert_eq!(
-        seen(lab, 2, (&long, "hers"), "own").await,
-        format!("{long}/sbtest")
-    );
-    for name in [&format!("{long}x"), "dave", "ERIN"] {
+    // A server cuts names at 63 bytes, which is no way around an inactive row.
+    let barred = "b".repeat(63);
+    create(lab, &barred, "hers");
+    let row = format!("INSERT INTO pgsql_users (username, active) VALUES ('{barred}', 0)");
+    lab.load("USERS", &[&row]).await;
+    for name in [&format!("{barred}x"), "dave", "ERIN"] {
         assert_eq!(
             seen(lab, 2, (name, "hers"), "own").await,
             denied(lab),

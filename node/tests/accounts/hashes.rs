@@ -2,7 +2,7 @@
 
 use quorumsql_harness::process::run;
 
-use crate::lab::{HOME, Lab};
+use crate::lab::{HOME, Lab, eventually};
 use crate::{NODES, create, denied, raw, seen};
 
 async fn store(lab: &Lab, name: &str, password: &str) {
@@ -29,7 +29,7 @@ pub(crate) async fn verifiers_pass_through(lab: &Lab) {
         "DO $$ BEGIN EXECUTE format('COPY (VALUES (%L), (%L)) TO %L', 'local all all trust', \
          'host all all 127.0.0.0/8 md5', current_setting('hba_file')); END $$; SELECT pg_reload_conf()",
     );
-    crate::lab::eventually("the server to take md5", async || {
+    eventually("the server to take md5", async || {
         seen(lab, 1, ("old", "secret"), "demo").await == "old/demo"
     })
     .await;
@@ -115,4 +115,24 @@ pub(crate) async fn sha2_needs_no_tls(lab: &Lab) {
             );
         }
     }
+}
+
+/// Behind [`sha2_needs_no_tls`], whose user it takes.
+pub(crate) async fn the_key_can_be_the_servers(lab: &mut Lab) {
+    let path = lab
+        .demo
+        .node_dir(3)
+        .join("data/tls/mysql-rsa-key.pem")
+        .display()
+        .to_string();
+    let _key = run(&["openssl", "genrsa", "-out", &path, "2048"]);
+    lab.demo.kill(3);
+    lab.demo.restart(3);
+    let account = ("hashed", "a password of more than twenty bytes");
+    eventually("the node", async || {
+        seen(lab, 3, account, "demo").await == "hashed/demo"
+    })
+    .await;
+    let public = run(&["openssl", "rsa", "-in", &path, "-pubout"]);
+    assert_eq!(raw::public_key(lab, 3, "hashed").trim(), public.trim());
 }

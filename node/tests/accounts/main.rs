@@ -65,10 +65,11 @@ async fn accounts_on_postgresql() {
 
 #[tokio::test]
 async fn accounts_on_mysql_9() {
-    let lab = &Lab::start(Server::Mysql9(Mysql9::start(1, &[]))).await;
+    let lab = &mut Lab::start(Server::Mysql9(Mysql9::start(1, &[]))).await;
     Box::pin(hashes::sha2_needs_no_tls(lab)).await;
     Box::pin(mapping::users(lab)).await;
     Box::pin(pass_through::check(lab)).await;
+    Box::pin(hashes::the_key_can_be_the_servers(lab)).await;
 }
 
 #[tokio::test]

@@ -46,14 +46,6 @@ pub(crate) async fn users(lab: &Lab) {
     // Two users of one account share no connection, no cached result, and no right to kill.
     let mut ann = lab.login(1, ("ann", "hers"), "demo").await.unwrap();
     let mut bob = lab.login(1, ("bob", "his"), "demo").await.unwrap();
-    let connection = lab.pick(
-        "SELECT id FROM information_schema.processlist WHERE info LIKE '%of this%'",
-        "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%of this%'",
-    );
-    assert_ne!(
-        value(&mut ann, connection).await,
-        value(&mut bob, connection).await
-    );
     lab.root("CREATE TABLE price (n INT); INSERT INTO price VALUES (1); GRANT SELECT ON price TO shop, stock");
     lab.rules(&["match_digest = 'FROM price', cache_ttl = 600000, apply = 1"])
         .await;
@@ -62,6 +54,14 @@ pub(crate) async fn users(lab: &Lab) {
     lab.root("UPDATE price SET n = 2");
     assert_eq!(value(&mut ann, price).await, "1", "it is cached");
     assert_eq!(value(&mut bob, price).await, "2");
+    let connection = lab.pick(
+        "SELECT id FROM information_schema.processlist WHERE info LIKE '%of this%'",
+        "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%of this%'",
+    );
+    assert_ne!(
+        value(&mut ann, connection).await,
+        value(&mut bob, connection).await
+    );
     let session = "SELECT SessionID FROM stats_{p}_processlist WHERE user = 'bob'";
     let id = lab.admin(1, session).await.concat().concat();
     let kill = lab.pick(

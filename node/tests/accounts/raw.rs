@@ -9,6 +9,10 @@ use crate::lab::Lab;
 
 /// PostgreSQL: the code of the authentication that is asked for, and for SCRAM salt and iterations.
 pub(crate) fn challenge(lab: &Lab, node: usize, user: &str) -> (u8, String) {
+    challenge_in(lab, node, user, "demo")
+}
+
+pub(crate) fn challenge_in(lab: &Lab, node: usize, user: &str, database: &str) -> (u8, String) {
     let mut socket = TcpStream::connect((lab.demo.host(node), 6133)).unwrap();
     let mut exchange = |message: &[u8]| {
         socket.write_all(message).unwrap();
@@ -21,7 +25,7 @@ pub(crate) fn challenge(lab: &Lab, node: usize, user: &str) -> (u8, String) {
         body
     };
     let (mut start, mut first) = (Vec::new(), Vec::new());
-    startup::startup_message(&mut start, [("user", user), ("database", "demo")]);
+    startup::startup_message(&mut start, [("user", user), ("database", database)]);
     let code = exchange(&start)[3];
     if code != 10 {
         return (code, String::new());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorumsql_io::{Link, Ticker, driver};
 use quorumsql_wire::pgsql::sqlstate;
 
-use super::{Failure, Key, Lookup, Password, Unavailable};
+use super::{Answer, Failure, Key, Lookup, Unavailable};
 use crate::access;
 use crate::config::{Protocol, ProtocolConfig, User};
 use crate::logins::Account;
@@ -57,18 +57,25 @@ pub(crate) async fn account(
     };
     let found = lookup.run(async move |connector, server| question.ask(connector, server).await);
     let found = Box::pin(found).await?;
+    let password = match &found {
+        Answer::Account(stored) => String::from_utf8_lossy(stored).into_owned(),
+        // A role's salt is shown only where its servers have answered. So must this one be, or a
+        // stranger would tell the two apart by naming a database that does not exist.
+        Answer::Nobody => {
+            let there = format!("{name}\0{}", key.hostgroup.0);
+            unknown_password(Protocol::Pgsql, "", &there, secret)
+        }
+        Answer::Refused => return Ok(config.account(Protocol::Pgsql, name, secret)),
+    };
     let user = User {
         name: name.to_owned(),
-        password: match &found {
-            Some(stored) => String::from_utf8_lossy(stored).into_owned(),
-            None => unknown_password(Protocol::Pgsql, "", name, secret),
-        },
+        password,
         additional_password: None,
         ..User::clone(template)
     };
     Ok(Account {
         user: Arc::new(user),
-        exists: found.is_some(),
+        exists: matches!(found, Answer::Account(_)),
         lookup: Some(key),
     })
 }
@@ -124,7 +131,7 @@ impl Question {
         &self,
         connector: &ProbeConnector,
         server: &ProbedServer,
-    ) -> Result<Option<Password>, Failure> {
+    ) -> Result<Answer, Failure> {
         let [user, database, query] = &self.key.question;
         let missing = || format!("auth_user \"{user}\" has no active row with backend = 1");
         let account = ProbeAccount {
@@ -188,19 +195,19 @@ impl Question {
 
 /// The row must name the user as the client does: another spelling would be another user to the
 /// tables, the firewall and the limits.
-fn password(answer: &QueryRows, name: &str) -> Result<Option<Password>, Failure> {
+fn password(answer: &QueryRows, name: &str) -> Result<Answer, Failure> {
     let refused = |text: &str| Err(Failure::Refused(format!("auth_query {text}")));
     match &answer.rows[..] {
-        [] => Ok(None),
+        [] => Ok(Answer::Nobody),
         [row] => match &row[..] {
             [Some(found), _] if found != name => refused("returns another name than the client's"),
             [_, Some(stored)] if stored.len() > MAX_PASSWORD => {
                 refused("returns too long a password")
             }
             [Some(_), Some(stored)] if !stored.is_empty() => {
-                Ok(Some(stored.clone().into_bytes().into()))
+                Ok(Answer::Account(stored.clone().into_bytes().into()))
             }
-            [_, _] => Ok(None),
+            [_, _] => Ok(Answer::Nobody),
             _ => refused("must return two columns, name and password"),
         },
         _ => refused("returns more than one row"),

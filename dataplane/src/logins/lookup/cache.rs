@@ -29,10 +29,19 @@ pub(crate) struct Key {
     pub(super) question: [String; 3],
 }
 
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Answer {
+    Account(Password),
+    /// The server has no such account.
+    Nobody,
+    /// It has refused the question, or MySQL the login.
+    Refused,
+}
+
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Known {
-    /// No server need be asked; `None` = there is no such account.
-    Fresh(Option<Password>),
+    /// No server need be asked.
+    Fresh(Answer),
     /// It was confirmed, but too long ago.
     Stale,
     Nothing,
@@ -47,7 +56,7 @@ struct Entry {
 #[derive(Default)]
 pub(super) struct Cache {
     accounts: HashMap<Key, Entry>,
-    absent: HashMap<Key, Instant>,
+    absent: HashMap<Key, (Instant, Answer)>,
 }
 
 impl Cache {
@@ -64,17 +73,13 @@ impl Cache {
         };
         match self.entry(key, given) {
             Some(entry) if holds(entry.asked, entry.is_doubted) => {
-                Known::Fresh(Some(entry.password.clone()))
+                Known::Fresh(Answer::Account(entry.password.clone()))
             }
             Some(_) => Known::Stale,
-            None if self
-                .absent
-                .get(key)
-                .is_some_and(|asked| holds(*asked, true)) =>
-            {
-                Known::Fresh(None)
-            }
-            None => Known::Nothing,
+            None => match self.absent.get(key) {
+                Some((asked, answer)) if holds(*asked, true) => Known::Fresh(answer.clone()),
+                _ => Known::Nothing,
+            },
         }
     }
 
@@ -96,14 +101,14 @@ impl Cache {
         &mut self,
         key: Key,
         given: Option<&Password>,
-        answer: Option<Password>,
+        answer: Answer,
         asked: Instant,
     ) {
         let last = self.accounts.get(&key).map(|entry| entry.asked);
-        if last.or(self.absent.get(&key).copied()) > Some(asked) {
+        if last.or(self.absent.get(&key).map(|(asked, _)| *asked)) > Some(asked) {
             return;
         }
-        let Some(password) = answer else {
+        let Answer::Account(password) = answer else {
             if self.entry(&key, given).is_some() {
                 self.accounts.remove(&key);
             }
@@ -111,7 +116,7 @@ impl Cache {
                 if self.absent.len() >= MAX_ABSENT {
                     self.absent.clear();
                 }
-                self.absent.insert(key, asked);
+                self.absent.insert(key, (asked, answer));
             }
             return;
         };
@@ -162,20 +167,24 @@ mod tests {
         Some(text.as_bytes().to_vec().into())
     }
 
+    fn account(text: &str) -> Answer {
+        Answer::Account(text.as_bytes().to_vec().into())
+    }
+
     #[test]
     fn answers_age_and_doubted_ones_age_sooner() {
         let (mut cache, start) = (Cache::default(), Instant::now());
         let at = |millis| start + Duration::from_millis(millis);
         let get = |cache: &Cache, millis| cache.get(&key("ann"), None, TTL, at(millis));
-        cache.put(key("ann"), None, password("a"), at(0));
-        assert_eq!(get(&cache, 9_999), Known::Fresh(password("a")));
+        cache.put(key("ann"), None, account("a"), at(0));
+        assert_eq!(get(&cache, 9_999), Known::Fresh(account("a")));
         assert_eq!(get(&cache, 10_000), Known::Stale);
         cache.doubt(&key("ann"));
-        assert_eq!(get(&cache, 999), Known::Fresh(password("a")));
+        assert_eq!(get(&cache, 999), Known::Fresh(account("a")));
         assert_eq!(get(&cache, 1_000), Known::Stale);
-        cache.put(key("ann"), None, None, at(2_000));
-        cache.put(key("ann"), None, password("overtaken"), at(1_500));
-        assert_eq!(get(&cache, 2_999), Known::Fresh(None));
+        cache.put(key("ann"), None, Answer::Nobody, at(2_000));
+        cache.put(key("ann"), None, account("overtaken"), at(1_500));
+        assert_eq!(get(&cache, 2_999), Known::Fresh(Answer::Nobody));
         assert_eq!(get(&cache, 3_000), Known::Nothing);
     }
 
@@ -183,17 +192,17 @@ mod tests {
     fn a_wrong_password_neither_passes_nor_displaces_the_right_one() {
         let (mut cache, now) = (Cache::default(), Instant::now());
         let (right, wrong) = (password("right"), password("wrong"));
-        cache.put(key("ann"), right.as_ref(), right.clone(), now);
-        cache.put(key("ann"), wrong.as_ref(), None, now);
+        cache.put(key("ann"), right.as_ref(), account("right"), now);
+        cache.put(key("ann"), wrong.as_ref(), Answer::Refused, now);
         assert_eq!(
             cache.get(&key("ann"), wrong.as_ref(), TTL, now),
             Known::Nothing
         );
         assert_eq!(
             cache.get(&key("ann"), right.as_ref(), TTL, now),
-            Known::Fresh(right.clone())
+            Known::Fresh(account("right"))
         );
-        cache.put(key("ann"), right.as_ref(), None, now);
+        cache.put(key("ann"), right.as_ref(), Answer::Refused, now);
         assert_eq!(cache.last(&key("ann")), None);
     }
 
@@ -202,13 +211,13 @@ mod tests {
         let (mut cache, start) = (Cache::default(), Instant::now());
         let at = |number: usize| start + Duration::from_micros(number as u64);
         for number in 0..=MAX_ACCOUNTS {
-            cache.put(key(number), None, password("a"), at(number));
+            cache.put(key(number), None, account("a"), at(number));
         }
         for number in 0..2 * MAX_ACCOUNTS {
             cache.put(
                 key(format!("no{number}")),
                 None,
-                None,
+                Answer::Nobody,
                 at(MAX_ACCOUNTS + number),
             );
         }

@@ -21,7 +21,7 @@ use quorumsql_io::driver;
 use tokio::sync::oneshot;
 
 pub(crate) use cache::Key;
-use cache::{Cache, Known, Password};
+use cache::{Answer, Cache, Known, Password};
 use lane::Lane;
 
 use crate::config::{HostgroupId, Protocol};
@@ -86,23 +86,22 @@ impl Lookup<'_> {
         cache.get(self.key, self.given, self.ttl, Instant::now())
     }
 
-    /// The account's password, from the cache or as `ask` has it from a server; `None` = there is
-    /// no such account.
+    /// The answer from the cache, or as `ask` has it from a server.
     async fn run(
         self,
-        ask: impl AsyncFn(&ProbeConnector, &ProbedServer) -> Result<Option<Password>, Failure> + 'static,
-    ) -> Result<Option<Password>, Unavailable> {
+        ask: impl AsyncFn(&ProbeConnector, &ProbedServer) -> Result<Answer, Failure> + 'static,
+    ) -> Result<Answer, Unavailable> {
         let (ctx, key) = (self.ctx, self.key);
         let is_confirmed = match self.known() {
-            Known::Fresh(password) => return Ok(password),
+            Known::Fresh(answer) => return Ok(answer),
             Known::Stale => true,
             Known::Nothing => false,
         };
         let id = (key.protocol, key.hostgroup, is_confirmed);
         let lane = Arc::clone(ctx.logins.lookups.lanes.lock().entry(id).or_default());
         let place = lane.place(self.client).await.ok_or(Unavailable)?;
-        if let Known::Fresh(password) = self.known() {
-            return Ok(password);
+        if let Known::Fresh(answer) = self.known() {
+            return Ok(answer);
         }
         while !is_confirmed && !lane.take_token() {
             ctx.ticker().next_tick().await;
@@ -131,15 +130,15 @@ impl Lookup<'_> {
                 logins.refusals.log(&client, &text);
             }
             let answer = match answer {
-                Ok(password) => Ok(password),
-                Err(Failure::Refused(_)) => Ok(None),
+                Ok(answer) => Ok(answer),
+                Err(Failure::Refused(_)) => Ok(Answer::Refused),
                 Err(Failure::Unreachable(_)) => Err(Unavailable),
             };
-            if let Ok(password) = &answer {
+            if let Ok(answer) = &answer {
                 let mut cache = logins.lookups.cache.lock();
-                cache.put(key, given.as_ref(), password.clone(), began);
+                cache.put(key, given.as_ref(), answer.clone(), began);
             }
-            if !is_confirmed && matches!(answer, Ok(Some(_))) {
+            if !is_confirmed && matches!(answer, Ok(Answer::Account(_))) {
                 lane.return_token();
             }
             drop(place);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Failure, Key, Lookup, Password, Unavailable};
+use super::{Answer, Failure, Key, Lookup, Password, Unavailable};
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, ProtocolConfig, User};
 use crate::logins::Account;
@@ -98,9 +98,9 @@ pub(crate) async fn confirms(
                 "the server takes it for {current}"
             )));
         }
-        Ok(Some(password.clone()))
+        Ok(Answer::Account(password.clone()))
     });
-    Ok(found.await?.is_some())
+    Ok(matches!(found.await?, Answer::Account(_)))
 }
 
 #[cfg(test)]
