@@ -109,6 +109,6 @@ pub(crate) async fn until<T>(mut test: impl AsyncFnMut() -> Result<T, String>) -
             Err(missing) => assert!(Instant::now() < end, "waited in vain: {missing}"),
         }
         // The pause between two looks at the condition.
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -1,5 +1,7 @@
 //! A real Prometheus with the shipped configuration and rules.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -63,24 +65,28 @@ impl Prometheus {
         }
     }
 
-    fn get(&self, path: &str, args: &[&str]) -> Value {
-        let url = format!("http://{}/api/v1/{path}", self.address);
-        let (status, body) = curl(&[&["--get", &url], args].concat());
-        assert_eq!(status, 200, "{args:?}: {body}");
-        serde_json::from_str::<Value>(&body).unwrap()["data"].take()
+    /// Without curl, whose hundreds of starts would take most of the test's time.
+    fn get(&self, path: &str) -> Value {
+        let mut socket = TcpStream::connect(&self.address).unwrap();
+        let request = format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n");
+        socket.write_all(request.as_bytes()).unwrap();
+        let response = std::io::read_to_string(socket).unwrap();
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        serde_json::from_str(body).expect(body)
     }
 
     /// The labels of each series of the result. An expression that Prometheus refuses is a failure.
     pub(crate) fn query(&self, expression: &str) -> Vec<Value> {
-        let query = format!("query={expression}");
-        let data = self.get("query", &["--data-urlencode", &query]);
+        let encoded: Vec<_> = expression.bytes().map(|it| format!("%{it:02X}")).collect();
+        let answer = self.get(&format!("query?query={}", encoded.concat()));
+        assert_eq!(answer["status"], "success", "{expression}: {answer}");
         let labels = |series: &Value| series["metric"].clone();
-        list(&data["result"]).iter().map(labels).collect()
+        list(&answer["data"]["result"]).iter().map(labels).collect()
     }
 
     pub(crate) fn rules(&self) -> Vec<Value> {
-        let data = self.get("rules", &[]);
-        let groups = list(&data["groups"]).iter();
+        let answer = self.get("rules");
+        let groups = list(&answer["data"]["groups"]).iter();
         groups.flat_map(|it| list(&it["rules"])).cloned().collect()
     }
 

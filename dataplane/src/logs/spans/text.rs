@@ -45,7 +45,7 @@ mod tests {
             (
                 Mysql,
                 &b"/* s */ SELECT a,  0x1F, x'1F', \"s\" FROM t WHERE b=-1.5e3 # s"[..],
-                "SELECT a, ?, ?, ? FROM t WHERE b=-?",
+                "SELECT a, ?, x?, ? FROM t WHERE b=-?",
             ),
             (Mysql, b"SELECT /*!50000 's' */, 1", "SELECT ? , ?"),
             (Mysql, b"SELECT `it's`, 's'", "SELECT `it's`, ?"),

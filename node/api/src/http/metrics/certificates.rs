@@ -20,7 +20,7 @@ pub(super) fn render(out: &mut Exposition, facts: &HealthFacts) {
     let mut family = out.family(
         "quorumsql_tls_not_after_seconds",
         MetricKind::Gauge,
-        "Unix time at which the first certificate of a chain expires",
+        "Unix time at which a certificate in use, or one of its chain, expires",
     );
     for (name, chain) in [
         (
