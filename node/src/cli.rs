@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 use quorumsql_ai::stdio::StdioArgs;
 use quorumsql_ctl::args::{CtlArgs, TokenArgs};
+use quorumsql_ctl::output::Format;
 use quorumsql_dataplane::tls::Fingerprint;
 use quorumsql_demo::DemoArgs;
 
@@ -18,6 +19,16 @@ pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub(crate) command: CliCommand,
+    /// For people or for programs.
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_enum,
+        default_value_t,
+        value_name = "FORMAT"
+    )]
+    pub(crate) output: Format,
 }
 
 impl Cli {
@@ -67,6 +78,16 @@ pub(crate) enum CliCommand {
         /// Such as queries.00000001.
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
+    },
+    /// Prints the script by which a shell completes these commands.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Writes a manual page for each command.
+    Man {
+        /// Where the files NAME.1 go; it is made if it is missing.
+        directory: PathBuf,
     },
     /// Prints the version.
     Version,

@@ -5,6 +5,7 @@ use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use quorumsql_ctl::output::Format;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::logs::binary;
 use tokio::signal::unix::{SignalKind, signal};
@@ -28,13 +29,16 @@ pub(crate) fn rotate_on_signal(dataplane: DataPlane) -> io::Result<()> {
 }
 
 /// `quorumsql eventslog`: prints binary event logs.
-pub(crate) fn print(files: &[PathBuf]) -> anyhow::Result<()> {
+pub(crate) fn print(files: &[PathBuf], output: Format) -> anyhow::Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
     for path in files {
         let mut print_file = || {
             let mut file = BufReader::new(File::open(path)?);
             while let Some(event) = binary::read(&mut file)? {
-                writeln!(out, "{}", binary::describe(&event))?;
+                match output {
+                    Format::Text => writeln!(out, "{}", binary::describe(&event))?,
+                    Format::Json => out.write_all(&binary::as_json(&event))?,
+                }
             }
             out.flush()
         };

@@ -7,6 +7,7 @@ mod cli;
 mod control_ports;
 mod formation;
 mod handover;
+mod help;
 mod interfaces;
 mod kill;
 mod local;
@@ -23,12 +24,14 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use quorumsql_ctl::args::TokenVerb;
+use quorumsql_ctl::output::Format;
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_host::{admin_password, process, programs};
 use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
+use serde_json::json;
 
 use crate::cli::{
     AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs,
@@ -40,7 +43,7 @@ use crate::cli::{
 const BUILD: &str = env!("QUORUMSQL_BUILD");
 
 fn main() -> ExitCode {
-    match answer(Cli::of_process().command) {
+    match answer(Cli::of_process()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
@@ -56,29 +59,34 @@ fn main() -> ExitCode {
     }
 }
 
-fn answer(command: CliCommand) -> anyhow::Result<()> {
+fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
     match command {
         CliCommand::Run(args) => run(&args),
         CliCommand::Demo(args) => process::control_runtime()?.block_on(quorumsql_demo::run(&args)),
-        CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args)),
-        CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args)),
+        CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args, output)),
+        CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args, output)),
         CliCommand::Recovery(command) => {
-            process::control_runtime()?.block_on(recovery::run(&command))
+            process::control_runtime()?.block_on(recovery::run(&command, output))
         }
-        CliCommand::RaftRebuild(args) => process::control_runtime()?.block_on(raft_rebuild(&args)),
+        CliCommand::RaftRebuild(args) => {
+            process::control_runtime()?.block_on(raft_rebuild(&args, output))
+        }
         CliCommand::Token(args) => match args.verb {
             TokenVerb::Create(args) => {
-                println!(
-                    "{}",
-                    process::control_runtime()?.block_on(quorumsql_ctl::create_token(&args))?
-                );
-                Ok(())
+                let token =
+                    process::control_runtime()?.block_on(quorumsql_ctl::create_token(&args))?;
+                output.print(&json!({ "token": token }), |_| {
+                    format!(
+                        "{token}
+"
+                    )
+                })
             }
         },
-        CliCommand::AcceptServer(args) => accept_server(&args),
-        CliCommand::ClientCertificate(args) => client_certificate(&args),
+        CliCommand::AcceptServer(args) => accept_server(&args, output),
+        CliCommand::ClientCertificate(args) => client_certificate(&args, output),
         CliCommand::Ctl(args) => {
-            process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, BUILD))
+            process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, output, BUILD))
         }
         CliCommand::McpStdio(args) => {
             let runtime = process::control_runtime()?;
@@ -87,15 +95,21 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
             runtime.shutdown_background();
             relayed
         }
-        CliCommand::CheckConfig(args) => process::control_runtime()?.block_on(check_config(&args)),
-        CliCommand::Eventslog { files } => logs::print(&files),
+        CliCommand::CheckConfig(args) => {
+            process::control_runtime()?.block_on(check_config(&args, output))
+        }
+        CliCommand::Eventslog { files } => logs::print(&files, output),
         CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),
         CliCommand::AiWorker(args) => ai::child::run(&args),
         CliCommand::GuardProgram => programs::guard(),
-        CliCommand::Version => {
-            println!("quorumsql {BUILD}");
-            Ok(())
-        }
+        CliCommand::Completions { shell } => help::completions(shell),
+        CliCommand::Man { directory } => help::man(&directory),
+        CliCommand::Version => output.print(&json!({ "build": BUILD }), |_| {
+            format!(
+                "quorumsql {BUILD}
+"
+            )
+        }),
     }
 }
 
@@ -116,7 +130,7 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
         })
 }
 
-async fn init(args: &InitArgs) -> anyhow::Result<()> {
+async fn init(args: &InitArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let password = admin_password::choose(args.admin_password_file.as_deref())?;
     let report =
@@ -138,8 +152,11 @@ async fn init(args: &InitArgs) -> anyhow::Result<()> {
         report.cluster_id, report.node_id, report.slot
     );
     eprintln!("a token with which the second node can join as a voter:");
-    println!("{}", report.first_token);
-    Ok(())
+    let answer = json!({
+        "cluster_id": report.cluster_id, "node_id": report.node_id, "slot": report.slot,
+        "token": report.first_token, "admin_password_file": kept_at.to_string_lossy(),
+    });
+    output.print(&answer, |_| format!("{}\n", report.first_token))
 }
 
 /// The rows of a cluster's first entry: the account `admin`, and the variables whose defaults are
@@ -160,7 +177,7 @@ fn first_variables(password: &str) -> Vec<SeedRow> {
     .into()
 }
 
-async fn join(args: &JoinArgs) -> anyhow::Result<()> {
+async fn join(args: &JoinArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let report = membership::join(
         &wiring::raft_options(&config),
@@ -169,10 +186,15 @@ async fn join(args: &JoinArgs) -> anyhow::Result<()> {
         args.replace,
     )
     .await?;
-    println!(
-        "node {} (slot {}) of cluster {}; start it with `quorumsql run`",
-        report.node_id, report.slot, report.cluster_id
-    );
+    let answer =
+        json!({ "cluster_id": report.cluster_id, "node_id": report.node_id, "slot": report.slot });
+    output.print(&answer, |_| {
+        format!(
+            "node {} (slot {}) of cluster {}; start it with `quorumsql run`
+",
+            report.node_id, report.slot, report.cluster_id
+        )
+    })?;
     if let Some(replaced) = args.replace {
         eprintln!(
             "note: unless it was a learner, {}",
@@ -182,7 +204,7 @@ async fn join(args: &JoinArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn client_certificate(args: &ClientCertificateArgs) -> anyhow::Result<()> {
+fn client_certificate(args: &ClientCertificateArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let shown = config.server_certificate().0;
     let own = config.node.data_dir.join("tls/server-cert.pem");
@@ -197,45 +219,53 @@ fn client_certificate(args: &ClientCertificateArgs) -> anyhow::Result<()> {
         ClientAuthority::Present
     };
     membership::certify_client_ports(&wiring::raft_options(&config), authority)?;
-    println!(
-        "{} is new; SIGHUP or PROXYSQL RELOAD TLS makes the node show it",
-        own.display()
-    );
-    if args.new_authority {
-        println!(
-            "its authority, for clients and for the other nodes, is in {}",
-            own.with_file_name("client-ca.pem").display()
-        );
-    }
-    Ok(())
+    let (certificate, authority) = (own.to_string_lossy(), own.with_file_name("client-ca.pem"));
+    let authority = authority.to_string_lossy();
+    output.print(
+        &json!({ "certificate": certificate, "authority": authority }),
+        |_| {
+            let mut text = format!(
+                "{certificate} is new; SIGHUP or PROXYSQL RELOAD TLS makes the node show it
+"
+            );
+            if args.new_authority {
+                text += &format!(
+                    "its authority, for clients and for the other nodes, is in {authority}
+"
+                );
+            }
+            text
+        },
+    )
 }
 
-async fn raft_rebuild(args: &ConfigArgs) -> anyhow::Result<()> {
+async fn raft_rebuild(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.as_deref())?;
     let report = membership::rebuild(&wiring::raft_options(&config)).await?;
-    println!(
-        "new raft log; this node goes on after change {}; the damaged log is in {}",
-        report.applied_index,
-        report.damaged.display()
-    );
-    Ok(())
+    let (index, damaged) = (report.applied_index, report.damaged.to_string_lossy());
+    output.print(&json!({ "applied_index": index, "damaged_log": damaged }), |_| {
+        format!("new raft log; this node goes on after change {index}; the damaged log is in {damaged}
+")
+    })
 }
 
-fn accept_server(args: &AcceptServerArgs) -> anyhow::Result<()> {
+fn accept_server(args: &AcceptServerArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let file = wiring::known_servers(&config);
     quorumsql_dataplane::tls::accept(&file, &args.server, args.fingerprint)
         .with_context(|| format!("cannot write {}", file.display()))?;
-    println!(
-        "{} gets passwords of this node again, within seconds",
-        args.server
-    );
-    Ok(())
+    output.print(&json!({ "server": args.server }), |_| {
+        format!(
+            "{} gets passwords of this node again, within seconds
+",
+            args.server
+        )
+    })
 }
 
 /// Refuses what `run` would, but for a data directory that `init` has yet to fill and ports that a
 /// running node may hold.
-async fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
+async fn check_config(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.as_deref())?;
     let data_dir = &config.node.data_dir;
     anyhow::ensure!(
@@ -249,6 +279,6 @@ async fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
     if config.tls != TlsSection::default() || config.server_certificate().0.exists() {
         wiring::load_certificates(&config)?;
     }
-    print!("{}", toml::to_string(&config)?);
-    Ok(())
+    let text = toml::to_string(&config)?;
+    output.print(&config, |_| text)
 }

@@ -1,21 +1,23 @@
 //! `restore`, `raft-inspect` and `force-new-cluster`: what they tell the operator.
 
+use quorumsql_ctl::output::Format;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_raft::recovery::{self, NewCluster, SurvivorReport};
+use serde_json::json;
 
 use crate::cli::{ConfigArgs, RecoveryCommand};
 use crate::wiring;
 
-pub(crate) async fn run(command: &RecoveryCommand) -> anyhow::Result<()> {
+pub(crate) async fn run(command: &RecoveryCommand, output: Format) -> anyhow::Result<()> {
     let options = |args: &ConfigArgs| {
         NodeConfig::load(args.config.as_deref()).map(|config| wiring::raft_options(&config))
     };
     match command {
         RecoveryCommand::Restore { config, file } => {
-            print_new_cluster(&recovery::restore(&options(config)?, file).await?)
+            print_new_cluster(&recovery::restore(&options(config)?, file).await?, output)
         }
         RecoveryCommand::RaftInspect(config) => {
-            print_inspection(&recovery::inspect(&options(config)?).await?)
+            print_inspection(&recovery::inspect(&options(config)?).await?, output)
         }
         RecoveryCommand::ForceNewCluster {
             config,
@@ -23,7 +25,7 @@ pub(crate) async fn run(command: &RecoveryCommand) -> anyhow::Result<()> {
         } => {
             let options = options(config)?;
             let found = recovery::inspect(&options).await?;
-            print_inspection(&found);
+            print_inspection(&found, output)?;
             anyhow::ensure!(
                 *yes_i_understand,
                 "nothing was changed. This gives up all changes after index {} and all other members, which must be stopped. \
@@ -31,14 +33,16 @@ pub(crate) async fn run(command: &RecoveryCommand) -> anyhow::Result<()> {
                 found.last.1
             );
             let (cluster, kept) = recovery::force_new_cluster(&options).await?;
-            println!(
-                "the files of the old cluster are kept in {}",
-                kept.display()
-            );
-            print_new_cluster(&cluster);
+            let kept = kept.to_string_lossy();
+            output.print(&json!({ "old_files": kept }), |_| {
+                format!(
+                    "the files of the old cluster are kept in {kept}
+"
+                )
+            })?;
+            print_new_cluster(&cluster, output)
         }
     }
-    Ok(())
 }
 
 fn print_inspection(
@@ -48,14 +52,36 @@ fn print_inspection(
         applied_index,
         others,
     }: &SurvivorReport,
-) {
-    println!("cluster       {}", identity.cluster_id);
-    println!("node          {} (id {})", identity.name, identity.node_id);
-    println!("last entry    term {term}, index {index}");
-    println!("applied       index {applied_index}");
-    others
+    output: Format,
+) -> anyhow::Result<()> {
+    let members = others
         .iter()
-        .for_each(|(name, address)| println!("other member  {name} at {address}"));
+        .map(|(name, address)| json!({ "name": name, "address": address }));
+    let answer = json!({
+        "cluster_id": identity.cluster_id, "name": identity.name, "node_id": identity.node_id,
+        "last_term": term, "last_index": index, "applied_index": applied_index,
+        "other_members": members.collect::<Vec<_>>(),
+    });
+    output.print(&answer, |_| {
+        let mut text = format!(
+            "cluster       {}
+\
+             node          {} (id {})
+\
+             last entry    term {term}, index {index}
+\
+             applied       index {applied_index}
+",
+            identity.cluster_id, identity.name, identity.node_id
+        );
+        text.extend(others.iter().map(|(name, address)| {
+            format!(
+                "other member  {name} at {address}
+"
+            )
+        }));
+        text
+    })
 }
 
 fn print_new_cluster(
@@ -64,15 +90,21 @@ fn print_new_cluster(
         source,
         same_client_authority,
     }: &NewCluster,
-) {
-    println!(
-        "cluster {} made of cluster {} at index {}, revision {}",
-        identity.cluster_id, source.cluster_id, source.index, source.revision
-    );
-    println!(
-        "this is node {}, its only member; start it with `quorumsql run`",
-        identity.node_id
-    );
+    output: Format,
+) -> anyhow::Result<()> {
+    let answer = json!({
+        "cluster_id": identity.cluster_id, "node_id": identity.node_id,
+        "source_cluster_id": source.cluster_id, "index": source.index, "revision": source.revision,
+    });
+    output.print(&answer, |_| {
+        format!(
+            "cluster {} made of cluster {} at index {}, revision {}
+\
+         this is node {}, its only member; start it with `quorumsql run`
+",
+            identity.cluster_id, source.cluster_id, source.index, source.revision, identity.node_id
+        )
+    })?;
     eprintln!(
         "warning: stop all nodes of the old cluster: they go on serving, and may send writes to another server than the new one does. \
          They come back with an empty data directory and `quorumsql join`"
@@ -80,4 +112,5 @@ fn print_new_cluster(
     if !same_client_authority {
         eprintln!("warning: clients that verify certificates need the new tls/client-ca.pem");
     }
+    Ok(())
 }

@@ -3,8 +3,11 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use quorumsql_io::ticker::micros;
+
 use super::DataPlane;
 use crate::config::Protocol;
+use crate::logs::tail::{TailEvents, TailFilter, TooManyReaders};
 use crate::logs::{
     AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent, SpanSettings, SpanSink, StatementSpan,
 };
@@ -52,6 +55,14 @@ impl DataPlane {
         let mut events = self.plane.shared.logs.of(protocol).ring.lock().take();
         events.sort_by_key(|event| event.end_time);
         events
+    }
+
+    /// The statements that have ended since the last call of this reader.
+    ///
+    /// # Errors
+    /// The reader is new, and there are too many.
+    pub fn read_tail(&self, reader: u64, filter: TailFilter) -> Result<TailEvents, TooManyReaders> {
+        self.plane.shared.logs.tail.read(reader, filter, micros())
     }
 
     /// The counters of a protocol's logs.

@@ -156,3 +156,11 @@ fn bytes(file: &mut impl Read) -> io::Result<Vec<u8>> {
 fn text(file: &mut impl Read) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes(file)?).into_owned())
 }
+
+/// An event as a line of the JSON format. The binary format does not tell the protocol, so its kind has MySQL's name.
+#[must_use]
+pub fn as_json(event: &QueryEvent) -> Vec<u8> {
+    let mut line = Vec::new();
+    super::json::encode(event, crate::config::Protocol::Mysql, false, &mut line);
+    line
+}

@@ -17,6 +17,9 @@ use crate::worker::session::SessionEntry;
 /// Bytes of events that a worker collects within a tick before it takes the ring's lock.
 const RING_BATCH_BYTES: usize = 256 << 10;
 
+/// Of [`WorkerContext::log_trouble`], for each protocol.
+const LINES_PER_SECOND: u32 = 50;
+
 /// What one worker has collected for one protocol.
 #[derive(Default)]
 pub(crate) struct LogBuffers {
@@ -57,13 +60,44 @@ impl WorkerContext {
         let (Some(file), logs) = (to.file(LogKind::Slow), self.shared().logs.of(protocol)) else {
             return;
         };
-        if logs.admits_slow(micros() / 1_000_000, to.slow_rate) {
+        if super::admits(&logs.slow_records, micros() / 1_000_000, to.slow_rate) {
             self.append(protocol, LogKind::Slow, file, |out| {
                 json::encode(&event(), protocol, true, out);
             });
         } else {
             logs.writer(LogKind::Slow).count_dropped(1);
         }
+    }
+
+    /// Tells the node's own log of a statement's error or warnings.
+    pub(super) fn log_trouble(
+        &self,
+        protocol: Protocol,
+        warnings: u16,
+        event: impl FnOnce() -> QueryEvent,
+    ) {
+        if !super::admits(
+            &self.shared().logs.of(protocol).lines,
+            micros() / 1_000_000,
+            LINES_PER_SECOND,
+        ) {
+            return;
+        }
+        let event = event();
+        let what = match &event.error {
+            Some(error) => format!("failed with {}", error.code()),
+            None => format!("ended with {warnings} warnings"),
+        };
+        tracing::warn!(
+            session.id = event.session,
+            user = event.user,
+            client = event.client,
+            schema = event.schema,
+            server.addr = event.server.as_ref().map(|(_, server)| server.as_str()),
+            digest = format!("0x{:016X}", event.digest),
+            digest_text = format!("{:.200}", String::from_utf8_lossy(&event.text)),
+            "a statement {what}"
+        );
     }
 
     /// Adds what a logged-in client has done to the audit log.

@@ -42,6 +42,17 @@ pub struct EventError {
     pub message: String,
 }
 
+impl EventError {
+    /// MySQL's error number, or PostgreSQL's SQLSTATE.
+    #[must_use]
+    pub fn code(&self) -> String {
+        match self.number {
+            0 => self.sqlstate.clone(),
+            number => number.to_string(),
+        }
+    }
+}
+
 /// Where a statement's time went, in microseconds. The parts add up to its duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Times {

@@ -17,6 +17,7 @@ mod parameters;
 mod ring;
 mod settings;
 mod spans;
+pub mod tail;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -51,6 +52,8 @@ pub(crate) struct ProtocolLogs {
     pub(crate) ring: Mutex<EventRing>,
     /// The rate of the slow log, for [`admits`].
     slow_records: AtomicU64,
+    /// The same for the lines about statements in the node's own log.
+    lines: AtomicU64,
 }
 
 /// All logs of a node.
@@ -61,6 +64,7 @@ pub(crate) struct Logs {
     /// Where spans go. Without it, none are made.
     pub(crate) spans: OnceLock<SpanSink>,
     protocols: [ProtocolLogs; 2],
+    pub(crate) tail: tail::Tail,
 }
 
 /// Records of one log since the start.
@@ -121,11 +125,6 @@ impl Logs {
 impl ProtocolLogs {
     fn writer(&self, kind: LogKind) -> &LogWriter {
         &self.writers[kind as usize]
-    }
-
-    /// Whether the slow log takes one more record in this second.
-    fn admits_slow(&self, second: u64, rate: u32) -> bool {
-        admits(&self.slow_records, second, rate)
     }
 
     pub(crate) fn stats(&self) -> LogStats {

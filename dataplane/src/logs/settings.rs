@@ -80,6 +80,10 @@ pub struct LogSettings {
     pub slow_literals: bool,
     /// `stats_time_backend_query`: statements are followed for their time on servers.
     pub times_servers: bool,
+    /// `verbose_query_error`: the node's own log tells of statements that fail.
+    pub errors: bool,
+    /// `log_mysql_warnings_enabled`: and of those that have warnings.
+    pub warnings: bool,
 }
 
 impl LogSettings {
@@ -101,7 +105,12 @@ impl LogSettings {
 
     /// Whether any log needs to follow statements.
     pub(crate) fn traces(&self) -> bool {
-        self.keeps_events() || self.file(LogKind::Slow).is_some() || self.times_servers
+        self.keeps_events() || self.judges_outcome() || self.times_servers
+    }
+
+    /// Whether a statement may be logged for how it ends, whatever its rules say.
+    pub(crate) fn judges_outcome(&self) -> bool {
+        self.file(LogKind::Slow).is_some() || self.errors || self.warnings
     }
 }
 

@@ -88,6 +88,11 @@ impl AdminServer {
         self.database.open_grpc(user, audience, peer)
     }
 
+    /// The statistics of this node, which ask the other members too.
+    pub fn statistics(&self) -> &quorumsql_stats::Statistics {
+        self.database.context.facts.statistics()
+    }
+
     /// Where logins are recorded.
     pub fn audit(&self) -> Audit {
         self.database.context.audit.clone()

@@ -12,8 +12,13 @@ use tempfile::NamedTempFile;
 use super::{CALL_TIME, cluster_admin, refused};
 use crate::args::GrpcArgs;
 use crate::args::members::BackupVerb;
+use crate::output::Format;
 
-pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Result<()> {
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    verb: &BackupVerb,
+    format: Format,
+) -> anyhow::Result<()> {
     let BackupManifest {
         cluster_id,
         term,
@@ -29,9 +34,18 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Res
         }
         BackupVerb::Verify { file } => recovery::verify(file)?,
     };
-    println!("verified backup of cluster {cluster_id}, made {created}");
-    println!("term {term}, index {index}, revision {revision}, feature level {feature_level}");
-    Ok(())
+    let answer = serde_json::json!({
+        "cluster_id": cluster_id, "created": created, "term": term, "index": index,
+        "revision": revision, "feature_level": feature_level,
+    });
+    format.print(&answer, |_| {
+        format!(
+            "verified backup of cluster {cluster_id}, made {created}
+\
+             term {term}, index {index}, revision {revision}, feature level {feature_level}
+"
+        )
+    })
 }
 
 async fn create(

@@ -1,7 +1,5 @@
 //! `ctl failover …`: calls of `quorumsql.admin.v1.Failover`, and their answers for people.
 
-use std::io::{Write as _, stdout};
-
 use anyhow::Context as _;
 use quorumsql_host::config::Span;
 use quorumsql_host::escape::one_line;
@@ -18,9 +16,14 @@ use tonic::Code;
 use super::{Connection, columns, connect, line, refused, warn};
 use crate::args::GrpcArgs;
 use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
+use crate::output::Format;
 
 /// Makes the call and prints its answer.
-pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::Result<()> {
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    args: &FailoverArgs,
+    format: Format,
+) -> anyhow::Result<()> {
     let client = async || connect(connection).await.map(FailoverClient::new);
     let (protocol, hostgroup) = (args.protocol.clone().unwrap_or_default(), args.hostgroup);
     let filter = DomainFilter {
@@ -30,23 +33,24 @@ pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::R
     match &args.verb {
         FailoverVerb::Status => {
             let list = answer(client().await?.get_status(filter).await)?;
+            let text = list.domains.iter().map(status).collect::<Vec<_>>();
             print(
-                &list
-                    .domains
-                    .iter()
-                    .map(status)
-                    .collect::<Vec<_>>()
-                    .join("\n"),
+                format,
+                &list,
+                &text.join(
+                    "
+",
+                ),
                 &list.warnings,
-            );
+            )
         }
-        FailoverVerb::Verdicts => print(
-            &table(&answer(client().await?.list_verdicts(filter).await)?.servers),
-            &[],
-        ),
+        FailoverVerb::Verdicts => {
+            let list = answer(client().await?.list_verdicts(filter).await)?;
+            print(format, &list, &table(&list.servers), &[])
+        }
         FailoverVerb::Locks => {
             let list = answer(client().await?.list_locks(filter).await)?;
-            print(&table(&list.locks), &list.warnings);
+            print(format, &list, &table(&list.locks), &list.warnings)
         }
         FailoverVerb::History { limit } => {
             let request = ListDecisionsRequest {
@@ -56,7 +60,7 @@ pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::R
                 decision_id: String::new(),
             };
             let list = answer(client().await?.list_decisions(request).await)?;
-            print(&table(&list.decisions), &list.warnings);
+            print(format, &list, &table(&list.decisions), &list.warnings)
         }
         FailoverVerb::Decision { id } => {
             let request = ListDecisionsRequest {
@@ -66,14 +70,11 @@ pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::R
                 decision_id: id.clone().unwrap_or_default(),
             };
             let list = answer(client().await?.list_decisions(request).await)?;
-            print(
-                &decision(
-                    list.decisions
-                        .first()
-                        .context("the history has no such decision")?,
-                ),
-                &list.warnings,
-            );
+            let found = list
+                .decisions
+                .first()
+                .context("the history has no such decision")?;
+            print(format, found, &decision(found), &list.warnings)
         }
         FailoverVerb::Watch { after } => {
             watch(
@@ -83,11 +84,16 @@ pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::R
                     hostgroup,
                     after_index: *after,
                 },
+                format,
             )
-            .await?
+            .await
         }
-        FailoverVerb::Evaluate => print_plans(&answer(client().await?.evaluate(filter).await)?),
-        FailoverVerb::Change(verb) => print_plans(&change(client().await?, &filter, verb).await?),
+        FailoverVerb::Evaluate => {
+            print_plans(format, &answer(client().await?.evaluate(filter).await)?)
+        }
+        FailoverVerb::Change(verb) => {
+            print_plans(format, &change(client().await?, &filter, verb).await?)
+        }
         FailoverVerb::Other(words) => {
             let verb = words.first().map_or("", String::as_str);
             let later = verb.split('-').find_map(not_available);
@@ -96,7 +102,6 @@ pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::R
             )));
         }
     }
-    Ok(())
 }
 
 async fn change(
@@ -174,11 +179,14 @@ async fn change(
 async fn watch(
     mut client: FailoverClient<Connection>,
     request: WatchDecisionsRequest,
+    format: Format,
 ) -> anyhow::Result<()> {
     const ENDED: &str =
         "the node has ended the stream; go on at any node with --after and the last index";
     let mut decisions = answer(client.watch_decisions(request).await)?;
-    println!("{}", Decision::COLUMNS.join("\t"));
+    if format == Format::Text {
+        println!("{}", Decision::COLUMNS.join("\t"));
+    }
     loop {
         let decision = decisions
             .message()
@@ -188,7 +196,7 @@ async fn watch(
             .context(ENDED)?;
         let cells = decision.cells();
         let cells: Vec<_> = cells.iter().map(|cell| one_line(cell)).collect();
-        writeln!(stdout(), "{}", cells.join("\t"))?;
+        format.print(&decision, |_| cells.join("\t") + "\n")?;
     }
 }
 
@@ -196,16 +204,20 @@ fn answer<T>(result: Result<tonic::Response<T>, tonic::Status>) -> anyhow::Resul
     result.map(tonic::Response::into_inner).map_err(refused)
 }
 
-fn print(text: &str, warnings: &[String]) {
-    print!(
-        "{}",
-        if text.is_empty() {
-            "no failover domain is loaded (docs/failover.md, Set it up)\n"
-        } else {
-            text
-        }
-    );
+fn print(
+    format: Format,
+    answer: &impl serde::Serialize,
+    text: &str,
+    warnings: &[String],
+) -> anyhow::Result<()> {
+    format.print(answer, |_| match text {
+        "" => "no failover domain is loaded (docs/failover.md, Set it up)
+"
+        .into(),
+        text => text.into(),
+    })?;
     warn(warnings);
+    Ok(())
 }
 
 fn table<R: DisplayRow>(rows: &[R]) -> String {
@@ -316,7 +328,7 @@ fn plain(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn print_plans(list: &PlanList) {
+fn print_plans(format: Format, list: &PlanList) -> anyhow::Result<()> {
     let texts = list.plans.iter().map(|plan| {
         let mut text = format!(
             "{} hostgroup {}: {}: {}",
@@ -343,5 +355,10 @@ fn print_plans(list: &PlanList) {
             text + &table(&plan.servers)
         }
     });
-    print(&texts.collect::<Vec<_>>().join("\n"), &list.warnings);
+    print(
+        format,
+        list,
+        &texts.collect::<Vec<_>>().join("\n"),
+        &list.warnings,
+    )
 }

@@ -7,8 +7,11 @@ mod config;
 pub mod exit;
 mod failover;
 mod members;
+pub mod output;
 mod pxc_handler;
 mod rag;
+mod tail;
+mod top;
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -21,6 +24,7 @@ use quorumsql_host::escape::one_line;
 use quorumsql_host::{admin_password, user_file};
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
+use quorumsql_proto::admin::traffic_client::TrafficClient;
 use quorumsql_proto::admin::{
     CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse,
 };
@@ -29,9 +33,13 @@ use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
 use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
+use crate::output::Format;
 
 /// Time for the whole call.
 const CALL_TIME: Duration = Duration::from_secs(15);
+
+/// Of the digests of all nodes, each of which sends 7 MiB at most.
+const MAX_TRAFFIC_BYTES: usize = 256 << 20;
 
 /// Largest file of `--ca`.
 const MAX_CA_BYTES: usize = 16 << 20;
@@ -55,47 +63,60 @@ impl Interceptor for Authorization {
 }
 
 /// Answers `ctl …`; `build` is the version of this program.
-pub async fn ctl(args: &CtlArgs, build: &str) -> anyhow::Result<()> {
+pub async fn ctl(args: &CtlArgs, format: Format, build: &str) -> anyhow::Result<()> {
+    let connection = &args.connection;
     match &args.verb {
-        CtlVerb::Status => print!("{}", table(&status(&args.connection).await?)),
-        CtlVerb::Version => version(&args.connection, build).await?,
-        CtlVerb::Member(verb) => members::run(&args.connection, verb).await?,
-        CtlVerb::Backup(verb) => backup::run(&args.connection, verb).await?,
+        CtlVerb::Status => format.print(&status(connection).await?, table),
+        CtlVerb::Version => version(connection, format, build).await,
+        CtlVerb::Top(args) => top::run(connection, args, format).await,
+        CtlVerb::Tail(args) => tail::run(connection, args, format).await,
+        CtlVerb::Member(verb) => members::run(connection, verb, format).await,
+        CtlVerb::Backup(verb) => backup::run(connection, verb, format).await,
         CtlVerb::Upgrade(UpgradeArgs {
             verb: UpgradeVerb::Status,
-        }) => print!("{}", upgrade(&status(&args.connection).await?)),
+        }) => format.print(&status(connection).await?, upgrade),
         CtlVerb::Upgrade(UpgradeArgs {
             verb: UpgradeVerb::Finalize,
         }) => {
-            let done = cluster_admin(&args.connection)
+            let done = cluster_admin(connection)
                 .await?
                 .finalize_upgrade(FinalizeUpgradeRequest {})
                 .await
                 .map_err(refused)?
                 .into_inner();
-            println!(
-                "the cluster has feature level {} since index {}",
-                done.feature_level, done.index
-            );
+            format.print(&done, |done| {
+                format!(
+                    "the cluster has feature level {} since index {}
+",
+                    done.feature_level, done.index
+                )
+            })
         }
-        CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
-        CtlVerb::Rag(command) => rag::run(&args.connection, command).await?,
-        CtlVerb::Config(command) => config::run(&args.connection, command).await?,
+        CtlVerb::Failover(failover) => failover::run(connection, failover, format).await,
+        CtlVerb::Rag(command) => rag::run(connection, command, format).await,
+        CtlVerb::Config(command) => config::run(connection, command, format).await,
     }
-    Ok(())
 }
 
-/// Its own comes first, so that it is shown even if no node answers.
-async fn version(connection: &GrpcArgs, build: &str) -> anyhow::Result<()> {
-    println!("ctl: quorumsql {build}");
+async fn version(connection: &GrpcArgs, format: Format, build: &str) -> anyhow::Result<()> {
+    // Its own comes first, so that it is shown even if no node answers.
+    if format == Format::Text {
+        println!("ctl: quorumsql {build}");
+    }
     let status = status(connection).await?;
     let node = status
         .members
         .iter()
         .find(|member| member.node_id == status.node_id)
         .context("the node is no member")?;
-    println!("{}: quorumsql {}", node.name, node.build);
-    Ok(())
+    let answer = serde_json::json!({ "ctl": build, "node": node.name, "build": node.build });
+    format.print(&answer, |_| {
+        line(&format!("{}: quorumsql {}", node.name, node.build))
+    })
+}
+
+async fn traffic(connection: &GrpcArgs) -> anyhow::Result<TrafficClient<Connection>> {
+    Ok(TrafficClient::new(connect(connection).await?).max_decoding_message_size(MAX_TRAFFIC_BYTES))
 }
 
 async fn cluster_admin(connection: &GrpcArgs) -> anyhow::Result<ClusterAdminClient<Connection>> {

@@ -9,8 +9,13 @@ use quorumsql_proto::admin::{
 use super::{cluster_admin, refused, warn};
 use crate::args::GrpcArgs;
 use crate::args::members::MemberVerb;
+use crate::output::Format;
 
-pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Result<()> {
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    verb: &MemberVerb,
+    format: Format,
+) -> anyhow::Result<()> {
     let mut client = cluster_admin(connection).await?;
     let cluster = client
         .status(StatusRequest {})
@@ -18,6 +23,14 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
         .map_err(refused)?
         .into_inner();
     let id = |node: &str| resolve(&cluster.members, node);
+    let report = |node_id: u64, what: &str, index: u64, warnings: &[String]| {
+        warn(warnings);
+        let answer =
+            serde_json::json!({ "node_id": node_id, "index": index, "warnings": warnings });
+        format.print(&answer, |_| {
+            format!("node {node_id} {what} at index {index}\n")
+        })
+    };
     match verb {
         MemberVerb::Remove { node, force } => {
             let done = client
@@ -28,7 +41,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 .await
                 .map_err(refused)?
                 .into_inner();
-            report(id(node)?, "removed", done.index, &done.warnings);
+            report(id(node)?, "removed", done.index, &done.warnings)
         }
         MemberVerb::Leave => {
             let done = client
@@ -36,7 +49,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 .await
                 .map_err(refused)?
                 .into_inner();
-            report(cluster.node_id, "removed", done.index, &done.warnings);
+            report(cluster.node_id, "removed", done.index, &done.warnings)
         }
         MemberVerb::Promote { node } => {
             let done = client
@@ -44,7 +57,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 .await
                 .map_err(refused)?
                 .into_inner();
-            report(id(node)?, "promoted", done.index, &done.warnings);
+            report(id(node)?, "promoted", done.index, &done.warnings)
         }
         MemberVerb::Demote { node } => {
             let done = client
@@ -52,7 +65,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 .await
                 .map_err(refused)?
                 .into_inner();
-            report(id(node)?, "demoted", done.index, &done.warnings);
+            report(id(node)?, "demoted", done.index, &done.warnings)
         }
         MemberVerb::Replace { node, with } => {
             let (old_node_id, new_node_id) = (id(node)?, id(with)?);
@@ -69,7 +82,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 &format!("replaced by node {new_node_id}"),
                 done.index,
                 &done.warnings,
-            );
+            )
         }
         MemberVerb::TransferLeadership { to } => {
             let request = TransferLeadershipRequest {
@@ -81,7 +94,12 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 .await
                 .map_err(refused)?
                 .into_inner();
-            println!("node {} leads, after {} ms", done.new_leader, done.took_ms);
+            format.print(&done, |done| {
+                format!(
+                    "node {} leads, after {} ms\n",
+                    done.new_leader, done.took_ms
+                )
+            })
         }
         MemberVerb::RotatePeerKey => {
             let done = client
@@ -89,15 +107,9 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Res
                 .await
                 .map_err(refused)?
                 .into_inner();
-            report(cluster.node_id, "got a new key", done.index, &done.warnings);
+            report(cluster.node_id, "got a new key", done.index, &done.warnings)
         }
     }
-    Ok(())
-}
-
-fn report(node_id: u64, what: &str, index: u64, warnings: &[String]) {
-    println!("node {node_id} {what} at index {index}");
-    warn(warnings);
 }
 
 /// A number is an id, anything else a name.

@@ -22,8 +22,12 @@ pub(super) fn settings(from: &Prefixed<'_>) -> Option<Arc<LogSettings>> {
         slow_rate: from.number("slowlog_rate", 50),
         slow_literals: from.flag("slowlog_literals", false),
         times_servers: from.flag("stats_time_backend_query", false),
+        errors: from.flag("verbose_query_error", false),
+        warnings: from.flag("log_mysql_warnings_enabled", false),
     };
-    let is_on = settings.times_servers
+    let is_on = settings.errors
+        || settings.warnings
+        || settings.times_servers
         || settings.ring_events > 0
         || settings.files.iter().any(Option::is_some);
     is_on.then(|| Arc::new(settings))

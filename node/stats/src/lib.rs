@@ -22,6 +22,7 @@ pub mod rag;
 pub mod sampler;
 pub mod spelling;
 pub mod tables;
+pub mod traffic;
 pub mod views;
 
 use std::collections::BTreeMap;

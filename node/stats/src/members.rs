@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::worker::session::Signal;
+use quorumsql_proto::admin::{GetDigestsRequest, ReadTailRequest};
 use quorumsql_raft::MemberStatus;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Serialize};
@@ -38,8 +39,12 @@ pub enum KillScope {
 }
 
 /// A request to one member, sent as JSON.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum StatsRequest {
+    /// Answered by an [`Excerpt`] of `DigestTotals`.
+    Digests(GetDigestsRequest),
+    /// Answered by a `TailPage`.
+    Tail(Box<ReadTailRequest>),
     /// Answered by an [`Excerpt`] of [`processes::list`].
     MysqlProcesses,
     PgsqlProcesses,
@@ -163,6 +168,12 @@ impl Statistics {
             |sessions| serde_json::to_string(&processes::holders(sessions).cut(max_bytes));
         let answer = async {
             match request {
+                StatsRequest::Digests(wanted) => {
+                    serde_json::to_string(&self.own_digests(wanted).await.cut(max_bytes))
+                }
+                StatsRequest::Tail(wanted) => serde_json::to_string(
+                    &self.own_tail(*wanted).map_err(serde_json::Error::custom)?,
+                ),
                 StatsRequest::MysqlProcesses => list(
                     Protocol::Mysql,
                     self.dataplane.sessions(Protocol::Mysql).await,
@@ -284,7 +295,7 @@ impl Statistics {
                 .status()
                 .members
                 .into_iter()
-                .map(|member| self.ask(member, request)),
+                .map(|member| self.ask(member, request.clone())),
         ));
         answers
             .into_iter()
@@ -352,7 +363,7 @@ impl Statistics {
 
     async fn tell_all(&self, request: StatsRequest) -> Vec<SilentMember> {
         let members = self.consensus.status().members.into_iter();
-        let answers = join_all(members.map(|member| self.ask::<()>(member, request))).await;
+        let answers = join_all(members.map(|member| self.ask::<()>(member, request.clone()))).await;
         answers.into_iter().filter_map(Result::err).collect()
     }
 

@@ -81,7 +81,7 @@ impl MysqlSession {
     pub(super) fn log_answer(&self, answer: &ServerResponse) {
         self.session.log.with(|trace| {
             if let Some(execution) = trace.oldest() {
-                execution.insert_id = answer.insert_id;
+                (execution.insert_id, execution.warnings) = (answer.insert_id, answer.warnings);
                 execution.error = answer.error.as_ref().map(EventError::from);
             }
         });

@@ -93,7 +93,7 @@ impl MysqlSession {
         if command.runs() {
             self.state.flag = next_flag;
         }
-        if variables.logs.is_some() || self.ctx.exports_spans() {
+        if variables.logs.is_some() || self.ctx.exports_spans() || self.ctx.is_tailed() {
             self.log_statement(variables, (&request, &command), &facts, log);
         }
         self.session

@@ -146,6 +146,12 @@ impl SessionLog {
 }
 
 impl WorkerContext {
+    /// Whether somebody reads the tail, for which statements are followed without any log.
+    #[inline]
+    pub(crate) fn is_tailed(&self) -> bool {
+        self.shared().logs.tail.is_read()
+    }
+
     /// Logs the end of a session, and that of its statements which have not ended: with `error`.
     #[cold]
     pub(crate) fn log_close(

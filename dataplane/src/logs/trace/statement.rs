@@ -1,16 +1,18 @@
 //! What is kept of a statement until it ends, and the records that are made of it.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use quorumsql_io::Endpoint;
+use quorumsql_io::ticker::micros;
 use quorumsql_wire::sql::StatementClass;
 
 use super::stopwatch::Reading;
 use crate::config::{HostgroupId, Protocol, Variables};
 use crate::logs::event::{EventError, EventKind, QueryEvent, unix_micros};
-use crate::logs::settings::{LogKind, LogSettings};
+use crate::logs::settings::LogSettings;
 use crate::logs::spans::Candidate;
+use crate::logs::tail::Ended;
 use crate::origin::Origin;
 use crate::pipeline::scan::KnownStatement;
 use crate::stats::digests::RowCounts;
@@ -36,6 +38,8 @@ pub(crate) struct Statement {
     facts: Rc<KnownStatement>,
     /// It goes to the event log.
     is_selected: bool,
+    /// Somebody reads the tail.
+    is_tailed: bool,
     /// `None` = no log may have its literals.
     text: Option<Rc<[u8]>>,
     /// MySQL: the client's id of a prepared statement.
@@ -55,12 +59,12 @@ impl Statement {
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) -> Option<Self> {
-        let settings = variables
-            .logs
-            .as_ref()
-            .filter(|logs| logs.traces())
-            .cloned();
-        let settings = settings.or_else(|| ctx.exports_spans().then(Arc::default))?;
+        static NO_LOGS: LazyLock<Arc<LogSettings>> = LazyLock::new(Arc::default);
+        let (settings, is_tailed) = (variables.logs.as_ref(), ctx.is_tailed());
+        let settings = settings.unwrap_or(&NO_LOGS);
+        if !settings.traces() && !is_tailed && !ctx.exports_spans() {
+            return None;
+        }
         let is_selected = settings.selects(rule);
         let needs_text = is_selected || settings.slow_literals;
         Some(Self {
@@ -73,6 +77,7 @@ impl Statement {
             slow_after: variables.long_query_micros,
             facts: Rc::clone(facts),
             is_selected,
+            is_tailed,
             text: (needs_text && !may_have_password(facts.class, sql))
                 .then(|| sql[..sql.len().min(MAX_TEXT)].into()),
             id: None,
@@ -83,8 +88,8 @@ impl Statement {
 
     /// Whether anything needs its times.
     pub(crate) fn is_wanted(&self) -> bool {
-        let may_be_logged = self.is_selected || self.settings.file(LogKind::Slow).is_some();
-        may_be_logged || self.span.is_some() || self.settings.times_servers
+        let may_be_logged = self.is_selected || self.settings.judges_outcome();
+        may_be_logged || self.is_tailed || self.span.is_some() || self.settings.times_servers
     }
 
     /// Notes the values of its parameters, if they are to be logged.
@@ -128,6 +133,7 @@ pub(crate) struct Execution {
     pub(super) server: Option<(HostgroupId, String)>,
     rows: RowCounts,
     pub(crate) insert_id: u64,
+    pub(crate) warnings: u16,
     pub(crate) error: Option<EventError>,
 }
 
@@ -140,6 +146,7 @@ impl Execution {
             server: None,
             rows: RowCounts::default(),
             insert_id: 0,
+            warnings: 0,
             error: None,
         }
     }
@@ -173,6 +180,23 @@ impl Execution {
                 duration > statement.slow_after,
             );
             ctx.export_span(kind, span, is_slow, || self.event(now, false));
+        }
+        let has_failed = self.error.is_some();
+        if settings.errors && has_failed || settings.warnings && self.warnings > 0 {
+            ctx.log_trouble(protocol, self.warnings, || self.event(now, false));
+        }
+        if statement.is_tailed && (has_failed || self.kind() != EventKind::Prepare) {
+            let ended = Ended {
+                protocol,
+                origin: &statement.origin,
+                hostgroup: self.server.as_ref().map(|(hostgroup, _)| *hostgroup),
+                digest: statement.facts.digest,
+                text: &statement.facts.digest_text,
+                micros: duration,
+                has_failed,
+            };
+            let tail = &ctx.shared().logs.tail;
+            tail.offer(&ended, micros(), || self.event(now, false));
         }
         // At random, because every tenth statement of a loop may always be the same one.
         if statement.is_selected && ctx.random().is_multiple_of(settings.one_in.max(1)) {

@@ -1,4 +1,4 @@
-//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, Retrieval, health, reflection.
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, Retrieval, Traffic, health, reflection.
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
@@ -15,6 +15,7 @@ mod reflection;
 mod retrieval;
 mod sessions;
 mod sql;
+mod traffic;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_proto::admin::retrieval_server::{Retrieval, RetrievalServer};
 use quorumsql_proto::admin::sql_server::SqlServer;
+use quorumsql_proto::admin::traffic_server::TrafficServer;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use quorumsql_raft::command::Channel;
 use quorumsql_raft::{Consensus, StreamLimits};
@@ -109,6 +111,10 @@ impl Services {
             node: retrieval,
             credentials: credentials.clone(),
         });
+        let traffic = TrafficServer::new(traffic::TrafficService {
+            admin: admin.clone(),
+            credentials: credentials.clone(),
+        });
         let sessions = |right| Sessions {
             admin: admin.clone(),
             credentials: credentials.clone(),
@@ -130,6 +136,7 @@ impl Services {
         let routes = Routes::new(cluster.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(failover.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(retrieval.max_decoding_message_size(MAX_QUERY_BYTES))
+            .add_service(traffic.max_decoding_message_size(MAX_MESSAGE_BYTES))
             .add_service(config)
             .add_service(sql);
         Self {

@@ -8,19 +8,10 @@ use clap::{Args, Subcommand, ValueEnum};
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
     /// Makes the cluster's configuration equal to a file, as one revision (docs/files-and-grpc.md).
-    Apply {
-        #[command(flatten)]
-        apply: ApplyArgs,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    Apply(ApplyArgs),
     /// The configuration, its differences and its history.
-    Config {
-        #[command(subcommand)]
-        verb: ConfigVerb,
-        #[command(flatten)]
-        output: OutputArgs,
-    },
+    #[command(subcommand)]
+    Config(ConfigVerb),
     /// Reads the configuration of another program and shows what it would change (docs/from-proxysql.md).
     #[command(subcommand)]
     Import(ImportSource),
@@ -29,22 +20,7 @@ pub enum ConfigCommand {
         /// Statements, separated by semicolons [default: standard input].
         #[arg(short, long, value_name = "SQL")]
         execute: Option<String>,
-        #[command(flatten)]
-        output: OutputArgs,
     },
-}
-
-#[derive(Args, Clone, Copy, Debug)]
-pub struct OutputArgs {
-    /// For people or for programs.
-    #[arg(short = 'o', long = "output", global = true, value_enum, default_value_t = Format::Text)]
-    pub(crate) format: Format,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub(crate) enum Format {
-    Text,
-    Json,
 }
 
 /// `ctl config …`
@@ -213,6 +189,4 @@ pub struct ImportArgs {
     pub write: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) commit: CommitArgs,
-    #[command(flatten)]
-    pub output: OutputArgs,
 }

@@ -4,6 +4,7 @@ pub(crate) mod config;
 pub(crate) mod failover;
 pub(crate) mod members;
 pub(crate) mod rag;
+pub(crate) mod traffic;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -67,6 +68,10 @@ pub enum CtlVerb {
     Status,
     /// The build of this program, and that of the asked node.
     Version,
+    /// The statements that take the most time now, on all nodes (docs/top-and-tail.md).
+    Top(traffic::TopArgs),
+    /// Prints the statements of all nodes as they end, without their values (docs/top-and-tail.md).
+    Tail(traffic::TailArgs),
     /// Changes of members.
     #[command(flatten)]
     Member(members::MemberVerb),

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 /// `ctl rag …`
 #[derive(Args, Debug)]
 pub struct RagArgs {
-    /// Prints JSON, one line for each answer.
+    /// The same as `-o json`.
     #[arg(long, global = true)]
     pub(crate) json: bool,
     #[command(subcommand)]

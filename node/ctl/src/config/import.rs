@@ -15,10 +15,11 @@ use quorumsql_raft::command::Layer;
 use serde::Serialize;
 use tonic::Status;
 
-use super::{answer, client, options, print, text, warn, write};
+use super::{answer, client, options, text, warn};
 use crate::args::GrpcArgs;
 use crate::args::config::{ImportArgs, ImportSource, SourceLayer};
 use crate::exit::ExitError;
+use crate::output::Format;
 use crate::{line, pxc_handler};
 
 /// For reading a running ProxySQL.
@@ -32,9 +33,16 @@ struct ImportReport<'a> {
     plan: Option<&'a CommitResponse>,
 }
 
-pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow::Result<()> {
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    source: &ImportSource,
+    format: Format,
+) -> anyhow::Result<()> {
     let (mut import, args, name) = match source {
-        ImportSource::PxcHandler { file } => return write(&pxc_handler::import(file)?),
+        ImportSource::PxcHandler { file } => {
+            let sql = pxc_handler::import(file)?;
+            return format.print(&serde_json::json!({ "sql": sql }), |_| sql.clone());
+        }
         ImportSource::ProxysqlConfig { file, import } => (
             proxysql::migrate_file(proxysql::file::read(file, FileScope::Anywhere)?),
             import,
@@ -96,9 +104,9 @@ pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow:
             file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
         written.with_context(|| format!("cannot write {}", path.display()))?;
         warn(unbuilt::warning(&import.document).as_slice());
-        return report(&import, None, args);
+        return report(&import, None, format);
     }
-    submit(connection, &import, args, &name).await
+    submit(connection, &import, args, format, &name).await
 }
 
 async fn read_live(login: OptsBuilder, layer: SourceLayer) -> anyhow::Result<Import> {
@@ -117,6 +125,7 @@ async fn submit(
     connection: &GrpcArgs,
     import: &Import,
     args: &ImportArgs,
+    format: Format,
     source: &str,
 ) -> anyhow::Result<()> {
     let stopped = args.apply && import.needs_consent() && !args.accept_findings;
@@ -137,7 +146,7 @@ async fn submit(
     };
     let response = client(connection).await?.apply(request).await;
     let done = answer(response.map_err(without_line));
-    report(import, done.as_ref().ok(), args)?;
+    report(import, done.as_ref().ok(), format)?;
     warn(&done?.warnings);
     anyhow::ensure!(
         !stopped,
@@ -157,9 +166,8 @@ fn without_line(status: Status) -> Status {
     }
 }
 
-fn report(import: &Import, plan: Option<&CommitResponse>, args: &ImportArgs) -> anyhow::Result<()> {
-    print(
-        args.output.format,
+fn report(import: &Import, plan: Option<&CommitResponse>, format: Format) -> anyhow::Result<()> {
+    format.print(
         &ImportReport {
             findings: &import.findings,
             plan,

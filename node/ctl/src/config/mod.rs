@@ -4,7 +4,7 @@ mod import;
 mod sql;
 mod text;
 
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -16,24 +16,23 @@ use quorumsql_proto::admin::{
     HistoryRequest, RollbackRequest, WatchRequest,
 };
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
-use serde::Serialize;
 
 use super::exit::ExitError;
-use super::{Connection, connect_for, line, warn};
+use super::{Connection, connect_for, warn};
 use crate::args::GrpcArgs;
-use crate::args::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb, Format};
+use crate::args::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb};
+use crate::output::{Format, write};
 
-pub(super) async fn run(connection: &GrpcArgs, command: &ConfigCommand) -> anyhow::Result<()> {
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    command: &ConfigCommand,
+    format: Format,
+) -> anyhow::Result<()> {
     match command {
-        ConfigCommand::Apply {
-            apply: args,
-            output,
-        } => apply(connection, args, output.format).await,
-        ConfigCommand::Config { verb, output } => config(connection, verb, output.format).await,
-        ConfigCommand::Import(source) => import::run(connection, source).await,
-        ConfigCommand::Sql { execute, output } => {
-            sql::run(connection, execute.clone(), output.format).await
-        }
+        ConfigCommand::Apply(args) => apply(connection, args, format).await,
+        ConfigCommand::Config(verb) => config(connection, verb, format).await,
+        ConfigCommand::Import(source) => import::run(connection, source, format).await,
+        ConfigCommand::Sql { execute } => sql::run(connection, execute.clone(), format).await,
     }
 }
 
@@ -83,7 +82,7 @@ async fn config(connection: &GrpcArgs, verb: &ConfigVerb, format: Format) -> any
                     .await,
             )?;
             warn(&diff.warnings);
-            print(format, &diff, |diff| text::changes(diff.changes.as_ref()))?;
+            format.print(&diff, |diff| text::changes(diff.changes.as_ref()))?;
             if *exit_code {
                 expect_none(diff.changes.as_ref())
             } else {
@@ -101,9 +100,7 @@ async fn config(connection: &GrpcArgs, verb: &ConfigVerb, format: Format) -> any
                     .await,
             )?;
             warn(&history.warnings);
-            print(format, &history, |history| {
-                text::history(&history.revisions)
-            })
+            format.print(&history, |history| text::history(&history.revisions))
         }
         ConfigVerb::Rollback {
             to,
@@ -129,7 +126,7 @@ async fn config(connection: &GrpcArgs, verb: &ConfigVerb, format: Format) -> any
             };
             let mut revisions = answer(client().await?.watch(request).await)?;
             while let Some(revision) = revisions.message().await.map_err(ExitError::from)? {
-                print(format, &revision, text::revision)?;
+                format.print(&revision, text::revision)?;
             }
             Ok(())
         }
@@ -195,22 +192,5 @@ fn expect_none(changes: Option<&Changes>) -> anyhow::Result<()> {
 
 fn print_commit(format: Format, done: &CommitResponse) -> anyhow::Result<()> {
     warn(&done.warnings);
-    print(format, done, text::commit)
-}
-
-/// JSON is one line for each answer.
-fn print<T: Serialize>(
-    format: Format,
-    answer: &T,
-    text: impl Fn(&T) -> String,
-) -> anyhow::Result<()> {
-    write(&match format {
-        Format::Text => text(answer),
-        Format::Json => line(&serde_json::to_string(answer)?),
-    })
-}
-
-/// Unlike `print!`, this does not panic when the reader of a pipe has left.
-fn write(text: &str) -> anyhow::Result<()> {
-    Ok(io::stdout().write_all(text.as_bytes())?)
+    format.print(done, text::commit)
 }

@@ -7,9 +7,9 @@ use quorumsql_proto::admin::{ExecuteRequest, SqlResult};
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use serde_json::json;
 
-use super::{answer, warn, write};
+use super::{answer, warn};
 use crate::args::GrpcArgs;
-use crate::args::config::Format;
+use crate::output::{Format, write};
 use crate::{columns, connect_for, line};
 
 /// The most that the service Sql takes in one call.

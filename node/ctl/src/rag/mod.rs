@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::args::GrpcArgs;
 use crate::args::rag::{QueryArgs, RagArgs, RagVerb};
 use crate::exit::ExitError;
+use crate::output::Format;
 use crate::{Connection, columns, connect_for, warn};
 
 /// Above the largest `genai-rag_response_max_bytes`.
@@ -20,15 +21,20 @@ const SHOWN_CHARS: usize = 80;
 
 type Client = RetrievalClient<Connection>;
 
-pub(super) async fn run(connection: &GrpcArgs, args: &RagArgs) -> anyhow::Result<()> {
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    args: &RagArgs,
+    format: Format,
+) -> anyhow::Result<()> {
+    let as_json = args.json || format == Format::Json;
     let client = Client::new(connect_for(connection, CALL_TIME).await?);
     let mut client = client.max_decoding_message_size(MAX_ANSWER_BYTES);
     match &args.verb {
         RagVerb::Status { exit_code } => {
-            status::show(&get_status(&mut client).await?, args.json, *exit_code)
+            status::show(&get_status(&mut client).await?, as_json, *exit_code)
         }
-        RagVerb::Ingest(wanted) => ingest::run(&mut client, wanted, args.json).await,
-        RagVerb::Query(wanted) => query(&mut client, wanted, args.json).await,
+        RagVerb::Ingest(wanted) => ingest::run(&mut client, wanted, as_json).await,
+        RagVerb::Query(wanted) => query(&mut client, wanted, as_json).await,
     }
 }
 

@@ -53,14 +53,15 @@ fn client_hosts(read: &mut TableReading<'_>) -> RowsResult {
 fn processes(read: &mut TableReading<'_>) -> RowsResult {
     Ok(of_all_members(
         read,
-        [StatsRequest::MysqlProcesses, StatsRequest::PgsqlProcesses][read.protocol.index()],
+        [StatsRequest::MysqlProcesses, StatsRequest::PgsqlProcesses][read.protocol.index()].clone(),
     ))
 }
 
 /// Who has held a connection longest comes first.
 fn holders(read: &mut TableReading<'_>) -> RowsResult {
     const HELD_MS: usize = 9;
-    let request = [StatsRequest::MysqlHolders, StatsRequest::PgsqlHolders][read.protocol.index()];
+    let request =
+        [StatsRequest::MysqlHolders, StatsRequest::PgsqlHolders][read.protocol.index()].clone();
     let mut rows = of_all_members(read, request);
     rows.sort_by_key(|row| match row.get(HELD_MS) {
         Some(Value::Integer(millis)) => -millis,
