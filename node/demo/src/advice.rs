@@ -68,6 +68,8 @@ a rule loaded on node 1 is followed on every node:
         "the cluster by gRPC and HTTP:
   grpcurl -plaintext {} quorumsql.admin.v1.ClusterAdmin/Status
   {ctl} status
+  {ctl} top
+  {ctl} tail
   curl http://{}/metrics
 Ctrl-C stops everything.
 
@@ -92,6 +94,7 @@ mod tests {
             mysql: vec![],
             pgsql: vec![],
             user: ("demo".into(), "demo".into()),
+            traffic: false,
             no_mcp: false,
             model: Default::default(),
         };

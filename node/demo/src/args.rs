@@ -26,6 +26,9 @@ pub struct DemoArgs {
     /// User that clients and nodes log in with; must exist on real servers.
     #[arg(long, value_name = "NAME:PASSWORD", default_value = "demo:demo", value_parser = parse_user)]
     pub user: (String, String),
+    /// Sends a few statements a second through every node, to look at in the console and `ctl top`.
+    #[arg(long)]
+    pub(crate) traffic: bool,
     /// Leaves the MCP server and retrieval off, as they are anyway in front of real servers.
     #[arg(long, env = "QUORUMSQL_DEMO_NO_MCP")]
     pub(crate) no_mcp: bool,

@@ -14,6 +14,7 @@ mod nodes;
 mod rag;
 mod ready;
 mod rules;
+mod traffic;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -96,6 +97,7 @@ async fn serve(
         print!("{}", rag::advice(nodes.program(), layout, &args.model));
     }
     print!("{}", advice::text(nodes.program(), layout, args));
+    let _clients = args.traffic.then(|| traffic::start(layout, args));
     println!("ready");
     loop {
         let Ended { node, how } = nodes.next_end().await;

@@ -3,6 +3,8 @@
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
 use tokio::time::{Instant, sleep};
+use tokio_postgres::tls::NoTlsStream;
+use tokio_postgres::{Client, Connection, NoTls, Socket};
 
 use super::STEP;
 use super::layout::{self, Backends, Layout};
@@ -75,6 +77,16 @@ pub(super) async fn connect(
         .pass(Some(password))
         .prefer_socket(false);
     mysql_async::Conn::new(options).await
+}
+
+/// A PostgreSQL connection to the database `demo` through a node, and what drives it.
+pub(super) async fn connect_pgsql(
+    host: &str,
+    (user, password): (&str, &str),
+) -> Result<(Client, Connection<Socket, NoTlsStream>), tokio_postgres::Error> {
+    let mut config = tokio_postgres::Config::new();
+    config.host(host).port(layout::PGSQL).dbname("demo");
+    config.user(user).password(password).connect(NoTls).await
 }
 
 fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {

@@ -52,15 +52,7 @@ async fn serves(host: &str, user: &(String, String)) -> anyhow::Result<()> {
     let answer: Option<i64> = mysql.query_first("SELECT 1").await.context("MySQL query")?;
     anyhow::ensure!(answer == Some(1), "MySQL answers {answer:?}");
     mysql.disconnect().await?;
-    let mut config = tokio_postgres::Config::new();
-    config
-        .host(host)
-        .port(layout::PGSQL)
-        .user(account.0)
-        .password(account.1)
-        .dbname("demo");
-    let (pgsql, connection) = config
-        .connect(tokio_postgres::NoTls)
+    let (pgsql, connection) = load::connect_pgsql(host, account)
         .await
         .context("PostgreSQL login")?;
     let connection = tokio::spawn(connection);
