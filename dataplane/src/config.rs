@@ -362,6 +362,14 @@ pub struct Variables {
     pub routing_guard: GuardMode,
     /// `firewall_whitelist_enabled`.
     pub firewall_enabled: bool,
+    /// `automatic_detect_sqli`.
+    pub detects_injection: bool,
+    /// `kill_backend_connection_when_disconnect`.
+    pub kills_on_disconnect: bool,
+    /// `preserve_client_on_broken_backend_in_tx` (PostgreSQL).
+    pub outlives_transaction: bool,
+    /// `throttle_max_bytes_per_second_to_client`; 0 = no limit.
+    pub bytes_per_second: u32,
     /// `firewall_whitelist_errormsg`.
     pub firewall_message: String,
     /// `mirror_max_concurrency`.
@@ -502,6 +510,10 @@ impl Default for Variables {
             protocol: MysqlProtocol::default(),
             routing_guard: GuardMode::Redirect,
             firewall_enabled: false,
+            detects_injection: false,
+            kills_on_disconnect: true,
+            outlives_transaction: true,
+            bytes_per_second: 0,
             firewall_message: "Firewall blocked this query".into(),
             mirror_max_concurrency: 16,
             mirror_max_queue_length: 32_000,

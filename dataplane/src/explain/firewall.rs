@@ -11,6 +11,10 @@ pub(super) fn step(origin: &Origin, verdict: &Verdict<'_>) -> ExplainStep {
         verdict.client_address,
         verdict.mode.as_str()
     );
+    if let Some(fingerprint) = verdict.injection {
+        let effect = format!("looks like SQL injection, fingerprint '{fingerprint}'");
+        return ExplainStep::new("firewall", "not matched", account, effect);
+    }
     let (result, effect) = match verdict.mode {
         Mode::Off => return ExplainStep::new("firewall", "skipped", account, ""),
         _ if verdict.is_listed => ("matched", "listed"),

@@ -4,6 +4,7 @@
 //! what a worker remembers of statements that it does not list, and `learn` the way from this
 //! node's traffic to new entries.
 
+pub(crate) mod injection;
 mod learn;
 mod unlisted;
 
@@ -76,7 +77,11 @@ pub struct Entry {
 
 /// The active rows of one protocol, by user and address.
 #[derive(Debug, Default)]
-pub struct Whitelist(HashMap<String, HashMap<String, Account>>);
+pub struct Whitelist {
+    users: HashMap<String, HashMap<String, Account>>,
+    /// `*_firewall_whitelist_sqli_fingerprints`: those that are no injections.
+    pub fingerprints: HashSet<String>,
+}
 
 /// A user, from one address or from any.
 #[derive(Debug, Default)]
@@ -96,8 +101,16 @@ pub(crate) struct Verdict<'a> {
     pub(crate) flag: u32,
     pub(crate) digest: u64,
     pub(crate) is_listed: bool,
+    /// The fingerprint for which it is refused in either mode, listed or not.
+    pub(crate) injection: Option<&'a str>,
     /// Its digest text.
     pub(crate) text: &'a [u8],
+}
+
+impl Verdict<'_> {
+    pub(crate) fn blocks(&self) -> bool {
+        self.injection.is_some() || self.mode == Mode::Protecting && !self.is_listed
+    }
 }
 
 impl Whitelist {
@@ -106,12 +119,12 @@ impl Whitelist {
     pub fn new(users: Vec<UserMode>, entries: Vec<Entry>) -> (Self, Vec<String>) {
         let (mut list, mut warnings) = (Self::default(), Vec::new());
         for row in users {
-            let accounts = list.0.entry(row.user).or_default();
+            let accounts = list.users.entry(row.user).or_default();
             accounts.entry(row.client_address).or_default().mode = Some(row.mode);
         }
         for entry in entries {
             let (user, address) = (&entry.user, &entry.client_address);
-            let accounts = list.0.entry(user.clone()).or_default();
+            let accounts = list.users.entry(user.clone()).or_default();
             if !address.is_empty() && !accounts.contains_key(address) {
                 warnings.push(format!(
                     "the rules of '{user}' with client_address '{address}' have no effect: \
@@ -128,23 +141,23 @@ impl Whitelist {
     /// Whether it has no row at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.users.is_empty()
     }
 
     pub(crate) fn has_rows(&self, user: &str) -> bool {
-        self.0.contains_key(user)
+        self.users.contains_key(user)
     }
 
     /// Whether a row names a mode for the user, from some address.
     #[must_use]
     pub fn has_mode(&self, user: &str) -> bool {
-        let accounts = self.0.get(user);
+        let accounts = self.users.get(user);
         accounts.is_some_and(|all| all.values().any(|account| account.mode.is_some()))
     }
 
     /// The `client_address` of the rows that apply to a client, and what they say.
     pub(crate) fn account<'a>(&self, user: &str, client: &'a str) -> (&'a str, Option<&Account>) {
-        let Some(accounts) = self.0.get(user) else {
+        let Some(accounts) = self.users.get(user) else {
             return ("", None);
         };
         match accounts.get(client).filter(|own| own.mode.is_some()) {

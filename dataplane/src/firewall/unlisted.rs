@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 
-use super::{Entry, Mode, Verdict};
+use super::{Entry, Verdict};
 use crate::origin::Origin;
 use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
 
@@ -64,9 +64,10 @@ impl Unlisted {
         });
         row.last_seen = now;
         row.last_client.clone_from(&origin.client_addr);
-        let (count, what) = match verdict.mode {
-            Mode::Protecting => (&mut row.blocked, "blocked"),
-            Mode::Detecting | Mode::Off => (&mut row.detected, "detected unknown"),
+        let (count, what) = match verdict.injection {
+            Some(_) => (&mut row.blocked, "blocked as SQL injection"),
+            None if verdict.blocks() => (&mut row.blocked, "blocked"),
+            None => (&mut row.detected, "detected unknown"),
         };
         *count += 1;
         if self.logged.0 != now {
@@ -76,6 +77,7 @@ impl Unlisted {
             self.logged.1 += 1;
             tracing::warn!(
                 schema = &*origin.schema,
+                fingerprint = verdict.injection,
                 digest_text = format!("{:.200}", row.text),
                 "Firewall {what} query with digest 0x{:016X} from user {}@{}",
                 verdict.digest,

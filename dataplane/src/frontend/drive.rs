@@ -19,6 +19,7 @@ use std::task::{Context, Poll};
 
 use quorumsql_io::{Chunk, Link};
 
+use super::pace::Pace;
 use crate::config::Protocol;
 use crate::pool::{Dialect, PooledConnection};
 use crate::stats::ProtocolCells;
@@ -110,7 +111,7 @@ pub(crate) enum SessionEvent {
     clippy::await_holding_refcell_ref,
     reason = "the only other borrower, SessionView, uses try_borrow"
 )]
-pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>) {
+pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>, mut pace: Option<Box<Pace>>) {
     show_to_worker(&session);
     let mut next = Next::Wait;
     loop {
@@ -118,7 +119,7 @@ pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>) {
             Next::Wait => {
                 poll_fn(|cx| {
                     let session = &mut *session.borrow_mut();
-                    poll_event(session.needs(), cx).map(|event| session.on_event(event))
+                    poll_event(session.needs(), &mut pace, cx).map(|event| session.on_event(event))
                 })
                 .await
             }
@@ -148,6 +149,7 @@ fn show_to_worker<S: Session>(shared: &Rc<RefCell<S>>) {
 #[inline(always)]
 pub(super) fn poll_event<D: Dialect>(
     needs: Needs<'_, D>,
+    pace: &mut Option<Box<Pace>>,
     cx: &mut Context<'_>,
 ) -> Poll<SessionEvent> {
     let Needs {
@@ -170,6 +172,7 @@ pub(super) fn poll_event<D: Dialect>(
         is_server_slow = server.link().unsent() > 0;
         // A client that does not read stops its server.
         if (client.unsent() == 0 || reads_ahead)
+            && pace.as_mut().is_none_or(|pace| pace.allows(cx))
             && let Poll::Ready(received) = server.link().poll_recv_more(cx, kept)
         {
             return Poll::Ready(match received {
@@ -180,6 +183,9 @@ pub(super) fn poll_event<D: Dialect>(
                     server.cells().bytes_recv.add(count as u64);
                     if D::PROTOCOL == Protocol::Pgsql {
                         server.traffic().bytes_recv.add(count as u64);
+                    }
+                    if let Some(pace) = pace {
+                        pace.spend(count);
                     }
                     SessionEvent::Server
                 }

@@ -3,6 +3,7 @@
 mod commit;
 pub(crate) mod drive;
 pub(crate) mod mysql;
+mod pace;
 pub(crate) mod pgsql;
 
 use std::future::poll_fn;

@@ -13,7 +13,7 @@ use quorumsql_wire::sql::{
 use super::route::RouteError;
 use super::{Context, SessionFacts};
 use crate::config::{Protocol, ProtocolConfig};
-use crate::firewall::{Account, Mode, Verdict};
+use crate::firewall::{Account, Mode, Verdict, injection};
 use crate::origin::Origin;
 use crate::rules::RuleOutcome;
 
@@ -41,7 +41,15 @@ pub(super) fn apply(
         strict_digest(&sql, dialect, &options, facts)
     };
     let (origin, text) = (session.origin(), &facts.digest_text);
-    judge(context, protocol, side, origin, rules.flag, text, digest)
+    judge(
+        context,
+        protocol,
+        side,
+        origin,
+        rules.flag,
+        (text, sql),
+        digest,
+    )
 }
 
 /// Judges a command of the protocol that has no SQL text. `name` stands in for its digest text.
@@ -57,7 +65,7 @@ pub(crate) fn judge_command(
         return Ok(());
     }
     let digest = || spooky_hash64(name);
-    judge(context, protocol, side, origin, 0, name, digest)
+    judge(context, protocol, side, origin, 0, (name, b""), digest)
 }
 
 /// An empty text is how drivers ping, and without ROLLBACK a client could not leave a transaction
@@ -74,7 +82,7 @@ fn judge(
     side: &ProtocolConfig,
     origin: &Origin,
     flag: u32,
-    text: &[u8],
+    (text, sql): (&[u8], &[u8]),
     digest: impl FnOnce() -> u64,
 ) -> Result<(), RouteError> {
     let rows_of = |user| side.firewall.account(user, &origin.client_addr);
@@ -84,7 +92,12 @@ fn judge(
     };
     let mode = Account::mode(account);
     let digest = if mode == Mode::Off { 0 } else { digest() };
+    let injection = (mode != Mode::Off && side.variables.detects_injection)
+        .then(|| injection::fingerprint(protocol, sql))
+        .flatten()
+        .filter(|found| !side.firewall.fingerprints.contains(found));
     let verdict = Verdict {
+        injection: injection.as_deref(),
         mode,
         client_address,
         flag,
@@ -93,7 +106,7 @@ fn judge(
         text,
     };
     context.on_firewall(protocol, origin, &verdict);
-    if mode == Mode::Protecting && !verdict.is_listed {
+    if verdict.blocks() {
         let message = side.variables.firewall_message.as_str();
         return Err(RouteError::Firewall(message.into()));
     }

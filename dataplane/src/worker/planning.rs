@@ -61,8 +61,8 @@ impl Context for WorkerContext {
     fn on_firewall(&self, protocol: Protocol, origin: &Origin, verdict: &Verdict<'_>) {
         let stats = self.stats(protocol);
         match verdict.mode {
+            _ if verdict.blocks() => stats.firewall_blocked.add(1),
             Mode::Detecting if !verdict.is_listed => stats.firewall_detected.add(1),
-            Mode::Protecting if !verdict.is_listed => stats.firewall_blocked.add(1),
             _ => return,
         }
         self.unlisted(protocol).borrow_mut().note(origin, verdict);

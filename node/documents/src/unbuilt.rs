@@ -44,8 +44,8 @@ mod tests {
             ("pgsql-have_compress", "TRUE", false),
             ("pgsql-have_compress", "0", true),
             ("mysql-query_cache_size_MB", "0", false),
-            ("mysql-automatic_detect_sqli", "0", false),
-            ("mysql-automatic_detect_sqli", "1", true),
+            ("clickhouse-read_only", "0", false),
+            ("clickhouse-read_only", "1", true),
             ("mysql-max_connections", "5", false),
         ] {
             let variable = Schema::newest().variable(name).unwrap();

@@ -1,4 +1,4 @@
-//! `*_firewall_whitelist_users` and `*_firewall_whitelist_rules`.
+//! The tables `*_firewall_whitelist_*`.
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::firewall::{Entry, UserMode, Whitelist};
@@ -35,7 +35,10 @@ pub(super) fn parse(tables: &[TableRows]) -> Result<(Whitelist, Vec<String>), St
                 .ok_or_else(|| row.error("digest", "must be 0x and 16 hexadecimal digits"))?,
         })
     })?;
-    Ok(Whitelist::new(users, entries))
+    let (mut whitelist, warnings) = Whitelist::new(users, entries);
+    let fingerprints = active(tables, "_sqli_fingerprints", |row| row.text("fingerprint"))?;
+    whitelist.fingerprints.extend(fingerprints);
+    Ok((whitelist, warnings))
 }
 
 /// The active rows of the table whose name ends in `suffix`.

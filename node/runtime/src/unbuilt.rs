@@ -2,22 +2,21 @@
 
 use quorumsql_raft::command::{TableRows, Value};
 
+/// The one such table that has nothing to act on.
+pub const MEANINGLESS: &str = "coredump_filters";
+
 /// A part of the table's name, and what is missing.
-const TABLES: [(&str, &str); 5] = [
+const TABLES: &[(&str, &str)] = &[
     (
         "_aws_aurora_",
         "Aurora instances are not discovered; use mysql_replication_hostgroups with check_type innodb_read_only",
     ),
     (
-        "_sqli_fingerprints",
-        "SQL injection is not detected by fingerprints",
+        MEANINGLESS,
+        "its rows name lines of ProxySQL's source; PROXYSQL COREDUMP writes core files",
     ),
     ("_ldap_mapping", "there are no LDAP logins"),
     ("restapi_routes", "REST routes are not served"),
-    (
-        "coredump_filters",
-        "only PROXYSQL COREDUMP writes core files",
-    ),
 ];
 
 /// Columns of users and servers that are 0 unless they ask for something, and what happens instead.

@@ -233,6 +233,19 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             _ => GuardMode::Redirect,
         },
         firewall_enabled: from.flag("firewall_whitelist_enabled", d.firewall_enabled),
+        detects_injection: from.flag("automatic_detect_sqli", d.detects_injection),
+        kills_on_disconnect: from.flag(
+            "kill_backend_connection_when_disconnect",
+            d.kills_on_disconnect,
+        ),
+        outlives_transaction: from.flag(
+            "preserve_client_on_broken_backend_in_tx",
+            d.outlives_transaction,
+        ),
+        bytes_per_second: from.number(
+            "throttle_max_bytes_per_second_to_client",
+            d.bytes_per_second,
+        ),
         firewall_message: text("firewall_whitelist_errormsg", d.firewall_message),
         mirror_max_concurrency: from.number("mirror_max_concurrency", d.mirror_max_concurrency),
         mirror_max_queue_length: from.number("mirror_max_queue_length", d.mirror_max_queue_length),

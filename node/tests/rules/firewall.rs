@@ -22,6 +22,7 @@ pub(crate) async fn check(lab: &Lab) {
     detecting_counts_and_protecting_blocks(lab).await;
     no_text_leads_around_it(lab).await;
     it_judges_what_the_rules_make_of_a_statement(lab).await;
+    injections_are_refused_unless_their_fingerprint_is_listed(lab).await;
     rows_are_checked_and_a_user_without_one_is_protected(lab).await;
     assert_eq!(lab.root("SELECT count(*) FROM walled"), "1");
     lab.set("firewall_whitelist_enabled", "false").await;
@@ -189,4 +190,27 @@ async fn rows_are_checked_and_a_user_without_one_is_protected(lab: &Lab) {
     let warnings = lab.load("FIREWALL", &empty).await;
     assert!(warnings.contains("are PROTECTING"), "{warnings}");
     assert_blocked(lab, &mut lab.client(2).await, Form::Text, READ).await;
+}
+
+async fn injections_are_refused_unless_their_fingerprint_is_listed(lab: &Lab) {
+    const INJECTED: &str = "SELECT a FROM walled WHERE 'b' = 'x' OR '1'='1'";
+    let mut client = lab.client(1).await;
+    set_mode(lab, "DETECTING").await;
+    assert_eq!(client.values(Form::Text, INJECTED).await, "1");
+    lab.set("automatic_detect_sqli", "true").await;
+    for form in FORMS {
+        assert_blocked(lab, &mut client, form, INJECTED).await;
+    }
+    let explained = lab.explain(INJECTED).await;
+    let (_, rest) = explained
+        .split_once("SQL injection, fingerprint ")
+        .expect(&explained);
+    let fingerprint = rest.split('\'').nth(1).unwrap();
+    let allow = format!(
+        "INSERT INTO {{p}}_firewall_whitelist_sqli_fingerprints (fingerprint) VALUES ('{fingerprint}')"
+    );
+    lab.load("FIREWALL", &[&allow]).await;
+    assert_eq!(client.values(Form::Text, INJECTED).await, "1");
+    lab.set("automatic_detect_sqli", "false").await;
+    set_mode(lab, "PROTECTING").await;
 }

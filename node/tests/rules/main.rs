@@ -19,6 +19,8 @@ mod mirror;
 mod relay;
 mod replicas;
 mod rewrite;
+mod switches;
+mod traffic;
 
 use lab::{Lab, Server};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
@@ -47,6 +49,8 @@ async fn check_all(server: Server) {
     check!(replicas);
     check!(firewall);
     check!(mirror);
+    check!(traffic);
+    check!(switches);
 }
 
 #[tokio::test]

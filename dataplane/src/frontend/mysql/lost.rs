@@ -205,7 +205,10 @@ impl MysqlSession {
             || told.is_some() && matches!(loss, LossCause::Protocol(_));
         let cause = match loss {
             LossCause::ClientGone => {
-                self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
+                let is_killed = self.session.interrupt().is_some();
+                if is_killed || unit.config.mysql.variables.kills_on_disconnect {
+                    self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
+                }
                 return Next::End;
             }
             LossCause::TimedOut => {

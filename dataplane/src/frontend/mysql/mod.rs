@@ -177,7 +177,14 @@ async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>)
     };
     client.borrow_mut().start_compression();
     client.borrow_mut().rest();
-    drive(client).await;
+    let rate = client
+        .borrow()
+        .ctx
+        .config()
+        .mysql
+        .variables
+        .bytes_per_second;
+    drive(client, super::pace::Pace::new(rate)).await;
 }
 
 impl Session for MysqlSession {

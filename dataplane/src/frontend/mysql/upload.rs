@@ -105,6 +105,7 @@ impl MysqlSession {
                         input,
                         ..self.needs()
                     },
+                    &mut None,
                     cx,
                 )
             });

@@ -113,6 +113,9 @@ impl PgsqlSession {
         if unfinished.is_some() {
             self.guard.log.with(|trace| trace.lose(&(&fields).into()));
         }
+        if in_transaction && !self.ctx.config().pgsql.variables.outlives_transaction {
+            return Err(failed_context(&fields));
+        }
         self.lost = in_transaction.then(|| LostTransaction {
             error: Box::new(fields.clone()),
             is_told: unfinished.is_some(),

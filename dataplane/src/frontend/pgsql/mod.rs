@@ -110,7 +110,14 @@ async fn serve(pending: Box<PendingLogin>) {
         .await
         .map(|session| Rc::new(RefCell::new(*session)))
     {
-        drive(session).await;
+        let rate = session
+            .borrow()
+            .ctx
+            .config()
+            .pgsql
+            .variables
+            .bytes_per_second;
+        drive(session, super::pace::Pace::new(rate)).await;
     }
 }
 
@@ -374,7 +381,12 @@ impl Session for PgsqlSession {
                 self.input.has_closed = true;
                 Ok(())
             }
-            SessionEvent::ClientClosed => Err(End::Quiet),
+            SessionEvent::ClientClosed => {
+                if !self.ctx.config().pgsql.variables.kills_on_disconnect {
+                    self.server.take_if(|server| !server.conn.due.is_idle());
+                }
+                Err(End::Quiet)
+            }
             SessionEvent::ServerClosed(cause) => self.lose(cause),
             SessionEvent::Signal(signal) => self.on_signal(signal),
             SessionEvent::Deadline => self.on_deadline(),

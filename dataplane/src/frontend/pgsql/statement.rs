@@ -78,7 +78,11 @@ impl PgsqlSession {
         };
         let (sql, variables) = (text.sql, config.variables(Protocol::Pgsql));
         let plan = pipeline::plan(&*self.ctx, config, &sender, text);
-        if variables.logs.is_some() || self.ctx.exports_spans() || self.ctx.is_tailed() || self.guard.log.is_tracing() {
+        if variables.logs.is_some()
+            || self.ctx.exports_spans()
+            || self.ctx.is_tailed()
+            || self.guard.log.is_tracing()
+        {
             let sql = plan.rewritten.as_deref().unwrap_or(sql);
             self.log_plan(variables, sent_as, (sql, &plan.facts), plan.log);
         }

@@ -73,7 +73,7 @@ impl Statement {
             session: session.id(),
             client: session.view.client.get(),
             origin: session.origin()?,
-            settings,
+            settings: Arc::clone(settings),
             slow_after: variables.long_query_micros,
             facts: Rc::clone(facts),
             is_selected,

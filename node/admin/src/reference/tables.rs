@@ -82,6 +82,12 @@ fn configuration_table(schema: &Schema, table: &TableDescription) -> String {
         .map(|module| format!("`LOAD {} TO RUNTIME`", module.name))
         .collect();
     let status = match unbuilt::table(name) {
+        Some(why) if name == unbuilt::MEANINGLESS => {
+            format!(
+                "\n\n**No meaning here**: {}. LOAD warns about its rows.",
+                escape(why)
+            )
+        }
         Some(missing) => {
             format!(
                 "\n\n**Not built**: {}. LOAD warns about its rows.",

@@ -15,21 +15,14 @@ The value applies to the whole cluster; limits count per node. See [admin.md](ad
 |---|---|
 | In force: [admin](#admin-variables), [MySQL](#mysql-variables), [PostgreSQL](#postgresql-variables), [failover](#failover-variables), [MCP](#mcp-variables), [GenAI](#genai-variables) | The variable works as described. |
 | [Not built](#not-built) | quorumsql lacks the feature, or the setting for it. |
-| [No meaning here](#no-meaning-here) | The variable tunes ProxySQL's internals, is obsolete, or does not apply to its protocol. |
+| [No meaning here](#no-meaning-here) | The variable has nothing to act on, for the reason in its row. |
 
 Variables of the last two kinds are accepted and stored, so that existing configurations load. \
 LOAD warns if one differs from its default.
-
-Two of them work in spite of that warning: `pgsql-max_allowed_packet` limits the size of a client's \
-message, and `pgsql-auto_increment_delay_multiplex` is the number of statements for which a session \
-keeps its server connection after it has used a sequence.
 ";
 
-const MEANINGLESS_NOTES: &str = "\
-Raft replaces `admin-cluster_*` and `admin-checksum_*`. \
-The [bootstrap file](bootstrap.md#listen) replaces `admin-*_ifaces` and `admin-restapi_port`.
-
-";
+/// A pattern of names, and why they have no meaning. The first line that matches counts.
+const REASONS: &str = include_str!("reasons.tsv");
 
 const IN_FORCE: [(&str, &str); 6] = [
     ("Admin", "admin-"),
@@ -57,21 +50,32 @@ pub(super) fn page() -> String {
         }));
         lines.push(String::new());
     }
-    for (title, notes, effect) in [
-        ("Not built", "", VariableEffect::NotBuilt),
-        (
-            "No meaning here",
-            MEANINGLESS_NOTES,
-            VariableEffect::Meaningless,
-        ),
-    ] {
-        lines.push(format!(
-            "## {title}\n\n{notes}| Variable | Default | Values |\n|---|---|---|"
-        ));
-        lines.extend(having(effect).map(cells));
-        lines.push(String::new());
+    lines.push("## Not built\n\n| Variable | Default | Values |\n|---|---|---|".into());
+    lines.extend(having(VariableEffect::NotBuilt).map(cells));
+    lines.push(
+        "\n## No meaning here\n\n| Variable | Default | Values | Why |\n|---|---|---|---|".into(),
+    );
+    let meaningless = having(VariableEffect::Meaningless);
+    lines.extend(meaningless.map(|one| format!("{} {} |", cells(one), reason(one.name))));
+    lines.join("\n") + "\n"
+}
+
+fn reason(name: &str) -> &'static str {
+    let mut lines = REASONS.lines().filter_map(|line| line.split_once('\t'));
+    let found = lines.find(|(pattern, _)| matches(pattern, name));
+    found
+        .unwrap_or_else(|| panic!("reasons.tsv lacks {name}"))
+        .1
+}
+
+/// `*` stands for any text.
+fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.split_once('*') {
+        None => pattern == name,
+        Some((start, rest)) => name
+            .strip_prefix(start)
+            .is_some_and(|name| (0..=name.len()).any(|at| matches(rest, &name[at..]))),
     }
-    lines.join("\n")
 }
 
 /// A later description of a variable replaces its first, so its own `since` may be too high.

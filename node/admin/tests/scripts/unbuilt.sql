@@ -120,7 +120,7 @@ ok 0: 1 row changed in coredump_filters
 LOAD COREDUMP TO RUNTIME
 ----
 ok 0: revision 6, 1 row changed in coredump_filters
-warning: coredump_filters is stored and has no effect in this version: only PROXYSQL COREDUMP writes core files
+warning: coredump_filters is stored and has no effect in this version: its rows name lines of ProxySQL's source; PROXYSQL COREDUMP writes core files
 
 SELECT 'disk' AS layer, * FROM disk.coredump_filters UNION ALL SELECT 'runtime', * FROM runtime_coredump_filters
 ----

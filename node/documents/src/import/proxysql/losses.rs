@@ -26,12 +26,7 @@ const COLUMNS: [(&str, &str, &[&str], &str); 1] = [(
 )];
 
 /// A variable without its prefix, and what is lost.
-const VARIABLES: [(&str, &str); 10] = [
-    ("automatic_detect_sqli", "SQL injection is not detected"),
-    (
-        "throttle_max_bytes_per_second_to_client",
-        "results are not throttled",
-    ),
+const VARIABLES: [(&str, &str); 8] = [
     ("ldap_user_variable", "there are no LDAP logins"),
     (
         "ssl_p2s_cipher",

@@ -219,8 +219,8 @@ fn the_loss_of_a_result_or_a_protection_needs_consent() {
             Some("a row '*'"),
         ),
         (
-            "mysql_variables={automatic_detect_sqli=true}",
-            Some("injection is not detected"),
+            r#"mysql_variables={ldap_user_variable="who"}"#,
+            Some("no LDAP logins"),
         ),
         (
             "mysql_variables={\nwait_timeout=\"soon\"}",

@@ -1,0 +1,69 @@
+//! `*-throttle_max_bytes_per_second_to_client`: a session reads its server no faster than that.
+
+use std::pin::Pin;
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use quorumsql_io::driver::sleep;
+
+/// A session that has been idle may catch up by so much, so that small results are not held up.
+const BURST: Duration = Duration::from_millis(100);
+
+/// The rate of one session.
+pub(crate) struct Pace {
+    bytes_per_second: u32,
+    /// When the bytes so far would have been sent at that rate.
+    due: Instant,
+    pause: Option<Pin<Box<dyn Future<Output = ()>>>>,
+}
+
+impl Pace {
+    /// `None` for 0, which means no limit.
+    pub(crate) fn new(bytes_per_second: u32) -> Option<Box<Self>> {
+        (bytes_per_second > 0).then(|| {
+            Box::new(Self {
+                bytes_per_second,
+                due: Instant::now(),
+                pause: None,
+            })
+        })
+    }
+
+    /// Whether the server may be read. If not, the task is woken when it may.
+    #[cold]
+    pub(super) fn allows(&mut self, cx: &mut Context<'_>) -> bool {
+        self.pause.take_if(|it| it.as_mut().poll(cx).is_ready());
+        self.pause.is_none()
+    }
+
+    /// So many bytes were read.
+    #[cold]
+    pub(super) fn spend(&mut self, bytes: usize) {
+        let wait = self.wait_after(bytes, Instant::now());
+        if !wait.is_zero() {
+            self.pause = Some(Box::pin(sleep(wait)));
+        }
+    }
+
+    fn wait_after(&mut self, bytes: usize, now: Instant) -> Duration {
+        let time = Duration::from_secs(bytes as u64) / self.bytes_per_second;
+        self.due = self.due.max(now) + time;
+        self.due.saturating_duration_since(now + BURST)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_add_up_to_the_rate_and_idle_time_saves_only_a_burst() {
+        let mut pace = Pace::new(1_000).unwrap();
+        let later = Instant::now() + Duration::from_secs(3_600);
+        assert_eq!(pace.wait_after(100, later), Duration::ZERO);
+        assert_eq!(pace.wait_after(2_000, later), Duration::from_secs(2));
+        let then = later + Duration::from_secs(2);
+        assert_eq!(pace.wait_after(500, then), Duration::from_millis(500));
+        assert!(Pace::new(0).is_none());
+    }
+}
