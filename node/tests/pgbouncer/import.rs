@@ -4,7 +4,7 @@ use std::fs;
 
 use quorumsql_harness::process::wait_for;
 
-use crate::lab::{LIMIT, Lab, value};
+use crate::lab::{Answer, LIMIT, Lab, value};
 
 pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
     let _ = lab.server.root(
@@ -17,6 +17,7 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
         "[databases]
          shop = host=127.0.0.1 port={port} dbname=demo
          shop_ro = host=127.0.0.1 port={port} dbname=demo user=reader password=r min_pool_size=2 reserve_pool=1
+         jobs = host=127.0.0.1 port={port} dbname=demo pool_mode=session
          [pgbouncer]
          pool_mode = transaction
          auth_type = hba
@@ -84,4 +85,19 @@ pub(crate) async fn aliases_forced_users_and_lookups_work(lab: &Lab) {
     assert_eq!(value(&looked_up, "SELECT 1").await, "1");
     lab.console(2, "RESUME shop_ro");
     assert_eq!(forced.await.unwrap(), "1");
+}
+
+pub(crate) async fn a_pause_waits_for_the_end_of_a_pooled_session(lab: &Lab) {
+    let session = lab.client(3, "jobs").await;
+    value(&session, "SELECT 1").await;
+    let mut pause = lab.psql(1, "admin", "pgbouncer", "PAUSE jobs");
+    let paused = [("name", "jobs"), ("pool_mode", "session"), ("paused", "1")];
+    lab.await_row(3, "SHOW DATABASES", &paused);
+    assert_eq!(value(&session, "SELECT 2").await, "2");
+    assert!(pause.try_wait().unwrap().is_none());
+    drop(session);
+    assert!(Answer::of(pause).is_ok);
+
+    lab.console(1, "SET pgsql-ignore_pause = true; RELOAD");
+    assert_eq!(value(&lab.client(2, "jobs").await, "SELECT 3").await, "3");
 }

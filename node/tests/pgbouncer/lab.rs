@@ -152,5 +152,10 @@ pub(crate) async fn value(client: &Client, sql: &str) -> String {
 }
 
 pub(crate) async fn pid(client: &Client) -> String {
-    value(client, "SELECT pg_backend_pid() + 0").await
+    // Selecting the function itself would pin the session.
+    value(
+        client,
+        "SELECT pid FROM pg_stat_activity WHERE pid = pg_backend_pid()",
+    )
+    .await
 }

@@ -24,4 +24,5 @@ async fn pgbouncers_users_feel_at_home() {
     commands::a_node_that_was_down_joins_the_pause(lab).await;
     pools::minimum_and_reserve_hold_after_reload(lab).await;
     import::aliases_forced_users_and_lookups_work(lab).await;
+    import::a_pause_waits_for_the_end_of_a_pooled_session(lab).await;
 }

@@ -15,6 +15,8 @@ use super::{Row, row};
 pub(super) struct Pools {
     /// By database and user.
     named: BTreeMap<(String, String), Pool>,
+    /// Databases that have had connections.
+    used: BTreeSet<String>,
     /// Clients that have not logged in.
     logins: u64,
 }
@@ -30,6 +32,9 @@ pub(super) fn merge(parts: Vec<Pool>) -> Pools {
     for part in parts {
         if part.user.is_empty() {
             pools.logins += part.active_clients;
+            pools
+                .used
+                .extend(Some(part.database).filter(|name| !name.is_empty()));
             continue;
         }
         let sum = pools.named.entry((part.database, part.user)).or_default();
@@ -69,11 +74,12 @@ pub(super) fn pools(pools: &Pools, settings: &Settings) -> Vec<Row> {
     pools.named.iter().map(row).collect()
 }
 
-/// The names that are configured, paused or in use, each with the lowest hostgroup and the number
+/// The names that are configured, paused or used, each with the lowest hostgroup and the number
 /// of its connections.
 fn names<'a>(pools: &'a Pools, settings: &'a Settings) -> BTreeMap<&'a str, (Option<u32>, u64)> {
     let listed = settings.databases.keys().chain(&settings.paused.databases);
     let mut names: BTreeMap<_, _> = listed
+        .chain(&pools.used)
         .filter(|name| *name != ANY)
         .map(|name| (&**name, (None, 0)))
         .collect();

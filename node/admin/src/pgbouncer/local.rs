@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 
 /// The clients and connections of one user in one database. Clients that have not logged in have
-/// neither.
+/// neither name. A database without a user only says that it has been used.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Pool {
     pub(super) database: String,
@@ -117,8 +117,12 @@ impl Census {
         self.idle.get(&ends(&connection.ends.as_ref()?.0)).copied()
     }
 
-    pub(super) fn pools(&self) -> Vec<Pool> {
-        let mut pools = BTreeMap::<(&str, &str), Pool>::new();
+    pub(super) fn pools(&self, plane: &DataPlane) -> Vec<Pool> {
+        let used = plane.traffic_by_database().databases;
+        let mut pools: BTreeMap<_, _> = used
+            .keys()
+            .map(|database| ((&**database, ""), Pool::default()))
+            .collect();
         for session in &self.sessions {
             let origin = session.origin.as_deref();
             let names = origin.map_or(("", ""), |origin| (&*origin.schema, &*origin.user));

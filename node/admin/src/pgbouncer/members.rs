@@ -65,7 +65,7 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
     let (plane, done) = (&context.dataplane, || json(Vec::<()>::new(), 0));
     let answer = async {
         match request {
-            Request::Pools => json(local::Census::take(plane).await.pools(), max_bytes),
+            Request::Pools => json(local::Census::take(plane).await.pools(plane), max_bytes),
             Request::Clients => json(local::Census::take(plane).await.clients(context), max_bytes),
             Request::Servers => json(local::Census::take(plane).await.servers(context), max_bytes),
             Request::Stats => json(local::stats(plane), max_bytes),

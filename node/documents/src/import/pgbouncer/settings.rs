@@ -49,7 +49,7 @@ const NOT_NEEDED: [(&[&str], &str); 5] = [
     ),
     (
         &["admin_users", "stats_"],
-        "the admin ports have their own accounts and statistics",
+        "the console takes the accounts of admin-admin_credentials and admin-stats_credentials",
     ),
     (
         &[
