@@ -19,6 +19,14 @@ pub(crate) fn php(lab: &Lab) {
     }
 }
 
+/// Connector/Python, which reads no row that is spread over more than two frames.
+pub(crate) fn python(lab: &Lab) {
+    let output = lab.same("Connector/Python", |target| {
+        target.python("connector.py", &[])
+    });
+    assert_eq!(output, "300000 1 70000\n");
+}
+
 /// mysql_async, which also checks the ids of the packets in the frames.
 pub(crate) fn rust(lab: &Lab) {
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -17,8 +17,7 @@ pub(crate) fn check(lab: &Lab) {
 }
 
 fn packets(target: &Target, case: &str) -> String {
-    let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets it");
-    target.script(&[&python], "packets.py", &[case])
+    target.python("packets.py", &[case])
 }
 
 fn assert_refused(lab: &Lab, sql: &str, why: &str) {

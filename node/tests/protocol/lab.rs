@@ -184,6 +184,11 @@ impl Target {
         )
     }
 
+    pub(crate) fn python(&self, name: &str, arguments: &[&str]) -> String {
+        let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets it");
+        self.script(&[&python], name, arguments)
+    }
+
     /// Runs one of `programs/`, whose first arguments say where to connect.
     pub(crate) fn script(&self, interpreter: &[&str], name: &str, arguments: &[&str]) -> String {
         let (path, port) = (program(name), self.port.to_string());

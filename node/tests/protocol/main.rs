@@ -26,6 +26,7 @@ fn check_programs(lab: &mut Lab) {
     for compresses in [false, true] {
         lab.compress_servers(compresses);
         drivers::php(lab);
+        drivers::python(lab);
         drivers::rust(lab);
         tools::command_lines(lab);
     }

@@ -14,7 +14,7 @@ const LONG_DECODE: usize = 4 * LARGE;
 
 /// A framing of the bytes in both directions, such as a protocol's compression.
 pub trait Codec: Send {
-    /// Appends what is sent for the next plain bytes.
+    /// Appends what is sent for the next plain bytes. It may keep the beginning of a message until the rest comes.
     fn encode(&mut self, plain: &[u8], out: &mut Vec<u8>);
 
     /// Appends the plain bytes of the frame with which `arrived` begins, and returns its length;

@@ -12,13 +12,13 @@ mod numbering;
 pub use algorithm::Algorithm;
 
 use super::error_code;
-use super::packet::{HEADER_LEN, Header, PacketWriter};
+use super::packet::{HEADER_LEN, Header, MAX_PART, PacketWriter};
 use super::reader::WireError;
 use super::response::ErrPacket;
 use numbering::{Numbering, PacketHead};
 
 const FRAME_HEADER_LEN: usize = 7;
-/// Plain bytes that we put into one frame. A peer may put up to 16 MiB.
+/// Plain bytes at which we end a frame. One can have up to 16 MiB.
 const FRAME_SIZE: usize = 64 << 10;
 /// Fewer bytes are stored, as servers do.
 const MIN_COMPRESSED: usize = 50;
@@ -53,7 +53,7 @@ struct Position {
     left: usize,
     /// The current packet is full, so the next one is a further part of it.
     continues: bool,
-    /// The first bytes of a packet, too few to tell what it is.
+    /// The first bytes of a packet: too few to tell what it is or, in our answers, not all of it.
     held: Vec<u8>,
 }
 
@@ -102,7 +102,11 @@ impl Frames {
                 Role::Client => self.encode_requests(&bytes, out),
                 Role::Server => self.encode_answers(&mut bytes, out),
             };
-            self.sent.held = bytes[end..].to_vec();
+            self.sent.held = if end == 0 {
+                bytes
+            } else {
+                bytes[end..].to_vec()
+            };
         }
     }
 
@@ -125,24 +129,32 @@ impl Frames {
         }
     }
 
-    /// The same for answers, each of which begins a frame.
+    /// The same for answers, each of which begins a frame. Only whole packets are framed: servers
+    /// spread none over more than two frames, and Connector/Python relies on that.
     fn encode_answers(&mut self, bytes: &mut [u8], out: &mut Vec<u8>) -> usize {
         let (mut start, mut at) = (0, 0);
-        loop {
-            self.sent.pass(bytes, &mut at);
-            let Some(head) = self.sent.enter(&bytes[at..]) else {
-                self.put_frame(&bytes[start..at], out);
-                return at;
-            };
+        while Header::read(&bytes[at..])
+            .is_some_and(|it| at + HEADER_LEN + it.length <= bytes.len())
+            && let Some(head) = self.sent.enter(&bytes[at..])
+        {
             if let Some(turn) = self.numbering.turn_of_packet(head.header.sequence) {
                 self.put_frame(&bytes[start..at], out);
                 self.numbering.begin_answer(turn);
                 start = at;
             }
-            let leads_frame = at == start && self.sent.left <= bytes.len() - at;
+            let leads_frame = at == start && self.sent.left <= MAX_PART;
             bytes[at + 3] = self.numbering.framed_sequence(leads_frame);
             self.numbering.on_answer(&head);
+            self.sent.pass(bytes, &mut at);
+            if at - start >= FRAME_SIZE {
+                for piece in bytes[start..at].chunks(MAX_PART) {
+                    self.put_frame(piece, out);
+                }
+                start = at;
+            }
         }
+        self.put_frame(&bytes[start..at], out);
+        at
     }
 
     fn put_frame(&mut self, plain: &[u8], out: &mut Vec<u8>) {

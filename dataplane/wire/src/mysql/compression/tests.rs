@@ -1,5 +1,4 @@
 use super::*;
-use crate::mysql::packet::MAX_PART;
 
 const BOTH: [Algorithm; 2] = [Algorithm::Zlib, Algorithm::Zstd];
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
@@ -125,6 +124,14 @@ fn packets_of_several_parts_pass() {
     let payload = vec![3; MAX_PART];
     pair.command(&payload);
     pair.pass(Role::Server, &packets(2, &[&[1], &payload, OK]));
+}
+
+#[test]
+fn a_long_row_is_not_spread_over_frames() {
+    let mut pair = Pair::new(Algorithm::Zlib, 0, 1000);
+    pair.command(b"\x03x");
+    let row = packets(1, &[&vec![7; 3 * FRAME_SIZE]]);
+    assert!(split(&encode(&mut pair.server, &row, 1000)) == [(1, &row[..])]);
 }
 
 #[test]
