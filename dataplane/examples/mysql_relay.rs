@@ -37,6 +37,7 @@ fn main() {
         access: Default::default(),
         default_hostgroup: HostgroupId(10),
         default_schema: None,
+        options: Default::default(),
         transaction_persistent: true,
         hints: true,
         read_consistency: None,

@@ -21,6 +21,7 @@ use crate::firewall::Whitelist;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 pub use crate::logins::config::{ANY_NAME, Accounts, AuthMethod, Database, LoginSettings};
 use crate::logs::LogSettings;
+pub use crate::options::{Isolation, OptionVariables, UserOptions, VersionSource};
 pub use crate::pool::Paused;
 pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
 use crate::probe::ProbeAccount;
@@ -161,6 +162,8 @@ pub struct User {
     pub default_hostgroup: HostgroupId,
     /// `default_schema`; `None` = the variable `default_schema`. Not used by PostgreSQL.
     pub default_schema: Option<String>,
+    /// `fast_forward`, `schema_locked` and the isolation level.
+    pub options: UserOptions,
     /// `transaction_persistent`.
     pub transaction_persistent: bool,
     /// `attributes.hints`: the comment hints of its statements count.
@@ -358,6 +361,8 @@ pub struct Variables {
     pub default_collation_connection: String,
     /// The optional parts of the protocol (MySQL).
     pub protocol: MysqlProtocol,
+    /// `fast_forward_*`, `ffto_*` and `select_version_forwarding`.
+    pub options: OptionVariables,
     /// `routing_guard`.
     pub routing_guard: GuardMode,
     /// `firewall_whitelist_enabled`.
@@ -508,6 +513,7 @@ impl Default for Variables {
             default_charset: "utf8mb4".into(),
             default_collation_connection: String::new(),
             protocol: MysqlProtocol::default(),
+            options: OptionVariables::default(),
             routing_guard: GuardMode::Redirect,
             firewall_enabled: false,
             detects_injection: false,

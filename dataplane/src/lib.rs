@@ -39,6 +39,7 @@ pub mod logins;
 pub mod logs;
 pub mod mirror;
 mod notifiers;
+mod options;
 pub mod origin;
 pub(crate) mod pipeline;
 pub mod pool;

@@ -54,6 +54,7 @@ impl Target {
             access: Default::default(),
             default_hostgroup: self.hostgroup,
             default_schema: Some(self.default_schema.clone()),
+            options: Default::default(),
             transaction_persistent: true,
             hints: false,
             read_consistency: None,

@@ -98,6 +98,13 @@ pub(crate) fn explain(
     question: &ExplainQuery,
 ) -> Vec<ExplainStep> {
     let session = NewSession::new(state.config.side(question.protocol), question);
+    let side = state.config.side(question.protocol);
+    if let Some(user) = (session.user).filter(|user| side.forwards_fast(user, &session.origin)) {
+        let hostgroup = session.mapping.hostgroup.unwrap_or(user.default_hostgroup);
+        let mut steps = vec![steps::fast_forward(user, hostgroup)];
+        steps.extend(servers(&state.placement, pool, question.protocol, hostgroup));
+        return steps;
+    }
     let recorder = Recorder {
         session: &session,
         refusals,
@@ -129,7 +136,6 @@ pub(crate) fn explain(
         }
         Action::Refuse(refusal) => steps.push(refused(&refusal)),
         Action::Run(run) => {
-            let side = state.config.side(question.protocol);
             steps.extend(actions::attempts(&run, &side.variables));
             steps.extend(run.mirror.as_deref().map(mirror::step));
             let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
@@ -162,6 +168,7 @@ struct NewSession<'a> {
     question: &'a ExplainQuery,
     user: Option<&'a Arc<User>>,
     mapping: Mapping<'a>,
+    version_source: crate::config::VersionSource,
     origin: Arc<Origin>,
 }
 
@@ -188,6 +195,7 @@ impl<'a> NewSession<'a> {
             question,
             user,
             mapping: side.mapping(&question.user, schema).unwrap_or_default(),
+            version_source: side.variables.options.version_source,
             origin,
         }
     }
@@ -220,7 +228,7 @@ impl SessionFacts for NewSession<'_> {
         rules: &RuleOutcome,
     ) -> Option<ExplainStep> {
         let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
-        answered(facts).or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
+        answered(facts, self.version_source).or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
     }
 
     fn route_input<'a>(

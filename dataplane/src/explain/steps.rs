@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
 
 use super::{ExplainQuery, ExplainStep};
-use crate::config::{
+use crate::config::{VersionSource, 
     Balance, GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
     ServerStatus, User,
 };
@@ -64,13 +64,15 @@ pub(super) fn refused(refusal: &RouteError) -> ExplainStep {
 }
 
 /// What the session answers without a server.
-pub(super) fn answered(scan: &StatementFacts) -> Option<ExplainStep> {
+pub(super) fn answered(scan: &StatementFacts, version: VersionSource) -> Option<ExplainStep> {
     let (detail, effect) = match &**scan.command.as_ref()? {
         MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks => (
             "a SET that is tracked",
             "remembered by the session, sent before its next statement",
         ),
         MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::Kill { .. } => return None,
+        MysqlCommand::Version(_) if version == VersionSource::Server => return None,
+        MysqlCommand::Version(_) => ("mysql-select_version_forwarding", "one row"),
         MysqlCommand::EndTransaction => ("no transaction is open", "OK"),
         MysqlCommand::Select(..) | MysqlCommand::TlsStatus(_) | MysqlCommand::InternalSession => {
             ("known to the session", "one row")
@@ -78,6 +80,13 @@ pub(super) fn answered(scan: &StatementFacts) -> Option<ExplainStep> {
         MysqlCommand::ProcessList { .. } => ("known to the node", "the sessions of the user"),
     };
     Some(ExplainStep::new("answer", "applied", detail, effect))
+}
+
+/// The only step for a user whose statements no rule sees.
+pub(super) fn fast_forward(user: &User, hostgroup: crate::config::HostgroupId) -> ExplainStep {
+    let detail = format!("'{}' has fast_forward: no rule applies", user.name);
+    let effect = format!("hostgroup {}", hostgroup.0);
+    ExplainStep::new("default", "applied", detail, effect)
 }
 
 /// The database's or the user's own hostgroup, for want of one of the rules.

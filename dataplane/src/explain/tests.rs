@@ -53,6 +53,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         access: Default::default(),
         default_hostgroup: writer,
         default_schema: None,
+        options: Default::default(),
         transaction_persistent: true,
         hints: true,
         read_consistency: None,

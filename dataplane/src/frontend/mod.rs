@@ -5,6 +5,7 @@ pub(crate) mod drive;
 pub(crate) mod mysql;
 mod pace;
 pub(crate) mod pgsql;
+mod tunnel;
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -94,6 +94,7 @@ impl StandIns {
             access: Default::default(),
             default_hostgroup: HostgroupId(0),
             default_schema: None,
+            options: Default::default(),
             transaction_persistent: true,
             hints: true,
             read_consistency: None,

@@ -14,7 +14,7 @@ const MAX_SERVERS: usize = 100_000;
 /// Characters of a version that are kept.
 const MAX_TEXT: usize = 100;
 /// MariaDB 10 puts it before its version, and drivers take it off.
-const MARIADB_PREFIX: &str = "5.5.5-";
+pub(crate) const MARIADB_PREFIX: &str = "5.5.5-";
 
 /// One server's greeting.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -12,6 +12,7 @@
 
 pub(crate) mod attempts;
 pub(crate) mod cache;
+mod fast_forward;
 pub(crate) mod firewall;
 pub(crate) mod hints;
 pub(crate) mod mirror;
@@ -108,9 +109,15 @@ pub(crate) trait SessionFacts {
     /// The user, schema and addresses that rules match.
     fn origin(&self) -> &Arc<Origin>;
 
-    /// Whether it has come through a private listener.
+    /// Whether no rule can move its statements: it has come through a private listener, or has
+    /// [`Self::fast_forward`].
     fn is_private(&self) -> bool {
         false
+    }
+
+    /// For a `fast_forward` session: where the statement runs, or what it gets instead.
+    fn fast_forward(&self, _config: &RuntimeConfig) -> Option<Result<Destination, Self::Local>> {
+        None
     }
 
     /// The workload class of its user, if that has one. Asked after [`Self::route_input`].
@@ -228,6 +235,10 @@ pub(crate) fn plan<S: SessionFacts>(
         return Plan::unruled(facts, Action::Local(local), session.flag());
     }
     if session.is_private() {
+        if let Some(destination) = session.fast_forward(config) {
+            let action = fast_forward::plan(session, sql, &facts, destination);
+            return Plan::unruled(facts, action, 0);
+        }
         let (action, log) = private::plan(context, config, session, sql, &facts);
         return Plan {
             log,

@@ -77,6 +77,10 @@ use connection::ServerConnection;
 use idle::IdleLists;
 use key::HashedParts;
 
+/// The `born` of a login whose session wants a connection of its own: no idle one is as young, and
+/// the new one never becomes idle.
+pub(crate) const DEDICATED: u64 = u64::MAX;
+
 /// What the pool must know of a protocol.
 pub trait Dialect: Sized + 'static {
     /// Which one.

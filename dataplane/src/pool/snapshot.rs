@@ -39,7 +39,7 @@ pub struct Candidates([Vec<Candidate>; 2]);
 
 impl Candidate {
     /// Whether new work may go there, also by a placement that this worker has not seen yet.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.open && self.row.is_online()
     }
 

@@ -114,6 +114,7 @@ mod tests {
             access: Default::default(),
             default_hostgroup: HostgroupId(default_hostgroup),
             default_schema: None,
+            options: Default::default(),
             transaction_persistent: true,
             hints: true,
             read_consistency: None,

@@ -25,6 +25,8 @@ pub(crate) struct SessionView {
     pub(crate) client: Cell<Endpoint>,
     /// Set after the login.
     pub(crate) session: OnceCell<Weak<RefCell<dyn Inspect>>>,
+    /// Set when the session has become a tunnel, which speaks for it from then on.
+    pub(crate) tunnel: OnceCell<Weak<RefCell<dyn Inspect>>>,
     /// A dialogue has the session to itself; this is how it was when the last one began.
     pub(crate) before_dialogue: Cell<SessionSummary>,
 }
@@ -32,7 +34,8 @@ pub(crate) struct SessionView {
 impl SessionView {
     /// `None` = the session is in its login or in a dialogue.
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&dyn Inspect) -> T) -> Option<T> {
-        Some(look(&*self.session.get()?.upgrade()?.try_borrow().ok()?))
+        let shown = self.tunnel.get().or(self.session.get())?;
+        Some(look(&*shown.upgrade()?.try_borrow().ok()?))
     }
 
     pub(crate) fn summary(&self) -> SessionSummary {

@@ -339,6 +339,7 @@ impl WorkerContext {
             self.sweep_pools();
             self.sweep_caches();
             self.end_long_transactions();
+            (self.sessions).signal_all(Signal::Review, |entry| entry.is_dedicated.get());
         } else {
             self.serve_waiters();
         }

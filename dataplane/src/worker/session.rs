@@ -31,6 +31,8 @@ pub enum Signal {
     ServerGone,
     /// That server answers no write: one session whose write waits is to ask it why. Interrupts nothing.
     Stalled,
+    /// A session with a dedicated connection is to look whether it may keep it. Interrupts nothing.
+    Review,
     /// Close as soon as no transaction is open; finish what runs.
     Drain,
 }
@@ -58,11 +60,12 @@ pub(crate) enum NoConnection {
 }
 
 impl Signal {
-    const BY_URGENCY: [Self; 5] = [
+    const BY_URGENCY: [Self; 6] = [
         Self::Kill,
         Self::ServerGone,
         Self::KillQuery,
         Self::Stalled,
+        Self::Review,
         Self::Drain,
     ];
 
@@ -73,6 +76,7 @@ impl Signal {
             Self::ServerGone => 4,
             Self::Drain => 8,
             Self::Stalled => 16,
+            Self::Review => 32,
         }
     }
 }
@@ -102,6 +106,8 @@ pub struct SessionEntry {
     pub(crate) cancel_key: Cell<Option<[u8; 4]>>,
     /// It has come through a private listener.
     pub(crate) is_private: Cell<bool>,
+    /// It is a replication connection, or a `fast_forward` session.
+    pub(crate) is_dedicated: Cell<bool>,
 }
 
 impl SessionEntry {
@@ -122,6 +128,7 @@ impl SessionEntry {
             log: SessionLog::new(),
             cancel_key: Cell::new(None),
             is_private: Cell::new(false),
+            is_dedicated: Cell::new(false),
         }
     }
 
@@ -155,7 +162,7 @@ impl SessionEntry {
             .find(|signal| set & signal.bit() != 0)?;
         if matches!(
             signal,
-            Signal::KillQuery | Signal::ServerGone | Signal::Stalled
+            Signal::KillQuery | Signal::ServerGone | Signal::Stalled | Signal::Review
         ) {
             self.clear(signal);
         }
@@ -189,7 +196,7 @@ impl SessionEntry {
     pub fn poll_interrupt(&self, cx: &mut Context<'_>) -> Poll<Signal> {
         self.timer.keep_waker(cx);
         self.interrupt()
-            .filter(|signal| *signal != Signal::Stalled)
+            .filter(|signal| !matches!(signal, Signal::Stalled | Signal::Review))
             .map_or(Poll::Pending, Poll::Ready)
     }
 

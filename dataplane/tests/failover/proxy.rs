@@ -39,6 +39,7 @@ impl Proxy {
             access: Default::default(),
             default_hostgroup: WRITER,
             default_schema: None,
+            options: Default::default(),
             transaction_persistent: true,
             hints: true,
             read_consistency: None,

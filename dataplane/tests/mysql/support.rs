@@ -156,6 +156,7 @@ fn user(name: &str, password: &str, sharing: UserSharing) -> (String, Arc<User>)
         access: Default::default(),
         default_hostgroup: HostgroupId(WRITER),
         default_schema: None,
+        options: Default::default(),
         transaction_persistent: true,
         hints: true,
         read_consistency: None,

@@ -163,6 +163,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
         access: Default::default(),
         default_hostgroup: WRITER,
         default_schema: None,
+        options: Default::default(),
         transaction_persistent: true,
         hints: true,
         read_consistency: None,

@@ -91,6 +91,7 @@ pub(crate) fn start_with(
             access: Default::default(),
             default_hostgroup: id,
             default_schema: None,
+            options: Default::default(),
             transaction_persistent: true,
             hints: true,
             read_consistency: None,

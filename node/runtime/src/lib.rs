@@ -22,6 +22,7 @@ mod jobs;
 mod logs;
 pub mod mcp;
 mod narrowing;
+mod options;
 mod overrides;
 mod placement;
 mod routes;

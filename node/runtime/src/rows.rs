@@ -109,6 +109,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
             } else {
                 None
             },
+            options: super::options::of_user(&row, &attributes)?,
             transaction_persistent: row.flag("transaction_persistent")?,
             // Whatever else is written there was meant to forbid them.
             hints: attributes

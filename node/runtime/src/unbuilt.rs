@@ -19,20 +19,6 @@ const TABLES: &[(&str, &str)] = &[
     ("restapi_routes", "REST routes are not served"),
 ];
 
-/// Columns of users and servers that are 0 unless they ask for something, and what happens instead.
-const COLUMNS: [(&str, &str); 3] = [
-    (
-        "fast_forward",
-        "statements go by the rules and share connections, like those of other users",
-    ),
-    ("schema_locked", "the user can change the schema"),
-    (
-        "gtid_port",
-        "no binlog reader is needed: the monitor's account reads the positions",
-    ),
-];
-const ISOLATION: &str = "default-transaction_isolation";
-
 /// What is missing for a table; `None` = it is in force.
 #[must_use]
 pub fn table(name: &str) -> Option<&'static str> {
@@ -40,17 +26,16 @@ pub fn table(name: &str) -> Option<&'static str> {
     found.map(|(_, missing)| *missing)
 }
 
-/// Whether a column of a table that is in force has no effect.
-#[must_use]
-pub fn is_unbuilt_column(column: &str) -> bool {
-    COLUMNS.iter().any(|(name, _)| *name == column)
-}
-
 /// Why a column can have no effect in this table.
 #[must_use]
 pub fn meaningless_column(table: &str, column: &str) -> Option<&'static str> {
-    (table.ends_with("pgsql_servers") && column == "compression")
-        .then_some("PostgreSQL's protocol has no compression")
+    match column {
+        "compression" if table.ends_with("pgsql_servers") => {
+            Some("PostgreSQL's protocol has no compression")
+        }
+        "gtid_port" => Some("no binlog reader is needed: the monitor's account reads the positions"),
+        _ => None,
+    }
 }
 
 /// The warning for a LOAD of these rows.
@@ -62,7 +47,7 @@ pub(crate) fn warning(table: &TableRows) -> Option<String> {
     ))
 }
 
-/// A warning for each column or attribute by which some row asks for what is not built.
+/// A warning for each column by which some row asks for what has no meaning here.
 pub(crate) fn ignored_values(table: &TableRows) -> Vec<String> {
     let is_used = |column: &str| {
         table
@@ -71,18 +56,10 @@ pub(crate) fn ignored_values(table: &TableRows) -> Vec<String> {
             .position(|name| name == column)
             .is_some_and(|at| table.rows.iter().any(|row| row[at] != Value::Integer(0)))
     };
-    let isolation = user_with_attribute(table, ISOLATION).map(|_| {
-        (
-            ISOLATION,
-            "sessions begin with the server's level, or that of init_connect",
-        )
-    });
-    let ignored = COLUMNS
-        .into_iter()
-        .chain(meaningless_column(&table.table, "compression").map(|why| ("compression", why)))
-        .filter(|(column, _)| is_used(column))
-        .chain(isolation);
-    ignored
+    let reason = |column| Some((column, meaningless_column(&table.table, column)?));
+    (["compression", "gtid_port"].into_iter())
+        .filter(|column| is_used(column))
+        .filter_map(reason)
         .map(|(what, instead)| {
             format!(
                 "{}: {what} is stored and has no effect in this version: {instead}",

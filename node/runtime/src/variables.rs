@@ -227,6 +227,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             d.default_collation_connection,
         ),
         protocol: mysql_protocol(from),
+        options: super::options::variables(from),
         routing_guard: match from.text("routing_guard") {
             Some("reject") => GuardMode::Reject,
             Some("off") => GuardMode::Off,

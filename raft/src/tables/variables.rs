@@ -291,7 +291,7 @@ mod tests {
         for (name, effective) in [
             ("mysql-routing_guard", true),
             ("pgsql-wait_timeout", true),
-            ("mysql-ffto_enabled", false),
+            ("mysql-binlog_reader_connect_retry_msec", false),
         ] {
             assert_eq!(
                 variable(name).map(VariableDescription::is_effective),

@@ -247,6 +247,15 @@ impl Link {
         }
     }
 
+    /// Tells the peer that nothing more will be sent. What it still says can be read.
+    pub fn end_output(&mut self) {
+        if let Some(tls) = self.layers.as_mut().and_then(|layers| layers.tls.as_mut()) {
+            tls.close(&self.socket);
+        }
+        // It fails if the peer has gone, which the next read tells.
+        let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write);
+    }
+
     /// Gives bytes back, so that the next `recv` returns them (before any others).
     pub fn unread(&mut self, chunk: Chunk) {
         if chunk.is_empty() {

@@ -162,7 +162,7 @@ pub(super) async fn connect(
             has_insert_id: false,
             login: LoginState::default(),
             is_new: true,
-            is_ones_own: false,
+            is_ones_own: login.born == crate::pool::DEDICATED,
             born: worker
                 .logins
                 .new_defaults

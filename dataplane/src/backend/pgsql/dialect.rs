@@ -52,6 +52,10 @@ impl Dialect for Pgsql {
             startup: &parts.startup,
         };
         let mut backend = Box::new(connect(worker, server, credentials).await?);
+        // A physical walsender takes no SQL, and a logical one is no application's session.
+        if parts.startup.iter().any(|(name, _)| name == super::REPLICATION) {
+            return Ok(backend);
+        }
         backend.note_read_only_account().await?;
         match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => {

@@ -29,6 +29,9 @@ pub(crate) use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
 pub(crate) use dialect::{Login, Pgsql};
 pub(crate) use login::{Credentials, nonce};
 
+/// The start-up parameter that asks for a replication connection.
+pub(crate) const REPLICATION: &str = "replication";
+
 /// PostgreSQL 18 reports 16 parameters; a server that invents names is not followed.
 const REPORT_LIMIT: usize = 64;
 

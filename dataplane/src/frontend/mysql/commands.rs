@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use quorumsql_wire::mysql::command::{has_no_response, refusal};
-use quorumsql_wire::mysql::{Command, WireError, error_code};
+use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
 use super::packet::Request;
@@ -130,7 +130,7 @@ impl MysqlSession {
                 self.init_db(request, name)
             }
             Command::SetOption(_) | Command::ChangeUser(_) | Command::Refresh(_)
-                if self.default_hostgroup.is_fixed() =>
+                if self.session.is_private.get() =>
             {
                 self.refuse_command(&request)
             }
@@ -156,6 +156,11 @@ impl MysqlSession {
                     self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string())
                 }
             },
+            Command::Other(binlog::DUMP | binlog::DUMP_GTID | binlog::REGISTER_REPLICA)
+                if !self.session.is_private.get() =>
+            {
+                self.begin(Task::Replicate(request))
+            }
             Command::SetOption(_) | Command::Other(_) => self.refuse_command(&request),
         }
     }

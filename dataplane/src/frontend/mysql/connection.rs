@@ -9,7 +9,7 @@ use crate::backend::STOP_LIMIT;
 use crate::backend::mysql::{Mysql, Traces};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::pool::PooledConnection;
+use crate::pool::{Dialect as _, PooledConnection};
 use crate::worker::session::Signal;
 
 impl MysqlSession {
@@ -160,6 +160,8 @@ impl MysqlSession {
         };
         if is_clean {
             held.release();
+        } else if self.is_fast_forward() {
+            held.link.send_bytes(Mysql::goodbye());
         }
     }
 }

@@ -60,6 +60,16 @@ pub(super) async fn profile(
     summary.borrow().choose(variables, of_listener)
 }
 
+/// The version with which a client of `local` is greeted now.
+pub(super) fn own_version(ctx: &Rc<WorkerContext>, variables: &Variables, local: &Endpoint) -> String {
+    let summary = ctx.extension(|_| Rc::<RefCell<VersionSummary>>::default());
+    let local = local.ip().zip(local.port()).map(SocketAddr::from);
+    let of_listener = of_listener(&variables.server_version_by_interface, local);
+    let mut summary = summary.borrow_mut();
+    summary.refresh(ctx);
+    summary.choose(variables, of_listener).version
+}
+
 impl VersionSummary {
     /// Follows configuration and servers; `false` = no version is known, and one may be in a moment.
     fn refresh(&mut self, ctx: &WorkerContext) -> bool {

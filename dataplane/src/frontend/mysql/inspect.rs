@@ -55,6 +55,9 @@ impl Inspect for MysqlSession {
             },
             _ => "Sleep",
         };
+        if self.is_fast_forward() {
+            row.command = crate::frontend::tunnel::FAST_FORWARD;
+        }
         let (Some(server), ties) = (self.connection(), &self.state.affinity) else {
             return;
         };

@@ -127,6 +127,9 @@ impl ClientLogin {
             user: account.user,
         };
         wire.check_tls(&identity.user)?;
+        if let Some(text) = super::options::schema_refusal(&identity.user, response.schema) {
+            return wire.refuse(error_code::SCHEMA_DENIED, &text);
+        }
         let config = Rc::clone(&self.config);
         let (mapping, proof) = wire.map(&config.mysql, &identity.user, proof)?;
         let (sequence, ok) = (

@@ -11,12 +11,14 @@
 
 mod accounts;
 mod admission;
+mod binlog;
 mod cache;
 mod commands;
 mod compression;
 mod connection;
 mod execute;
 mod failover;
+mod fast_forward;
 mod greeting;
 mod inspect;
 mod internal;
@@ -26,6 +28,7 @@ mod login;
 mod lost;
 mod mirror;
 mod nearest;
+mod options;
 mod packet;
 mod proof;
 mod reader;
@@ -167,6 +170,8 @@ enum Task {
     },
     ChangeUser(packet::Request),
     ResetSession(u8),
+    /// A command of a replica.
+    Replicate(packet::Request),
     End,
 }
 
@@ -176,6 +181,7 @@ async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>)
         return;
     };
     client.borrow_mut().start_compression();
+    client.borrow_mut().take_user_options();
     client.borrow_mut().rest();
     let rate = client
         .borrow()
@@ -222,6 +228,9 @@ impl Session for MysqlSession {
             SessionEvent::Signal(Signal::KillQuery) => self.cancel_statement(),
             SessionEvent::Signal(Signal::ServerGone) => self.on_server_gone(),
             SessionEvent::Signal(Signal::Stalled) => return self.on_stall(),
+            SessionEvent::Signal(Signal::Review) => {
+                return self.review_fast_forward().unwrap_or(Next::Wait);
+            }
             SessionEvent::Deadline if matches!(self.phase, Phase::Running(_)) => self.on_overdue(),
             _ if matches!(self.phase, Phase::Running(_)) => self.on_loss(LossCause::ClientGone),
             SessionEvent::Signal(Signal::Drain) => self.end_for_shutdown(),
@@ -258,6 +267,7 @@ impl Session for MysqlSession {
             Task::ShowProcesses { full, sequence } => self.show_processes(full, sequence).await,
             Task::ChangeUser(request) => self.change_user(&request).await,
             Task::ResetSession(sequence) => self.reset_session(sequence).await,
+            Task::Replicate(request) => Box::pin(self.replicate(request)).await,
             Task::End => {
                 self.give_up_connection().await;
                 return Next::End;

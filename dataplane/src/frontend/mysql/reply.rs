@@ -186,7 +186,9 @@ impl MysqlSession {
         }
         match command {
             MysqlCommand::Set(MysqlSet::Settings(changes)) => !changes.asks && self.held.is_none(),
-            MysqlCommand::Use(_) | MysqlCommand::Set(_) => false,
+            MysqlCommand::Use(schema) => self.is_locked_out(schema),
+            MysqlCommand::Set(_) => false,
+            MysqlCommand::Version(_) => self.local_version().is_some(),
             MysqlCommand::EndTransaction => !self.state.affinity.hard(),
             // The connection in hand knows of the last statement.
             MysqlCommand::Select(SessionValue::RowCount, _) => self.held.is_none(),
@@ -232,6 +234,11 @@ impl MysqlSession {
                 };
                 return self.send_rows(sequence, format, &[column], &[[Some(value)]]);
             }
+            Some(MysqlCommand::Version(name)) => {
+                let row = [self.local_version()];
+                return self.send_rows(sequence, format, &[Column::text(name)], &[row]);
+            }
+            Some(MysqlCommand::Use(schema)) => return self.refuse_schema(sequence, schema),
             Some(MysqlCommand::InternalSession) => {
                 let row = [Some(self.internal_session())];
                 return self.send_rows(sequence, format, &[Column::text("session_info")], &[row]);

@@ -302,7 +302,8 @@ impl MysqlSession {
             unit.facts.command.as_deref(),
             Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
         );
-        if is_setting && at_hand.is_none() && unit.traits.multiplex != Some(Multiplex::Pin) {
+        let will_keep = unit.traits.multiplex == Some(Multiplex::Pin) || self.is_fast_forward();
+        if is_setting && at_hand.is_none() && !will_keep {
             unit.hostgroup = self
                 .ctx
                 .stand_in(Protocol::Mysql, unit.hostgroup)

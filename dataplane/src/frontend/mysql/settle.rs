@@ -182,6 +182,10 @@ impl MysqlSession {
         };
         self.end_unit(&running.unit, rows);
         if enters_schema {
+            let schema = &running.server.state.settings.schema;
+            if self.is_locked_out(schema) {
+                return self.end_outside_schema(schema);
+            }
             self.state
                 .settings
                 .schema

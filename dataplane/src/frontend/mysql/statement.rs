@@ -16,9 +16,10 @@ use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, upload};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::drive::Next;
+use crate::frontend::tunnel::ending::Ending;
 use crate::origin::Origin;
 use crate::pipeline::reader::{ReadRoute, ReaderFacts};
-use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
+use crate::pipeline::route::{Affinity, Destination, HeldConnection, RouteError, RouteInput};
 use crate::pipeline::rules::destination_for;
 use crate::pipeline::scan::{KnownStatement, scan};
 use crate::pipeline::{self, Action, Plan, SessionFacts, Text};
@@ -37,6 +38,8 @@ enum LocalAnswer {
     TransactionLost,
     /// The result of the statement, by [`MysqlSession::answer_here`].
     Result,
+    /// The error with which a `fast_forward` session ends.
+    Ended(Box<Ending>),
 }
 
 /// A session with the command that brings a statement.
@@ -76,7 +79,8 @@ impl MysqlSession {
     ) -> Next {
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
-        let started = (command.runs() && config.mysql.times_statements()).then(micros);
+        let is_timed = command.runs() && config.mysql.times_statements();
+        let started = (is_timed && self.is_observed(variables, &request, &command)).then(micros);
         let Plan {
             facts,
             mut action,
@@ -201,6 +205,7 @@ impl MysqlSession {
                 };
             }
             Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, request),
+            Action::Local(LocalAnswer::Ended(why)) => return self.end_fast_forward(&why, sequence),
             Action::Answer(text) => return self.send_ok(sequence, &text),
             Action::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
             Action::Run(_) if !facts.effects.contains(Effects::KILLS) => (
@@ -339,6 +344,9 @@ impl MysqlSession {
             let _told = self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
             return Next::End;
         }
+        if self.is_locked_out(&schema) {
+            return self.refuse_schema(request.sequence, &schema);
+        }
         self.run_without_rules(request, ServerCommand::Query, use_facts(schema))
     }
 
@@ -371,6 +379,12 @@ impl SessionFacts for Sender<'_> {
     #[inline]
     fn is_private(&self) -> bool {
         self.session.default_hostgroup.is_fixed()
+    }
+
+    fn fast_forward(&self, config: &RuntimeConfig) -> Option<Result<Destination, LocalAnswer>> {
+        let session = Some(self.session).filter(|session| session.is_fast_forward())?;
+        let destination = session.fast_forward_destination(config);
+        Some(destination.map_err(|ending| LocalAnswer::Ended(ending.into())))
     }
 
     #[inline]

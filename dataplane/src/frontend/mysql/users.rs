@@ -33,6 +33,7 @@ impl MysqlSession {
     pub(super) async fn reset_session(&mut self, sequence: u8) -> Next {
         self.give_up_connection().await;
         self.state.reset();
+        self.take_user_options();
         self.send_ok(sequence, "")
     }
 
@@ -104,6 +105,9 @@ impl MysqlSession {
             self.identity.user_place = wire.user_place(&user)?;
         }
         wire.check_tls(&user)?;
+        if let Some(text) = super::options::schema_refusal(&user, change.schema) {
+            return wire.refuse(error_code::SCHEMA_DENIED, &text);
+        }
         let (mapping, proof) = wire.map(&config.mysql, &user, proof)?;
         let sequence = wire.sequence;
         self.give_up_connection().await;
@@ -128,6 +132,7 @@ impl MysqlSession {
                 return None;
             }
         }
+        self.take_user_options();
         self.audit(AuditEvent::ChangeUser);
         Some(self.send_ok(sequence, ""))
     }

@@ -124,7 +124,7 @@ impl PgsqlSession {
             }
             Signal::Stalled => self.explain_stall(),
             // The connection is looked at after each event.
-            Signal::ServerGone => {}
+            Signal::ServerGone | Signal::Review => {}
         }
         Ok(())
     }

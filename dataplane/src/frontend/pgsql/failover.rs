@@ -185,7 +185,7 @@ impl PgsqlSession {
         let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else {
             return Ok(());
         };
-        let asked = self.ask_ack_wait(key.clone());
+        let asked = self.identity.ask_ack_wait(&self.ctx, key.clone());
         let Some(server) = &mut self.server else {
             return Ok(());
         };
@@ -220,7 +220,7 @@ impl PgsqlSession {
             && let Some(key) = &server.conn.state.key
         {
             let (asked, row) = (
-                self.ask_ack_wait(key.clone()),
+                self.identity.ask_ack_wait(&self.ctx, key.clone()),
                 Arc::clone(server.conn.row()),
             );
             driver::spawn(async move {
@@ -230,13 +230,15 @@ impl PgsqlSession {
             });
         }
     }
+}
 
+impl super::PgsqlIdentity {
     /// [`ack_wait`] as this session's user; it may outlive the session.
-    fn ask_ack_wait(&self, key: CancelKey) -> impl Future<Output = AckWait> + use<> {
+    pub(super) fn ask_ack_wait(&self, ctx: &Rc<crate::worker::WorkerContext>, key: CancelKey) -> impl Future<Output = AckWait> + use<> {
         let (ctx, account, login) = (
-            Rc::clone(&self.ctx),
-            self.identity.key.clone(),
-            self.identity.login.clone(),
+            Rc::clone(ctx),
+            self.key.clone(),
+            self.login.clone(),
         );
         async move {
             let credentials = Credentials {

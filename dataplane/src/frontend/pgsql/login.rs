@@ -75,7 +75,7 @@ impl From<WireError> for Refused {
     }
 }
 
-/// Logs a client in; `None` = it is not let in and has been told.
+/// Logs a client in; `None` = it is not let in and has been told, or was served by a tunnel.
 pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSession>> {
     let PendingLogin {
         mut link,
@@ -108,6 +108,10 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
     };
     let identity = login_with_timeout(&ctx, &session, &address, login).await??;
     ctx.audit(&session, &link, AuditEvent::Connect, "");
+    if let Some(kind) = identity.tunnel {
+        Box::pin(super::tunnel::serve(link, session, ctx, identity, kind)).await;
+        return None;
+    }
     let state = SessionState {
         settings: identity.start.clone(),
         told_name: identity
@@ -154,9 +158,6 @@ async fn dialogue(
     if tell {
         backend::negotiate_protocol_version(&mut out, minor, &parameters.extensions);
     }
-    parameters
-        .refuse_replication()
-        .map_err(|error| error.error_fields())?;
     if session
         .take_signal()
         .is_some_and(|signal| matches!(signal, Signal::Drain | Signal::Kill))
@@ -199,6 +200,7 @@ async fn dialogue(
     let limit_name = target.as_ref().map(|target| target.limit_name());
     let places = take_places(ctx, &user, limit_name.as_ref().unwrap_or(&user.name))?;
 
+    let tunnel = super::tunnel::choose(link, session, ctx, &user, &mut parameters)?;
     let StartupParameters {
         user: name,
         database,
@@ -206,7 +208,7 @@ async fn dialogue(
         ..
     } = parameters;
     let start = Settings::from_startup(settings).shared(&mut worker.parameters.borrow_mut());
-    if let Some(text) = start.unsuitable() {
+    if let Some(text) = start.unsuitable().filter(|_| tunnel.is_none()) {
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
     }
     let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
@@ -238,9 +240,17 @@ async fn dialogue(
             .fixed_if(target.is_some()),
         start,
         has_legacy_strings: false,
+        tunnel,
         sharing: Lookup::new(user.sharing),
         _places: places,
     };
+    if tunnel.is_some() {
+        backend::authentication_ok(&mut out);
+        session.logged_in();
+        session.set_origin(&identity.origin);
+        link.send_bytes(&out).await?;
+        return Ok(Some(identity));
+    }
     // The reader of the catalog also notices what has changed of the account.
     if let Some(view) = identity.view(ctx, &ctx.config(), hostgroup)
         && !identity.has_catalog(ctx, &view)
@@ -317,7 +327,7 @@ fn too_many(refusals: &Counter, text: String) -> ErrorFields {
     ErrorFields::fatal(sqlstate::TOO_MANY_CONNECTIONS, text)
 }
 
-fn new_key(session: &SessionGuard) -> io::Result<[u8; 4]> {
+pub(super) fn new_key(session: &SessionGuard) -> io::Result<[u8; 4]> {
     let mut key = [0; 4];
     getrandom::fill(&mut key).map_err(io::Error::other)?;
     session.cancel_key.set(Some(key));

@@ -37,6 +37,7 @@ mod settle;
 mod sharing;
 mod statement;
 mod terminated;
+mod tunnel;
 mod unread;
 mod welcome;
 mod worker;
@@ -176,6 +177,8 @@ struct PgsqlIdentity {
     start: Settings,
     /// `standard_conforming_strings` is off by the settings of its role or database.
     has_legacy_strings: bool,
+    /// It gets a tunnel in place of a session.
+    tunnel: Option<tunnel::TunnelKind>,
     sharing: Lookup,
     _places: (Permit, Permit),
 }

@@ -33,6 +33,7 @@ fn workers(password: &str) -> Workers {
         access: Default::default(),
         default_hostgroup: HostgroupId(1),
         default_schema: None,
+        options: Default::default(),
         transaction_persistent: true,
         hints: true,
         read_consistency: None,

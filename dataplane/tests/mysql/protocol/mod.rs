@@ -177,7 +177,7 @@ fn commands_that_are_answered_here() {
     raw.until_eof();
     raw.query("PROXYSQL INTERNAL nonsense");
     assert_eq!(raw.error(), 1064);
-    for command in [0x00, 0x05, 0x08, 0x0a, 0x0d, 0x12, 0x15, 0x1e, 0x77] {
+    for command in [0x00, 0x05, 0x08, 0x0a, 0x0d, 0x77] {
         raw.command(command, &[0; 20]);
         assert_eq!(raw.error(), 1047, "{command}");
     }

@@ -22,6 +22,8 @@ codes! {
     CON_COUNT = 1040 b"08004";
     /// `ER_HANDSHAKE_ERROR`: bad handshake.
     HANDSHAKE = 1043 b"08S01";
+    /// `ER_DBACCESS_DENIED_ERROR`.
+    SCHEMA_DENIED = 1044 b"42000";
     /// `ER_ACCESS_DENIED_ERROR`.
     ACCESS_DENIED = 1045 b"28000";
     /// `ER_HOST_IS_BLOCKED`.

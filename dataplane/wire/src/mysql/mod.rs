@@ -16,6 +16,7 @@
 //! and the behaviour of MariaDB 10.11 and MySQL 9.
 
 pub mod auth;
+pub mod binlog;
 pub mod bulk;
 pub mod capabilities;
 pub mod charset;

@@ -93,7 +93,7 @@ pub enum StartupError {
     #[error("invalid value for parameter \"replication\": \"{0}\"")]
     Replication(String),
     /// A replication connection.
-    #[error("replication connections are not supported by this proxy")]
+    #[error("replication connections are not supported on this port")]
     ReplicationUnsupported,
 }
 
@@ -238,20 +238,38 @@ impl StartupPacket {
     }
 }
 
+/// The kinds of replication connections.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Replication {
+    /// `replication=true`: it belongs to no database, and takes no SQL.
+    Physical,
+    /// `replication=database`.
+    Logical,
+}
+
 impl StartupParameters {
-    /// Whether a replication connection is wanted.
+    /// The replication connection that is wanted, if one is.
+    ///
+    /// # Errors
+    /// A value that is none.
+    pub fn replication(&self) -> Result<Option<Replication>, StartupError> {
+        let Some(value) = &self.replication else {
+            return Ok(None);
+        };
+        match value.to_ascii_lowercase().as_str() {
+            "false" | "off" | "no" | "0" => Ok(None),
+            "true" | "on" | "yes" | "1" => Ok(Some(Replication::Physical)),
+            "database" => Ok(Some(Replication::Logical)),
+            _ => Err(StartupError::Replication(value.clone())),
+        }
+    }
+
+    /// For a port that has nothing to replicate.
     ///
     /// # Errors
     /// Replication is refused, as is a value that is none.
     pub fn refuse_replication(&self) -> Result<(), StartupError> {
-        let Some(value) = &self.replication else {
-            return Ok(());
-        };
-        match value.to_ascii_lowercase().as_str() {
-            "false" | "off" | "no" | "0" => Ok(()),
-            "true" | "on" | "yes" | "1" | "database" => Err(StartupError::ReplicationUnsupported),
-            _ => Err(StartupError::Replication(value.clone())),
-        }
+        (self.replication()?).map_or(Ok(()), |_| Err(StartupError::ReplicationUnsupported))
     }
 }
 

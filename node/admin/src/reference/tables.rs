@@ -114,9 +114,6 @@ fn configuration_table(schema: &Schema, table: &TableDescription) -> String {
             None => "`NULL`".into(),
         };
         let mut notes = String::new();
-        if unbuilt::is_unbuilt_column(&column.name) {
-            notes += " Not built.";
-        }
         if let Some(why) = unbuilt::meaningless_column(name, &column.name) {
             notes += &format!(" No meaning: {why}.");
         }

@@ -4,21 +4,12 @@ UPDATE global_variables SET variable_value = 'ECDHE-RSA-AES128-SHA' WHERE variab
 ----
 ok 1
 
-SET mysql-ffto_enabled = 'true'
-----
-ok 1
-
 LOAD MYSQL VARIABLES TO RUNTIME
 ----
 ok 0…
 warning: mysql-ssl_p2s_cipher is not used: its OpenSSL names mean nothing to rustls, which offers the strong suites of TLS 1.2 and 1.3 only
-warning: stored, and without effect in this version: mysql-ffto_enabled
 
 SET mysql-ssl_p2s_cipher = ''
-----
-ok 1
-
-SET mysql-ffto_enabled = 'false'
 ----
 ok 1
 

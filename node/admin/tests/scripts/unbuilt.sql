@@ -129,15 +129,14 @@ disk | main.cpp | 7
 runtime | main.cpp | 7
 
 # Columns
-INSERT INTO mysql_users (username, fast_forward, attributes) VALUES ('ann', 1, '{"default-transaction_isolation": "SERIALIZABLE"}')
+INSERT INTO mysql_users (username, fast_forward, attributes) VALUES ('ann', 1, '{"default-transaction_isolation": "SNAPSHOT"}')
 ----
 ok 1
 
 LOAD MYSQL USERS TO RUNTIME
 ----
 ok 0: revision …
-warning: mysql_users: fast_forward is stored and has no effect in this version: statements go by the rules…
-warning: mysql_users: default-transaction_isolation is stored and has no effect in this version: sessions begin with the server's level…
+warning: mysql_users…
 warning: mysql_ldap_mapping is stored…
 
 UPDATE mysql_users SET fast_forward = 0, attributes = '', backend = 0 WHERE username = 'ann'

@@ -26,6 +26,8 @@ pub enum MysqlCommand {
     },
     /// A SELECT of nothing but this, with the name of its column.
     Select(SessionValue, String),
+    /// Exactly `SELECT VERSION()` or `SELECT @@version`, in any case, with the name of its column.
+    Version(String),
     /// `PROXYSQL INTERNAL SESSION`.
     InternalSession,
     /// `SHOW [FULL] PROCESSLIST`, unless a hint asks for a hostgroup's.
@@ -99,6 +101,7 @@ pub(super) fn read(
         StatementClass::Read if sql == b"select @@version_comment limit 1" => Some(
             MysqlCommand::Select(SessionValue::VersionComment, "@@version_comment".to_owned()),
         ),
+        StatementClass::Read => version(sql),
         StatementClass::Use => parser.schema(),
         StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
             parser.advance();
@@ -121,6 +124,14 @@ pub(super) fn read(
         }
         _ => None,
     }
+}
+
+fn version(sql: &[u8]) -> Option<MysqlCommand> {
+    let sql = sql.strip_suffix(b";").unwrap_or(sql);
+    [&b"select version()"[..], b"select @@version"]
+        .iter()
+        .find(|form| form.eq_ignore_ascii_case(sql))?;
+    text(&sql["select ".len()..]).map(MysqlCommand::Version)
 }
 
 /// Reads a statement token by token.

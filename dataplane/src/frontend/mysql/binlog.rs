@@ -1,0 +1,218 @@
+//! Replicas and other readers of the binary log. From its dump on, the session is [a tunnel](crate::frontend::tunnel).
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use quorumsql_wire::mysql::binlog::{Dump, REGISTER_REPLICA};
+use quorumsql_wire::mysql::error_code;
+use quorumsql_wire::mysql::packet::HEADER_LEN;
+use quorumsql_wire::mysql::scanner::ResponseKind;
+use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter};
+
+use super::MysqlSession;
+use super::fast_forward::code_of;
+use super::lost::LOST;
+use super::packet::Request;
+use crate::backend::mysql::align::AlignError;
+use crate::backend::mysql::{Mysql, ServerLogin};
+use crate::config::{HostgroupId, Protocol};
+use crate::frontend::drive::Next;
+use crate::frontend::tunnel::ending::{self, Activity, Ending};
+use crate::frontend::tunnel::{self, Client, Passed, Stream};
+use crate::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
+use crate::worker::session::NoConnection;
+
+/// Why a session that has sent COM_REGISTER_SLAVE keeps its connection.
+const REPLICA: &str = "registered replica";
+
+impl MysqlSession {
+    /// COM_REGISTER_SLAVE, COM_BINLOG_DUMP and COM_BINLOG_DUMP_GTID. A reader says what it wants in
+    /// user variables, so they go to the connection that it is pinned to, if it has one.
+    pub(super) async fn replicate(&mut self, request: Request) -> Next {
+        let sequence = request.sequence;
+        if let Some(held) = self.held.take_if(|_| !self.state.affinity.hard()) {
+            self.state.affinity.drop_soft();
+            if self.give_back(held).await == Next::End {
+                return Next::End;
+            }
+        }
+        let hostgroup = match &self.held {
+            Some(held) => held.hostgroup(),
+            None => self.default_hostgroup(&self.ctx.config()),
+        };
+        if let Some(refusal) = ending::refusal::<Mysql>(&self.ctx, &self.state.origin, hostgroup) {
+            let (host, text) = (self.link.peer_addr().host(), refusal.to_string());
+            self.ctx.logins.refusals.log(&host, &text);
+            return self.send_error(sequence, code_of(&refusal), text);
+        }
+        let mut server = match self.held.take() {
+            Some(held) => held,
+            None => match self.open_for_replica(hostgroup, sequence).await {
+                Ok(server) => server,
+                Err(next) => return next,
+            },
+        };
+        server.state.is_ones_own = true;
+        if request.payload().first() == Some(&REGISTER_REPLICA) {
+            self.register_replica(server, &request).await
+        } else {
+            self.dump(server, &request).await
+        }
+    }
+
+    /// A new connection with the session's settings. If there is none, the client has been told.
+    async fn open_for_replica(
+        &mut self,
+        hostgroup: HostgroupId,
+        sequence: u8,
+    ) -> Result<PooledConnection<Mysql>, Next> {
+        let config = self.ctx.config();
+        let login = ServerLogin {
+            born: DEDICATED,
+            ..self.server_login.clone()
+        };
+        let opened = async {
+            let request = ConnectionRequest {
+                holder: self.session.holder(),
+                key: &self.key,
+                login: &login,
+                hostgroup,
+                avoid: None,
+                since: 0,
+                log: None,
+            };
+            let open = pin!(async {
+                let mut server = self.pool.acquire(&config, request).await?;
+                let aligned = server.align(&self.state.settings, false).await;
+                Ok::<_, AcquireError>(aligned.map(|()| server))
+            });
+            Ok(self.session.watch(&mut self.link, open).await??)
+        };
+        Err(match opened.await {
+            Ok(Ok(server)) => return Ok(server),
+            Ok(Err(AlignError::Refused(error))) => self.send_payload(sequence, &error),
+            Ok(Err(AlignError::Broken(_))) => {
+                self.send_error(sequence, error_code::SERVER_LOST, LOST)
+            }
+            Err(NoConnection::Unavailable(AcquireError::Refused(error))) => {
+                self.send_payload(sequence, &error.raw)
+            }
+            Err(NoConnection::Unavailable(error)) => {
+                let code = match error {
+                    AcquireError::Timeout { .. } => error_code::CONNECT_TIMEOUT,
+                    _ => error_code::CONNECT_FAILURE,
+                };
+                self.send_error(sequence, code, format!("{error} ({})", error.cause()))
+            }
+            Err(NoConnection::Interrupted(_)) => Next::End,
+        })
+    }
+
+    /// A replica sends further statements before its dump, so the session goes on.
+    async fn register_replica(
+        &mut self,
+        mut server: PooledConnection<Mysql>,
+        request: &Request,
+    ) -> Next {
+        let answer = {
+            let call = pin!(server.call(ResponseKind::Simple, request.payload()));
+            self.session.watch(&mut self.link, call).await
+        };
+        let Ok(Ok(answer)) = answer else {
+            let _told = self.send_error(request.sequence, error_code::SERVER_LOST, LOST);
+            return Next::End;
+        };
+        self.state.affinity.hidden.get_or_insert(REPLICA);
+        self.held = Some(server);
+        match answer {
+            Ok(_) => self.send_ok(request.sequence, ""),
+            Err(error) => self.send_payload(request.sequence, &error),
+        }
+    }
+
+    async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &Request) -> Next {
+        self.parked.clear();
+        server.send(&request.raw);
+        server.cells().queries.add(1);
+        self.ctx.stats(Protocol::Mysql).queries.add(1);
+        if let Some(early) = self.commands.kept.take() {
+            self.link.unread(early);
+        }
+        let dump = Dump::new(request.sequence);
+        let stream = BinlogStream { dump };
+        let client = Client {
+            link: &mut self.link,
+            entry: &self.session,
+            ctx: &self.ctx,
+            origin: Arc::clone(&self.state.origin),
+        };
+        tunnel::run(client, server, stream).await;
+        Next::End
+    }
+}
+
+struct BinlogStream {
+    dump: Dump,
+}
+
+impl Stream for BinlogStream {
+    type Dialect = Mysql;
+
+    fn command(&self) -> &'static str {
+        "Binlog Dump"
+    }
+
+    fn server_id(server: &PooledConnection<Mysql>) -> Option<u32> {
+        Some(server.state.thread_id)
+    }
+
+    fn activity(&self) -> Activity {
+        Activity::Replicating
+    }
+
+    fn on_client(&mut self, bytes: &[u8], _: &PooledConnection<Mysql>) -> Passed {
+        let mut count = 0;
+        let ending = loop {
+            let payload = bytes.get(count + HEADER_LEN..).unwrap_or_default();
+            match self.dump.acknowledgement(&bytes[count..]) {
+                Ok(Some(size)) => count += size,
+                Ok(None) => break None,
+                Err(_) if matches!(Command::decode(payload), Ok(Command::Quit)) => {
+                    break Some(Ending::ClientGone);
+                }
+                Err(error) => break Some(Ending::Protocol(error.to_string())),
+            }
+        };
+        Passed { count, ending }
+    }
+
+    /// A server that has refused the dump would wait for commands, which the tunnel does not pass.
+    fn on_server(&mut self, bytes: &[u8], _: &PooledConnection<Mysql>) -> Passed {
+        let count = self.dump.on_server(bytes);
+        let ending = self.is_finished().then_some(Ending::Finished);
+        Passed { count, ending }
+    }
+
+    fn is_within(&self) -> bool {
+        self.dump.is_within()
+    }
+
+    fn finish_message(&mut self, bytes: &[u8]) -> usize {
+        self.dump.finish_packet(bytes)
+    }
+
+    fn is_finished(&self) -> bool {
+        self.dump.is_over() && !self.dump.is_within()
+    }
+
+    /// As on a server, KILL QUERY ends a dump.
+    fn cancel(&mut self, _: &PooledConnection<Mysql>) -> Result<(), Ending> {
+        Err(Ending::Killed)
+    }
+
+    fn farewell(&self, ending: &Ending) -> Vec<u8> {
+        let (error, mut bytes) = (ErrPacket::new(code_of(ending), ending.to_string()), Vec::new());
+        PacketWriter::new(&mut bytes, self.dump.next_sequence()).packet(|out| error.encode(out));
+        bytes
+    }
+}

@@ -1,0 +1,192 @@
+//! Replication connections and sessions of `fast_forward` users. Behind its login such a client gets
+//! a new server connection, and [a tunnel](crate::frontend::tunnel) to it.
+
+mod dialogue;
+mod observer;
+mod stream;
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_io::Link;
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
+use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::pgsql::startup::{Replication, StartupParameters};
+
+use super::login::new_key;
+use super::{PgsqlIdentity, shutdown};
+use crate::backend::pgsql::{Login, Pgsql, REPLICATION};
+use crate::config::{Protocol, User};
+use crate::frontend::tunnel::ending::{self, Ending};
+use crate::frontend::tunnel::{self, Client};
+use crate::logs::EventError;
+use crate::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
+use crate::session::pgsql::settings::APPLICATION_NAME;
+use crate::worker::WorkerContext;
+use crate::worker::session::{NoConnection, SessionGuard};
+use observer::Observer;
+use stream::PgsqlStream;
+
+/// Why a client gets a tunnel.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum TunnelKind {
+    FastForward,
+    Physical,
+    Logical,
+}
+
+/// Gives a client that has proved to be `user` the options of that row, and says whether it gets a tunnel.
+pub(super) fn choose(
+    link: &Link,
+    session: &SessionGuard,
+    ctx: &WorkerContext,
+    user: &User,
+    parameters: &mut StartupParameters,
+) -> Result<Option<TunnelKind>, ErrorFields> {
+    if let Some(level) = user.options.isolation {
+        // First, so that the client's own value wins.
+        let setting = ("default_transaction_isolation".into(), level.as_str().into());
+        parameters.settings.insert(0, setting);
+    }
+    let origin = || ctx.origin(link, &parameters.user, &parameters.database);
+    match parameters.replication().map_err(|error| error.error_fields())? {
+        Some(_) if session.is_private.get() => Err(ErrorFields::fatal(
+            sqlstate::INSUFFICIENT_PRIVILEGE,
+            "an MCP target takes no replication connection",
+        )),
+        Some(Replication::Physical) => Ok(Some(TunnelKind::Physical)),
+        Some(Replication::Logical) => Ok(Some(TunnelKind::Logical)),
+        None if user.options.fast_forward && ctx.config().pgsql.forwards_fast(user, &origin()) => {
+            Ok(Some(TunnelKind::FastForward))
+        }
+        None => Ok(None),
+    }
+}
+
+/// Serves a client from its AuthenticationOk to its end.
+pub(super) async fn serve(
+    mut link: Link,
+    session: SessionGuard,
+    ctx: Rc<WorkerContext>,
+    identity: PgsqlIdentity,
+    kind: TunnelKind,
+) {
+    let reason = match open(&mut link, &session, &ctx, &identity, kind).await {
+        Ok(server) => {
+            let (config, origin) = (ctx.config(), &identity.origin);
+            let observed = config.pgsql.variables.options.observed_length;
+            let observer = observed.filter(|_| kind == TunnelKind::FastForward).map(|length| {
+                Observer::new(Rc::clone(&ctx), Arc::clone(origin), server.hostgroup(), length)
+            });
+            drop(config);
+            let stream = PgsqlStream {
+                kind,
+                ctx: &ctx,
+                session: &session,
+                identity: &identity,
+                dialogue: Default::default(),
+                observer,
+                cancel: None,
+                commit: None,
+            };
+            let client = Client {
+                link: &mut link,
+                entry: &session,
+                ctx: &ctx,
+                origin: Arc::clone(origin),
+            };
+            match tunnel::run(client, server, stream).await {
+                Ending::ClientGone | Ending::Finished => String::new(),
+                ending => ending.to_string(),
+            }
+        }
+        Err(fields) => {
+            ctx.logins.refusals.log(&link.peer_addr().host(), &fields.message);
+            link.send_bytes(&fields.to_bytes());
+            fields.message
+        }
+    };
+    if !reason.is_empty() {
+        ctx.stats(Protocol::Pgsql).aborted.add(1);
+    }
+    let error = || EventError {
+        number: 0,
+        sqlstate: sqlstate::CONNECTION_FAILURE.into(),
+        message: reason.clone(),
+    };
+    ctx.log_close(&session, &link, error, &reason);
+}
+
+/// Opens the server connection with the client's own parameters, and ends the client's login with the server's.
+async fn open(
+    link: &mut Link,
+    session: &SessionGuard,
+    ctx: &Rc<WorkerContext>,
+    identity: &PgsqlIdentity,
+    kind: TunnelKind,
+) -> Result<PooledConnection<Pgsql>, ErrorFields> {
+    let (config, origin) = (ctx.config(), &identity.origin);
+    let hostgroup = (identity.default_hostgroup).under(&config, Protocol::Pgsql, &origin.user);
+    if let Some(refusal) = ending::refusal::<Pgsql>(ctx, origin, hostgroup) {
+        let code = match refusal {
+            Ending::Protected => sqlstate::INSUFFICIENT_PRIVILEGE,
+            _ => sqlstate::CANNOT_CONNECT_NOW,
+        };
+        return Err(ErrorFields::fatal(code, refusal.to_string()));
+    }
+    let mut parts = identity.key.parts().clone();
+    // `synchronous_standby_names` knows a standby by it.
+    let name = identity.start.get(APPLICATION_NAME).filter(|name| !name.is_empty());
+    let replication = match kind {
+        TunnelKind::FastForward => None,
+        TunnelKind::Physical => Some("true"),
+        TunnelKind::Logical => Some("database"),
+    };
+    for (parameter, value) in [(APPLICATION_NAME, name), (REPLICATION, replication)] {
+        (parts.startup).extend(value.map(|value| (parameter.into(), value.into())));
+    }
+    let login = Login {
+        born: DEDICATED,
+        ..identity.login.clone()
+    };
+    let request = ConnectionRequest {
+        holder: session.holder(),
+        key: &identity.pool.key(parts),
+        login: &login,
+        hostgroup,
+        avoid: None,
+        since: 0,
+        log: None,
+    };
+    let acquired = async {
+        let acquire = pin!(identity.pool.acquire(&config, request));
+        Ok(session.watch(link, acquire).await??)
+    };
+    let server = acquired.await.map_err(no_connection)?;
+    let key = new_key(session)
+        .map_err(|error| ErrorFields::fatal(sqlstate::UNABLE_TO_CONNECT, error.to_string()))?;
+    let mut out = Vec::with_capacity(512);
+    server.state.welcome(&mut out);
+    backend::backend_key_data(&mut out, session.id(), &key);
+    backend::ready_for_query(&mut out, TransactionStatus::Idle);
+    link.send_bytes(&out);
+    Ok(server)
+}
+
+/// A server's refusal reaches the client as it is.
+fn no_connection(reason: NoConnection) -> ErrorFields {
+    let NoConnection::Unavailable(error) = reason else {
+        return shutdown();
+    };
+    if let AcquireError::Refused(refusal) = &error
+        && let Ok(fields) = ErrorFields::decode(&refusal.raw)
+    {
+        return ErrorFields {
+            severity: Severity::Fatal,
+            ..fields
+        };
+    }
+    ErrorFields::fatal(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause())
+}

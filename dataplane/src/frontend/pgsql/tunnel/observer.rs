@@ -1,0 +1,174 @@
+//! `ffto_enabled`: counts the statements of a `fast_forward` session under their digests.
+
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_io::ticker::micros;
+use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::frame::Frame;
+use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
+use quorumsql_wire::pgsql::startup::NAME_LENGTH;
+use quorumsql_wire::sql::Encoding;
+
+use super::dialogue::Sent;
+use crate::config::{HostgroupId, Protocol};
+use crate::origin::Origin;
+use crate::pipeline::scan::{KnownStatement, scan};
+use crate::stats::digests::RowCounts;
+use crate::worker::WorkerContext;
+
+/// Prepared statements that are remembered, and as many portals. Then all are forgotten.
+const MAX_NAMES: usize = 1024;
+/// Messages that wait for their answers. A session that sends more is not observed any longer.
+const MAX_PENDING: usize = 65_536;
+
+type Names = HashMap<Box<[u8]>, Rc<KnownStatement>>;
+
+pub(super) struct Observer {
+    ctx: Rc<WorkerContext>,
+    origin: Arc<Origin>,
+    hostgroup: HostgroupId,
+    /// `ffto_max_buffer_size`.
+    pub(super) max_length: usize,
+    statements: Names,
+    portals: Names,
+    pending: VecDeque<Pending>,
+    /// Of the first of them.
+    rows: RowCounts,
+}
+
+/// A message that the server has yet to answer.
+struct Pending {
+    /// Its answer ends with ReadyForQuery; else it is an Execute.
+    ends_ready: bool,
+    statement: Option<Rc<KnownStatement>>,
+    started: u64,
+}
+
+impl Observer {
+    pub(super) fn new(
+        ctx: Rc<WorkerContext>,
+        origin: Arc<Origin>,
+        hostgroup: HostgroupId,
+        max_length: usize,
+    ) -> Self {
+        Self {
+            ctx,
+            origin,
+            hostgroup,
+            max_length,
+            statements: Names::new(),
+            portals: Names::new(),
+            pending: VecDeque::new(),
+            rows: RowCounts::default(),
+        }
+    }
+
+    pub(super) fn is_overrun(&self) -> bool {
+        self.pending.len() > MAX_PENDING
+    }
+
+    pub(super) fn on_client(&mut self, sent: Sent<'_>) {
+        let answered = (self.pending.len()).saturating_sub(sent.ignored_syncs as usize);
+        self.pending.truncate(answered);
+        let tag = sent.tag;
+        let message = (sent.body).and_then(|body| FrontendMessage::decode(Frame { tag, body }).ok());
+        let mut statement = None;
+        match message {
+            Some(FrontendMessage::Query(sql)) => statement = Some(self.scan(sql)),
+            Some(FrontendMessage::Execute { portal, .. }) => {
+                statement = self.portals.get(key(portal)).cloned();
+            }
+            Some(FrontendMessage::Parse(parse)) => {
+                let scanned = self.scan(parse.sql).kept();
+                note(&mut self.statements, parse.name, Some(scanned));
+            }
+            Some(FrontendMessage::Bind(bind)) => {
+                let bound = self.statements.get(key(bind.statement)).cloned();
+                note(&mut self.portals, bind.portal, bound);
+            }
+            Some(FrontendMessage::Close(Target::Statement, name)) => {
+                note(&mut self.statements, name, None);
+            }
+            Some(FrontendMessage::Close(Target::Portal, name)) => {
+                note(&mut self.portals, name, None);
+            }
+            // One that was not read has most likely replaced the unnamed one.
+            None if tag == b'P' => note(&mut self.statements, b"", None),
+            None if tag == b'B' => self.portals.clear(),
+            _ => {}
+        }
+        if matches!(tag, b'Q' | b'F' | b'S' | b'E') {
+            self.pending.push_back(Pending {
+                ends_ready: tag != b'E',
+                statement,
+                started: micros(),
+            });
+        }
+    }
+
+    pub(super) fn on_server(&mut self, message: u8, body: &[u8]) {
+        let is_execute = |pending: &Pending| !pending.ends_ready;
+        match message {
+            tag::DATA_ROW => return self.rows.sent += 1,
+            tag::COMMAND_COMPLETE => self.rows.affected += affected(body),
+            tag::EMPTY_QUERY | tag::PORTAL_SUSPENDED | tag::ERROR => {}
+            // Behind an error the server skips the rest of its batch.
+            tag::READY => {
+                while self.pending.front().is_some_and(is_execute) {
+                    self.pending.pop_front();
+                }
+                return self.count_first();
+            }
+            _ => return,
+        }
+        if self.pending.front().is_some_and(is_execute) {
+            self.count_first();
+        }
+    }
+
+    fn scan(&self, sql: &[u8]) -> Rc<KnownStatement> {
+        let side = &self.ctx.config().pgsql;
+        scan(&*self.ctx, Protocol::Pgsql, side, sql, |_| Encoding::Plain)
+    }
+
+    fn count_first(&mut self) {
+        let rows = std::mem::take(&mut self.rows);
+        if let Some(first) = self.pending.pop_front()
+            && let Some(statement) = first.statement
+        {
+            self.ctx.count(
+                &self.ctx.config(),
+                Protocol::Pgsql,
+                &self.origin,
+                Some(self.hostgroup),
+                (&statement, statement.workload),
+                first.started,
+                rows,
+            );
+        }
+    }
+}
+
+/// As much of a name as a server looks at.
+fn key(name: &[u8]) -> &[u8] {
+    &name[..name.len().min(NAME_LENGTH)]
+}
+
+fn note(names: &mut Names, name: &[u8], statement: Option<Rc<KnownStatement>>) {
+    names.remove(key(name));
+    if names.len() >= MAX_NAMES {
+        names.clear();
+    }
+    names.extend(statement.map(|statement| (key(name).into(), statement)));
+}
+
+/// The rows that a command tag says were changed.
+fn affected(body: &[u8]) -> u64 {
+    let text = std::str::from_utf8(body).unwrap_or_default();
+    let mut words = text.trim_end_matches('\0').split(' ');
+    let writes = matches!(words.next(), Some("INSERT" | "UPDATE" | "DELETE" | "MERGE"));
+    let count = words.next_back().filter(|_| writes);
+    count.and_then(|count| count.parse::<u32>().ok()).map_or(0, u64::from)
+}

@@ -1,0 +1,171 @@
+//! PostgreSQL in a tunnel.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::Context;
+
+use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
+
+use super::TunnelKind;
+use super::dialogue::Dialogue;
+use super::observer::Observer;
+use crate::backend::pgsql::{CancelRequest, Pgsql, send_cancel};
+use crate::config::Protocol;
+use crate::frontend::commit::{CommitWatch, UNACKNOWLEDGED, doubt};
+use crate::frontend::pgsql::PgsqlIdentity;
+use crate::frontend::pgsql::failover::ends_ack_wait;
+use crate::frontend::tunnel::ending::{Activity, Ending};
+use crate::frontend::tunnel::{FAST_FORWARD, Listening, Passed, Stream};
+use crate::pool::PooledConnection;
+use crate::worker::WorkerContext;
+use crate::worker::session::SessionGuard;
+
+pub(super) struct PgsqlStream<'a> {
+    pub(super) kind: TunnelKind,
+    pub(super) ctx: &'a Rc<WorkerContext>,
+    pub(super) session: &'a SessionGuard,
+    pub(super) identity: &'a PgsqlIdentity,
+    pub(super) dialogue: Dialogue,
+    pub(super) observer: Option<Observer>,
+    /// A cancel request that is under way: it would hit what the client sends next.
+    pub(super) cancel: Option<CancelRequest>,
+    /// What the server has said of the cancelled statement's commit.
+    pub(super) commit: Option<CommitWatch>,
+}
+
+impl Stream for PgsqlStream<'_> {
+    type Dialect = Pgsql;
+
+    fn command(&self) -> &'static str {
+        match self.kind {
+            TunnelKind::FastForward => FAST_FORWARD,
+            TunnelKind::Physical => "Physical replication",
+            TunnelKind::Logical => "Logical replication",
+        }
+    }
+
+    fn server_id(server: &PooledConnection<Pgsql>) -> Option<u32> {
+        server.state.key.as_ref().map(|key| key.pid)
+    }
+
+    fn activity(&self) -> Activity {
+        match self.kind {
+            TunnelKind::FastForward => self.dialogue.activity(),
+            TunnelKind::Physical | TunnelKind::Logical => Activity::Replicating,
+        }
+    }
+
+    /// The transaction in which a subscriber copies its tables has no time limit.
+    fn in_transaction(&self) -> bool {
+        self.kind == TunnelKind::FastForward && self.dialogue.in_transaction
+    }
+
+    fn poll_listening(&mut self, cx: &mut Context<'_>) -> Listening {
+        (self.cancel).take_if(|request| Pin::new(request).poll(cx).is_ready());
+        if self.dialogue.has_said_goodbye {
+            Listening::Nothing
+        } else if self.cancel.is_some() {
+            Listening::Closing
+        } else {
+            Listening::Bytes
+        }
+    }
+
+    fn on_client(&mut self, bytes: &[u8], server: &PooledConnection<Pgsql>) -> Passed {
+        if self.dialogue.activity() != Activity::Running {
+            self.commit = None;
+        }
+        let (observer, mut statements) = (&mut self.observer, 0);
+        let whole = observer.as_ref().map_or(0, |observer| observer.max_length);
+        let passed = self.dialogue.on_client(bytes, whole, |sent| {
+            statements += u64::from(matches!(sent.tag, b'Q' | b'E'));
+            if let Some(observer) = observer {
+                observer.on_client(sent);
+            }
+        });
+        observer.take_if(|observer| observer.is_overrun());
+        self.ctx.stats(Protocol::Pgsql).queries.add(statements);
+        server.cells().queries.add(statements);
+        passed
+    }
+
+    fn on_server(&mut self, bytes: &[u8], server: &PooledConnection<Pgsql>) -> Passed {
+        let doubt = (self.commit.as_ref()).and_then(|watch| doubt(server, Some(watch)));
+        self.dialogue.on_server(bytes, |message, body| {
+            match (message, doubt) {
+                (tag::COMMAND_COMPLETE, Some(cause)) => return Err(Ending::Unknown(cause)),
+                (tag::NOTICE, _) if ends_ack_wait(body) => {
+                    return Err(Ending::Unknown(UNACKNOWLEDGED));
+                }
+                _ => {}
+            }
+            if let Some(observer) = &mut self.observer {
+                observer.on_server(message, body);
+            }
+            Ok(())
+        })
+    }
+
+    fn is_within(&self) -> bool {
+        self.dialogue.server.pending() > 0
+    }
+
+    fn finish_message(&mut self, bytes: &[u8]) -> usize {
+        self.dialogue.finish_message(bytes)
+    }
+
+    fn is_finished(&self) -> bool {
+        self.dialogue.has_said_goodbye || self.dialogue.has_failed
+    }
+
+    /// Any statement may commit; one that waits for its standby is not cancelled ([`crate::frontend::commit`]).
+    fn cancel(&mut self, server: &PooledConnection<Pgsql>) -> Result<(), Ending> {
+        let is_running = self.dialogue.activity() == Activity::Running;
+        let Some(key) = server.state.key.clone().filter(|_| is_running) else {
+            return Ok(());
+        };
+        let watch = self.commit.get_or_insert_default();
+        if watch.is_waiting() {
+            return Err(Ending::Unknown(UNACKNOWLEDGED));
+        }
+        if self.cancel.is_none() {
+            let may_go_on = watch.gate(self.session.entry());
+            let asked = self.identity.ask_ack_wait(self.ctx, key.clone());
+            let runs_sql = self.kind != TunnelKind::Physical;
+            let is_wanted = async move { !runs_sql || may_go_on(asked.await) };
+            self.cancel = Some(send_cancel(self.ctx, key, is_wanted));
+        }
+        Ok(())
+    }
+
+    /// A walsender notices by itself that its client has gone.
+    fn abandon(&mut self, server: &PooledConnection<Pgsql>, ending: &Ending) {
+        let is_gone = matches!(ending, Ending::Finished | Ending::ServerLost(_));
+        if self.kind == TunnelKind::FastForward && !is_gone {
+            let _is_left_alone = self.cancel(server);
+        }
+    }
+
+    fn farewell(&self, ending: &Ending) -> Vec<u8> {
+        error_of(ending, self.activity()).to_bytes()
+    }
+}
+
+/// What a client reads whose tunnel ends during `activity`.
+fn error_of(ending: &Ending, activity: Activity) -> ErrorFields {
+    let code = match ending {
+        Ending::Protocol(_) => sqlstate::PROTOCOL_VIOLATION,
+        Ending::Unknown(_) => sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
+        // Nobody has read the statement, so it may have committed.
+        _ if activity == Activity::Running => sqlstate::TRANSACTION_RESOLUTION_UNKNOWN,
+        Ending::Protected => sqlstate::INSUFFICIENT_PRIVILEGE,
+        Ending::ServerLost(_) => sqlstate::CONNECTION_FAILURE,
+        Ending::IdleTimeout => sqlstate::IDLE_SESSION_TIMEOUT,
+        Ending::IdleTransaction => sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+        Ending::LongTransaction => sqlstate::TRANSACTION_TIMEOUT,
+        _ => sqlstate::ADMIN_SHUTDOWN,
+    };
+    ErrorFields::fatal(code, format!("terminating connection: {ending}"))
+}

@@ -1,0 +1,356 @@
+//! Tunnels: a client and one server connection, between which bytes pass unchanged until one closes.
+//!
+//! Binlog readers, and PostgreSQL's replication connections and `fast_forward` sessions are tunnels.
+//! A [`Stream`] follows its protocol only so far that the client can be told why the tunnel ends
+//! ([`ending`]). Neither side is read while the other has not taken what came before.
+
+pub(super) mod ending;
+mod status;
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use quorumsql_io::{Chunk, Link, TICK};
+
+use crate::origin::Origin;
+use crate::pool::{Dialect, PooledConnection};
+use crate::stats::inventory::ConnectionEnds;
+use crate::worker::WorkerContext;
+use crate::worker::session::{SessionEntry, Signal};
+use ending::{Activity, Ending};
+use status::Status;
+
+/// How process lists call a session of a `fast_forward` user.
+pub(super) const FAST_FORWARD: &str = "Fast forward";
+
+/// What a tunnel knows of its protocol.
+pub(super) trait Stream {
+    type Dialect: Dialect;
+
+    /// Its name in process lists and logs.
+    fn command(&self) -> &'static str;
+
+    /// The server's id of the connection.
+    fn server_id(server: &PooledConnection<Self::Dialect>) -> Option<u32>;
+
+    fn activity(&self) -> Activity;
+
+    fn in_transaction(&self) -> bool {
+        false
+    }
+
+    /// What it wants of the client now.
+    fn poll_listening(&mut self, _cx: &mut Context<'_>) -> Listening {
+        Listening::Bytes
+    }
+
+    /// Looks at bytes of the client. Those that do not pass come again, with more behind them.
+    fn on_client(&mut self, bytes: &[u8], server: &PooledConnection<Self::Dialect>) -> Passed;
+
+    /// The same of the server.
+    fn on_server(&mut self, bytes: &[u8], server: &PooledConnection<Self::Dialect>) -> Passed;
+
+    /// Whether the client has only a part of the server's last message.
+    fn is_within(&self) -> bool;
+
+    /// How many of the server's bytes belong to that message.
+    fn finish_message(&mut self, bytes: &[u8]) -> usize;
+
+    /// Whether the client knows why the server closes.
+    fn is_finished(&self) -> bool;
+
+    /// The running statement is to end.
+    fn cancel(&mut self, server: &PooledConnection<Self::Dialect>) -> Result<(), Ending>;
+
+    /// The tunnel ends, and its server may not notice that.
+    fn abandon(&mut self, _server: &PooledConnection<Self::Dialect>, _ending: &Ending) {}
+
+    /// The error message for the client.
+    fn farewell(&self, ending: &Ending) -> Vec<u8>;
+}
+
+/// What a stream wants of its client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Listening {
+    Bytes,
+    /// Only to know when it closes.
+    Closing,
+    /// It has said good-bye, and the server finishes what came before.
+    Nothing,
+}
+
+/// How many bytes go on to the other side, and why none will follow them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(super) struct Passed {
+    pub(super) count: usize,
+    pub(super) ending: Option<Ending>,
+}
+
+/// The client of a tunnel.
+pub(super) struct Client<'a> {
+    pub(super) link: &'a mut Link,
+    pub(super) entry: &'a SessionEntry,
+    pub(super) ctx: &'a WorkerContext,
+    pub(super) origin: Arc<Origin>,
+}
+
+enum Event {
+    Client,
+    Server,
+    Signal(Signal),
+    End(Ending),
+}
+
+struct Tunnel<'a, S: Stream> {
+    client: Client<'a>,
+    server: PooledConnection<S::Dialect>,
+    stream: S,
+    from_client: Option<Chunk>,
+    from_server: Option<Chunk>,
+    status: Rc<RefCell<Status>>,
+}
+
+/// Relays until the tunnel ends, and closes the server connection.
+pub(super) async fn run<S: Stream>(
+    client: Client<'_>,
+    mut server: PooledConnection<S::Dialect>,
+    stream: S,
+) -> Ending {
+    let (ticker, entry) = (client.ctx.ticker(), client.entry);
+    let status = Rc::new(RefCell::new(Status {
+        command: stream.command(),
+        hostgroup: server.hostgroup(),
+        server: ConnectionEnds {
+            address: server.address().clone(),
+            local: *server.link().local_addr(),
+            id: S::server_id(&server),
+        },
+        in_transaction: false,
+        ticker: ticker.clone(),
+        began: ticker.now(),
+    }));
+    (entry.view.tunnel).get_or_init(|| Rc::<RefCell<Status>>::downgrade(&status));
+    entry.view.client.set(*client.link.peer_addr());
+    entry.is_dedicated.set(true);
+    let mut tunnel = Tunnel {
+        client,
+        server,
+        stream,
+        from_client: None,
+        from_server: None,
+        status,
+    };
+    if tunnel.stream.activity() == Activity::Replicating {
+        tunnel.log("begins");
+    }
+    let ending = tunnel.relay().await;
+    let is_plain = matches!(ending, Ending::ClientGone | Ending::Finished);
+    if !is_plain || tunnel.stream.activity() == Activity::Replicating {
+        tunnel.log(&format!("ends: {ending}"));
+    }
+    tunnel.close(&ending).await;
+    ending
+}
+
+impl<S: Stream> Tunnel<'_, S> {
+    async fn relay(&mut self) -> Ending {
+        self.note_activity();
+        loop {
+            let before = self.stream.activity();
+            let event = poll_fn(|cx| self.poll_event(cx)).await;
+            if let Err(ending) = self.on_event(event) {
+                return ending;
+            }
+            if self.stream.activity() != before {
+                self.note_activity();
+            }
+        }
+    }
+
+    /// The server comes last: one that streams without a pause must not hide the others.
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
+        let (entry, activity) = (self.client.entry, self.stream.activity());
+        if let Some(signal) = entry.interrupt() {
+            return Poll::Ready(Event::Signal(signal));
+        }
+        if entry.is_draining() && activity.may_end() {
+            return Poll::Ready(Event::End(Ending::Drain));
+        }
+        if entry.timer.poll_expired(cx).is_ready() {
+            return Poll::Ready(Event::End(match activity {
+                Activity::InTransaction => Ending::IdleTransaction,
+                _ => Ending::IdleTimeout,
+            }));
+        }
+        let (client, server) = (&mut *self.client.link, self.server.link());
+        // A write that fails is told by the next read.
+        let client_is_slow = client.poll_sent(cx).is_pending();
+        let server_is_slow = server.poll_sent(cx).is_pending();
+        match self.stream.poll_listening(cx) {
+            Listening::Bytes if !server_is_slow => {
+                match client.poll_recv_more(cx, &mut self.from_client) {
+                    Poll::Ready(Ok(1..)) => return Poll::Ready(Event::Client),
+                    Poll::Ready(_) => return Poll::Ready(Event::End(Ending::ClientGone)),
+                    Poll::Pending => {}
+                }
+            }
+            Listening::Bytes | Listening::Closing if client.poll_closed(cx).is_ready() => {
+                return Poll::Ready(Event::End(Ending::ClientGone));
+            }
+            _ => {}
+        }
+        if client_is_slow {
+            return Poll::Pending;
+        }
+        let lost = |cause: String| Event::End(Ending::ServerLost(cause));
+        (server.poll_recv_more(cx, &mut self.from_server)).map(|received| match received {
+            Ok(1..) => Event::Server,
+            _ if self.stream.is_finished() => Event::End(Ending::Finished),
+            Ok(0) => lost("server closed the connection unexpectedly".into()),
+            Err(error) => lost(error.to_string()),
+        })
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<(), Ending> {
+        let Client { entry, ctx, .. } = self.client;
+        let stats = ctx.stats(S::Dialect::PROTOCOL);
+        let passed = match event {
+            Event::End(ending) => return Err(ending),
+            Event::Signal(Signal::KillQuery) => return self.stream.cancel(&self.server),
+            Event::Signal(Signal::Kill) if entry.is_overdue.get() => {
+                return Err(Ending::LongTransaction);
+            }
+            Event::Signal(Signal::Kill) if entry.is_draining() => return Err(Ending::Drain),
+            Event::Signal(Signal::Kill) => return Err(Ending::Killed),
+            Event::Signal(_) => return self.review(),
+            Event::Client => {
+                self.review()?;
+                let bytes = self.from_client.as_deref().unwrap_or_default();
+                let passed = self.stream.on_client(bytes, &self.server);
+                stats.bytes_recv.add(passed.count as u64);
+                self.server.cells().bytes_sent.add(passed.count as u64);
+                pass(&mut self.from_client, passed.count, self.server.link());
+                passed
+            }
+            // The answer may be that to a commit, which counts only while the server is the writer.
+            Event::Server => {
+                self.review()?;
+                let bytes = self.from_server.as_deref().unwrap_or_default();
+                let passed = self.stream.on_server(bytes, &self.server);
+                stats.bytes_sent.add(passed.count as u64);
+                self.server.cells().bytes_recv.add(passed.count as u64);
+                pass(&mut self.from_server, passed.count, self.client.link);
+                self.note_transaction();
+                passed
+            }
+        };
+        passed.ending.map_or(Ok(()), Err)
+    }
+
+    fn review(&self) -> Result<(), Ending> {
+        let Client { ctx, origin, .. } = &self.client;
+        ending::review(ctx, origin, &self.server, self.stream.activity()).map_or(Ok(()), Err)
+    }
+
+    /// Arms the deadline of what the session has begun to do.
+    fn note_activity(&self) {
+        let Client { entry, ctx, .. } = self.client;
+        let config = ctx.config();
+        let variables = config.variables(S::Dialect::PROTOCOL);
+        entry.activity.replace((ctx.ticker().now(), None));
+        entry.timer.arm(match self.stream.activity() {
+            Activity::Idle => variables.wait_timeout,
+            Activity::InTransaction => variables.max_transaction_idle_time,
+            Activity::Running | Activity::Replicating => Duration::ZERO,
+        });
+    }
+
+    fn note_transaction(&self) {
+        let is_open = self.stream.in_transaction();
+        let was_open = std::mem::replace(&mut self.status.borrow_mut().in_transaction, is_open);
+        if is_open && !was_open {
+            let now = self.client.ctx.ticker().now();
+            self.client.entry.transaction_began.set(now);
+        }
+    }
+
+    fn log(&self, what: &str) {
+        tracing::info!(
+            session = self.client.entry.id(),
+            user = &*self.client.origin.user,
+            client = %self.client.link.peer_addr(),
+            server = %self.server.address(),
+            "{} connection {what}",
+            self.stream.command()
+        );
+    }
+
+    /// Tells the client why, and gives it `fast_forward_grace_close_ms` to take what is left.
+    async fn close(mut self, ending: &Ending) {
+        let Client { entry, ctx, .. } = self.client;
+        self.stream.abandon(&self.server, ending);
+        if *ending == Ending::ClientGone {
+            return;
+        }
+        let grace = (ctx.config().variables(S::Dialect::PROTOCOL).options).grace_close;
+        let leave = async move {
+            self.finish_message().await;
+            let Self {
+                client: Client { link, .. },
+                mut server,
+                stream,
+                ..
+            } = self;
+            let is_idle = matches!(stream.activity(), Activity::Idle | Activity::InTransaction);
+            if is_idle {
+                server.link().send_bytes(S::Dialect::goodbye());
+            }
+            drop(server);
+            if *ending != Ending::Finished && !stream.is_within() {
+                link.send_bytes(&stream.farewell(ending));
+            }
+            if poll_fn(|cx| link.poll_sent(cx)).await.is_ok() && !is_idle {
+                // Closing a socket at which acknowledgements still arrive resets the connection,
+                // and the client loses what it has not read.
+                link.end_output();
+                while link.recv().await.is_ok_and(|bytes| !bytes.is_empty()) {}
+            }
+        };
+        entry.timer.clear();
+        // To a timer, zero is no limit.
+        let _in_time = ctx.ticker().guard(grace.max(TICK), Box::pin(leave)).await;
+    }
+
+    /// An error within a message would be read as a part of it.
+    async fn finish_message(&mut self) {
+        loop {
+            let bytes = self.from_server.as_deref().unwrap_or_default();
+            let count = self.stream.finish_message(bytes);
+            pass(&mut self.from_server, count, self.client.link);
+            if !self.stream.is_within() {
+                return;
+            }
+            if poll_fn(|cx| self.client.link.poll_sent(cx)).await.is_err() {
+                return;
+            }
+            let more = poll_fn(|cx| self.server.link().poll_recv_more(cx, &mut self.from_server));
+            if !matches!(more.await, Ok(1..)) {
+                return;
+            }
+        }
+    }
+}
+
+/// Sends the first `count` bytes.
+fn pass(kept: &mut Option<Chunk>, count: usize, to: &mut Link) {
+    let Some(chunk) = kept else { return };
+    to.send_bytes(&chunk[..count]);
+    chunk.advance(count);
+    if chunk.is_empty() {
+        *kept = None;
+    }
+}

@@ -1,0 +1,37 @@
+//! A tunnel in process lists and gauges.
+
+use quorumsql_io::Ticker;
+
+use crate::config::HostgroupId;
+use crate::stats::inventory::{ConnectionEnds, PreparedHandles, SessionRow, SessionSummary};
+use crate::worker::inspect::Inspect;
+
+pub(super) struct Status {
+    pub(super) command: &'static str,
+    pub(super) hostgroup: HostgroupId,
+    pub(super) server: ConnectionEnds,
+    pub(super) in_transaction: bool,
+    pub(super) ticker: Ticker,
+    /// The tick at which the tunnel began.
+    pub(super) began: u64,
+}
+
+impl Inspect for Status {
+    fn summary(&self) -> SessionSummary {
+        SessionSummary {
+            hostgroup: Some(self.hostgroup),
+            in_transaction: self.in_transaction,
+            is_pinned: true,
+            ..SessionSummary::default()
+        }
+    }
+
+    fn describe(&self, row: &mut SessionRow) {
+        row.command = self.command;
+        row.server = Some(self.server.clone());
+        row.held = self.ticker.since(self.began);
+    }
+
+    /// They are the server's own.
+    fn add_prepared(&self, _handles: &mut PreparedHandles) {}
+}

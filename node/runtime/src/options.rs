@@ -1,0 +1,52 @@
+//! `fast_forward`, `schema_locked` and the isolation level of users, and the variables that go with them.
+
+use quorumsql_dataplane::config::{Isolation, OptionVariables, UserOptions, VersionSource};
+use quorumsql_raft::command::TableRows;
+use serde_json::Value;
+
+use super::rows::{Row, each};
+use super::variables::Prefixed;
+
+const ISOLATION: &str = "default-transaction_isolation";
+
+/// Of a row of `*_users` with these `attributes`.
+pub(super) fn of_user(row: &Row<'_>, attributes: &Value) -> Result<UserOptions, String> {
+    let flag = |column| Ok::<_, String>(row.has(column) && row.flag(column)?);
+    Ok(UserOptions {
+        fast_forward: flag("fast_forward")?,
+        schema_locked: flag("schema_locked")?,
+        isolation: attributes.get(ISOLATION).and_then(level),
+    })
+}
+
+fn level(value: &Value) -> Option<Isolation> {
+    Isolation::parse(value.as_str()?)
+}
+
+/// A warning for each user whose isolation level is none.
+pub(super) fn check_users(table: &TableRows) -> Result<Vec<String>, String> {
+    let warnings = each(table, |row| {
+        let attributes: Value = serde_json::from_str(&row.text("attributes")?).unwrap_or_default();
+        let is_bad = (attributes.get(ISOLATION)).is_some_and(|value| level(value).is_none());
+        Ok(is_bad.then(|| {
+            let levels = Isolation::LEVELS.join(", ");
+            let text = format!("has a {ISOLATION} that is ignored: it is none of {levels}");
+            row.error("attributes", &text)
+        }))
+    })?;
+    Ok(warnings.into_iter().flatten().collect())
+}
+
+pub(super) fn variables(from: &Prefixed<'_>) -> OptionVariables {
+    let default = OptionVariables::default();
+    OptionVariables {
+        grace_close: from.millis("fast_forward_grace_close_ms", default.grace_close),
+        observed_length: (from.flag("ffto_enabled", false))
+            .then(|| from.number("ffto_max_buffer_size", 1 << 20)),
+        version_source: match from.number("select_version_forwarding", 3) {
+            0 => VersionSource::Greeting,
+            2 => VersionSource::Remembered,
+            _ => VersionSource::Server,
+        },
+    }
+}
