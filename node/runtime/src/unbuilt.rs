@@ -68,24 +68,3 @@ pub(crate) fn ignored_values(table: &TableRows) -> Vec<String> {
         })
         .collect()
 }
-
-fn user_with_attribute<'a>(table: &'a TableRows, key: &str) -> Option<&'a str> {
-    let column = |name: &str| {
-        table
-            .columns
-            .iter()
-            .position(|column| column == name)
-            .filter(|_| table.table.ends_with("sql_users"))
-    };
-    let (username, attributes) = (column("username")?, column("attributes")?);
-    let has_key = |json: &str| {
-        serde_json::from_str::<serde_json::Value>(json).is_ok_and(|keys| keys.get(key).is_some())
-    };
-    table
-        .rows
-        .iter()
-        .find_map(|row| match (&row[username], &row[attributes]) {
-            (Value::Text(user), Value::Text(json)) if has_key(json) => Some(user.as_str()),
-            _ => None,
-        })
-}

@@ -330,6 +330,12 @@ impl Postgres {
         pids
     }
 
+    /// The path of a program such as `pg_basebackup`, of the version that [`Self::start`] starts.
+    #[must_use]
+    pub fn client_program(name: &str) -> String {
+        format!("{}/{name}", default_programs())
+    }
+
     fn program(&self, name: &str) -> String {
         format!("{}/{name}", self.programs)
     }

@@ -1,0 +1,131 @@
+//! `mariadb-binlog` and real replicas.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use quorumsql_harness::process::wait_for;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_wire::mysql::client_auth::ClientAuth;
+use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse};
+use quorumsql_wire::mysql::server_auth::Proof;
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, binlog};
+
+use crate::lab::{Address, Lab, PATIENCE, Program};
+
+fn reader((host, port): &Address, options: &[&str]) -> Program {
+    let port = port.to_string();
+    let login = ["-R", "-h", host, "-P", &port, "-udemo", "-pdemo"];
+    Program::start(&[&["mariadb-binlog", "--no-defaults"], &login[..], options].concat())
+}
+
+pub(crate) fn follow(address: &Address) -> Program {
+    // Each reader needs an id of its own, or the server ends the one before it.
+    let id = format!("--stop-never-slave-server-id=10{}", &address.0[address.0.len() - 1..]);
+    reader(address, &["--stop-never", &id, "--raw", "-r", "{dir}/", "binlog.000001"])
+}
+
+/// The same bytes on every way, with an event of several packets; and the server's own errors.
+pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
+    let _done = server.root(
+        "USE demo; CREATE TABLE events (id INT PRIMARY KEY, a LONGBLOB, b LONGBLOB); \
+         INSERT INTO events VALUES (1, REPEAT('a', 9000000), REPEAT('b', 9000000)); FLUSH LOGS",
+    );
+    let ways = lab.ways_to(server.port);
+    let copy = |way| {
+        let mut program = reader(way, &["--raw", "-r", "{dir}/", "binlog.000001"]);
+        assert_eq!(program.finish(), (true, String::new()));
+        std::fs::read(program.dir.path().join("binlog.000001")).unwrap()
+    };
+    let direct = copy(&ways[0]);
+    assert!(direct.len() > 18_000_000);
+    for (way, fast_forward) in ways[1..].iter().zip([0, 1, 0]) {
+        lab.set_user(&format!("fast_forward = {fast_forward}")).await;
+        assert!(copy(way) == direct, "{way:?}");
+        reader(way, &["binlog.999999"]).ends_with("Could not find first log file name");
+    }
+}
+
+/// A semi-synchronous replica of node 1, whose acknowledgements reach the server.
+pub(crate) fn start_replica(lab: &Lab, source: &MariaDb) -> MariaDb {
+    let options = ["--rpl-semi-sync-slave-enabled=1", "--relay-log=relay"];
+    let (replica, (host, port)) = (MariaDb::start(7, &options), lab.node(1));
+    let _done = source.root("SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1");
+    let _done = replica.root(&format!(
+        "CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_PORT = {port}, MASTER_USER = 'demo', \
+         MASTER_PASSWORD = 'demo', MASTER_CONNECT_RETRY = 1, MASTER_USE_GTID = slave_pos; START SLAVE"
+    ));
+    // The other replica is not semi-synchronous, so each of these waits for this one.
+    let _done = source.root("INSERT INTO demo.events (id) VALUES (2); INSERT INTO demo.events (id) VALUES (3)");
+    let acknowledged = source.root("SHOW STATUS LIKE 'Rpl_semi_sync_master_yes_tx'");
+    assert!(acknowledged.trim().ends_with("\t2"), "{acknowledged}");
+    assert!(source.root("SHOW SLAVE HOSTS").contains("7\t"));
+    let _done = source.root("SET GLOBAL rpl_semi_sync_master_enabled = 0");
+    replica
+}
+
+/// It has reconnected by itself.
+pub(crate) fn check_replica_follows(replica: MariaDb, writer: &MariaDb) {
+    let _done = writer.root("INSERT INTO demo.events (id) VALUES (4)");
+    replica.catch_up(writer);
+    assert_eq!(replica.root("SELECT SUM(id) FROM demo.events").trim(), "10");
+    let _done = replica.root("STOP SLAVE");
+}
+
+pub(crate) fn check_mysql_replica(lab: &Lab, source: &Mysql9, replica: &Mysql9, rows: u32) {
+    let (host, port) = lab.node(2);
+    let known = source.root("SELECT @@gtid_executed");
+    let _done = replica.root(&format!(
+        "RESET BINARY LOGS AND GTIDS; SET GLOBAL gtid_purged = '{}'; \
+         CHANGE REPLICATION SOURCE TO SOURCE_HOST = '{host}', SOURCE_PORT = {port}, SOURCE_USER = 'demo', \
+         SOURCE_PASSWORD = 'demo', SOURCE_AUTO_POSITION = 1, SOURCE_CONNECT_RETRY = 1; START REPLICA",
+        known.trim()
+    ));
+    let inserts = "INSERT INTO t VALUES (NULL);".repeat(rows as usize);
+    let _done = source.root(&format!("USE demo; CREATE TABLE t (id SERIAL); {inserts}"));
+    let all = source.root("SELECT @@gtid_executed");
+    let has_all = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 1)", all.trim());
+    wait_for("the replica to catch up", PATIENCE, || {
+        (replica.root(&has_all).trim() == "0").then_some(())
+    });
+    let copied = replica.root("STOP REPLICA; SELECT COUNT(*) FROM demo.t");
+    assert_eq!(copied.trim(), rows.to_string());
+}
+
+/// Each command of a replica is refused for `reason`. A real one would not get past its first statement.
+pub(crate) fn check_refusal((host, port): &Address, reason: &str) {
+    let mut socket = TcpStream::connect((&**host, *port)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut ask = |sequence, payload: &[u8]| {
+        let (mut bytes, mut header) = (Vec::new(), [0; 4]);
+        if !payload.is_empty() {
+            PacketWriter::new(&mut bytes, sequence).payload(payload);
+        }
+        socket.write_all(&bytes).unwrap();
+        socket.read_exact(&mut header).unwrap();
+        let mut answer = vec![0; usize::from(u16::from_le_bytes([header[0], header[1]]))];
+        socket.read_exact(&mut answer).unwrap();
+        answer
+    };
+    let greeting = Greeting::decode(&ask(0, b"")).unwrap();
+    let proof = Proof::Clear(b"demo".to_vec().into());
+    let (_, plugin, auth) =
+        ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
+    let mut login = Vec::new();
+    HandshakeResponse {
+        capabilities: (Capabilities::PROTOCOL_41 | Capabilities::SECURE_CONNECTION)
+            .with(Capabilities::PLUGIN_AUTH),
+        max_packet: 1 << 24,
+        charset: greeting.charset,
+        user: b"demo",
+        auth: &auth,
+        schema: None,
+        plugin: Some(plugin.as_bytes()),
+        attributes: b"",
+    }
+    .encode(&mut login);
+    assert_eq!(ask(1, &login)[0], 0);
+    for command in [binlog::REGISTER_REPLICA, binlog::DUMP, binlog::DUMP_GTID] {
+        let error = ErrPacket::decode(&ask(0, &[command; 20])).unwrap();
+        assert!(error.message.contains(reason), "{error:?}");
+    }
+}
