@@ -102,7 +102,12 @@ pub(crate) fn explain(
     if let Some(user) = (session.user).filter(|user| side.forwards_fast(user, &session.origin)) {
         let hostgroup = session.mapping.hostgroup.unwrap_or(user.default_hostgroup);
         let mut steps = vec![steps::fast_forward(user, hostgroup)];
-        steps.extend(servers(&state.placement, pool, question.protocol, hostgroup));
+        steps.extend(servers(
+            &state.placement,
+            pool,
+            question.protocol,
+            hostgroup,
+        ));
         return steps;
     }
     let recorder = Recorder {
@@ -228,7 +233,8 @@ impl SessionFacts for NewSession<'_> {
         rules: &RuleOutcome,
     ) -> Option<ExplainStep> {
         let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
-        answered(facts, self.version_source).or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
+        answered(facts, self.version_source)
+            .or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
     }
 
     fn route_input<'a>(

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
 
 use super::{ExplainQuery, ExplainStep};
-use crate::config::{VersionSource, 
+use crate::config::{
     Balance, GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
-    ServerStatus, User,
+    ServerStatus, User, VersionSource,
 };
 use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};

@@ -16,7 +16,7 @@ pub(crate) struct DefaultHostgroup {
     workload_class: Cell<Option<Class>>,
     /// Log index of the configuration in which it was looked up.
     index: Cell<u64>,
-    /// That of a private session: no user's row changes it, and no statement leaves it.
+    /// That of a private or `fast_forward` session: no user's row changes it, and no statement leaves it.
     is_fixed: bool,
     /// The hostgroup is that of the session's database, whatever the user's row says.
     is_of_database: bool,
@@ -51,6 +51,10 @@ impl DefaultHostgroup {
     /// The same, fixed if the session is private.
     pub(crate) fn fixed_if(self, is_fixed: bool) -> Self {
         Self { is_fixed, ..self }
+    }
+
+    pub(crate) fn set_fixed(&mut self, is_fixed: bool) {
+        self.is_fixed = is_fixed;
     }
 
     #[inline]

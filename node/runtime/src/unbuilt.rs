@@ -33,7 +33,9 @@ pub fn meaningless_column(table: &str, column: &str) -> Option<&'static str> {
         "compression" if table.ends_with("pgsql_servers") => {
             Some("PostgreSQL's protocol has no compression")
         }
-        "gtid_port" => Some("no binlog reader is needed: the monitor's account reads the positions"),
+        "gtid_port" => {
+            Some("no binlog reader is needed: the monitor's account reads the positions")
+        }
         _ => None,
     }
 }

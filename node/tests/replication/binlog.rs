@@ -20,8 +20,21 @@ fn reader((host, port): &Address, options: &[&str]) -> Program {
 
 pub(crate) fn follow(address: &Address) -> Program {
     // Each reader needs an id of its own, or the server ends the one before it.
-    let id = format!("--stop-never-slave-server-id=10{}", &address.0[address.0.len() - 1..]);
-    reader(address, &["--stop-never", &id, "--raw", "-r", "{dir}/", "binlog.000001"])
+    let id = format!(
+        "--stop-never-slave-server-id=10{}",
+        &address.0[address.0.len() - 1..]
+    );
+    reader(
+        address,
+        &[
+            "--stop-never",
+            &id,
+            "--raw",
+            "-r",
+            "{dir}/",
+            "binlog.000001",
+        ],
+    )
 }
 
 /// The same bytes on every way, with an event of several packets; and the server's own errors.
@@ -39,7 +52,8 @@ pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
     let direct = copy(&ways[0]);
     assert!(direct.len() > 18_000_000);
     for (way, fast_forward) in ways[1..].iter().zip([0, 1, 0]) {
-        lab.set_user(&format!("fast_forward = {fast_forward}")).await;
+        lab.set_user(&format!("fast_forward = {fast_forward}"))
+            .await;
         assert!(copy(way) == direct, "{way:?}");
         reader(way, &["binlog.999999"]).ends_with("Could not find first log file name");
     }
@@ -49,13 +63,15 @@ pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
 pub(crate) fn start_replica(lab: &Lab, source: &MariaDb) -> MariaDb {
     let options = ["--rpl-semi-sync-slave-enabled=1", "--relay-log=relay"];
     let (replica, (host, port)) = (MariaDb::start(7, &options), lab.node(1));
-    let _done = source.root("SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1");
+    let _done = source
+        .root("SET GLOBAL rpl_semi_sync_master_timeout = 600000, rpl_semi_sync_master_enabled = 1");
     let _done = replica.root(&format!(
         "CHANGE MASTER TO MASTER_HOST = '{host}', MASTER_PORT = {port}, MASTER_USER = 'demo', \
          MASTER_PASSWORD = 'demo', MASTER_CONNECT_RETRY = 1, MASTER_USE_GTID = slave_pos; START SLAVE"
     ));
     // The other replica is not semi-synchronous, so each of these waits for this one.
-    let _done = source.root("INSERT INTO demo.events (id) VALUES (2); INSERT INTO demo.events (id) VALUES (3)");
+    let _done = source
+        .root("INSERT INTO demo.events (id) VALUES (2); INSERT INTO demo.events (id) VALUES (3)");
     let acknowledged = source.root("SHOW STATUS LIKE 'Rpl_semi_sync_master_yes_tx'");
     assert!(acknowledged.trim().ends_with("\t2"), "{acknowledged}");
     assert!(source.root("SHOW SLAVE HOSTS").contains("7\t"));

@@ -14,7 +14,8 @@ async fn dedicated(lab: &Lab, node: usize) -> Client {
 
 /// Waits until the node has ended that session, although it is idle, for `reason`.
 async fn has_ended(lab: &Lab, node: usize, mut client: Client, reason: &str) {
-    let is_told = |line: &str| line.contains("Fast forward connection ends") && line.contains(reason);
+    let is_told =
+        |line: &str| line.contains("Fast forward connection ends") && line.contains(reason);
     let look = async || lab.demo.logs(node).lines().any(is_told).then_some(());
     eventually(reason, look).await;
     assert!(client.query("SELECT 1").await.is_err());

@@ -2,8 +2,8 @@
 
 use std::process::{Command, Stdio};
 
-use mysql_async::prelude::Queryable as _;
 use mysql_async::ChangeUserOpts;
+use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio_postgres::NoTls;
@@ -30,14 +30,19 @@ pub(crate) async fn check(lab: &Lab) {
         assert!(lab.session(node, COMMAND).await.is_some());
         seen.push(id);
     }
-    let steps = lab.admin(1, "EXPLAIN {p} RULES 'SELECT 1' USER 'demo'").await;
+    let steps = lab
+        .admin(1, "EXPLAIN {p} RULES 'SELECT 1' USER 'demo'")
+        .await;
     assert!(steps[0].concat().contains("has fast_forward"), "{steps:?}");
     lab.load("QUERY RULES", "DELETE FROM {p}_query_rules").await;
 
     let mut client = lab.client(1).await;
     let others = format!(
         "SELECT COUNT(*) FROM {} IN ({})",
-        lab.pick("information_schema.processlist WHERE id", "pg_stat_activity WHERE pid"),
+        lab.pick(
+            "information_schema.processlist WHERE id",
+            "pg_stat_activity WHERE pid"
+        ),
         seen[1..].join(",")
     );
     let are_closed = async || (client.values(Form::Text, &others).await == "0").then_some(());
@@ -72,7 +77,8 @@ pub(crate) async fn check_mysql(lab: &Lab, server: &MariaDb) {
     };
     let (mut killer, kill) = (lab.client(2).await, format!("KILL QUERY {}", conn.id()));
     let (slept, ()) = tokio::join!(conn.query_drop("SELECT SLEEP(600)"), async {
-        let sleeps = "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
+        let sleeps =
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep'";
         let look = async || (server.root(sleeps).trim() == "1").then_some(());
         eventually("the statement to run", look).await;
         killer.query(&kill).await.unwrap();
@@ -123,7 +129,10 @@ pub(crate) async fn check_pgsql(lab: &Lab, server: &Postgres) {
     let mut psql = Command::new(Postgres::client_program("psql"));
     let psql = psql.args([&login, "-Xc", endless]).stdout(Stdio::piped());
     let mut psql = psql.spawn().unwrap();
-    let (received, mut before) = ("SELECT SUM(Bytes_data_recv) FROM stats_{p}_connection_pool", 0);
+    let (received, mut before) = (
+        "SELECT SUM(Bytes_data_recv) FROM stats_{p}_connection_pool",
+        0,
+    );
     let bytes = eventually("the server to be stopped", async || {
         let is_waiting = waits(server, "ClientWrite");
         let bytes: u64 = lab.admin(3, received).await[0][0].parse().unwrap();

@@ -45,7 +45,11 @@ impl Lab {
 
     /// The one of two that belongs to the lab's protocol.
     pub(crate) fn pick<T>(&self, mysql: T, pgsql: T) -> T {
-        if self.protocol == "mysql" { mysql } else { pgsql }
+        if self.protocol == "mysql" {
+            mysql
+        } else {
+            pgsql
+        }
     }
 
     pub(crate) fn node(&self, node: usize) -> Address {
@@ -105,10 +109,17 @@ impl Lab {
     }
 
     /// Starts a reader, and returns it with its session once that is in the process list.
-    pub(crate) async fn begin_stream(&self, node: usize, follow: Follow) -> (Program, (String, u16)) {
+    pub(crate) async fn begin_stream(
+        &self,
+        node: usize,
+        follow: Follow,
+    ) -> (Program, (String, u16)) {
         let pattern = self.pick("Binlog Dump", "% replication");
         let look = async || self.session(node, pattern).await;
-        eventually("earlier readers to go", async || look().await.is_none().then_some(())).await;
+        eventually("earlier readers to go", async || {
+            look().await.is_none().then_some(())
+        })
+        .await;
         let program = follow(&self.node(node));
         (program, eventually("a reader's session", look).await)
     }

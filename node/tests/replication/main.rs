@@ -63,7 +63,11 @@ async fn replication_clients_of_postgresql() {
 /// MySQL's replicas ask by COM_BINLOG_DUMP_GTID.
 #[tokio::test]
 async fn a_replica_of_mysql_9_follows_through_a_node() {
-    let options = ["--log-bin=b", "--gtid-mode=ON", "--enforce-gtid-consistency=ON"];
+    let options = [
+        "--log-bin=b",
+        "--gtid-mode=ON",
+        "--enforce-gtid-consistency=ON",
+    ];
     let [source, replica] = [1, 2].map(|id| Mysql9::start(id, &options));
     let lab = Lab::start("mysql", &[source.port]).await;
     binlog::check_mysql_replica(&lab, &source, &replica, depth(3, 300));

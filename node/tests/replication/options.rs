@@ -33,7 +33,8 @@ pub(crate) async fn check_isolation(lab: &Lab) {
 }
 
 pub(crate) async fn check_schema_lock(lab: &Lab) {
-    lab.set_user("schema_locked = 1, default_schema = 'demo'").await;
+    lab.set_user("schema_locked = 1, default_schema = 'demo'")
+        .await;
     let refused = lab.login(2, "sbtest").await.err().unwrap();
     assert_eq!(refused.code, "1044");
     let mut client = lab.client(2).await;
@@ -44,7 +45,14 @@ pub(crate) async fn check_schema_lock(lab: &Lab) {
     client.query("DO 1; USE sbtest").await.unwrap();
     assert!(client.query("SELECT DATABASE()").await.is_err());
     // This client sends COM_INIT_DB.
-    let login = ["--no-defaults", "-h", &lab.demo.host(3), "-P6033", "-udemo", "-pdemo"];
+    let login = [
+        "--no-defaults",
+        "-h",
+        &lab.demo.host(3),
+        "-P6033",
+        "-udemo",
+        "-pdemo",
+    ];
     let argv = [&["mariadb"], &login[..], &["-e", "use sbtest"]].concat();
     Program::start(&argv).ends_with(&refused.message);
     lab.set_user("schema_locked = 0").await;

@@ -22,7 +22,10 @@ pub(crate) fn follow_logical(address: &Address) -> Program {
 
 /// A backup that verifies and has the table's bytes, and the server's own refusal.
 pub(crate) async fn check_base_backup(lab: &Lab, server: &Postgres) {
-    let _done = server.root("demo", "CREATE TABLE kept AS SELECT generate_series(1, 9999) AS id");
+    let _done = server.root(
+        "demo",
+        "CREATE TABLE kept AS SELECT generate_series(1, 9999) AS id",
+    );
     let _done = server.root("demo", "VACUUM FREEZE kept");
     let file = server.root("demo", "SELECT pg_relation_filepath('kept')");
     let options = ["-D", "{dir}/data", "--checkpoint=fast", "--no-sync"];

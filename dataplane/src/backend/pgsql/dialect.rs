@@ -53,7 +53,11 @@ impl Dialect for Pgsql {
         };
         let mut backend = Box::new(connect(worker, server, credentials).await?);
         // A physical walsender takes no SQL, and a logical one is no application's session.
-        if parts.startup.iter().any(|(name, _)| name == super::REPLICATION) {
+        if parts
+            .startup
+            .iter()
+            .any(|(name, _)| name == super::REPLICATION)
+        {
             return Ok(backend);
         }
         backend.note_read_only_account().await?;

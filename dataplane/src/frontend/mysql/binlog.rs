@@ -211,7 +211,10 @@ impl Stream for BinlogStream {
     }
 
     fn farewell(&self, ending: &Ending) -> Vec<u8> {
-        let (error, mut bytes) = (ErrPacket::new(code_of(ending), ending.to_string()), Vec::new());
+        let (error, mut bytes) = (
+            ErrPacket::new(code_of(ending), ending.to_string()),
+            Vec::new(),
+        );
         PacketWriter::new(&mut bytes, self.dump.next_sequence()).packet(|out| error.encode(out));
         bytes
     }

@@ -15,7 +15,6 @@ use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 use crate::pipeline::route::Destination;
 use crate::pool::{DEDICATED, PooledConnection};
-use crate::session::DefaultHostgroup;
 use crate::sharing::Lookup;
 
 /// Why the session keeps its connection.
@@ -29,7 +28,7 @@ impl MysqlSession {
     /// Makes a session without a connection a `fast_forward` one.
     pub(super) fn begin_fast_forward(&mut self) {
         self.session.is_dedicated.set(true);
-        self.default_hostgroup = DefaultHostgroup::new(&self.identity.user).fixed_if(true);
+        self.default_hostgroup.set_fixed(true);
         // Nobody gets its connection, so what stored code leaves there does not matter.
         self.sharing = Lookup::new(UserSharing::Always);
         self.server_login.born = DEDICATED;

@@ -61,7 +61,11 @@ pub(super) async fn profile(
 }
 
 /// The version with which a client of `local` is greeted now.
-pub(super) fn own_version(ctx: &Rc<WorkerContext>, variables: &Variables, local: &Endpoint) -> String {
+pub(super) fn own_version(
+    ctx: &Rc<WorkerContext>,
+    variables: &Variables,
+    local: &Endpoint,
+) -> String {
     let summary = ctx.extension(|_| Rc::<RefCell<VersionSummary>>::default());
     let local = local.ip().zip(local.port()).map(SocketAddr::from);
     let of_listener = of_listener(&variables.server_version_by_interface, local);

@@ -8,12 +8,14 @@ use super::greeting::own_version;
 use crate::config::{Protocol, User, VersionSource};
 use crate::frontend::drive::Next;
 use crate::logins::versions::MARIADB_PREFIX;
-use crate::session::DefaultHostgroup;
 use crate::sharing::Lookup;
 
 /// The text of error 1044, if a login of `user` must not ask for this schema.
 pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
-    let own = user.default_schema.as_ref().filter(|_| user.options.schema_locked)?;
+    let own = user
+        .default_schema
+        .as_ref()
+        .filter(|_| user.options.schema_locked)?;
     let other = asked.filter(|asked| !asked.is_empty() && *asked != own.as_bytes())?;
     Some(locked(&user.name, &String::from_utf8_lossy(other)))
 }
@@ -32,10 +34,15 @@ impl MysqlSession {
                 ..SettingChanges::default()
             });
         }
-        if self.ctx.config().mysql.forwards_fast(user, &self.state.origin) {
+        if self
+            .ctx
+            .config()
+            .mysql
+            .forwards_fast(user, &self.state.origin)
+        {
             self.begin_fast_forward();
         } else if self.session.is_dedicated.replace(false) {
-            self.default_hostgroup = DefaultHostgroup::new(user);
+            self.default_hostgroup.set_fixed(false);
             self.sharing = Lookup::new(user.sharing);
             self.server_login.born = 0;
         }
@@ -82,7 +89,12 @@ impl MysqlSession {
             VersionSource::Remembered => of_server().map(|version| version.text),
             VersionSource::Greeting => None,
         };
-        let text = known.unwrap_or_else(|| own_version(&self.ctx, variables, self.link.local_addr()));
-        Some(text.strip_prefix(MARIADB_PREFIX).unwrap_or(&text).to_owned())
+        let text =
+            known.unwrap_or_else(|| own_version(&self.ctx, variables, self.link.local_addr()));
+        Some(
+            text.strip_prefix(MARIADB_PREFIX)
+                .unwrap_or(&text)
+                .to_owned(),
+        )
     }
 }

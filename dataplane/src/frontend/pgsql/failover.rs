@@ -234,12 +234,12 @@ impl PgsqlSession {
 
 impl super::PgsqlIdentity {
     /// [`ack_wait`] as this session's user; it may outlive the session.
-    pub(super) fn ask_ack_wait(&self, ctx: &Rc<crate::worker::WorkerContext>, key: CancelKey) -> impl Future<Output = AckWait> + use<> {
-        let (ctx, account, login) = (
-            Rc::clone(ctx),
-            self.key.clone(),
-            self.login.clone(),
-        );
+    pub(super) fn ask_ack_wait(
+        &self,
+        ctx: &Rc<crate::worker::WorkerContext>,
+        key: CancelKey,
+    ) -> impl Future<Output = AckWait> + use<> {
+        let (ctx, account, login) = (Rc::clone(ctx), self.key.clone(), self.login.clone());
         async move {
             let credentials = Credentials {
                 user: &account.parts().user,

@@ -32,7 +32,9 @@ pub(crate) enum Ending {
     OutOfService,
     #[error("{0}")]
     Fenced(String),
-    #[error("the firewall protects this user, so it gets no replication or fast_forward connection")]
+    #[error(
+        "the firewall protects this user, so it gets no replication or fast_forward connection"
+    )]
     Protected,
     #[error("this node shuts down or restarts; reconnect")]
     Drain,

@@ -47,11 +47,17 @@ pub(super) fn choose(
 ) -> Result<Option<TunnelKind>, ErrorFields> {
     if let Some(level) = user.options.isolation {
         // First, so that the client's own value wins.
-        let setting = ("default_transaction_isolation".into(), level.as_str().into());
+        let setting = (
+            "default_transaction_isolation".into(),
+            level.as_str().into(),
+        );
         parameters.settings.insert(0, setting);
     }
     let origin = || ctx.origin(link, &parameters.user, &parameters.database);
-    match parameters.replication().map_err(|error| error.error_fields())? {
+    match parameters
+        .replication()
+        .map_err(|error| error.error_fields())?
+    {
         Some(_) if session.is_private.get() => Err(ErrorFields::fatal(
             sqlstate::INSUFFICIENT_PRIVILEGE,
             "an MCP target takes no replication connection",
@@ -77,9 +83,16 @@ pub(super) async fn serve(
         Ok(server) => {
             let (config, origin) = (ctx.config(), &identity.origin);
             let observed = config.pgsql.variables.options.observed_length;
-            let observer = observed.filter(|_| kind == TunnelKind::FastForward).map(|length| {
-                Observer::new(Rc::clone(&ctx), Arc::clone(origin), server.hostgroup(), length)
-            });
+            let observer = observed
+                .filter(|_| kind == TunnelKind::FastForward)
+                .map(|length| {
+                    Observer::new(
+                        Rc::clone(&ctx),
+                        Arc::clone(origin),
+                        server.hostgroup(),
+                        length,
+                    )
+                });
             drop(config);
             let stream = PgsqlStream {
                 kind,
@@ -103,7 +116,9 @@ pub(super) async fn serve(
             }
         }
         Err(fields) => {
-            ctx.logins.refusals.log(&link.peer_addr().host(), &fields.message);
+            ctx.logins
+                .refusals
+                .log(&link.peer_addr().host(), &fields.message);
             link.send_bytes(&fields.to_bytes());
             fields.message
         }
@@ -138,7 +153,10 @@ async fn open(
     }
     let mut parts = identity.key.parts().clone();
     // `synchronous_standby_names` knows a standby by it.
-    let name = identity.start.get(APPLICATION_NAME).filter(|name| !name.is_empty());
+    let name = identity
+        .start
+        .get(APPLICATION_NAME)
+        .filter(|name| !name.is_empty());
     let replication = match kind {
         TunnelKind::FastForward => None,
         TunnelKind::Physical => Some("true"),

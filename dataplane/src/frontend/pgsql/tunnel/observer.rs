@@ -73,7 +73,8 @@ impl Observer {
         let answered = (self.pending.len()).saturating_sub(sent.ignored_syncs as usize);
         self.pending.truncate(answered);
         let tag = sent.tag;
-        let message = (sent.body).and_then(|body| FrontendMessage::decode(Frame { tag, body }).ok());
+        let message =
+            (sent.body).and_then(|body| FrontendMessage::decode(Frame { tag, body }).ok());
         let mut statement = None;
         match message {
             Some(FrontendMessage::Query(sql)) => statement = Some(self.scan(sql)),
@@ -170,5 +171,7 @@ fn affected(body: &[u8]) -> u64 {
     let mut words = text.trim_end_matches('\0').split(' ');
     let writes = matches!(words.next(), Some("INSERT" | "UPDATE" | "DELETE" | "MERGE"));
     let count = words.next_back().filter(|_| writes);
-    count.and_then(|count| count.parse::<u32>().ok()).map_or(0, u64::from)
+    count
+        .and_then(|count| count.parse::<u32>().ok())
+        .map_or(0, u64::from)
 }
