@@ -232,8 +232,8 @@ impl Side {
             side.fast_routes = Arc::new(rows::fast_routes(&routes).map_err(SourceError::Row)?);
         }
         if changed(&module("FIREWALL")) {
-            let names = ["users", "rules"].map(|end| format!("{name}_firewall_whitelist_{end}"));
-            let tables = existing_tables(connection, &[&names[0], &names[1]])?;
+            let names = ["users", "rules", "sqli_fingerprints"].map(|end| format!("{name}_firewall_whitelist_{end}"));
+            let tables = existing_tables(connection, &names.each_ref().map(String::as_str))?;
             let (whitelist, _) = super::firewall::parse(&tables).map_err(SourceError::Row)?;
             side.firewall = Arc::new(whitelist);
         }
