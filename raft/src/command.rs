@@ -383,6 +383,14 @@ pub trait Validator: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Checks that every build which may be a member at this feature level knows what the rows mean.
+    ///
+    /// # Errors
+    /// The first row that an older build would misread.
+    fn check_level(&self, _level: u32, _tables: &[TableRows]) -> Result<(), String> {
+        Ok(())
+    }
+
     /// What is stored in place of a secret in clear (`password`, `attributes`) of a user that never logs in to a server; `None` = the
     /// secret itself.
     fn stored_secret(&self, _table: &str, _column: &str, _clear: &str) -> Option<String> {

@@ -19,6 +19,7 @@ mod choice;
 mod domains;
 mod firewall;
 mod jobs;
+mod level;
 mod logs;
 pub mod mcp;
 mod narrowing;

@@ -103,6 +103,10 @@ impl Validator for RowValidator {
         Ok(warnings)
     }
 
+    fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
+        super::level::check(level, tables)
+    }
+
     fn check_references(
         &self,
         _module: &str,

@@ -49,6 +49,10 @@ impl Validator for NodeValidator {
         Ok(warnings)
     }
 
+    fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
+        RowValidator.check_level(level, tables)
+    }
+
     fn check_references(
         &self,
         module: &str,

@@ -29,6 +29,13 @@ const OF_MCP: [&str; 4] = [
     "SET mcp-enabled = true",
 ];
 
+/// Rows that a node of level 4 would serve without their protection.
+const PROTECTED_AT_LEVEL_5: [(&str, &str, &str); 3] = [
+    ("mysql_users", "MYSQL USERS", r#"(username, attributes) VALUES ('cert', '{"spiffe_id": "spiffe://a/b"}')"#),
+    ("pgsql_users", "PGSQL USERS", "(username) VALUES ('*')"),
+    ("mysql_servers_ssl_params", "MYSQL SERVERS", "(hostname) VALUES ('db')"),
+];
+
 fn ctl(host: &str, arguments: &[&str]) -> Output {
     Command::new(binary())
         .args(["ctl", "--endpoint", &format!("{host}:6034")])
@@ -118,6 +125,13 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
             let refused = admin(&host).await.query_drop(sql).await;
             let refusal = refused.expect_err(sql).to_string();
             assert!(refusal.contains("upgrade finalize"), "{sql}: {refusal}");
+        }
+        for (table, module, row) in PROTECTED_AT_LEVEL_5 {
+            let mut conn = admin(&host).await;
+            done(&mut conn, &["BEGIN", &format!("INSERT INTO {table} {row}")]).await;
+            let refused = conn.query_drop(format!("LOAD {module} TO RUNTIME")).await;
+            let refusal = refused.expect_err(row).to_string();
+            assert!(refusal.contains("older nodes would ignore it"), "{refusal}");
         }
         let of_mcp = "SELECT count(*) FROM (SELECT 1 FROM stats_mcp_query_rules UNION SELECT 1 FROM mcp_user_tokens)";
         assert_eq!(one(&mut admin(&host).await, of_mcp).await, "0");

@@ -77,6 +77,7 @@ impl Publication {
             let checked = self
                 .schema
                 .check_variables(module, rows)
+                .and_then(|()| validator.check_level(self.schema.version, rows))
                 .and_then(|()| validator.validate(module.name, rows))
                 .and_then(|warnings| {
                     validator.check_references(module.name, rows, referred)?;
