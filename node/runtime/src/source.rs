@@ -232,7 +232,8 @@ impl Side {
             side.fast_routes = Arc::new(rows::fast_routes(&routes).map_err(SourceError::Row)?);
         }
         if changed(&module("FIREWALL")) {
-            let names = ["users", "rules", "sqli_fingerprints"].map(|end| format!("{name}_firewall_whitelist_{end}"));
+            let names = ["users", "rules", "sqli_fingerprints"]
+                .map(|end| format!("{name}_firewall_whitelist_{end}"));
             let tables = existing_tables(connection, &names.each_ref().map(String::as_str))?;
             let (whitelist, _) = super::firewall::parse(&tables).map_err(SourceError::Row)?;
             side.firewall = Arc::new(whitelist);

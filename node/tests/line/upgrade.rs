@@ -31,9 +31,17 @@ const OF_MCP: [&str; 4] = [
 
 /// Rows that a node of level 4 would serve without their protection.
 const PROTECTED_AT_LEVEL_5: [(&str, &str, &str); 3] = [
-    ("mysql_users", "MYSQL USERS", r#"(username, attributes) VALUES ('cert', '{"spiffe_id": "spiffe://a/b"}')"#),
+    (
+        "mysql_users",
+        "MYSQL USERS",
+        r#"(username, attributes) VALUES ('cert', '{"spiffe_id": "spiffe://a/b"}')"#,
+    ),
     ("pgsql_users", "PGSQL USERS", "(username) VALUES ('*')"),
-    ("mysql_servers_ssl_params", "MYSQL SERVERS", "(hostname) VALUES ('db')"),
+    (
+        "mysql_servers_ssl_params",
+        "MYSQL SERVERS",
+        "(hostname) VALUES ('db')",
+    ),
 ];
 
 fn ctl(host: &str, arguments: &[&str]) -> Output {
