@@ -21,6 +21,7 @@ locate_programs() {
     locate_mysql_drivers
     export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
     export QUORUMSQL_GRAPHILE_MODULES="$programs/graphile/node_modules"
+    export QUORUMSQL_BROWSER_MODULES="$programs/browser/node_modules"
     export QUORUMSQL_MCP="$programs/mcp"
     export QUORUMSQL_NEWER_MARIADB_ROOT="$newer_servers/mariadb"
     export QUORUMSQL_PGVECTOR=/usr/lib/postgresql/15/bin
@@ -207,6 +208,9 @@ install_long_applications() {
     (cd "$own" && npm ci --silent --no-audit --no-fund) || die "npm failed"
 }
 
+# shellcheck source=deploy/programs/browser.sh
+. deploy/programs/browser.sh
+
 install_linters() {
     local ruff=0.16.9
     if has_micromamba; then
@@ -257,6 +261,7 @@ install_test_programs() {
     java_clients
     install_mysql_drivers
     install_mcp_sdks
+    install_browser
     install_embedding_model
     if [ -n "${QUORUMSQL_LONG:-}" ]; then
         install_patroni

@@ -11,6 +11,7 @@ use quorumsql_api::http;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::{ListenSection, NodeConfig, is_loopback};
 use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::programs::Programs;
 use quorumsql_monitor::Monitor;
 use quorumsql_runtime::Runtime;
 use quorumsql_runtime::tls::Certificates;
@@ -44,6 +45,7 @@ pub(crate) fn serve_http(
         decisions: Arc::default(),
         certificates: certificates.clone(),
         open: config.listen.allow_insecure,
+        programs: Programs(config.node.programs_dir.clone()),
     };
     tasks.spawn(http::DecisionTotals::count(
         seen.decisions.clone(),

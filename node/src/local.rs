@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorumsql_admin::local::LocalTables;
-use quorumsql_api::http::{HealthFacts, metrics};
+use quorumsql_api::http::{HealthFacts, metrics, programs};
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_host::programs::Programs;
@@ -54,6 +54,10 @@ impl LocalTables for NodeFacts {
                 &self.health.runtime.effective().committed.jobs,
                 &self.programs,
             ));
+        }
+        if modules.iter().any(|module| module == "RESTAPI") {
+            let routes = &self.health.runtime.effective().committed.routes;
+            warnings.extend(programs::warnings(routes, &self.programs));
         }
         let mcp = &self.health.statistics.mcp;
         warnings.extend(ai::load_warnings(

@@ -18,6 +18,7 @@ mod scheduler;
 mod service;
 mod shutdown;
 mod spans;
+mod web_port;
 mod wiring;
 
 use std::process::ExitCode;

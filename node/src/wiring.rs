@@ -20,6 +20,7 @@ use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, Runtime};
 use quorumsql_stats::Statistics;
 use quorumsql_topology::Observations;
+use quorumsql_web::Web;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -37,6 +38,7 @@ use crate::logs;
 use crate::scheduler;
 use crate::service::Service;
 use crate::shutdown::Signals;
+use crate::web_port::WebPort;
 
 /// Runs a node until it is told to stop.
 pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()> {
@@ -147,7 +149,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let index = ai::WorkerIndex::new(link.clone(), runtime.clone());
     dataplane.find_nearest_by(Arc::new(index));
     let retrieval = ai::Retrieval::start(&link, &runtime, &statistics, &mut tasks);
-    serve_grpc(
+    let services = serve_grpc(
         &config,
         operator.clone(),
         admin.clone(),
@@ -156,6 +158,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         &mut sockets,
         &mut tasks,
     )?;
+    let web = Web::new(services, operator.clone(), statistics.clone(), life.clone());
+    tasks.spawn(WebPort::new(&config.listen, web, &runtime, &certificates, &mut sockets).run());
     let feeds = ai::Feeds::start(consensus.clone(), &link, &config.node.data_dir);
     tasks.spawn(feeds.clone().sweep());
     let parts = ai::Parts {

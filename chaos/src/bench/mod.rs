@@ -6,6 +6,7 @@ pub(crate) mod clients;
 mod compare;
 mod compression;
 mod consensus;
+mod consoles;
 mod full_pool;
 mod leader_loss;
 mod learners;
@@ -45,6 +46,8 @@ enum Part {
     Rules,
     /// A vector flood, a noisy tenant and 256 clients, with and without workload control.
     Workload,
+    /// MySQL point selects through one of three nodes, with and without ten open web consoles.
+    Consoles,
     /// Idle clients, big results, rules that do not match.
     Memory,
     /// A compressed result of 10 MB: directly and through one node.
@@ -174,6 +177,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         Part::FullPool,
         Part::Rules,
         Part::Workload,
+        Part::Consoles,
         Part::Memory,
         Part::Compression,
         Part::AiMcp,
@@ -211,6 +215,8 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
                 .map(|protocol| runtime.block_on(rules::run(protocol, extent.seconds, args.routes)))
                 .collect(),
             Part::Workload => vec![runtime.block_on(workload::run(extent.seconds))],
+            Part::Consoles if !generator(Protocol::Mysql) => Vec::new(),
+            Part::Consoles => vec![consoles::run(extent.seconds)],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod grpc;
+pub mod host_header;
 pub mod http;
 mod preauth;
 pub mod web_listener;

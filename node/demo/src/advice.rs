@@ -71,11 +71,14 @@ a rule loaded on node 1 is followed on every node:
   {ctl} top
   {ctl} tail
   curl http://{}/metrics
+the web console, for admin with the password admin:
+  http://{}/
 Ctrl-C stops everything.
 
 ",
         layout.address(last, layout::GRPC),
         layout.address(last, layout::HTTP),
+        layout.address(last, layout::WEB),
     ));
     text
 }
@@ -105,6 +108,7 @@ mod tests {
             "-e SHUTDOWN",
             "grpcurl -plaintext 127.0.0.3:6034",
             "/d/node1/quorumsql.pid",
+            "http://127.0.0.3:6080/",
         ] {
             assert!(text.contains(expected), "{expected} in {text}");
         }

@@ -124,8 +124,10 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
                 .push(format!("UPDATE global_variables SET variable_value = '{value}' WHERE variable_name = '{protocol}-{variable}'"));
         }
     }
+    statements.push("SET admin-web_enabled = true".into());
     // Variables first: servers are placed by them.
     for module in [
+        "ADMIN VARIABLES",
         "MYSQL VARIABLES",
         "PGSQL VARIABLES",
         "MYSQL USERS",

@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use rustix::fs::Access;
 use rustix::process::{Pid, Signal, kill_current_process_group, kill_process_group};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::SignalKind;
 
@@ -14,6 +15,8 @@ use crate::process;
 
 /// Between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(1);
+/// Of each of the two outputs of [`Programs::run`].
+const MAX_OUTPUT_MIB: u64 = 1;
 
 /// `[node] programs_dir`; empty = nothing may be started.
 #[derive(Clone, Debug)]
@@ -33,6 +36,20 @@ pub enum ProgramError {
     System(#[from] io::Error),
 }
 
+/// Why a run has no output.
+#[derive(thiserror::Error, Debug)]
+pub enum RunError {
+    /// It could not be started or read.
+    #[error("the program was not run: {0}")]
+    Start(#[from] ProgramError),
+    /// It was stopped after this time.
+    #[error("the program was stopped after {} ms", .0.as_millis())]
+    TooSlow(Duration),
+    /// It was stopped for its output.
+    #[error("the program was stopped, because it wrote more than {MAX_OUTPUT_MIB} MiB")]
+    TooMuchOutput,
+}
+
 impl Programs {
     /// The file that `name` means, after links and `..` are resolved. A relative name starts at the directory.
     pub fn resolve(&self, name: &Path) -> Result<PathBuf, ProgramError> {
@@ -47,6 +64,41 @@ impl Programs {
 
     /// Starts it in the directory, with an empty environment and in a process group of its own. Its output goes where this node's goes.
     pub fn start(&self, name: &Path, arguments: &[String]) -> Result<Program, ProgramError> {
+        self.start_with(name, arguments, Stdio::inherit)
+    }
+
+    /// Runs it in the same way to its end, and returns what it has written.
+    pub async fn run(
+        &self,
+        name: &Path,
+        arguments: &[String],
+        limit: Duration,
+    ) -> Result<Output, RunError> {
+        let mut program = self.start_with(name, arguments, Stdio::piped)?;
+        let (stdout, stderr) = (program.child.stdout.take(), program.child.stderr.take());
+        let finished = async {
+            let (stdout, stderr) = tokio::try_join!(read_output(stdout), read_output(stderr))?;
+            let status = program.wait().await.map_err(ProgramError::from)?;
+            Ok(Output {
+                status,
+                stdout,
+                stderr,
+            })
+        };
+        let outcome = tokio::time::timeout(limit, finished).await;
+        let outcome = outcome.unwrap_or(Err(RunError::TooSlow(limit)));
+        if outcome.is_err() {
+            program.stop().await;
+        }
+        outcome
+    }
+
+    fn start_with(
+        &self,
+        name: &Path,
+        arguments: &[String],
+        output: fn() -> Stdio,
+    ) -> Result<Program, ProgramError> {
         let mut command = Command::new(self.resolve(name)?);
         let guard = Command::from(process::own_program("guard-program"))
             .stdin(Stdio::piped())
@@ -61,6 +113,8 @@ impl Programs {
             .env_clear()
             .current_dir(&self.0)
             .stdin(Stdio::null())
+            .stdout(output())
+            .stderr(output())
             .process_group(group.as_raw_pid());
         Ok(Program {
             child: command.spawn()?,
@@ -68,6 +122,18 @@ impl Programs {
             group,
         })
     }
+}
+
+async fn read_output(pipe: Option<impl AsyncRead + Unpin>) -> Result<Vec<u8>, RunError> {
+    let (mut bytes, max_bytes) = (Vec::new(), MAX_OUTPUT_MIB << 20);
+    if let Some(pipe) = pipe {
+        let read = pipe.take(max_bytes + 1).read_to_end(&mut bytes).await;
+        read.map_err(ProgramError::from)?;
+    }
+    if bytes.len() as u64 > max_bytes {
+        return Err(RunError::TooMuchOutput);
+    }
+    Ok(bytes)
 }
 
 /// `path` without links and `..`, if that is a file below `directory`. The answer does not tell which files exist elsewhere.

@@ -16,7 +16,6 @@ const TABLES: &[(&str, &str)] = &[
         "its rows name lines of ProxySQL's source; PROXYSQL COREDUMP writes core files",
     ),
     ("_ldap_mapping", "there are no LDAP logins"),
-    ("restapi_routes", "REST routes are not served"),
 ];
 
 /// What is missing for a table; `None` = it is in force.

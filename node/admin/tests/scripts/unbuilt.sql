@@ -88,7 +88,6 @@ ok 0: 1 row changed in restapi_routes
 LOAD RESTAPI TO RUNTIME
 ----
 ok 0: revision 5, 1 row changed in restapi_routes
-warning: restapi_routes is stored and has no effect in this version: REST routes are not served
 
 SELECT 'disk' AS layer, * FROM disk.restapi_routes UNION ALL SELECT 'runtime', * FROM runtime_restapi_routes
 ----

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
-use quorumsql_raft::{LimitedStream, StreamLimits};
+use quorumsql_raft::{LimitLifter, LimitedStream, StreamLimits};
 use tokio::net::TcpListener;
 use tokio_util::either::Either;
 
@@ -23,10 +23,11 @@ const STREAM_LIMITS: StreamLimits = StreamLimits {
 };
 
 /// A client.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) address: SocketAddr,
     pub(super) is_tls: bool,
+    pub(super) lifter: LimitLifter,
 }
 
 impl Connected<IncomingStream<'_, Door>> for Peer {
@@ -34,6 +35,7 @@ impl Connected<IncomingStream<'_, Door>> for Peer {
         Self {
             address: *stream.remote_addr(),
             is_tls: matches!(stream.io().get_ref(), Either::Right(_)),
+            lifter: stream.io().lifter(),
         }
     }
 }

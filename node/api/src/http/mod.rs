@@ -7,6 +7,7 @@ mod exposition;
 mod failover;
 pub mod metrics;
 mod monitor;
+pub mod programs;
 mod proxysql;
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_failover::Failover;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
+use quorumsql_host::programs::Programs;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::Consensus;
 use quorumsql_runtime::Runtime;
@@ -55,6 +57,8 @@ pub struct HealthFacts {
     pub certificates: Arc<Certificates>,
     /// Other machines get metrics without TLS and a login (`listen.allow_insecure`).
     pub open: bool,
+    /// Starts the programs of `restapi_routes`.
+    pub programs: Programs,
 }
 
 /// Serves until the process ends.
@@ -94,6 +98,7 @@ fn router(facts: HealthFacts) -> Router {
         .route("/readyz/writes", get(ready_for_writes))
         .route("/ready", get(readyz))
         .route("/metrics", get(show_metrics))
+        .route("/sync/{*uri}", get(programs::run).post(programs::run))
         .with_state(facts)
 }
 

@@ -1,0 +1,128 @@
+//! What open web consoles cost: point selects through a node, in turns with and without ten
+//! consoles that ask that node for what their pages show.
+
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use quorumsql_harness::cluster::Demo;
+
+use super::compare::{COMPARED, Cell, PASSES, Pass, ROW, compared, pass, row};
+use super::load::{Load, Query};
+use super::report::Table;
+use super::rig::{NODE, Protocol, Rig, Way};
+
+const CLIENTS: usize = 16;
+/// As in `node/web/assets/main.js`.
+const REFRESH: Duration = Duration::from_secs(2);
+/// A run covers at least one renewal of the lists that a node keeps longest.
+const MIN_SECONDS: u64 = 6;
+/// What each console asks for besides `overview`.
+const PAGES: [&[&str]; 10] = [
+    &["stats/servers", "stats/breakers"],
+    &["stats/servers", "stats/breakers"],
+    &["stats/servers", "stats/breakers"],
+    &[],
+    &["stats/servers", "stats/errors", "failover/verdicts"],
+    &["stats/statements"],
+    &["stats/statements"],
+    &["stats/sessions", "stats/pins"],
+    &["stats/rules"],
+    &["failover/verdicts"],
+];
+
+pub(crate) fn run(seconds: u64) -> anyhow::Result<()> {
+    let rig = Rig::start(Protocol::Mysql, None)?;
+    let direct = &rig.ways[0];
+    let demo = Demo::start(3, &["--mysql", &format!("{}:{}", direct.host, direct.port)]);
+    let node = Way {
+        host: demo.host(1),
+        pid: Some(demo.pid(1)),
+        ..rig.nodes().last().context("the rig has no node")?.clone()
+    };
+    let load = Load {
+        protocol: Protocol::Mysql,
+        query: Query::PointSelect,
+        prepared: false,
+        clients: CLIENTS,
+        seconds: seconds.max(MIN_SECONDS),
+    };
+    Load { seconds: 1, ..load }.run(&node)?;
+    let (mut alone, mut watched) = (Vec::new(), Vec::new());
+    for turn in 0..PASSES {
+        for has_consoles in [turn % 2 == 0, turn % 2 != 0] {
+            if has_consoles {
+                watched.push(pass_with_consoles(&load, &node)?);
+            } else {
+                alone.push(pass(&load, &node)?);
+            }
+        }
+    }
+    let cells = [Cell::new("no console", &alone), Cell::new(NODE, &watched)];
+    let about = format!("### MySQL point selects, {CLIENTS} clients, ten consoles on the node");
+    let mut ratios = Table::new(format!("{about}: in relation to none"), COMPARED);
+    let mut figures = Table::new(format!("{about}: figures"), ROW);
+    for cells in compared(&cells) {
+        ratios.row(cells);
+    }
+    for cell in &cells {
+        figures.row(row(cell));
+    }
+    println!("{ratios}{figures}");
+    Ok(())
+}
+
+fn pass_with_consoles(load: &Load, node: &Way) -> anyhow::Result<Pass> {
+    let is_over = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        let open = |(views, place): (&'static [&'static str], u32)| {
+            scope.spawn(move || {
+                // People do not open their consoles at the same moment.
+                thread::sleep(REFRESH / 10 * place);
+                watch(&node.host, views, is_over)
+            })
+        };
+        let consoles: Vec<_> = PAGES.into_iter().zip(0..).map(open).collect();
+        let measured = pass(load, node);
+        is_over.store(true, Relaxed);
+        for console in consoles {
+            console
+                .join()
+                .map_err(|_| anyhow!("a console has panicked"))??;
+        }
+        measured
+    })
+}
+
+fn watch(host: &str, views: &[&str], is_over: &AtomicBool) -> anyhow::Result<()> {
+    let mut connection = BufReader::new(TcpStream::connect((host, 6080))?);
+    while !is_over.load(Relaxed) {
+        let after = std::time::UNIX_EPOCH.elapsed()? - REFRESH;
+        let overview = format!("overview?after_ms={}", after.as_millis());
+        for path in views.iter().copied().chain([overview.as_str()]) {
+            get(&mut connection, path).with_context(|| path.to_owned())?;
+        }
+        thread::sleep(REFRESH);
+    }
+    Ok(())
+}
+
+/// One request as `admin`, on a connection that stays open, as a browser's does.
+fn get(connection: &mut BufReader<TcpStream>, path: &str) -> anyhow::Result<()> {
+    let request = format!(
+        "GET /api/v1/{path} HTTP/1.1\r\nHost: localhost\r\nAccept-Encoding: gzip\r\n\
+         Authorization: Basic YWRtaW46YWRtaW4=\r\n\r\n"
+    );
+    connection.get_mut().write_all(request.as_bytes())?;
+    let mut head = String::new();
+    while connection.read_line(&mut head)? > "\r\n".len() {}
+    ensure!(head.starts_with("HTTP/1.1 200"), "the answer is {head}");
+    let length = head
+        .lines()
+        .find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.context("the answer has no length")?.parse()?];
+    Ok(connection.read_exact(&mut body)?)
+}

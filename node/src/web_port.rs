@@ -1,0 +1,121 @@
+//! Opens and closes the port of the web console as `admin-web_enabled` and `admin-web_port` say.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_api::grpc::Protection;
+use quorumsql_host::config::{ListenSection, is_loopback};
+use quorumsql_runtime::tls::Certificates;
+use quorumsql_runtime::{Effective, Runtime};
+use quorumsql_web::Web;
+
+use crate::handover::{LentSockets, Sockets};
+
+/// The default of `admin-web_port`, which leaves the port to the bootstrap file.
+const DEFAULT_PORT: u16 = 6080;
+/// Between two attempts to get a port that is taken.
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(crate) struct WebPort {
+    listen: ListenSection,
+    web: Web,
+    runtime: Arc<Runtime>,
+    certificates: Arc<Certificates>,
+    /// The open socket, if any. It passes to the next process in a restart.
+    socket: LentSockets,
+}
+
+impl WebPort {
+    pub(crate) fn new(
+        listen: &ListenSection,
+        web: Web,
+        runtime: &Arc<Runtime>,
+        certificates: &Arc<Certificates>,
+        sockets: &mut Sockets,
+    ) -> Self {
+        let address = wanted(listen, &runtime.effective());
+        Self {
+            socket: sockets.lend(address.map(|one| one.to_string()).as_slice()),
+            listen: listen.clone(),
+            web,
+            runtime: runtime.clone(),
+            certificates: certificates.clone(),
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(self) {
+        let mut changes = self.runtime.watch();
+        loop {
+            let address = wanted(&self.listen, &changes.borrow_and_update());
+            let serving = async {
+                match address {
+                    Some(address) => self.keep_serving(address).await,
+                    None => std::future::pending().await,
+                }
+            };
+            let changed = changes.wait_for(|now| wanted(&self.listen, now) != address);
+            tokio::select! {
+                () = serving => {}
+                changed = changed => if changed.is_err() { return },
+            }
+            self.socket.lock().clear();
+        }
+    }
+
+    /// A port that is taken does not stop the node: several nodes on one machine may have the default.
+    async fn keep_serving(&self, address: SocketAddr) {
+        let mut is_logged = false;
+        loop {
+            if let Err(error) = self.serve(address).await
+                && !std::mem::replace(&mut is_logged, true)
+            {
+                tracing::error!(%address, %error, "the web console cannot listen; see listen.web and admin-web_port");
+            }
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    async fn serve(&self, address: SocketAddr) -> io::Result<()> {
+        let listener = tokio::net::TcpListener::from_std(self.bind(address)?)?;
+        let (protection, scheme) = if self.listen.demands_tls(&address.to_string()) {
+            (Protection::Tls(self.certificates.clone()), "https")
+        } else {
+            (Protection::Plain, "http")
+        };
+        if self.listen.allow_insecure && !is_loopback(address.ip()) {
+            tracing::warn!(
+                listener = "listen.web",
+                "listens off loopback without demanding TLS because listen.allow_insecure is set"
+            );
+        }
+        tracing::info!("the web console is at {scheme}://{address}/");
+        self.web.clone().serve(listener, protection).await
+    }
+
+    /// A second descriptor of the socket, which is inherited or new.
+    fn bind(&self, address: SocketAddr) -> io::Result<TcpListener> {
+        let (mut open, name) = (self.socket.lock(), address.to_string());
+        open.retain(|(other, _)| *other == name);
+        if let Some((_, socket)) = open.first() {
+            return Ok(socket.try_clone()?.into());
+        }
+        let listener = TcpListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        open.push((name, listener.try_clone()?.into()));
+        Ok(listener)
+    }
+}
+
+/// Where the console should listen now.
+fn wanted(listen: &ListenSection, effective: &Effective) -> Option<SocketAddr> {
+    let variable = |name| effective.committed.variables.get(name);
+    let mut address: SocketAddr = listen.web.parse().ok()?;
+    let port = variable("admin-web_port").and_then(|text| text.parse().ok());
+    if let Some(port) = port.filter(|port| *port != DEFAULT_PORT) {
+        address.set_port(port);
+    }
+    matches!(variable("admin-web_enabled"), Some("true" | "1")).then_some(address)
+}

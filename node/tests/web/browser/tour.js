@@ -1,0 +1,254 @@
+// An operator's tour through the console of a demo: node tour.js NET DIRECTORY
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import {
+  admin,
+  client,
+  DESKTOP,
+  directory,
+  inspect,
+  net,
+  openConsole,
+  openSession,
+  PHONE,
+  pidOf,
+  run,
+} from "./lab.js";
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+const PASSWORD = "hunter2-of-the-test";
+const MAX_FIRST_PAGE_BYTES = 300 * 1024;
+
+const { browser, page, problems } = await openConsole();
+const dialog = page.getByRole("dialog");
+const table = (title) => page.getByRole("group", { name: title, exact: true });
+const row = (title, text) => table(title).locator("tbody tr", { hasText: text }).first();
+const press = (place, name) => place.getByRole("button", { name, exact: true }).click();
+const sees = (text, place = page) => place.getByText(text).first().waitFor();
+
+async function open(title) {
+  await page.getByRole("navigation").getByRole("link", { name: title }).click();
+  await page.getByRole("heading", { level: 1, name: title }).waitFor();
+  await page.getByText("Loading…").first().waitFor({ state: "detached" });
+}
+
+async function logIn(user) {
+  await page.getByLabel("User").fill(user);
+  await page.getByLabel("Password").fill(user);
+  await page.keyboard.press("Enter");
+  await page.getByRole("navigation").waitFor();
+}
+
+async function confirm(verb, statement) {
+  await sees(statement, dialog.locator("pre"));
+  await press(dialog, verb);
+  await dialog.waitFor({ state: "detached" });
+}
+
+async function prepare() {
+  await admin(`INSERT INTO mysql_query_rules (rule_id, active, match_digest, timeout, comment) VALUES (0, 1, 'orders', 9000, '${MARKUP}');
+    INSERT INTO mysql_users (username, password) VALUES ('${MARKUP}', '${PASSWORD}');
+    INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (-1, 1, 'nowhere', 99, 1);
+    SET mysql-connect_timeout_server_max = 600000;
+    INSERT INTO workload_limits (protocol, class, max_concurrency) VALUES ('mysql', 'vector', 4);
+    LOAD ALL TO RUNTIME WAIT ALL COMMENT '${MARKUP}'`);
+  const token = readFileSync(`${directory}/mcp-token`, "utf8").trim();
+  const params = {
+    name: "run_sql_readonly",
+    arguments: { target_id: "shop", sql: "SELECT * FROM customers" },
+  };
+  await run(
+    "curl",
+    "-sf",
+    "--noproxy",
+    "*",
+    "--cacert",
+    `${directory}/node3/data/tls/client-ca.pem`,
+    `https://${net}.3:6071/mcp`,
+    "-H",
+    `Authorization: Bearer ${token}`,
+    "--json",
+    JSON.stringify({ jsonrpc: "2.0", id: 1, method: "tools/call", params }),
+  );
+  // Not through the console's node: it must show what the others do.
+  const send = openSession(1);
+  setInterval(() => send(`SELECT id AS \`${MARKUP}\` FROM orders WHERE id = 1`), 100);
+  openSession(2)("SELECT GET_LOCK('console', 0)");
+  openSession(2)("SELECT 1 AS nowhere");
+}
+
+async function logsInAndWatchesTraffic() {
+  await page.goto("/");
+  await page.getByRole("heading", { name: "Log in" }).waitFor();
+  await inspect(page, "login");
+  await logIn("admin");
+  await sees("Quorum 3 of 3");
+  await page.locator(".tiles > div", { hasText: /^Statements per second[1-9]/ }).waitFor();
+  assert.match(await page.locator(".chart .line.mysql").first().getAttribute("d"), /^M\d/);
+  const sizes = await page.evaluate(() =>
+    performance
+      .getEntries()
+      .filter((entry) => entry.decodedBodySize)
+      .map((entry) => [entry.decodedBodySize, entry.transferSize]),
+  );
+  const [plain, sent] = [0, 1].map((at) => sizes.reduce((sum, size) => sum + size[at], 0));
+  console.log(`the first page has ${plain} bytes, ${sent} as sent`);
+  assert(plain < MAX_FIRST_PAGE_BYTES);
+  await page.reload();
+  await sees("No alerts");
+  await inspect(page, "overview");
+  await open("Nodes");
+  await row("Members", "leader").waitFor();
+  await inspect(page, "nodes");
+}
+
+async function testsARule() {
+  await open("Statements");
+  await row("Top statements", MARKUP).waitFor();
+  await inspect(page, "statements");
+  await press(row("Top statements", MARKUP), "Test rules");
+  await press(page, "Explain");
+  await sees("destination_hostgroup=20", row("Steps", "rule 2"));
+  await page.getByLabel("Statement").fill("SELECT 'it''s' FOR UPDATE");
+  await press(page, "Explain");
+  await sees("destination_hostgroup=10", row("Steps", "rule 1"));
+  await sees(/^[1-9]/, row("Query rules", MARKUP).locator("td").nth(3));
+  await inspect(page, "rules");
+}
+
+async function findsAndKillsASession() {
+  await open("Sessions");
+  await row("Sessions", "GET_LOCK").waitFor();
+  const waiting = row("Sessions", "hostgroup 99 has no online server");
+  await waiting.waitFor();
+  await inspect(page, "sessions");
+  await press(row("Sessions", "GET_LOCK"), "Kill");
+  const id = (await dialog.getAttribute("aria-label")).split(" ").at(-1);
+  await confirm("Kill", `KILL CONNECTION ${id}`);
+  while (
+    (await admin(`SELECT count(*) FROM stats_mysql_processlist WHERE SessionID = ${id}`)) !== "0"
+  );
+}
+
+async function drainsAServerAndRollsItBack() {
+  const good = (await admin("SHOW CONFIG HISTORY LIMIT 1")).split("\t")[0];
+  const drained = () =>
+    admin("SELECT count(*) FROM runtime_mysql_servers WHERE status = 'OFFLINE_SOFT'");
+  await open("Servers");
+  await press(row("Hostgroups and servers", "MySQL 20"), "Drain");
+  await dialog.getByLabel("Comment").fill("it's slow?");
+  await confirm("Drain", /IF REVISION \d+ COMMENT 'it''s slow\?'/);
+  await row("Hostgroups and servers", "an operator has set this status").waitFor();
+  await inspect(page, "servers");
+  assert.equal(await drained(), "1");
+
+  await open("Configuration");
+  await press(row("History", MARKUP), "Changes");
+  await sees("********", dialog);
+  assert(!(await page.content()).includes(PASSWORD));
+  await page.keyboard.press("Escape");
+  await row("History", "it's slow?").waitFor();
+  await inspect(page, "config");
+  await press(row("History", MARKUP), "Roll back to");
+  await sees("OFFLINE_SOFT", dialog);
+  await inspect(page, "rollback");
+
+  // Somebody else is quicker, so the action is refused: it has seen another revision.
+  await admin("SET mysql-long_query_time = 1234; LOAD MYSQL VARIABLES TO RUNTIME");
+  await press(dialog, "Roll back");
+  await dialog.getByRole("alert").waitFor();
+  assert.match(problems.pop(), /status of 409/);
+  assert.equal(await drained(), "1");
+  await press(dialog, "Cancel");
+  await row("History", "LOAD MYSQL VARIABLES").getByText("in force").waitFor();
+  await press(row("History", MARKUP), "Roll back to");
+  await confirm("Roll back", `ROLLBACK CONFIG TO ${good} IF REVISION ${Number(good) + 2}`);
+  assert.equal(await drained(), "0");
+}
+
+async function followsAFailover() {
+  await open("Failover");
+  const old = await row("Domains", "MySQL 10").locator("code").textContent();
+  await client("SHUTDOWN").catch(() => {});
+  await row("Domains", "MySQL 10").locator("code", { hasNotText: old }).waitFor();
+  const writer = await row("Domains", "MySQL 10").locator("code").textContent();
+  const decision = page.locator(".timeline > li", { hasText: `${writer} becomes writer` }).first();
+  await decision.locator("summary").first().click();
+  await sees(/node\d: down/, decision.locator("tr", { hasText: old }));
+  await inspect(page, "failover");
+  await press(row("Domains", "PostgreSQL 10"), "Freeze");
+  await confirm("Freeze", /FAILOVER FREEZE PGSQL HOSTGROUP 10 IF VERSION \d+/);
+  await press(row("What the nodes see", /PostgreSQL.*reader/), "Quarantine");
+  await press(dialog, "Cancel");
+  await row("Domains", "frozen").waitFor();
+  await press(row("What the nodes see", /PostgreSQL.*reader/), "Quarantine");
+  await confirm("Quarantine", /FAILOVER QUARANTINE '127/);
+  await row("What the nodes see", "quarantined").waitFor();
+}
+
+async function seesWorkloadAndAgents() {
+  await open("Workload");
+  await row("Classes", "MySQL 20").waitFor();
+  await inspect(page, "workload");
+  await open("MCP and retrieval");
+  await row("MCP calls", "run_sql_readonly").waitFor();
+  await row("Retrieval sources", "runbooks").waitFor();
+  await inspect(page, "agents");
+}
+
+async function worksOnAPhoneInTheDark() {
+  await page.setViewportSize(PHONE);
+  await press(page, "Theme");
+  for (const title of ["Overview", "Servers", "Rules", "Failover"]) {
+    await open(title);
+    await inspect(page, `phone-${title.toLowerCase()}`);
+  }
+  await page.setViewportSize(DESKTOP);
+}
+
+async function aStatsAccountOnlyReads() {
+  await press(page, "Log out");
+  await page.getByRole("heading", { name: "Log in" }).waitFor();
+  await logIn("stats");
+  for (const title of ["Servers", "Sessions", "Rules", "Configuration", "Failover"]) {
+    await open(title);
+    assert.equal(await page.locator("td button, textarea").count(), 0, title);
+  }
+}
+
+async function saysThatThereIsNoQuorum() {
+  await open("Overview");
+  for (const node of [1, 2]) process.kill(pidOf(node), "SIGKILL");
+  await sees("This node has no quorum");
+  await row("Nodes", "no answer").waitFor();
+  await row("Writers", "MySQL 10").waitFor();
+  await inspect(page, "no-quorum");
+}
+
+let status = 1;
+try {
+  for (const step of [
+    prepare,
+    logsInAndWatchesTraffic,
+    testsARule,
+    findsAndKillsASession,
+    drainsAServerAndRollsItBack,
+    followsAFailover,
+    seesWorkloadAndAgents,
+    worksOnAPhoneInTheDark,
+    aStatsAccountOnlyReads,
+    saysThatThereIsNoQuorum,
+  ]) {
+    console.log(`${Math.round(performance.now() / 1000)} s: ${step.name}`);
+    await step();
+    assert.deepEqual(problems, []);
+    assert.equal(await page.locator("main img").count(), 0, "a user's text has become an element");
+  }
+  status = 0;
+} catch (error) {
+  console.error(error, problems, await page.locator("body").innerText());
+} finally {
+  await browser.close();
+  process.exit(status);
+}

@@ -1,0 +1,49 @@
+//! The web port of a demo with three nodes: REST through curl, the console through Chromium.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+mod accounts;
+mod client;
+mod description;
+mod port;
+mod programs;
+mod statements;
+
+use std::process::Command;
+
+use quorumsql_harness::cluster::Demo;
+
+#[test]
+fn rest_serves_the_services_to_those_who_may_call_them() {
+    let programs = tempfile::tempdir().unwrap();
+    let directory = programs.path().to_str().unwrap();
+    let mut demo = Demo::start_with(3, &[], &[("QUORUMSQL_NODE__PROGRAMS_DIR", directory)]);
+    client::wait_until_open(&demo, 1);
+    description::check(&demo);
+    statements::check(&demo);
+    accounts::check(&demo);
+    programs::check(&demo, programs.path());
+    port::check(&mut demo);
+}
+
+/// `QUORUMSQL_SCREENSHOTS=DIR` keeps a picture of each page, and `QUORUMSQL_ASSETS=DIR` serves the
+/// console's files from there instead of the binary.
+#[test]
+fn an_operator_works_in_the_console() {
+    let demo = Demo::start_with(3, &[], &[("QUORUMSQL_DEMO_NO_MCP", "false")]);
+    client::wait_until_open(&demo, 3);
+    let modules = std::env::var("QUORUMSQL_BROWSER_MODULES").expect("run ./deploy/test");
+    let status = Command::new("node")
+        .arg(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/web/browser/tour.js"
+        ))
+        .arg(&demo.net)
+        .arg(demo.node_dir(1).parent().unwrap())
+        .env("NODE_PATH", modules)
+        .status()
+        .expect("node is installed");
+    assert!(status.success(), "the browser's output is above");
+}

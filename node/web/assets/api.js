@@ -1,0 +1,121 @@
+// The client of /api/v1.
+
+/** @import { Account, Answers, Diff, SqlResult, SqlRow, Statement, View, Views } from "./types.d.ts" */
+
+/** Unlike a cookie, this storage is private to the console's port. */
+const TOKEN = "quorumsql-token";
+/** A read that takes longer counts as lost, so that the console says so and tries again. */
+const READ_TIMEOUT_MS = 20_000;
+
+export class ApiError extends Error {
+  /**
+   * @param {number} status of HTTP; 0 = the node did not answer
+   * @param {string} message
+   */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+}
+
+/**
+ * @template T
+ * @param {"GET" | "POST" | "DELETE"} method
+ * @param {string} path
+ * @param {object} [body]
+ * @returns {Promise<T>}
+ */
+async function call(method, path, body) {
+  const headers = new Headers({ "X-CSRF-Token": localStorage.getItem(TOKEN) ?? "" });
+  if (body) headers.set("Content-Type", "application/json");
+  const signal = method === "GET" ? AbortSignal.timeout(READ_TIMEOUT_MS) : null;
+  const request = { method, headers, signal, body: body ? JSON.stringify(body) : null };
+  const [response, answer] = await fetch(`api/v1/${path}`, request)
+    .then(async (response) => [response, await response.json()])
+    .catch(() => {
+      const outcome = path === "sql" ? " The statement may have been carried out." : "";
+      throw new ApiError(0, `This node does not answer.${outcome}`);
+    });
+  if (!response.ok)
+    throw new ApiError(response.status, answer.error?.message ?? response.statusText);
+  return answer;
+}
+
+/**
+ * @template {keyof Answers} Path
+ * @param {Path} path
+ * @param {Record<string, string | number>} [query]
+ * @returns {Promise<Answers[Path]>}
+ */
+export function get(path, query = {}) {
+  const pairs = Object.entries(query).map(([name, value]) => [name, String(value)]);
+  return call("GET", pairs.length > 0 ? `${path}?${new URLSearchParams(pairs)}` : path);
+}
+
+/**
+ * @template {keyof Views} Name
+ * @param {Name} name
+ * @returns {Promise<View<Views[Name]>>}
+ */
+export function view(name) {
+  return call("GET", `stats/${name}`);
+}
+
+/**
+ * @param {Statement} statement
+ * @returns {Promise<SqlResult[]>}
+ */
+export async function execute(statement) {
+  /** @type {{ results: SqlResult[] }} */
+  const answer = await call("POST", "sql", statement);
+  return answer.results;
+}
+
+/**
+ * @param {Statement} statement
+ * @returns {Promise<SqlRow[]>}
+ */
+export async function query(statement) {
+  const results = await execute(statement);
+  return results.flatMap(({ columns, rows }) =>
+    rows.map(({ values }) =>
+      Object.fromEntries(columns.map((name, at) => [name, values[at]?.text])),
+    ),
+  );
+}
+
+/**
+ * What a rollback would change. It changes nothing.
+ * @param {number} to
+ * @returns {Promise<Diff>}
+ */
+export function previewRollback(to) {
+  return call("POST", "config/rollback", { to, options: { dry_run: true, force: true } });
+}
+
+/**
+ * @param {string} user
+ * @param {string} password
+ * @returns {Promise<Account>}
+ */
+export async function logIn(user, password) {
+  /** @type {Account & { token: string }} */
+  const { token, ...account } = await call("POST", "session", { user, password });
+  localStorage.setItem(TOKEN, token);
+  return account;
+}
+
+/** @returns {Promise<Account | null>} the account of an earlier login that still holds */
+export async function resume() {
+  return localStorage.getItem(TOKEN) ? get("session").catch(() => null) : null;
+}
+
+/** Without its token the session is useless, even if the node cannot be told. */
+export async function logOut() {
+  await call("DELETE", "session").catch(() => {});
+  forget();
+}
+
+export function forget() {
+  localStorage.removeItem(TOKEN);
+}

@@ -1,0 +1,146 @@
+// A graph of one figure over time, with a line for each protocol.
+
+/** @import { Figures, Point } from "./types.d.ts" */
+import { element, fill } from "./dom.js";
+import { clock, PROTOCOL_NAMES, PROTOCOLS } from "./format.js";
+
+/** The drawing is stretched to its box. */
+const SIZE = 1000;
+/** Points that are further apart are not joined. */
+const GAP_MS = 15_000;
+
+/**
+ * @param {string} tag
+ * @param {Record<string, string>} attributes
+ */
+function shape(tag, attributes) {
+  const made = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) made.setAttribute(name, value);
+  return made;
+}
+
+/**
+ * The top of the axis: a round number whose half is round too.
+ * @param {number} largest
+ */
+function ceiling(largest) {
+  const power = 10 ** Math.floor(Math.log10(Math.max(largest, 1)));
+  return power * ([2, 4, 6, 8, 10].find((step) => step * power >= largest) ?? 10);
+}
+
+export class Chart {
+  #figure;
+  #format;
+  /** @type {Point[]} */
+  #points = [];
+  #from = 0;
+  #span = 1;
+  /** Where the pointer is, from 0 to 1. @type {number | null} */
+  #pointer = null;
+  #drawing = shape("svg", {
+    viewBox: `0 0 ${SIZE} ${SIZE}`,
+    preserveAspectRatio: "none",
+    "aria-hidden": "true",
+  });
+  #legend = element("div", { class: "legend" });
+  #values = element("div", { class: "axis values", "aria-hidden": "true" });
+  #times = element("div", { class: "axis times", "aria-hidden": "true" });
+
+  /**
+   * @param {string} title
+   * @param {keyof Figures} figure
+   * @param {(value: number | null | undefined) => string} format
+   */
+  constructor(title, figure, format) {
+    this.#figure = figure;
+    this.#format = format;
+    const plot = element("div", { class: "plot" }, this.#drawing);
+    plot.addEventListener("pointermove", (event) => {
+      const box = plot.getBoundingClientRect();
+      this.#pointer = (event.clientX - box.left) / box.width;
+      this.#draw();
+    });
+    plot.addEventListener("pointerleave", () => {
+      this.#pointer = null;
+      this.#draw();
+    });
+    const head = element("div", { class: "chart-head" }, element("h2", {}, title), this.#legend);
+    this.root = element("section", { class: "panel chart" }, head, this.#values, plot, this.#times);
+  }
+
+  /**
+   * @param {Point[]} points
+   * @param {number} untilMs
+   * @param {number} spanMs
+   */
+  show(points, untilMs, spanMs) {
+    this.#from = untilMs - spanMs;
+    this.#span = spanMs;
+    this.#points = points.filter((point) => point.time_ms >= this.#from);
+    this.#draw();
+  }
+
+  /** @param {Point} point */
+  #x(point) {
+    return (((point.time_ms - this.#from) / this.#span) * SIZE).toFixed(1);
+  }
+
+  #draw() {
+    const values = this.#points.flatMap((point) =>
+      PROTOCOLS.map((protocol) => point[protocol][this.#figure] ?? 0),
+    );
+    const top = ceiling(Math.max(0, ...values));
+    const grid = shape("path", {
+      class: "grid",
+      d: `M0 0H${SIZE}M0 ${SIZE / 2}H${SIZE}M0 ${SIZE}H${SIZE}`,
+    });
+    const read = this.#pointUnderPointer();
+    const marker = read && shape("path", { class: "marker", d: `M${this.#x(read)} 0V${SIZE}` });
+    const curves = PROTOCOLS.toReversed().map((protocol) => this.#curve(protocol, top));
+    fill(this.#drawing, grid, curves, marker);
+    const label = (/** @type {string} */ text) => element("span", {}, text);
+    fill(this.#values, [this.#format(top), this.#format(top / 2), "0"].map(label));
+    fill(this.#times, [0, 0.5, 1].map((part) => clock(this.#from + this.#span * part)).map(label));
+    const keys = PROTOCOLS.map((protocol) => {
+      const value = this.#format((read ?? this.#points.at(-1))?.[protocol][this.#figure]);
+      return element(
+        "span",
+        { class: `key ${protocol}` },
+        PROTOCOL_NAMES[protocol],
+        " ",
+        element("b", {}, value),
+      );
+    });
+    fill(this.#legend, read && label(clock(read.time_ms)), keys);
+  }
+
+  #pointUnderPointer() {
+    if (this.#pointer === null) return undefined;
+    const time = this.#from + this.#pointer * this.#span;
+    return this.#points.find((point) => point.time_ms >= time) ?? this.#points.at(-1);
+  }
+
+  /**
+   * @param {"mysql" | "pgsql"} protocol
+   * @param {number} top
+   */
+  #curve(protocol, top) {
+    /** Runs of points without a gap. @type {{ x: string, y: string }[][]} */
+    const runs = [];
+    let last = Number.NEGATIVE_INFINITY;
+    for (const point of this.#points) {
+      const value = point[protocol][this.#figure];
+      if (value === null) continue;
+      if (point.time_ms - last > GAP_MS) runs.push([]);
+      runs.at(-1)?.push({ x: this.#x(point), y: (SIZE - (value / top) * SIZE).toFixed(1) });
+      last = point.time_ms;
+    }
+    // `h0` makes a single point visible.
+    const lines = runs.map((run) => `M${run.map(({ x, y }) => `${x} ${y}`).join("L")}h0`);
+    const areas = runs.map((run, at) => `${lines[at]}V${SIZE}H${run[0]?.x}Z`);
+    return [
+      shape("path", { class: `area ${protocol}`, d: areas.join("") }),
+      shape("path", { class: `line ${protocol}`, d: lines.join("") }),
+    ];
+  }
+}

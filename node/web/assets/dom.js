@@ -1,0 +1,159 @@
+// Builds elements. A string always becomes a text node: nothing here parses HTML.
+
+/** @import { Content, Tone } from "./types.d.ts" */
+
+/**
+ * @param {Content} content
+ * @returns {Node[]}
+ */
+export function nodes(content) {
+  if (Array.isArray(content)) return content.flatMap(nodes);
+  if (content === null || content === undefined || content === false) return [];
+  return [content instanceof Node ? content : document.createTextNode(String(content))];
+}
+
+/**
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Tag} tag
+ * @param {Record<string, string | undefined>} [attributes]
+ * @param {...Content} content
+ */
+export function element(tag, attributes = {}, ...content) {
+  const made = document.createElement(tag);
+  for (const [name, value] of Object.entries(attributes)) {
+    if (value !== undefined) made.setAttribute(name, value);
+  }
+  made.append(...nodes(content));
+  return made;
+}
+
+/**
+ * Gives `parent` this content. Children that are equal stay, with their focus and selection.
+ * @param {Element} parent
+ * @param {...Content} content
+ */
+export function fill(parent, ...content) {
+  const old = [...parent.childNodes];
+  arrange(
+    parent,
+    nodes(content).map((node, at) => (old[at]?.isEqualNode(node) ? old[at] : node)),
+  );
+}
+
+/**
+ * Makes `children` the children of `parent`, and moves only those that are out of place.
+ * @param {Element} parent
+ * @param {Node[]} children
+ */
+export function arrange(parent, children) {
+  const wanted = new Set(children);
+  for (const child of [...parent.childNodes]) {
+    if (!wanted.has(child)) child.remove();
+  }
+  let next = parent.firstChild;
+  for (const child of children) {
+    if (child === next) next = next.nextSibling;
+    else parent.insertBefore(child, next);
+  }
+}
+
+/**
+ * @param {string} text
+ * @param {() => void} onClick
+ * @param {string} [style]
+ */
+export function button(text, onClick, style) {
+  const made = element("button", { type: "button", class: style }, text);
+  made.addEventListener("click", onClick);
+  return made;
+}
+
+/**
+ * @param {string} label
+ * @param {HTMLElement} control
+ */
+export function field(label, control) {
+  return element("label", { class: "field" }, element("span", {}, label), control);
+}
+
+/**
+ * @param {Record<string, string>} choices texts by value
+ * @param {string} chosen
+ */
+export function select(choices, chosen) {
+  const options = Object.entries(choices).map(([value, text]) =>
+    element("option", { value }, text),
+  );
+  const made = element("select", {}, options);
+  if (Object.hasOwn(choices, chosen)) made.value = chosen;
+  return made;
+}
+
+/**
+ * A form that shows what `submit` returns or throws in `output`.
+ * @param {Content} fields
+ * @param {string} verb
+ * @param {HTMLElement} output
+ * @param {() => Promise<Content>} submit
+ */
+export function form(fields, verb, output, submit) {
+  const send = element("button", { type: "submit", class: "primary" }, verb);
+  const made = element("form", {}, fields, send);
+  made.addEventListener("submit", async (event) => {
+    event.preventDefault();
+    if (send.ariaDisabled) return;
+    // Not `disabled`, which would take the focus away.
+    send.ariaDisabled = "true";
+    output.replaceChildren(...nodes(await submit().catch(failure)));
+    send.ariaDisabled = null;
+  });
+  return made;
+}
+
+/**
+ * @param {string} title
+ * @param {Content} extra stands beside the title
+ * @param {...Content} content
+ */
+export function panel(title, extra, ...content) {
+  const head = element("div", { class: "panel-head" }, element("h2", {}, title), extra);
+  return element("section", { class: "panel" }, head, content);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {Content} text
+ */
+export function badge(tone, text) {
+  return element("span", { class: `badge ${tone}` }, text);
+}
+
+/**
+ * @param {Tone} tone
+ * @param {...Content} text
+ */
+export function notice(tone, ...text) {
+  return element("p", { class: `notice ${tone}` }, text);
+}
+
+/** @param {unknown} error */
+export function failure(error) {
+  const made = notice("bad", error instanceof Error ? error.message : String(error));
+  made.role = "alert";
+  return made;
+}
+
+/** @param {Content} text */
+export function code(text) {
+  return element("code", {}, text);
+}
+
+/** @param {Content} text */
+export function quiet(text) {
+  return element("span", { class: "quiet" }, text);
+}
+
+/** @param {Content[]} items */
+export function lines(items) {
+  return items.filter(Boolean).map((item) => element("div", {}, item));
+}

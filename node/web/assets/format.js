@@ -1,0 +1,67 @@
+// Numbers, times and names as people read them.
+
+/** @import { Protocol } from "./types.d.ts" */
+
+const NOTHING = "–";
+const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
+const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
+const compact = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** @type {Record<Protocol, string>} */
+export const PROTOCOL_NAMES = { mysql: "MySQL", pgsql: "PostgreSQL" };
+/** @type {Protocol[]} */
+export const PROTOCOLS = ["mysql", "pgsql"];
+
+/** @param {number | null | undefined} number */
+export function count(number) {
+  if (number === null || number === undefined) return NOTHING;
+  if (number >= 100_000) return compact.format(number);
+  return number >= 100 ? whole.format(number) : short.format(Math.round(number * 10) / 10);
+}
+
+/** @param {number | null | undefined} micros */
+export function latency(micros) {
+  if (micros === null || micros === undefined) return NOTHING;
+  if (micros < 1000) return `${whole.format(micros)} µs`;
+  if (micros < 1e6) return `${short.format(micros / 1000)} ms`;
+  return duration(micros / 1000);
+}
+
+/** @param {number | null | undefined} millis */
+export function duration(millis) {
+  if (millis === null || millis === undefined) return NOTHING;
+  if (millis < 1000) return `${whole.format(millis)} ms`;
+  if (millis < 60_000) return `${short.format(millis / 1000)} s`;
+  const minutes = Math.floor(millis / 60_000);
+  if (minutes < 60) return `${minutes} min`;
+  const hours = Math.floor(minutes / 60);
+  return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} days`;
+}
+
+/**
+ * In UTC, like the logs and the admin tables.
+ * @param {number} unixMillis
+ */
+export function dateAndTime(unixMillis) {
+  return unixMillis > 0
+    ? new Date(unixMillis).toISOString().slice(0, 19).replace("T", " ")
+    : NOTHING;
+}
+
+/** @param {number} unixMillis */
+export function clock(unixMillis) {
+  return dateAndTime(unixMillis).slice(11);
+}
+
+/**
+ * @param {Protocol} protocol
+ * @param {number} id
+ */
+export function hostgroup(protocol, id) {
+  return `${PROTOCOL_NAMES[protocol]} ${id < 0 ? NOTHING : id}`;
+}
+
+/** @param {string} name such as `follow_database` */
+export function words(name) {
+  return name.replaceAll("_", " ");
+}

@@ -1,0 +1,157 @@
+// Staged changes, the history of revisions, and rollback.
+
+/** @import { Action, Context, Diff, Page, Revision } from "../types.d.ts" */
+import { integer, openDialog } from "../action.js";
+import { get, previewRollback } from "../api.js";
+import { changedRows, changesTable, showChanges } from "../changes.js";
+import {
+  button,
+  code,
+  element,
+  failure,
+  field,
+  fill,
+  form,
+  lines,
+  notice,
+  panel,
+  quiet,
+} from "../dom.js";
+import { dateAndTime } from "../format.js";
+import { whenChanged } from "../rows.js";
+import { Table } from "../table.js";
+
+const HISTORY_LIMIT = 200;
+
+/**
+ * @param {number} to
+ * @param {number} seen the newest revision on the page
+ * @returns {Action}
+ */
+function rollBack(to, seen) {
+  return {
+    title: `Roll back to revision ${to}`,
+    explanation: `Makes a new revision with all rows of revision ${to}, passwords and admin accounts included.`,
+    verb: "Roll back",
+    isDangerous: true,
+    note: "Comment for the history",
+    option: "Allow a table to become empty",
+    statement: ({ note, option }) => ({
+      sql: `ROLLBACK CONFIG TO ${integer(to)} IF REVISION ${integer(seen)}${option ? " FORCE" : ""}${note && " COMMENT ?"}`,
+      parameters: note ? [note] : [],
+    }),
+    preview: async () => showChanges(await previewRollback(to)),
+  };
+}
+
+/**
+ * @param {Diff} staged
+ * @returns {Action}
+ */
+function load(staged) {
+  return {
+    title: "Load the staged changes",
+    explanation: "Puts all that is in MEMORY in force on all nodes, whoever has staged it.",
+    verb: "Load",
+    note: "Comment for the history",
+    statement: ({ note }) => ({
+      sql: `LOAD ALL TO RUNTIME IF REVISION ${integer(staged.revision)}${note && " COMMENT ?"}`,
+      parameters: note ? [note] : [],
+    }),
+    preview: async () => showChanges(await get("config/diff")),
+  };
+}
+
+/** @param {number} revision */
+async function showRevision(revision) {
+  const content = await get("config/diff", { from: revision - 1, to: revision }).then(
+    showChanges,
+    failure,
+  );
+  openDialog(`Changes of revision ${revision}`, (close) => [
+    element("div", { class: "preview" }, content),
+    button("Close", close),
+  ]);
+}
+
+function comparison() {
+  const from = element("input", { type: "number", min: "1", required: "" });
+  const to = element("input", { type: "number", min: "1", placeholder: "the present one" });
+  const output = element("div");
+  const compare = async () =>
+    showChanges(await get("config/diff", { from: from.value, to: to.value || "runtime" }));
+  const fields = [field("From revision", from), field("To revision", to)];
+  return panel("Compare revisions", null, form(fields, "Compare", output, compare), output);
+}
+
+/**
+ * @param {Context} context
+ * @returns {Page}
+ */
+export function configPage(context) {
+  if (!context.isAdmin) {
+    return {
+      content: notice("quiet", "The configuration needs an admin account."),
+      async refresh() {},
+    };
+  }
+  let newest = 0;
+  const staged = changesTable(
+    "Staged changes",
+    "MEMORY equals RUNTIME: nothing waits to be loaded.",
+  );
+  const loadButton = element("span", { class: "end" });
+  /** @type {Table<Revision>} */
+  const history = new Table({
+    title: "History",
+    empty: "There are no revisions.",
+    key: (row) => [row.revision],
+    search: (row) => [row.revision, row.actor, row.statement, row.comment].join(" "),
+    columns: [
+      {
+        title: "Revision",
+        cell: (row) => [
+          element("b", {}, row.revision),
+          row.revision === newest && quiet(" · in force"),
+        ],
+      },
+      { title: "Time, UTC", cell: (row) => dateAndTime(Date.parse(row.time)) },
+      {
+        title: "By",
+        cell: (row) => [
+          row.actor,
+          quiet(` · ${[row.channel, row.client_addr].filter(Boolean).join(" · ")}`),
+        ],
+      },
+      {
+        title: "Statement",
+        kind: "text",
+        cell: (row) => lines([code(row.statement), row.comment]),
+      },
+    ],
+    buttons: ({ revision }) => ({
+      "Roll back to": revision < newest && (() => context.propose(rollBack(revision, newest))),
+      Changes: revision > 1 && (() => void showRevision(revision)),
+    }),
+  });
+  const read = whenChanged(async () => {
+    const [diff, { revisions }] = await Promise.all([
+      get("config/diff"),
+      get("config/history", { limit: HISTORY_LIMIT }),
+    ]);
+    newest = revisions[0]?.revision ?? 0;
+    history.show(revisions);
+    const rows = changedRows(diff);
+    staged.show(rows);
+    // Emptied first, since an equal button would stay, with the diff that it was made for.
+    fill(loadButton);
+    fill(
+      loadButton,
+      rows.length > 0 && button("Load…", () => context.propose(load(diff)), "small"),
+    );
+  });
+  return {
+    content: [panel("Staged changes", loadButton, staged.bare), history.panel(), comparison()],
+    refresh: () => read(context.overview().cluster.applied_index),
+  };
+}

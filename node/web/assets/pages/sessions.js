@@ -1,0 +1,137 @@
+// Clients: what they do, why they wait, and why they keep a server connection.
+
+/** @import { Action, Context, Page, Views } from "../types.d.ts" */
+/** @import { Group } from "../rows.js" */
+import { integer } from "../action.js";
+import { badge, code, lines, quiet } from "../dom.js";
+import { duration, hostgroup, PROTOCOL_NAMES } from "../format.js";
+import { Grouping } from "../rows.js";
+import { figure, Table, total } from "../table.js";
+
+/** @typedef {Views["sessions"]} Session */
+
+/** @param {Session} session */
+function state({ command, transaction_ms, pins }) {
+  if (command === "Connect") return badge("bad", "waiting");
+  if (command === "Connecting client") return badge("quiet", "logging in");
+  if (command !== "Sleep") return badge("good", "running");
+  if (transaction_ms !== null) return badge("warn", "idle in transaction");
+  return pins.length > 0 ? badge("warn", "pinned") : badge("quiet", "idle");
+}
+
+/**
+ * A session knows only that it has no connection yet. The cause is in its node's pools and queues.
+ * @param {Session} session
+ * @param {Views["servers"][]} pools
+ * @param {Views["classes"][]} classes
+ */
+function whyWaiting(session, pools, classes) {
+  const isItsPlace = (/** @type {Views["servers" | "classes"]} */ row) =>
+    row.node === session.node &&
+    row.protocol === session.protocol &&
+    row.hostgroup === session.hostgroup;
+  const own = pools.filter(isItsPlace);
+  const place = `hostgroup ${session.hostgroup}`;
+  if (!own.some((pool) => pool.status === "ONLINE")) return `waits: ${place} has no online server`;
+  const queues = classes.filter((row) => isItsPlace(row) && row.queued > 0).map((row) => row.class);
+  if (queues.length > 0)
+    return `waits for ${place}, where workload limits queue the class ${queues.join(", ")}`;
+  return `waits for a connection of ${place}: ${own.reduce((sum, pool) => sum + pool.used, 0)} are in use`;
+}
+
+/**
+ * @param {Session} session
+ * @returns {Action}
+ */
+function kill({ id, user, client, command }) {
+  return {
+    title: `Kill session ${id}`,
+    explanation: `Closes the connection of ${user ?? "a client"} from ${client}. Its transaction is rolled back.`,
+    verb: "Kill",
+    isDangerous: true,
+    ...(command !== "Sleep" && { option: "Cancel only the running statement" }),
+    statement: ({ option }) => ({ sql: `KILL ${option ? "QUERY" : "CONNECTION"} ${integer(id)}` }),
+  };
+}
+
+/** @param {Views["pins"]} row */
+function pinKey(row) {
+  return [row.protocol, row.hostgroup, row.reason, row.digest];
+}
+
+/**
+ * @param {Context} context
+ * @returns {Page}
+ */
+export function sessionsPage(context) {
+  /** @type {Table<Session & { why: string[] }>} */
+  const sessions = new Table({
+    title: "Sessions",
+    hint: "Each node's 100 busiest, per protocol",
+    empty: "No client is connected.",
+    key: (row) => [row.id],
+    search: (row) =>
+      [row.id, row.node, row.user, row.client, row.server, row.statement, row.why].join(" "),
+    columns: [
+      {
+        title: "Session",
+        cell: (row) => lines([row.id, quiet(`${PROTOCOL_NAMES[row.protocol]} · ${row.node}`)]),
+      },
+      { title: "User", cell: (row) => lines([row.user, quiet(row.client)]) },
+      { title: "State", cell: state },
+      figure("For", (row) => row.time_ms, duration),
+      {
+        title: "Statement, and why",
+        kind: "text",
+        cell: (row) => lines([row.statement && code(row.statement), ...row.why]),
+      },
+      { title: "Server", cell: (row) => row.server && code(row.server) },
+    ],
+    buttons: (row) => ({ Kill: context.isAdmin && (() => context.propose(kill(row))) }),
+  });
+  /** @type {Table<Group<Views["pins"]>>} */
+  const pins = new Table({
+    title: "Statements that pin sessions",
+    hint: "A pinned session keeps its server connection to itself",
+    empty: "No statement has pinned a session.",
+    sortedBy: "Pinned now",
+    key: ({ first }) => pinKey(first),
+    columns: [
+      { title: "Hostgroup", cell: ({ first }) => hostgroup(first.protocol, first.hostgroup) },
+      { title: "Reason", cell: ({ first }) => first.reason },
+      { title: "Statement", kind: "text", cell: ({ first }) => code(first.digest_text) },
+      total("Pinned now", "sessions"),
+      total("Times", "count_star"),
+    ],
+  });
+  const pinGroups = new Grouping(pinKey);
+  return {
+    content: [sessions.panel(), pins.panel()],
+    async refresh() {
+      const [list, causes] = await Promise.all([context.view("sessions"), context.view("pins")]);
+      const isAnyWaiting = list.rows.some((row) => row.command === "Connect");
+      const [pools, classes] = isAnyWaiting
+        ? await Promise.all([context.view("servers"), context.view("classes")])
+        : [];
+      const texts = new Map(causes.rows.map((row) => [row.digest, row.digest_text]));
+      const why = (/** @type {Session} */ row) => [
+        ...(row.command === "Connect"
+          ? [whyWaiting(row, pools?.rows ?? [], classes?.rows ?? [])]
+          : []),
+        ...(row.transaction_ms === null
+          ? []
+          : [`in a transaction for ${duration(row.transaction_ms)}`]),
+        ...row.pins.map(
+          ({ reason, digest }) => `pinned (${reason}) by ${texts.get(digest) ?? digest}`,
+        ),
+      ];
+      const rank = (/** @type {Session} */ row) =>
+        Number(row.command !== "Sleep") * 2 + Number(row.server !== null);
+      const rows = list.rows.toSorted(
+        (a, b) => rank(b) - rank(a) || b.time_ms - a.time_ms || a.id - b.id,
+      );
+      sessions.show(rows.map((row) => ({ ...row, why: why(row) })));
+      pins.show(pinGroups.of(causes));
+    },
+  };
+}

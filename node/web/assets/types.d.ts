@@ -1,0 +1,289 @@
+// The answers of /api/v1 as far as the console reads them, and what its pages have in common.
+
+export type Protocol = "mysql" | "pgsql";
+export type Tone = "good" | "warn" | "bad" | "quiet";
+export type Content = Node | string | number | null | undefined | false | Content[];
+
+export interface Account {
+  user: string;
+  role: "admin" | "stats";
+}
+
+export interface Member {
+  node_id: number;
+  name: string;
+  role: string;
+  voter: boolean;
+  raft_addr: string;
+  applied_index: number;
+  lag_entries: number;
+  contact_ms?: number;
+  build: string;
+}
+
+export interface Cluster {
+  cluster_id: string;
+  node_id: number;
+  name: string;
+  term: number;
+  leader_id: number;
+  applied_index: number;
+  revision: number;
+  members: Member[];
+  quorum: { voters: number; needed: number; reachable: number };
+  modules: { module: string; revision: number; hash: string }[];
+  read_only_reason: string;
+  feature_level: number;
+  known_level: number;
+}
+
+export interface Domain {
+  protocol: Protocol;
+  writer_hostgroup: number;
+  kind: string;
+  phase: string;
+  writers: string[];
+  role_version: number;
+  frozen: boolean;
+  frozen_by: string;
+  blocked: boolean;
+  fenced: boolean;
+  alerts: { name: string; message: string }[];
+  risks: string[];
+}
+
+export interface Verdict {
+  protocol: Protocol;
+  writer_hostgroup: number;
+  server: string;
+  role: string;
+  reason: string;
+  verdict: string;
+  votes: { node_name: string; vote: string; age_ms: number }[];
+}
+
+export interface Decision {
+  decision_id: string;
+  protocol: Protocol;
+  writer_hostgroup: number;
+  role_version_after: number;
+  action: string;
+  reason: string;
+  actor: string;
+  result: string;
+  writers_before: string[];
+  writers_after: string[];
+  evidence: string;
+  proposed_at_unix_ms: number;
+  detect_ms: number;
+  decide_ms: number;
+  fence_wait_ms: number;
+}
+
+export interface ServerEvidence {
+  server: string;
+  verdict: string;
+  role: string;
+  why: string;
+  observers?: { node: number; vote: string; age_ms: number; error: string | null }[];
+}
+
+export interface Figures {
+  queries_per_s: number;
+  errors_per_s: number;
+  mean_us: number | null;
+  p99_us: number | null;
+  clients: number;
+  connections: number;
+}
+
+export interface Point extends Record<Protocol, Figures> {
+  time_ms: number;
+}
+
+export interface NodeTraffic {
+  node_id: number;
+  stage: string;
+  uptime_s: number;
+  troubles: string[];
+  figures: Figures;
+}
+
+export interface Overview {
+  cluster: Cluster;
+  failover: { domains: Domain[]; warnings: string[] };
+  traffic: { time_ms: number; nodes: NodeTraffic[]; points: Point[]; warnings: string[] };
+}
+
+export interface Revision {
+  revision: number;
+  time: string;
+  actor: string;
+  client_addr: string;
+  channel: string;
+  statement: string;
+  comment: string;
+}
+
+export interface TableChanges {
+  table: string;
+  inserted: number;
+  updated: number;
+  deleted: number;
+  rows: { op: string; key: string; columns: { name: string; old?: string; new?: string }[] }[];
+}
+
+export interface Diff {
+  changes?: { tables: TableChanges[] };
+  revision: number;
+}
+
+export interface SqlResult {
+  columns: string[];
+  rows: { values: { text?: string }[] }[];
+  info: string;
+  warnings: string[];
+}
+
+/** A row of an SQL result, by column. */
+export type SqlRow = Record<string, string | undefined>;
+
+/** The answers of GET, by path. */
+export interface Answers {
+  session: Account;
+  overview: Overview;
+  "config/diff": Diff;
+  "config/history": { revisions: Revision[] };
+  "failover/verdicts": { servers: Verdict[] };
+  "failover/decisions": { decisions: Decision[] };
+}
+
+/** A row of a view, with these text and number columns. */
+type Row<Texts extends string, Numbers extends string> = Record<Texts | "node", string> &
+  Record<Numbers, number> & { protocol: Protocol };
+
+/** The rows of `stats/NAME`. */
+export interface Views {
+  servers: Row<
+    "hostname" | "server" | "status" | "reason",
+    "hostgroup" | "port" | "used" | "free" | "connect_errors" | "queries" | "latency_us"
+  >;
+  errors: Row<"hostname" | "username" | "last_error", "port" | "count_star" | "last_seen"> & {
+    errno?: number;
+    sqlstate?: string;
+  };
+  statements: Row<
+    "schema" | "username" | "client_address" | "digest" | "digest_text" | "workload_class",
+    "hostgroup" | "count_star" | "sum_time" | "max_time" | "p99_time" | "sum_rows_sent"
+  >;
+  sessions: Row<"client" | "command", "id" | "time_ms"> &
+    Record<"user" | "schema" | "server" | "statement", string | null> &
+    Record<"hostgroup" | "transaction_ms", number | null> & {
+      pins: { reason: string; digest: string }[];
+    };
+  pins: Row<"reason" | "digest" | "digest_text", "hostgroup" | "sessions" | "count_star">;
+  rules: Row<never, "rule_id" | "hits" | "guarded">;
+  classes: Row<
+    "class",
+    "hostgroup" | "running" | "queued" | "queries" | "errors" | "rejected" | "shed" | "p99_us"
+  >;
+  limits: Row<
+    "class" | "tenant" | "username" | "digest",
+    "hostgroup" | "concurrency" | "rps" | "running" | "queued" | "rejected" | "queue_timeouts"
+  >;
+  tenants: Row<"tenant", "weight" | "running" | "queued" | "queries" | "rejected" | "shed">;
+  breakers: Row<"breaker_id" | "state" | "reason", "level" | "since"> &
+    Record<"p99_us" | "baseline_us", number | null>;
+  "breaker-events": Row<"breaker_id" | "from_state" | "to_state" | "cause" | "reason", "time">;
+  "mcp-calls": Row<
+    | "ts"
+    | "phase"
+    | "call_id"
+    | "username"
+    | "tool"
+    | "target_id"
+    | "digest_text"
+    | "verdict"
+    | "error_code",
+    "rows_sent" | "duration_us"
+  >;
+  "mcp-users": Row<
+    "name",
+    "calls" | "errors" | "blocked" | "limited" | "rows_sent" | "last_used_at"
+  >;
+  sources: Row<
+    "name" | "target_id" | "mode" | "state" | "last_error",
+    "docs" | "chunks" | "embedded"
+  > & { lag_ms: number | null };
+}
+
+export interface View<R> {
+  time_ms: number;
+  rows: R[];
+  warnings: string[];
+}
+
+/** What the shell gives a page. */
+export interface Context {
+  isAdmin: boolean;
+  /** The values behind `?` in the address. */
+  query: URLSearchParams;
+  /** As of the last refresh, with all points of the last quarter of an hour. */
+  overview(): Overview;
+  /** Reads a view, and shows its warnings. */
+  view<N extends keyof Views>(name: N): Promise<View<Views[N]>>;
+  /** Shows an action, and runs it if the user confirms. */
+  propose(action: Action): void;
+}
+
+export interface Page {
+  content: Content;
+  refresh(): Promise<void>;
+}
+
+export interface Statement {
+  /** Texts of users stand in it as `?`. */
+  sql: string;
+  parameters?: string[];
+}
+
+export interface Action {
+  title: string;
+  explanation: string;
+  /** The text of the button. */
+  verb: string;
+  /** It ends work or undoes changes. */
+  isDangerous?: boolean;
+  /** The label of a field for free text, if there is one. */
+  note?: string;
+  /** The label of a check box, if there is one. */
+  option?: string;
+  statement(choice: { note: string; option: boolean }): Statement;
+  /** What it would change. */
+  preview?(): Promise<Content>;
+}
+
+export interface Column<R> {
+  title: string;
+  cell(row: R): Content;
+  /** Makes the column sortable, the largest first. */
+  order?(row: R): number;
+  /** `number` stands to the right, `text` takes the free width. */
+  kind?: "number" | "text";
+}
+
+export interface TableOptions<R> {
+  title: string;
+  columns: Column<R>[];
+  key(row: R): unknown[];
+  /** Shown instead of no rows. */
+  empty: string;
+  /** Buttons at the end of a row, by their text. */
+  buttons?(row: R): Record<string, (() => void) | false>;
+  /** Adds a search field, which looks into this text. */
+  search?(row: R): string;
+  /** The title of the column that sorts at first. */
+  sortedBy?: string;
+  /** A remark beside the title. */
+  hint?: string;
+}

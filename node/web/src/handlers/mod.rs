@@ -1,0 +1,205 @@
+//! Answers the routes of `/api/v1`.
+
+mod session;
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::rejection::RawPathParamsRejection;
+use axum::extract::{ConnectInfo, RawPathParams, Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodFilter, on};
+use quorumsql_api::web_listener::WebClient;
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use serde_json::{Value, json};
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::Code;
+
+pub(crate) use self::session::{Caller, TOKEN_HEADER};
+use crate::error::ApiError;
+use crate::gateway::Call;
+use crate::reply::{self, JSON, SharedBody, text_of};
+use crate::routes::{Method, PREFIX, ROUTES, Target};
+use crate::{Port, openapi};
+
+/// Largest body of a stats account: the SQL that it may send, and room for JSON's escapes.
+const MAX_STATS_BODY_BYTES: usize = 128 << 10;
+/// How long consoles share one status of the cluster.
+const STATUS_AGE: Duration = Duration::from_secs(1);
+
+static DESCRIPTION: LazyLock<SharedBody> =
+    LazyLock::new(|| SharedBody::new(JSON, format!("{:#}\n", openapi::description())));
+
+pub(crate) fn router() -> Router<Arc<Port>> {
+    let mut router = Router::new();
+    for &(method, path, target) in ROUTES {
+        let filter = match method {
+            Method::Get => MethodFilter::GET,
+            Method::Post => MethodFilter::POST,
+            Method::Delete => MethodFilter::DELETE,
+        };
+        let handler = move |State(port): State<Arc<Port>>,
+                            ConnectInfo(client): ConnectInfo<WebClient>,
+                            path: Result<RawPathParams, RawPathParamsRejection>,
+                            request: Request| async move {
+            let fields = fields(&path.map_err(ApiError::invalid)?, &request);
+            answer(&port, &client, target, fields, request).await
+        };
+        router = router.route(&format!("{PREFIX}{path}"), on(filter, handler));
+    }
+    let unknown = || ApiError::new(Code::NotFound, "no such route: see /api/v1/openapi.json");
+    router
+        .method_not_allowed_fallback(async move || {
+            unknown().with_http(StatusCode::METHOD_NOT_ALLOWED)
+        })
+        .fallback(async move || unknown())
+}
+
+/// The values in path and query, in this order.
+fn fields(path: &RawPathParams, request: &Request) -> Vec<(String, String)> {
+    let query = request.uri().query().unwrap_or_default();
+    let of_path = path.iter().map(|(name, text)| (name.into(), text.into()));
+    of_path
+        .chain(form_urlencoded::parse(query.as_bytes()).into_owned())
+        .collect()
+}
+
+async fn answer(
+    port: &Port,
+    client: &WebClient,
+    target: Target,
+    fields: Vec<(String, String)>,
+    request: Request,
+) -> Result<Response, ApiError> {
+    let headers = request.headers().clone();
+    let caller = || session::authenticate(port, client.address, &headers);
+    match target {
+        Target::Description => Ok(DESCRIPTION.reply(&headers)),
+        Target::LogIn => session::log_in(port, client.address, request).await,
+        Target::Account => Ok(reply::json(caller()?.to_json())),
+        Target::LogOut => caller().map(|_| session::log_out(port, &headers)),
+        Target::Overview => overview(port, caller()?, &fields).await,
+        Target::View => {
+            caller()?;
+            let [(_, name)] = &fields[..] else {
+                return Err(ApiError::invalid("this call takes no parameters"));
+            };
+            let rows = port.views.get(&port.web.statistics, name).await?;
+            Ok(rows.reply(&headers))
+        }
+        Target::Rpc(name) => {
+            let call = Call {
+                fields,
+                ..Call::new(name, caller()?)?
+            };
+            if request.method().is_safe() && !call.method.is_server_streaming() {
+                return call.answer(&port.web).await.map(reply::json);
+            }
+            let permit = admit(port, &call.caller)?;
+            // The call may need more time and bytes than a stranger gets. Without those limits
+            // nothing would end an idle connection, so it is closed after this answer.
+            client.lifter.lift();
+            let answer = tokio::time::timeout(CALL_TIME, long_call(port, call, permit, request));
+            let late = || {
+                Err(ApiError::new(
+                    Code::DeadlineExceeded,
+                    "the call took too long",
+                ))
+            };
+            let mut response = answer.await.unwrap_or_else(|_| late()).into_response();
+            let close = HeaderValue::from_static("close");
+            response.headers_mut().insert(header::CONNECTION, close);
+            Ok(response)
+        }
+    }
+}
+
+fn admit(port: &Port, caller: &Caller) -> Result<OwnedSemaphorePermit, ApiError> {
+    let calls = if caller.is_admin {
+        &port.admin_calls
+    } else {
+        &port.stats_calls
+    };
+    let full = |_| {
+        ApiError::new(
+            Code::ResourceExhausted,
+            "too many calls and streams at once",
+        )
+    };
+    calls.clone().try_acquire_owned().map_err(full)
+}
+
+async fn long_call(
+    port: &Port,
+    mut call: Call,
+    permit: OwnedSemaphorePermit,
+    request: Request,
+) -> Result<Response, ApiError> {
+    if call.method.is_server_streaming() {
+        let mut closed = port.closed.clone();
+        let end = async move {
+            let _held_by_the_stream = permit;
+            let _closed = closed.changed().await;
+        };
+        return call.stream(&port.web, end).await;
+    }
+    let max_bytes = if call.caller.is_admin {
+        MAX_DOCUMENT_BYTES
+    } else {
+        MAX_STATS_BODY_BYTES
+    };
+    call.body = read_json(request, max_bytes).await?;
+    call.answer(&port.web).await.map(reply::json)
+}
+
+/// The body, which may be empty. The form of another site cannot send the type that is demanded.
+async fn read_json(request: Request, max_bytes: usize) -> Result<Bytes, ApiError> {
+    let media_type = text_of(request.headers(), "content-type");
+    let is_json = media_type
+        .map(|text| text.split(';').next().unwrap_or(text).trim())
+        .map(|name| name.eq_ignore_ascii_case(JSON));
+    let body = axum::body::to_bytes(request.into_body(), max_bytes).await;
+    let body = body.map_err(|_| {
+        ApiError::invalid(format!("the body is cut off or above {max_bytes} bytes"))
+            .with_http(StatusCode::PAYLOAD_TOO_LARGE)
+    })?;
+    if !is_json.unwrap_or(body.is_empty()) {
+        return Err(
+            ApiError::invalid("send the header `Content-Type: application/json`")
+                .with_http(StatusCode::UNSUPPORTED_MEDIA_TYPE),
+        );
+    }
+    Ok(body)
+}
+
+/// All that a console asks for at each refresh, whatever page it shows.
+async fn overview(
+    port: &Port,
+    caller: Caller,
+    fields: &[(String, String)],
+) -> Result<Response, ApiError> {
+    let after_ms = match fields {
+        [] => Some(0),
+        [(name, text)] if name == "after_ms" => text.parse().ok(),
+        _ => None,
+    };
+    let after_ms = after_ms.ok_or_else(|| ApiError::invalid("this call takes after_ms=NUMBER"))?;
+    let web = port.web.clone();
+    // Both calls answer every account alike, so all can share the result.
+    let status = async move {
+        let ask = async |name| {
+            let json = Call::new(name, caller.clone())?.answer(&web).await?;
+            serde_json::from_str::<Value>(&json).map_err(ApiError::internal)
+        };
+        let failover = ask("Failover/GetStatus").await;
+        let failover =
+            failover.unwrap_or_else(|error| json!({ "domains": [], "warnings": [error.message] }));
+        Ok(json!({ "cluster": ask("ClusterAdmin/Status").await?, "failover": failover }))
+    };
+    let mut overview = Value::clone(&*port.cluster.get(STATUS_AGE, status).await?);
+    overview["traffic"] = port.traffic.lock().to_json(after_ms);
+    Ok(reply::json(overview))
+}

@@ -1,0 +1,77 @@
+//! `/stats/{view}`: rows of all members in one list. No SQL is involved.
+
+pub(crate) mod own;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_raft::command::now_ms;
+use quorumsql_stats::Statistics;
+use quorumsql_stats::views::View;
+use serde_json::json;
+use tonic::Code;
+
+use crate::cache::Cache;
+use crate::error::ApiError;
+use crate::reply::{JSON, SharedBody};
+
+/// For lists that are made of counters, without the workers.
+const SHORT: Duration = Duration::from_millis(1500);
+/// For lists that the workers must copy between two statements, and for long ones.
+const LONG: Duration = Duration::from_secs(5);
+
+/// The name in the path, the view, and how long its answer is shared.
+pub(crate) const VIEWS: [(&str, View, Duration); 14] = [
+    ("servers", View::Servers, SHORT),
+    ("errors", View::Errors, LONG),
+    ("statements", View::Statements, LONG),
+    ("sessions", View::Sessions, LONG),
+    ("pins", View::Pins, LONG),
+    ("rules", View::Rules, SHORT),
+    ("classes", View::Classes, SHORT),
+    ("limits", View::Limits, SHORT),
+    ("tenants", View::Tenants, SHORT),
+    ("breakers", View::Breakers, SHORT),
+    ("breaker-events", View::BreakerEvents, LONG),
+    ("mcp-calls", View::McpCalls, LONG),
+    ("mcp-users", View::McpUsers, LONG),
+    ("sources", View::Sources, LONG),
+];
+
+/// The last answer of each view.
+#[derive(Default)]
+pub(crate) struct Views([Cache<SharedBody>; VIEWS.len()]);
+
+impl Views {
+    pub(crate) async fn get(
+        &self,
+        statistics: &Arc<Statistics>,
+        name: &str,
+    ) -> Result<Arc<SharedBody>, ApiError> {
+        let found = VIEWS.into_iter().zip(&self.0).find(|(of, _)| of.0 == name);
+        let ((_, view, max_age), cache) = found.ok_or_else(|| {
+            let names = VIEWS.map(|(name, ..)| name).join(", ");
+            ApiError::new(Code::NotFound, format!("the views are {names}"))
+        })?;
+        let statistics = statistics.clone();
+        let make = async move {
+            let body = tokio::task::spawn_blocking(move || collect(&statistics, view));
+            body.await.map_err(ApiError::internal)
+        };
+        cache.get(max_age, make).await
+    }
+}
+
+fn collect(statistics: &Statistics, view: View) -> SharedBody {
+    let (time_ms, mut rows, mut warnings) = (now_ms(), Vec::new(), Vec::new());
+    for (member, list) in statistics.view(view, &mut warnings) {
+        rows.extend(list.into_iter().map(|mut row| {
+            row.insert("node".into(), member.name.as_str().into());
+            row
+        }));
+    }
+    let answer = json!({ "time_ms": time_ms, "rows": rows, "warnings": warnings });
+    let body = SharedBody::new(JSON, format!("{answer}\n"));
+    body.gzipped();
+    body
+}
