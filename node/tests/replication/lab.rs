@@ -98,11 +98,11 @@ impl Lab {
         self.load("USERS", &update).await;
     }
 
-    /// Id and server port of a node's newest session whose command is like `pattern`.
+    /// Id and server port of a node's session whose command is like `pattern`.
     pub(crate) async fn session(&self, node: usize, pattern: &str) -> Option<(String, u16)> {
         let sql = format!(
             "SELECT SessionID, srv_port FROM stats_{{p}}_processlist \
-             WHERE command LIKE '{pattern}' AND srv_port > 0 ORDER BY SessionID DESC"
+             WHERE command LIKE '{pattern}' AND srv_port > 0 AND SessionID >> 24 = {node}"
         );
         let row = self.admin(node, &sql).await.into_iter().next()?;
         Some((row[0].clone(), row[1].parse().unwrap()))
