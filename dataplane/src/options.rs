@@ -79,10 +79,8 @@ pub enum VersionSource {
 impl ProtocolConfig {
     /// Whether the firewall must see all that this client sends.
     pub(crate) fn protects(&self, origin: &Origin) -> bool {
-        self.variables.firewall_enabled && {
-            let (_, account) = self.firewall.account(&origin.user, &origin.client_addr);
-            Account::mode(account) == Mode::Protecting
-        }
+        self.variables.firewall_enabled
+            && Account::mode(self.firewall_account(origin).1) == Mode::Protecting
     }
 
     /// Whether a session of `user` goes past the rules. One that the firewall protects is an

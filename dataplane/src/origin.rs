@@ -8,6 +8,9 @@ use std::sync::Arc;
 pub struct Origin {
     /// Name of the session's user.
     pub user: Box<str>,
+    /// It has logged in by the row `*`. No other session gets that row's rights: neither one whose
+    /// user is deleted later, nor one of an MCP target.
+    pub is_looked_up: bool,
     /// Current schema; PostgreSQL: database.
     pub schema: Box<str>,
     /// Address of the client, without port.

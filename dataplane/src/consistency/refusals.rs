@@ -81,9 +81,7 @@ mod tests {
         Origin {
             user: user.into(),
             schema: schema.into(),
-            client_addr: "".into(),
-            proxy_addr: "".into(),
-            proxy_port: 0,
+            ..Origin::default()
         }
     }
 

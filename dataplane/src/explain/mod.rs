@@ -191,6 +191,7 @@ impl<'a> NewSession<'a> {
         let (proxy_addr, proxy_port) = &question.proxy;
         let origin = Arc::new(Origin {
             user: question.user.as_str().into(),
+            is_looked_up: side.template_for(&question.user).is_some(),
             schema: schema.into(),
             client_addr: question.client.as_str().into(),
             proxy_addr: proxy_addr.as_str().into(),

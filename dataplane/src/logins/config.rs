@@ -8,6 +8,8 @@ use std::time::Duration;
 pub use quorumsql_wire::pgsql::auth::Method as AuthMethod;
 
 use crate::config::{HostgroupId, ProtocolConfig, User};
+use crate::firewall::Account;
+use crate::origin::Origin;
 
 /// The name of the row that stands for all users, or all databases, without a row. Nobody logs in
 /// by this name.
@@ -95,6 +97,25 @@ impl ProtocolConfig {
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&Arc<User>> {
         self.users.get(name).or_else(|| self.template_for(name))
+    }
+
+    /// The same for a session, which gets `*` only if it has logged in by it.
+    pub(crate) fn user_of(&self, origin: &Origin) -> Option<&Arc<User>> {
+        if origin.is_looked_up {
+            self.user(&origin.user)
+        } else {
+            self.users.get(&*origin.user)
+        }
+    }
+
+    /// The `client_address` of the firewall's rows that apply to a session, and what they say.
+    pub(crate) fn firewall_account<'a>(&self, origin: &'a Origin) -> (&'a str, Option<&Account>) {
+        let name = if origin.is_looked_up {
+            self.firewall_name(&origin.user)
+        } else {
+            &origin.user
+        };
+        self.firewall.account(name, &origin.client_addr)
     }
 
     /// The row `*`, if servers are asked about this name. An inactive row keeps its user out.

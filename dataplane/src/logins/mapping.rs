@@ -4,7 +4,13 @@
 //! `Origin`). Servers and their catalogs know it by those of its pool key. A mapped session has
 //! both in its pool key and in its keys of the query cache, so it shares neither connections nor
 //! results with a client that has other names.
+//!
+//! Who has a looked-up name is the server's word, and can change: an account is dropped and made
+//! anew for somebody else. So these keys also have a hash of such a user's password.
 
+use sha2::{Digest, Sha256};
+
+use super::Secret;
 use super::config::ANY_NAME;
 use crate::config::{HostgroupId, ProtocolConfig};
 use crate::pool::KeyParts;
@@ -20,6 +26,8 @@ pub(crate) struct Mapping<'a> {
     pub(crate) hostgroup: Option<HostgroupId>,
     /// The user's settings are those of the row `*`.
     pub(crate) is_looked_up: bool,
+    /// For the pool key.
+    credential: u64,
 }
 
 /// Why a client whose password is right is not let in.
@@ -66,13 +74,28 @@ impl ProtocolConfig {
                 .filter(|name| !name.is_empty()),
             hostgroup: row.and_then(|row| row.hostgroup),
             is_looked_up,
+            credential: 0,
         })
     }
 }
 
 impl Mapping<'_> {
+    /// The same for a client that has proved this password, or this stored form of one.
+    pub(crate) fn proved(mut self, password: &[u8], secret: &Secret) -> Self {
+        if self.is_looked_up {
+            let hash = Sha256::new()
+                .chain_update("pool key")
+                .chain_update(secret.bytes());
+            let [a, b, c, d, e, f, g, h, ..]: [u8; 32] =
+                hash.chain_update(password).finalize().into();
+            self.credential = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        }
+        self
+    }
+
     /// The pool key of a client, from that with its own names.
-    pub(crate) fn key(&self, own: KeyParts) -> KeyParts {
+    pub(crate) fn key(&self, mut own: KeyParts) -> KeyParts {
+        own.credential = self.credential;
         if self.backend.is_none() && self.dbname.is_none() && self.hostgroup.is_none() {
             return own;
         }

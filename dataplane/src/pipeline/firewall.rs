@@ -85,11 +85,7 @@ fn judge(
     (text, sql): (&[u8], &[u8]),
     digest: impl FnOnce() -> u64,
 ) -> Result<(), RouteError> {
-    let rows_of = |user| side.firewall.account(user, &origin.client_addr);
-    let (client_address, account) = match rows_of(&origin.user) {
-        (_, None) => rows_of(side.firewall_name(&origin.user)),
-        own => own,
-    };
+    let (client_address, account) = side.firewall_account(origin);
     let mode = Account::mode(account);
     let digest = if mode == Mode::Off { 0 } else { digest() };
     let injection = (mode != Mode::Off && side.variables.detects_injection)

@@ -36,7 +36,7 @@ pub(super) fn apply(
     rules: &mut RuleOutcome,
 ) {
     if let Some(hints) = &facts.hints {
-        follow(context, side, &origin.user, hints, rules);
+        follow(context, side, origin, hints, rules);
     }
 }
 
@@ -44,11 +44,11 @@ pub(super) fn apply(
 fn follow(
     context: &impl Context,
     side: &ProtocolConfig,
-    user: &str,
+    origin: &Origin,
     hints: &Hints,
     rules: &mut RuleOutcome,
 ) {
-    let wins = wins_over_rules(side, user);
+    let wins = wins_over_rules(side, origin);
     let hostgroup = hints.hostgroup.map(|hostgroup| {
         if !wins? && rules.destination.is_some() {
             return Err("query_processor_first_comment_parsing is 1, and a rule names a hostgroup");
@@ -65,14 +65,14 @@ fn follow(
         others: (others != RuleOutcome::default()).then(|| wins.map(|_| &others)),
         ignored: &hints.ignored,
     };
-    context.on_hints(side, user, &result);
+    context.on_hints(side, &origin.user, &result);
 }
 
 /// Whether a hint overrides a rule's column, or why no hint counts.
-fn wins_over_rules(side: &ProtocolConfig, user: &str) -> Result<bool, &'static str> {
+fn wins_over_rules(side: &ProtocolConfig, origin: &Origin) -> Result<bool, &'static str> {
     match side.variables.hint_order {
         HintOrder::Never => Err("query_processor_first_comment_parsing is 0"),
-        _ if !side.user(user).is_some_and(|user| user.hints) => {
+        _ if !side.user_of(origin).is_some_and(|user| user.hints) => {
             Err("the user is unknown, or has the attribute \"hints\": false")
         }
         order => Ok(order != HintOrder::BeforeRules),

@@ -24,6 +24,8 @@ pub struct KeyParts {
     pub target: String,
     /// User and database as the client names them, where a mapping applies.
     pub client: Option<Box<(String, String)>>,
+    /// Of a looked-up user, a hash of its password; 0 for others.
+    pub credential: u64,
 }
 
 /// Shared [`KeyParts`] with their hash. Take one per session from its pool, clone it freely. Two that share are equal at a glance.

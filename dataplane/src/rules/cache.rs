@@ -50,6 +50,7 @@ impl CandidateRules {
         let Origin {
             user,
             schema,
+            is_looked_up: _,
             client_addr: _,
             proxy_addr,
             proxy_port,

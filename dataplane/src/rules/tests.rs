@@ -32,6 +32,7 @@ fn origin(user: &str, schema: &str, client: &str, proxy_port: u16) -> Origin {
         client_addr: client.into(),
         proxy_addr: "127.0.0.1".into(),
         proxy_port,
+        is_looked_up: false,
     }
 }
 

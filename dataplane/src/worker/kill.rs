@@ -204,7 +204,7 @@ mod tests {
             KillOutcome::Denied,
             "it has not logged in"
         );
-        mysql.set_origin(&ctx.origin(&front, "anna", ""));
+        mysql.set_origin(&ctx.origin(&front, "anna", "", false));
         assert_eq!(
             (kill(mysql.id(), by("bert", false)), mysql.take_signal()),
             (KillOutcome::Denied, None)

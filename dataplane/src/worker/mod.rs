@@ -208,10 +208,17 @@ impl WorkerContext {
     }
 
     /// The origin of what `user` asks by `link` in `schema` (PostgreSQL: database).
-    pub(crate) fn origin(&self, link: &Link, user: &str, schema: &str) -> Arc<Origin> {
+    pub(crate) fn origin(
+        &self,
+        link: &Link,
+        user: &str,
+        schema: &str,
+        is_looked_up: bool,
+    ) -> Arc<Origin> {
         let (client, proxy) = (link.peer_addr(), link.local_addr());
         self.origins.borrow_mut().intern(Origin {
             user: user.into(),
+            is_looked_up,
             schema: schema.into(),
             client_addr: client.host().into(),
             proxy_addr: proxy.host().into(),

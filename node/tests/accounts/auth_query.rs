@@ -43,6 +43,12 @@ pub(crate) async fn check(lab: &Lab) {
     lab.set("auth_dbname", "demo").await;
     assert_eq!(seen(lab, 3, erin, "sbtest").await, "erin/sbtest");
 
+    // A standby's conflict with recovery is no wrong password.
+    lab.root("CREATE FUNCTION conflict(text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE serialization_failure; END $$");
+    lab.set("auth_query", "SELECT NULL, conflict($1)").await;
+    assert_eq!(seen(lab, 3, erin, "demo").await, "login 57P03");
+    lab.set("auth_query", "SELECT * FROM user_lookup($1)").await;
+
     // The default query, as a database's own setting.
     lab.root("CREATE ROLE mighty SUPERUSER LOGIN PASSWORD 'its own'");
     let rows = [

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use futures::future::join_all;
 
+use crate::client::Form;
 use crate::lab::{HOME, Lab, eventually};
 use crate::{NODES, create, denied, seen};
 
@@ -50,6 +51,7 @@ pub(crate) async fn check(lab: &Lab, switch: (&str, &str), asked: impl Fn() -> u
     has_the_limits_of_the_template(lab).await;
     has_a_firewall(lab).await;
     is_not_flooded(lab, asked).await;
+    inherits_nothing_with_a_name(lab).await;
     is_noticed_to_change(lab).await;
 }
 
@@ -67,6 +69,11 @@ async fn has_the_limits_of_the_template(lab: &Lab) {
         .admin(2, "SELECT * FROM stats_{p}_users WHERE username = 'dave'")
         .await;
     assert_eq!(listed.concat()[..3], ["dave", "1", "1"]);
+    let (_, metrics) = lab.demo.http(2, "/metrics").unwrap();
+    let is_limit = |line: &str| {
+        line.starts_with("quorumsql_user_max_connections") && line.ends_with("user=\"dave\"} 1")
+    };
+    assert!(metrics.lines().any(is_limit));
     session.query("SELECT 1 AS of_dave").await.unwrap();
     let digests = "SELECT username FROM stats_{p}_query_digest WHERE digest_text LIKE '%of_dave%'";
     assert_eq!(lab.admin(2, digests).await, [["dave"]]);
@@ -90,10 +97,32 @@ async fn has_a_firewall(lab: &Lab) {
         VALUES ('*', '', 'OFF', ''), ('dave', '', 'PROTECTING', '')";
     lab.load("FIREWALL", &[modes]).await;
     assert!(runs("carol").await && !runs("dave").await);
-    assert!(
-        lab.client(3).await.query("SELECT 1").await.is_err(),
-        "a stored user is not `*`"
+
+    // A stored user is not `*`, nor does its session become so when its row is deleted.
+    create(lab, "hal", "his");
+    let row = format!(
+        "INSERT INTO {{p}}_users (username, password, default_hostgroup) VALUES ('hal', 'his', {HOME})"
     );
+    lab.load("USERS", &[&row]).await;
+    let mut hal = lab.login(3, ("hal", "his"), "demo").await.unwrap();
+    assert!(hal.query("SELECT 1").await.is_err());
+    lab.load("USERS", &["DELETE FROM {p}_users WHERE username = 'hal'"])
+        .await;
+    assert!(
+        hal.query("SELECT 1").await.is_err(),
+        "it has the rights of `*`"
+    );
+
+    // The mode of `*` also decides who gets past the rules.
+    let forward =
+        |flag| format!("UPDATE {{p}}_users SET fast_forward = {flag} WHERE username = '*'");
+    lab.rules(&["match_digest = '^SELECT', error_msg = 'ruled', apply = 1"])
+        .await;
+    assert!(!runs("carol").await);
+    lab.load("USERS", &[&forward(1)]).await;
+    assert!(runs("carol").await && !runs("dave").await);
+    lab.load("USERS", &[&forward(0)]).await;
+    lab.rules(&[]).await;
     lab.set("firewall_whitelist_enabled", "false").await;
 }
 
@@ -114,6 +143,35 @@ async fn is_not_flooded(lab: &Lab, asked: impl Fn() -> u64) {
         count >= 90 && count as f64 <= 55.0 + 20.0 * seconds,
         "{count} in {seconds} s"
     );
+}
+
+/// An account that is made anew gets neither the results nor the connections of the dropped one.
+async fn inherits_nothing_with_a_name(lab: &Lab) {
+    let connection = lab.pick(
+        "SELECT id FROM information_schema.processlist WHERE info LIKE '%of this%'",
+        "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%of this%'",
+    );
+    let notes = "SELECT n FROM notes";
+    create(lab, "gil", "first");
+    lab.root(
+        "CREATE TABLE notes (n INT); INSERT INTO notes VALUES (1); GRANT SELECT ON notes TO gil",
+    );
+    lab.rules(&["match_digest = 'FROM notes', cache_ttl = 600000, apply = 1"])
+        .await;
+    let mut first = lab.login(1, ("gil", "first"), "demo").await.unwrap();
+    assert_eq!(first.values(Form::Text, notes).await, "1");
+    lab.root("UPDATE notes SET n = 2");
+    assert_eq!(first.values(Form::Text, notes).await, "1", "it is cached");
+    let of_first = first.values(Form::Text, connection).await;
+    lab.root("REVOKE SELECT ON notes FROM gil; DROP USER gil");
+    create(lab, "gil", "second");
+    lab.root("GRANT SELECT ON notes TO gil");
+    let log_in = async || lab.login(1, ("gil", "second"), "demo").await;
+    eventually("the new account", async || log_in().await.is_ok()).await;
+    let mut second = log_in().await.unwrap();
+    assert_eq!(second.values(Form::Text, notes).await, "2");
+    assert_ne!(second.values(Form::Text, connection).await, of_first);
+    lab.rules(&[]).await;
 }
 
 async fn is_noticed_to_change(lab: &Lab) {

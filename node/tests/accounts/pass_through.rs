@@ -3,7 +3,7 @@
 use quorumsql_harness::process::run;
 
 use crate::client::{Client, Form};
-use crate::lab::Lab;
+use crate::lab::{Lab, eventually};
 use crate::{create, denied, looked_up, seen};
 
 pub(crate) async fn check(lab: &Lab) {
@@ -64,5 +64,31 @@ pub(crate) async fn check(lab: &Lab) {
         client.values(Form::Text, "SELECT CURRENT_USER()").await,
         "fay@%"
     );
+    needs_no_spare_connection(lab).await;
     looked_up::needs_a_server(lab).await;
+}
+
+/// A user can log in again although its account has all the connections that the server allows it.
+async fn needs_no_spare_connection(lab: &Lab) {
+    let ivy = ("ivy", "hers");
+    lab.root("CREATE USER ivy IDENTIFIED BY 'hers' WITH MAX_USER_CONNECTIONS 1");
+    lab.set("auth_cache_ttl_ms", "0").await;
+    let (node, server) = (lab.demo.host(1), ("127.0.0.1", lab.server.port()));
+    let log_in = async |account| {
+        Client::mysql((&node, 6033), account, None)
+            .await
+            .map(drop)
+            .map_err(|error| error.code)
+    };
+    assert_eq!(log_in(ivy).await, Ok(()));
+    let mut only = None;
+    eventually("the account's only connection", async || {
+        only = Client::mysql(server, ivy, None).await.ok();
+        only.is_some()
+    })
+    .await;
+    assert_eq!(log_in(ivy).await, Ok(()));
+    assert_eq!(log_in(("ivy", "wrong")).await, Err("1045".into()));
+    lab.root("ALTER USER ivy ACCOUNT LOCK");
+    assert_eq!(log_in(ivy).await, Err("1045".into()));
 }

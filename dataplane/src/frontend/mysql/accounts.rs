@@ -49,8 +49,12 @@ impl LoginWire<'_> {
         user: &User,
         proof: Proof,
     ) -> Option<(Mapping<'a>, Proof)> {
+        let password = match &proof {
+            Proof::Clear(clear) => clear.as_slice(),
+            Proof::Empty | Proof::Stage1(_) => &[],
+        };
         let mapping = match side.mapping(&user.name, "") {
-            Ok(mapping) => mapping,
+            Ok(mapping) => mapping.proved(password, &self.ctx.logins.secret),
             Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
         };
         let Some((name, stored)) = mapping.backend else {
@@ -72,7 +76,7 @@ impl LoginWire<'_> {
 impl MysqlSession {
     /// For a session that has just been given the pool key of its user's own name.
     pub(super) fn apply_mapping(&mut self, mapping: &Mapping<'_>) {
-        if mapping.backend.is_some() {
+        if mapping.backend.is_some() || mapping.is_looked_up {
             self.key = self.pool.key(mapping.key(self.key.parts().clone()));
         }
         self.default_hostgroup = DefaultHostgroup::new(&self.identity.user).mapped(mapping);

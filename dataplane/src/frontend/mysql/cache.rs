@@ -38,7 +38,12 @@ impl MysqlSession {
         {
             return None;
         }
-        let user = (&self.identity.user.name, &self.key.parts().user);
+        let on_server = self.key.parts();
+        let user = (
+            &self.identity.user.name,
+            &on_server.user,
+            on_server.credential,
+        );
         let session = (
             policy.hostgroup,
             user,

@@ -20,6 +20,7 @@ use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
 use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
+use crate::logins::mapping::Mapping;
 use crate::logs::AuditEvent;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
@@ -139,8 +140,7 @@ impl ClientLogin {
                 ..OkPacket::default()
             },
         );
-        let mut client = self.into_client(&response, identity, proof, profile.status);
-        client.apply_mapping(&mapping);
+        let mut client = self.into_client(&response, identity, proof, &mapping, profile.status);
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });
@@ -194,7 +194,7 @@ impl ClientLogin {
             .capabilities
             .without(Capabilities::MULTI_STATEMENTS);
         response.schema = response.schema.filter(|schema| !schema.is_empty());
-        let mut client = self.into_client(&response, identity, proof, status);
+        let mut client = self.into_client(&response, identity, proof, &Mapping::default(), status);
         client.default_hostgroup = DefaultHostgroup::new(&client.identity.user).fixed_if(true);
         client.key = client.pool.key(KeyParts {
             target: target.id.clone(),
@@ -232,6 +232,7 @@ impl ClientLogin {
         response: &HandshakeResponse<'_>,
         identity: MysqlIdentity,
         proof: Proof,
+        mapping: &Mapping<'_>,
         modes: Status,
     ) -> Box<MysqlSession> {
         let schema = first_schema(
@@ -248,7 +249,7 @@ impl ClientLogin {
             link, session, ctx, ..
         } = self;
         session.logged_in();
-        let origin = ctx.origin(&link, &identity.user.name, &schema);
+        let origin = ctx.origin(&link, &identity.user.name, &schema, mapping.is_looked_up);
         session.set_origin(&origin);
         let state = SessionState::new(
             origin,
@@ -257,7 +258,7 @@ impl ClientLogin {
             capabilities.contains(Capabilities::MULTI_STATEMENTS),
         );
         let pool = ctx.pool();
-        Box::new(MysqlSession {
+        let mut client = Box::new(MysqlSession {
             key: pool_key(&pool, &identity.user.name, capabilities, charset),
             pool,
             server_login: ServerLogin {
@@ -281,7 +282,9 @@ impl ClientLogin {
             held: None,
             commands: CommandReader::default(),
             phase: Phase::Idle,
-        })
+        });
+        client.apply_mapping(mapping);
+        client
     }
 }
 

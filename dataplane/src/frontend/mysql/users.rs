@@ -17,12 +17,12 @@ use super::statement::use_facts;
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, User};
 use crate::frontend::drive::Next;
+use crate::logins::mapping::Mapping;
 use crate::logs::AuditEvent;
 use crate::pipeline::rules::destination_for;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::AcquireError;
 use crate::pool::snapshot::Snapshot;
-use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 
 /// Longest wait for a server's word on a new schema. After it, the first statement finds out.
@@ -122,8 +122,7 @@ impl MysqlSession {
             .filter(|id| *id != 0)
             .unwrap_or(self.state.login_charset);
         let is_same = user.name == self.identity.user.name && schema == self.state.settings.schema;
-        self.become_user(user, proof, &schema, charset);
-        self.apply_mapping(&mapping);
+        self.become_user(user, proof, &mapping, &schema, charset);
         if !is_same && !schema.is_empty() {
             let asked = Box::pin(self.refusal_of_schema(&config));
             if let Ok(Some(refusal)) = self.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
@@ -161,8 +160,17 @@ impl MysqlSession {
         outcome.err()
     }
 
-    fn become_user(&mut self, user: Arc<User>, proof: Proof, schema: &str, charset: u8) {
-        let origin = self.ctx.origin(&self.link, &user.name, schema);
+    fn become_user(
+        &mut self,
+        user: Arc<User>,
+        proof: Proof,
+        mapping: &Mapping<'_>,
+        schema: &str,
+        charset: u8,
+    ) {
+        let origin = self
+            .ctx
+            .origin(&self.link, &user.name, schema, mapping.is_looked_up);
         self.session.set_origin(&origin);
         self.key = pool_key(&self.pool, &user.name, self.capabilities, charset);
         self.server_login = ServerLogin {
@@ -181,7 +189,7 @@ impl MysqlSession {
             statements: self.state.statements.forgotten(),
             ..of_login
         };
-        self.default_hostgroup = DefaultHostgroup::new(&user);
         self.identity.user = user;
+        self.apply_mapping(mapping);
     }
 }

@@ -148,7 +148,7 @@ impl PgsqlSession {
             let on_server = self.identity.key.parts();
             let session = (
                 (&origin.user, &origin.schema),
-                (&on_server.user, &on_server.database),
+                (&on_server.user, &on_server.database, on_server.credential),
                 &state.settings,
                 &state.made_names,
             );

@@ -193,14 +193,21 @@ async fn dialogue(
         Some(_) => Mapping::default(),
         None => config
             .pgsql
-            .mapping(&parameters.user, &parameters.database)?,
+            .mapping(&parameters.user, &parameters.database)?
+            .proved(user.password.as_bytes(), &ctx.logins.secret),
     };
     let hostgroup = mapping.hostgroup.unwrap_or(user.default_hostgroup);
     // Not before the password is right: strangers would keep users out.
     let limit_name = target.as_ref().map(|target| target.limit_name());
     let places = take_places(ctx, &user, limit_name.as_ref().unwrap_or(&user.name))?;
 
-    let tunnel = super::tunnel::choose(link, session, ctx, &user, &mut parameters)?;
+    let origin = ctx.origin(
+        link,
+        &parameters.user,
+        &parameters.database,
+        mapping.is_looked_up,
+    );
+    let tunnel = super::tunnel::choose(session, ctx, &user, &origin, &mut parameters)?;
     let StartupParameters {
         user: name,
         database,
@@ -211,7 +218,7 @@ async fn dialogue(
     if let Some(text) = start.unsuitable().filter(|_| tunnel.is_none()) {
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
     }
-    let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
+    let pool = ctx.pool();
     let mut identity = PgsqlIdentity {
         worker,
         key: pool.key(
@@ -436,7 +443,6 @@ async fn authenticate(
     let account = auth_query::account(ctx, config, link, &parameters.user, &parameters.database)
         .await
         .map_err(|error| ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()))?;
-    let account = access::screen(ctx, Protocol::Pgsql, link, &account);
     if access::is_enough(&account) {
         access::note_success(ctx, Protocol::Pgsql, link);
         return Ok((account.user, None));

@@ -23,8 +23,16 @@ const MAX_NAME: usize = 63;
 const MAX_PASSWORD: usize = 2048;
 /// Ticks for which a connection is kept for the next lookup: fewer than DROP DATABASE waits.
 const KEPT: u64 = 20;
+/// Errors of the query that say nothing about the user: its time limit, a standby's conflict with
+/// recovery, and a function that writes on a server that is no writer.
+const OF_THIS_SERVER: [&str; 3] = [
+    sqlstate::QUERY_CANCELED,
+    sqlstate::SERIALIZATION_FAILURE,
+    sqlstate::READ_ONLY_SQL_TRANSACTION,
+];
 
-/// The account behind a name: a user's of the tables, a server's, or one that stands in.
+/// The account behind a name: a user's of the tables, a server's, or one that stands in, also for
+/// a user whose conditions the client on `link` does not meet.
 pub(crate) async fn account(
     ctx: &Rc<WorkerContext>,
     config: &Snapshot,
@@ -39,7 +47,8 @@ pub(crate) async fn account(
     let Some((template, key)) =
         template.and_then(|row| Some((row, key(side, row, name, database)?)))
     else {
-        return Ok(config.account(Protocol::Pgsql, name, secret));
+        let stored = config.account(Protocol::Pgsql, name, secret);
+        return Ok(access::screen(ctx, Protocol::Pgsql, link, &stored));
     };
     let lookup = Lookup {
         ctx,
@@ -167,7 +176,9 @@ impl Question {
                 // The server may have ended it meanwhile.
                 Err(_) if !is_new => {}
                 Err(ConnectError::Server { error, .. })
-                    if error.sqlstate == sqlstate::QUERY_CANCELED.as_bytes() =>
+                    if OF_THIS_SERVER
+                        .iter()
+                        .any(|code| error.sqlstate == code.as_bytes()) =>
                 {
                     return Err(Failure::Unreachable(error.message));
                 }

@@ -88,6 +88,11 @@ impl Cache {
         Some(self.accounts.get(key)?.password.clone())
     }
 
+    /// Whether that is `given`.
+    pub(super) fn has(&self, key: &Key, given: &Password) -> bool {
+        self.entry(key, Some(given)).is_some()
+    }
+
     fn entry(&self, key: &Key, given: Option<&Password>) -> Option<&Entry> {
         let entry = self.accounts.get(key)?;
         given

@@ -6,6 +6,7 @@ use super::{Answer, Failure, Key, Lookup, Password, Unavailable};
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, ProtocolConfig, User};
 use crate::logins::Account;
+use crate::pool::ConnectError;
 use crate::probe::ProbeAccount;
 use crate::worker::WorkerContext;
 use quorumsql_wire::mysql::charset;
@@ -15,6 +16,8 @@ use quorumsql_wire::mysql::server_auth::Proof;
 const MAX_NAME: usize = 384;
 /// Bytes of a password.
 const MAX_PASSWORD: usize = 1024;
+/// The errors of an account's limits. A server sends them only when it has taken the password.
+const AT_LIMIT: [u16; 2] = [1203, 1226];
 /// A hash of `caching_sha2_password` without rounds. No password fits it, so a client is asked for
 /// the password itself unless it proves the one that was confirmed last.
 const NO_HASH: &str = "$A$000$...............................................................";
@@ -70,6 +73,7 @@ pub(crate) async fn confirms(
         password: String::new(),
         database: String::new(),
     };
+    let was_confirmed = ctx.logins.lookups.cache.lock().has(key, password);
     let password = password.clone();
     let found = lookup.run(async move |connector, server| {
         let login = ServerLogin {
@@ -77,9 +81,15 @@ pub(crate) async fn confirms(
             charset: charset::UTF8MB4_GENERAL_CI,
             born: 0,
         };
-        let mut connection = connector
-            .connect_with(server, &account, Some(&login))
-            .await?;
+        let mut connection = match connector.connect_with(server, &account, Some(&login)).await {
+            // The pools may well hold all connections that the account is allowed.
+            Err(ConnectError::Server { error, .. })
+                if was_confirmed && AT_LIMIT.contains(&error.code) =>
+            {
+                return Ok(Answer::Account(password.clone()));
+            }
+            other => other?,
+        };
         // A server cuts names, strips their quotes, and has accounts for any name. Each would let
         // a client pass under a name that the tables, the firewall and the limits take for another.
         let answer = connection.query("SELECT CURRENT_USER() LIMIT 1").await?;

@@ -22,6 +22,7 @@ use crate::config::{Protocol, User};
 use crate::frontend::tunnel::ending::{self, Ending};
 use crate::frontend::tunnel::{self, Client};
 use crate::logs::EventError;
+use crate::origin::Origin;
 use crate::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
 use crate::session::pgsql::settings::APPLICATION_NAME;
 use crate::worker::WorkerContext;
@@ -39,10 +40,10 @@ pub(super) enum TunnelKind {
 
 /// Gives a client that has proved to be `user` the options of that row, and says whether it gets a tunnel.
 pub(super) fn choose(
-    link: &Link,
     session: &SessionGuard,
     ctx: &WorkerContext,
     user: &User,
+    origin: &Origin,
     parameters: &mut StartupParameters,
 ) -> Result<Option<TunnelKind>, ErrorFields> {
     if let Some(level) = user.options.isolation {
@@ -53,7 +54,6 @@ pub(super) fn choose(
         );
         parameters.settings.insert(0, setting);
     }
-    let origin = || ctx.origin(link, &parameters.user, &parameters.database);
     match parameters
         .replication()
         .map_err(|error| error.error_fields())?
@@ -64,9 +64,7 @@ pub(super) fn choose(
         )),
         Some(Replication::Physical) => Ok(Some(TunnelKind::Physical)),
         Some(Replication::Logical) => Ok(Some(TunnelKind::Logical)),
-        None if user.options.fast_forward && ctx.config().pgsql.forwards_fast(user, &origin()) => {
-            Ok(Some(TunnelKind::FastForward))
-        }
+        None if ctx.config().pgsql.forwards_fast(user, origin) => Ok(Some(TunnelKind::FastForward)),
         None => Ok(None),
     }
 }

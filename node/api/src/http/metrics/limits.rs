@@ -34,28 +34,29 @@ fn servers(out: &mut Exposition, dataplane: &DataPlane) {
 fn users(out: &mut Exposition, dataplane: &DataPlane) {
     let (config, mut rows) = (dataplane.config(), Vec::new());
     for (protocol, name) in PROTOCOLS {
-        let users = &config.side(protocol).users;
+        let side = config.side(protocol);
         let connected = dataplane.clients_by_user(protocol).into_iter();
         let mut connected: Vec<_> = connected
             .filter(|(_, count)| *count > 0)
-            .filter_map(|(user, count)| Some((name, users.get(&user)?, count)))
+            .filter_map(|(user, count)| {
+                Some((name, side.user(&user)?.max_connections, user, count))
+            })
             .collect();
-        connected.sort_by_key(|(_, user, count)| {
-            let per_million =
-                u64::from(*count) * 1_000_000 / u64::from(user.max_connections.max(1));
-            (std::cmp::Reverse(per_million), &user.name)
+        connected.sort_by_cached_key(|(_, max, user, count)| {
+            let per_million = u64::from(*count) * 1_000_000 / u64::from(*max).max(1);
+            (std::cmp::Reverse(per_million), user.clone())
         });
         rows.extend(connected.into_iter().take(MAX_USERS));
     }
     let help = "Client connections of a user";
     let mut family = out.family("quorumsql_user_connections", Gauge, help);
-    for (protocol, user, count) in &rows {
-        family.sample(&[("protocol", protocol), ("user", &user.name)], count);
+    for (protocol, _, user, count) in &rows {
+        family.sample(&[("protocol", protocol), ("user", user)], count);
     }
     let help = "Most client connections of a user";
     let mut family = out.family("quorumsql_user_max_connections", Gauge, help);
-    for (protocol, user, _) in &rows {
-        let labels = [("protocol", *protocol), ("user", &user.name)];
-        family.sample(&labels, user.max_connections);
+    for (protocol, max, user, _) in &rows {
+        let labels = [("protocol", *protocol), ("user", user)];
+        family.sample(&labels, max);
     }
 }
