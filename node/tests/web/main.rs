@@ -20,7 +20,7 @@ fn rest_serves_the_services_to_those_who_may_call_them() {
     let programs = tempfile::tempdir().unwrap();
     let directory = programs.path().to_str().unwrap();
     let mut demo = Demo::start_with(3, &[], &[("QUORUMSQL_NODE__PROGRAMS_DIR", directory)]);
-    client::wait_until_open(&demo, 1);
+    client::allow_slow_changes(&demo);
     description::check(&demo);
     statements::check(&demo);
     accounts::check(&demo);
@@ -33,7 +33,7 @@ fn rest_serves_the_services_to_those_who_may_call_them() {
 #[test]
 fn an_operator_works_in_the_console() {
     let demo = Demo::start_with(3, &[], &[("QUORUMSQL_DEMO_NO_MCP", "false")]);
-    client::wait_until_open(&demo, 3);
+    client::allow_slow_changes(&demo);
     let modules = std::env::var("QUORUMSQL_BROWSER_MODULES").expect("run ./deploy/test");
     let status = Command::new("node")
         .arg(concat!(

@@ -7,7 +7,10 @@ use tokio::sync::Mutex;
 
 use crate::error::ApiError;
 
-pub(crate) struct Cache<T>(Arc<Mutex<Option<(Instant, Arc<T>)>>>);
+/// A value and the time at which it was made.
+type Kept<T> = Option<(Instant, Arc<T>)>;
+
+pub(crate) struct Cache<T>(Arc<Mutex<Kept<T>>>);
 
 impl<T> Default for Cache<T> {
     fn default() -> Self {

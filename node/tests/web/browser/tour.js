@@ -16,7 +16,7 @@ import {
   run,
 } from "./lab.js";
 
-const MARKUP = "<img src=x onerror=alert(1)>";
+const MARKUP = "<img src=x onerror=reportError>";
 const PASSWORD = "hunter2-of-the-test";
 const MAX_FIRST_PAGE_BYTES = 300 * 1024;
 
