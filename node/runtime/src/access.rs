@@ -19,3 +19,26 @@ pub(crate) fn check(table: &TableRows) -> Result<(), String> {
     });
     checked.map(drop)
 }
+
+/// Warns of keys that look like one of the two. Unknown keys are ignored, so a misspelt one would
+/// let anybody try the password, or in without any.
+pub(crate) fn misspelt(table: &TableRows) -> Result<Vec<String>, String> {
+    const KEYS: [(&str, &str); 2] = [("allow", "allowed_networks"), ("spif", "spiffe_id")];
+    let warnings = rows::each(table, |row| {
+        let attributes = rows::attributes_of(&row)?;
+        let mut keys = attributes
+            .as_object()
+            .into_iter()
+            .flat_map(|all| all.keys());
+        Ok(keys.find_map(|key| {
+            let begins = |start| key.trim().to_ascii_lowercase().starts_with(start);
+            let (_, meant) = KEYS
+                .into_iter()
+                .find(|(start, meant)| key != meant && begins(*start))?;
+            let text =
+                format!("has the key {key:?}, which keeps nobody out; did you mean {meant}?");
+            Some(row.error("attributes", &text))
+        }))
+    })?;
+    Ok(warnings.into_iter().flatten().collect())
+}

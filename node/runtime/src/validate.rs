@@ -52,6 +52,7 @@ impl Validator for RowValidator {
                     super::access::check(table)?;
                     let of_accounts = super::accounts::check(tables, protocol)?;
                     warnings.extend(check_users(table)?.map_or(of_accounts, |text| vec![text]));
+                    warnings.extend(super::access::misspelt(table)?);
                     warnings.extend(super::options::check_users(table)?);
                     rows::check_read_consistency(table)?;
                     rows::check_workload_class(table)?;

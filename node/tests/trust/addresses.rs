@@ -33,7 +33,13 @@ pub(crate) fn check_networks(lab: &Lab) {
             .unwrap_err()
             .contains(r#"(demo): attributes has "10.%" in allowed_networks"#)
     );
-    lab.user("demo", "demo", r#"{"allowed_networks": ["127.0.0.0/8"]}"#);
+    let warning = lab.user("demo", "demo", r#"{"allowed_network": []}"#);
+    assert!(
+        warning.contains("did you mean allowed_networks?"),
+        "{warning}"
+    );
+    let warning = lab.user("demo", "demo", r#"{"allowed_networks": ["127.0.0.0/8"]}"#);
+    assert!(!warning.contains("did you mean"), "{warning}");
     lab.admits(&direct);
     lab.user("demo", "demo", "");
 }
