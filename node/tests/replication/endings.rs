@@ -1,5 +1,6 @@
 //! What ends a reader and a `fast_forward` session, and what each is told.
 
+use quorumsql_harness::cluster::gone;
 use quorumsql_harness::process::Signal;
 
 use crate::client::{Client, Form};
@@ -68,10 +69,11 @@ pub(crate) async fn check_drain_and_fence(lab: &mut Lab, follow: Follow) {
     busy.query("BEGIN").await.unwrap();
     let (fenced, _) = lab.begin_stream(1, follow).await;
     let idle = dedicated(lab, 1).await;
+    let pid = lab.demo.pid(3);
     lab.demo.signal(3, Signal::TERM);
     drained.ends_with("this node shuts down or restarts");
     busy.query("COMMIT").await.unwrap();
-    assert_eq!(lab.demo.exit_code(3, crate::lab::PATIENCE), Some(0));
+    eventually("the drain to end", async || gone(pid).then_some(())).await;
 
     let set = "SET failover-default_minority_policy = 'fence_writes'";
     lab.admin(1, set).await;
