@@ -63,7 +63,9 @@ function ofNodes({ cluster, traffic }) {
 /** @param {Domain} domain */
 function ofDomain(domain) {
   const subject = `Hostgroup ${hostgroup(domain.protocol, domain.writer_hostgroup)}`;
-  const own = domain.alerts.filter(({ name }) => name !== "frozen").map(({ message }) => message);
+  const own = domain.alerts
+    .filter(({ name }) => name !== "frozen")
+    .map(({ name, message }) => `reports ${name}: ${message}`);
   return [
     ...alertsOf("bad", "failover", subject, [
       domain.writers.length === 0 && "has no writer",

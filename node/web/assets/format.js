@@ -58,7 +58,7 @@ export function clock(unixMillis) {
  * @param {number} id
  */
 export function hostgroup(protocol, id) {
-  return `${PROTOCOL_NAMES[protocol]} ${id < 0 ? NOTHING : id}`;
+  return id < 0 ? PROTOCOL_NAMES[protocol] : `${PROTOCOL_NAMES[protocol]} ${id}`;
 }
 
 /** @param {string} name such as `follow_database` */

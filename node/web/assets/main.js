@@ -118,6 +118,8 @@ class Shell {
   #overview;
   /** @type {Page | undefined} */
   #page;
+  /** @type {Promise<HTMLElement | null> | undefined} */
+  #reading;
   #isPaused = false;
   #isRefreshing = false;
   #isRefreshWanted = false;
@@ -142,7 +144,7 @@ class Shell {
       fill(pause, this.#isPaused ? "Resume" : "Pause");
       this.#tick();
     });
-    const logOut = button("Log out", () => api.logOut().then(() => this.#end()));
+    const logOut = button("Log out", () => this.#logOut());
     const who = lineOf(this.#account);
     const account = element("div", { class: "account" }, who, button("Theme", switchTheme), logOut);
     const side = element(
@@ -162,6 +164,14 @@ class Shell {
     const timer = setInterval(() => this.#tick(), REFRESH_MS);
     signal.addEventListener("abort", () => clearInterval(timer));
     await this.#navigate();
+  }
+
+  /** The refresh that is under way still needs the session. */
+  async #logOut() {
+    this.#ended.abort();
+    await this.#reading;
+    await api.logOut();
+    this.#end();
   }
 
   /** @param {string} [why] */
@@ -225,7 +235,8 @@ class Shell {
     while (this.#isRefreshWanted && !this.#ended.signal.aborted) {
       this.#isRefreshWanted = false;
       this.#warnings.clear();
-      const problem = await this.#read().catch((error) => this.#explain(error));
+      this.#reading = this.#read().catch((error) => this.#explain(error));
+      const problem = await this.#reading;
       const warnings = [...this.#warnings].map((warning) => notice("warn", warning));
       fill(
         this.#notices,

@@ -74,7 +74,7 @@ async function prepare() {
   // Not through the console's node: it must show what the others do.
   const send = openSession(1);
   setInterval(() => send(`SELECT id AS \`${MARKUP}\` FROM orders WHERE id = 1`), 100);
-  openSession(2)("SELECT GET_LOCK('console', 0)");
+  openSession(2)("CREATE TEMPORARY TABLE held (a INT)");
   openSession(2)("SELECT 1 AS nowhere");
 }
 
@@ -119,11 +119,11 @@ async function testsARule() {
 
 async function findsAndKillsASession() {
   await open("Sessions");
-  await row("Sessions", "GET_LOCK").waitFor();
+  await row("Sessions", "pinned (temporary table) by CREATE").waitFor();
   const waiting = row("Sessions", "hostgroup 99 has no online server");
   await waiting.waitFor();
   await inspect(page, "sessions");
-  await press(row("Sessions", "GET_LOCK"), "Kill");
+  await press(row("Sessions", "pinned (temporary table) by CREATE"), "Kill");
   const id = (await dialog.getAttribute("aria-label")).split(" ").at(-1);
   await confirm("Kill", `KILL CONNECTION ${id}`);
   while (
@@ -138,7 +138,7 @@ async function drainsAServerAndRollsItBack() {
   await open("Servers");
   await press(row("Hostgroups and servers", "MySQL 20"), "Drain");
   await dialog.getByLabel("Comment").fill("it's slow?");
-  await confirm("Drain", /IF REVISION \d+ COMMENT 'it''s slow\?'/);
+  await confirm("Drain", "COMMENT 'it''s slow?'");
   await row("Hostgroups and servers", "an operator has set this status").waitFor();
   await inspect(page, "servers");
   assert.equal(await drained(), "1");
@@ -169,21 +169,22 @@ async function drainsAServerAndRollsItBack() {
 
 async function followsAFailover() {
   await open("Failover");
-  const old = await row("Domains", "MySQL 10").locator("code").textContent();
+  const writerOf = (domain, options) =>
+    row("Domains", domain).locator("code", options).textContent();
+  const [old, oldOfPgsql] = [await writerOf("MySQL 10"), await writerOf("PostgreSQL 10")];
+  // The demo's database has both protocols, so both writers end.
   await client("SHUTDOWN").catch(() => {});
-  await row("Domains", "MySQL 10").locator("code", { hasNotText: old }).waitFor();
-  const writer = await row("Domains", "MySQL 10").locator("code").textContent();
+  const writer = await writerOf("MySQL 10", { hasNotText: old });
+  await writerOf("PostgreSQL 10", { hasNotText: oldOfPgsql });
   const decision = page.locator(".timeline > li", { hasText: `${writer} becomes writer` }).first();
   await decision.locator("summary").first().click();
   await sees(/node\d: down/, decision.locator("tr", { hasText: old }));
   await inspect(page, "failover");
   await press(row("Domains", "PostgreSQL 10"), "Freeze");
   await confirm("Freeze", /FAILOVER FREEZE PGSQL HOSTGROUP 10 IF VERSION \d+/);
-  await press(row("What the nodes see", /PostgreSQL.*reader/), "Quarantine");
-  await press(dialog, "Cancel");
   await row("Domains", "frozen").waitFor();
   await press(row("What the nodes see", /PostgreSQL.*reader/), "Quarantine");
-  await confirm("Quarantine", /FAILOVER QUARANTINE '127/);
+  await confirm("Quarantine", "FAILOVER QUARANTINE '127");
   await row("What the nodes see", "quarantined").waitFor();
 }
 

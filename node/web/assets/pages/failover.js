@@ -3,7 +3,7 @@
 /** @import { Action, Column, Context, Decision, Domain, Member, Page, ServerEvidence, Tone, Verdict } from "../types.d.ts" */
 import { integer } from "../action.js";
 import { ApiError, get } from "../api.js";
-import { arrange, badge, code, element, lines, panel, quiet } from "../dom.js";
+import { arrange, badge, code, element, fill, lines, panel, quiet } from "../dom.js";
 import { dateAndTime, duration, hostgroup, words } from "../format.js";
 import { whenChanged } from "../rows.js";
 import { Table } from "../table.js";
@@ -61,7 +61,7 @@ export async function readVerdicts(context) {
  */
 function toneOf(word) {
   if (word === "healthy" || word === "up") return "good";
-  return word === "down" ? "bad" : "warn";
+  return word.startsWith("down") ? "bad" : "warn";
 }
 
 /**
@@ -166,6 +166,17 @@ function timelineEntry(decision, members) {
   return element("li", { class: moved ? tone : "quiet" }, element("details", {}, head, body));
 }
 
+/** @param {Domain} domain */
+function remarks({ protocol, writer_hostgroup, alerts, risks }) {
+  const subject = () => element("b", {}, hostgroup(protocol, writer_hostgroup));
+  return [
+    alerts.map(({ name, message }) =>
+      element("li", { class: "warn" }, subject(), ` ${name}: ${message}`),
+    ),
+    risks.length > 0 && element("li", { class: "quiet" }, subject(), ` risks: ${risks.join("; ")}`),
+  ];
+}
+
 /** @param {Context} context */
 function timeline(context) {
   const list = element("ol", { class: "timeline" });
@@ -215,12 +226,6 @@ export function failoverPage(context) {
     columns: [
       ...DOMAIN_COLUMNS,
       { title: "Version", kind: "number", cell: (domain) => domain.role_version },
-      {
-        title: "Alerts and risks",
-        kind: "text",
-        cell: ({ alerts, risks }) =>
-          lines([...alerts.map((alert) => alert.message), ...risks.map(quiet)]),
-      },
     ],
     buttons: (domain) => ({
       Acknowledge: domain.blocked && offer("Acknowledge", domain),
@@ -256,11 +261,13 @@ export function failoverPage(context) {
     },
   });
   const decisions = timeline(context);
+  const alerts = element("ul", { class: "alerts" });
   return {
-    content: [domains.panel(), decisions.root, verdicts.panel()],
+    content: [panel("Domains", null, domains.bare, alerts), decisions.root, verdicts.panel()],
     async refresh() {
       const { cluster, failover } = context.overview();
       domains.show(failover.domains);
+      fill(alerts, failover.domains.map(remarks));
       await decisions.refresh(cluster.applied_index);
       verdicts.show(await readVerdicts(context));
     },

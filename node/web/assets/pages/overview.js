@@ -5,7 +5,7 @@
 /** @import { Group } from "../rows.js" */
 import { alerts } from "../alerts.js";
 import { Chart } from "../chart.js";
-import { element, fill, notice, quiet, select } from "../dom.js";
+import { element, fill, notice, panel, quiet, select } from "../dom.js";
 import { count, latency, PROTOCOLS } from "../format.js";
 import { Grouping } from "../rows.js";
 import { Table } from "../table.js";
@@ -20,15 +20,14 @@ const MAX_ALERTS = 8;
 function alertList(all) {
   if (all.length === 0)
     return notice("good", element("b", {}, "No alerts. "), "All nodes and servers are in service.");
-  const shown = all
-    .slice(0, MAX_ALERTS)
-    .map(({ tone, subject, text, page }) =>
-      notice(tone, element("a", { href: `#/${page}` }, subject), ` ${text}`),
-    );
-  return [
-    shown,
-    all.length > MAX_ALERTS && notice("quiet", `${all.length - MAX_ALERTS} more alerts`),
-  ];
+  const item = (/** @type {Alert} */ { tone, subject, text, page }) =>
+    element("li", { class: tone }, element("a", { href: `#/${page}` }, subject), ` ${text}`);
+  const rest = all.length > MAX_ALERTS && quiet(`The worst ${MAX_ALERTS} of ${all.length}`);
+  return panel(
+    "Alerts",
+    rest,
+    element("ul", { class: "alerts" }, all.slice(0, MAX_ALERTS).map(item)),
+  );
 }
 
 /**
@@ -64,7 +63,7 @@ function tiles({ cluster, traffic }, servers) {
  * @returns {Page}
  */
 export function overviewPage(context) {
-  const alertBox = element("section", { class: "notices", "aria-label": "Alerts" });
+  const alertBox = element("div");
   const tileBox = element("dl", { class: "tiles panel" });
   const span = select(SPANS, "60000");
   let isSpanChosen = false;

@@ -41,7 +41,8 @@ function statuses({ rows }) {
 function setStatus(context, { protocol, hostname, port, server }, status) {
   const module = `${protocol.toUpperCase()} SERVERS`;
   const revision =
-    context.overview().cluster.modules.find((one) => one.module === module)?.revision ?? 0;
+    context.overview().cluster.modules.find((one) => one.module === `${protocol}_servers`)
+      ?.revision ?? 0;
   const drains = status === "OFFLINE_SOFT";
   return {
     title: `${drains ? "Drain" : "Enable"} ${server}`,
@@ -98,8 +99,8 @@ function errorKey(row) {
  * @returns {Page}
  */
 export function serversPage(context) {
-  /** @type {Verdict[]} */
-  let verdicts = [];
+  /** @type {Verdict[] | undefined} */
+  let verdicts;
   /** By the key of the server. @type {Map<string, SqlRow>} */
   let settings = new Map();
   const settingsOf = (/** @type {Group<Pool>} */ { first }) =>
@@ -107,10 +108,12 @@ export function serversPage(context) {
   /** @param {Group<Pool>} group */
   const why = (group) => {
     const { protocol, server } = group.first;
-    const verdict = verdicts.find((one) => one.protocol === protocol && one.server === server);
+    const verdict = verdicts?.find((one) => one.protocol === protocol && one.server === server);
     const role = verdict && [verdict.role, quiet(` · ${words(verdict.reason)}`)];
     const troubles = serverTroubles(group);
-    return troubles.length > 0 || role ? lines([...troubles, role]) : quiet("configured");
+    return troubles.length > 0 || role
+      ? lines([...troubles, role])
+      : quiet(verdicts && "configured");
   };
   /** @type {Table<Group<Pool>>} */
   const servers = new Table({
@@ -132,7 +135,7 @@ export function serversPage(context) {
       figure("Stmts/s", (group) => group.rate),
       total("In use", "used"),
       total("Idle", "free"),
-      total("Failed connects", "connect_errors"),
+      total("Conn. errors", "connect_errors"),
       figure("Ping", (group) => group.max("latency_us") || null, latency),
     ],
     buttons: ({ first }) => {
