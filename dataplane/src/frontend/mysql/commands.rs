@@ -161,7 +161,13 @@ impl MysqlSession {
             {
                 self.begin(Task::Replicate(request))
             }
-            Command::SetOption(_) | Command::Other(_) => self.refuse_command(&request),
+            // As a server answers an option that it does not know.
+            Command::SetOption(_) => self.send_error(
+                request.sequence,
+                error_code::UNKNOWN_COMMAND,
+                "Unknown command",
+            ),
+            Command::Other(_) => self.refuse_command(&request),
         }
     }
 
