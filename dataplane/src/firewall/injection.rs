@@ -24,10 +24,9 @@ mod tests {
     #[test]
     fn an_injection_has_a_fingerprint() {
         let of = |sql: &str| fingerprint(Protocol::Mysql, sql.as_bytes());
-        assert_eq!(
-            of("SELECT a FROM t WHERE b = 'x' OR '1'='1'").as_deref(),
-            Some("sos")
-        );
+        assert_eq!(of("1 OR 1 = 1").as_deref(), Some("1&1"));
+        // An ordinary statement may have one, as in ProxySQL.
+        assert_eq!(of("SELECT a FROM t WHERE b = 1").as_deref(), Some("Enknk"));
         assert_eq!(of("INSERT INTO t (a) VALUES (1)"), None);
     }
 
