@@ -300,19 +300,16 @@ fn stored_password_forms_and_both_plugins() {
             let mut client = proxy.client().await;
             assert_eq!(text(&mut client, "SELECT 1").await, "1");
             client.disconnect().await.unwrap();
-            for (name, password) in [("demo", "wrong"), ("nobody", "x"), ("hashed", "secret")] {
+            for (name, password) in [("demo", "wrong"), ("nobody", "x"), ("hashed", "wrong")] {
                 let refused = proxy.login(name, password).await.unwrap_err();
                 let mysql_async::Error::Server(refused) = refused else {
                     panic!("{name}: {refused}")
                 };
                 assert_eq!((refused.code, refused.state.as_str()), (1045, "28000"));
-                // A name that is none is like one of the users, by chance.
-                assert!(
-                    refused.message.contains("TLS") == (name == "hashed") || name == "nobody",
-                    "{}",
-                    refused.message
-                );
             }
+            // Without TLS, its password comes encrypted with the node's RSA key.
+            let mut client = proxy.login("hashed", "secret").await.unwrap();
+            assert_eq!(text(&mut client, "SELECT CURRENT_USER()").await, "hashed@%");
             // The server's refusal of the account is passed on when a statement needs it.
             let mut client = proxy.login("unknown_there", "pw").await;
             if let Ok(client) = &mut client {
