@@ -66,22 +66,41 @@ const SHOWN: &[&str] = &[
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Questions {
     pub(super) effects: Effects,
-    /// The last token was `sys`, the schema of views on `performance_schema` if a dot follows.
-    is_behind_sys: bool,
+    behind: Behind,
+}
+
+/// The last tokens, where they matter for the next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Behind {
+    #[default]
+    Other,
+    /// The schema of views on `performance_schema`, if a dot follows.
+    Sys,
+    ShowVariables,
+    ShowVariablesLike,
 }
 
 impl Questions {
     /// `is_show` = the statement is a SHOW.
     pub(super) fn on_token(&mut self, token: Token<'_>, is_show: bool) {
-        let is_behind_sys = std::mem::take(&mut self.is_behind_sys);
+        let behind = std::mem::take(&mut self.behind);
         match token {
-            Token::Symbol(b'.') if is_behind_sys => self.effects |= Effects::ASKS_STATE,
+            Token::Symbol(b'.') if behind == Behind::Sys => self.effects |= Effects::ASKS_STATE,
+            // Like `@@server_id`, these are asked to see where a read runs.
+            Token::String(b"server_id" | b"hostname") if behind == Behind::ShowVariablesLike => {
+                self.effects = self.effects.without(Effects::ASKS_ROLE);
+            }
             Token::SystemVariable(_, name) if is_role_variable(name) => {
                 self.effects |= Effects::ASKS_ROLE;
             }
             Token::Word(_, name) | Token::Quoted(name) => {
                 let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
-                self.is_behind_sys = name.eq_ignore_ascii_case(b"sys");
+                self.behind = match behind {
+                    _ if is(&"sys") => Behind::Sys,
+                    _ if is_show && is(&"variables") => Behind::ShowVariables,
+                    Behind::ShowVariables if is(&"like") => Behind::ShowVariablesLike,
+                    _ => Behind::Other,
+                };
                 if STATE_NAMES.iter().any(is) {
                     self.effects |= Effects::ASKS_STATE;
                 } else if ROLE_NAMES.iter().any(is) || is_show && SHOWN.iter().any(is) {
@@ -111,6 +130,9 @@ mod tests {
             ("SELECT @@GLOBAL.READ_ONLY", role),
             ("SELECT @@gtid_binlog_pos", role),
             ("SHOW GLOBAL VARIABLES LIKE 'read_only'", role),
+            ("SHOW VARIABLES LIKE 'server_id'", Effects::NONE),
+            ("SHOW VARIABLES WHERE Value LIKE 'server_id' OR 1", role),
+            ("SHOW STATUS; SHOW VARIABLES LIKE 'hostname'", role),
             ("SHOW REPLICA STATUS", role),
             ("SELECT IS_FREE_LOCK('k')", state),
             (
