@@ -81,10 +81,8 @@ fn main() {
         config: Arc::new(config),
         placement: Arc::new(Placement::new(servers, Vec::new())),
     };
-    let options = DataPlaneOptions {
-        threads: threads.parse().expect("a number of threads"),
-        slot: 1,
-    };
+    let options =
+        DataPlaneOptions::of_environment(threads.parse().expect("a number of threads"), 1);
     let plane = DataPlane::start(options, state).expect("workers start");
     println!(
         "listening on {}",

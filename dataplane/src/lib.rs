@@ -56,5 +56,6 @@ pub mod workload;
 
 pub use consistency::PositionWatcher;
 pub use data_plane::{DataPlane, DataPlaneOptions};
+pub use quorumsql_io::{DriverKind, NoIoUring};
 pub use quorumsql_types as ids;
 pub use stats::Stats;

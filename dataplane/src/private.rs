@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use quorumsql_io::Acceptor;
+use quorumsql_io::Listener;
 
 use crate::config::{HostgroupId, Protocol, User, UserSharing};
 use crate::workload::Class;
@@ -97,5 +97,5 @@ impl Targets {
 /// A private listener. Dropping it closes the socket; its sessions go on.
 #[derive(Debug)]
 pub struct PrivateListener {
-    pub(crate) _acceptor: Acceptor,
+    pub(crate) _listener: Listener,
 }

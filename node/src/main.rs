@@ -20,6 +20,7 @@ mod shutdown;
 mod spans;
 mod web_port;
 mod wiring;
+mod workers;
 
 use std::process::ExitCode;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorumsql_admin::AdminServer;
-use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_dataplane::DataPlane;
 use quorumsql_failover::Failover;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::admin_password;
@@ -232,13 +232,7 @@ fn start_dataplane(
     {
         tracing::warn!("{weakness}");
     }
-    let dataplane = DataPlane::start(
-        DataPlaneOptions {
-            threads: config.node.threads,
-            slot: consensus.identity().slot,
-        },
-        initial,
-    )?;
+    let dataplane = crate::workers::start(&config.node, consensus.identity().slot, initial)?;
     dataplane
         .keep_known_servers(known_servers(config))
         .context("the servers that this node knows")?;

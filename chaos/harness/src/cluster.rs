@@ -269,8 +269,8 @@ impl Demo {
         );
     }
 
-    /// `wrapper` is a command that runs the rest of its arguments in its own process.
-    fn restart_under(&mut self, node: usize, wrapper: &[&str], environment: &[(&str, &str)]) {
+    /// As [`Self::restart_with`]. `wrapper` is a command that runs the rest of its arguments in its own process.
+    pub fn restart_under(&mut self, node: usize, wrapper: &[&str], environment: &[(&str, &str)]) {
         let dir = self.node_dir(node);
         let config = dir.join("quorumsql.toml").display().to_string();
         // A change of group clears the signal that ends the process with its parent, so it is set again.

@@ -72,7 +72,7 @@ impl NodeTemplate {
             directory,
         };
         let config = format!(
-            "[node]\nname = '{name}'\ndata_dir = '{}'\nthreads = 2\n\
+            "[node]\nname = '{name}'\ndata_dir = '{}'\nthreads = 2\npack_clients = 0\n\
              [listen]\nmysql = '{host}:6033'\npgsql = '{host}:6133'\nadmin_mysql = '{host}:6032'\nadmin_pgsql = '{host}:6132'\n\
              grpc = '{host}:6034'\npeer = '{host}:6035'\nhttp = '{host}:6070'\n\
              [cluster]\nadvertise = 'node{number}:6035'\n\

@@ -17,7 +17,8 @@ pub mod ticker;
 mod tls;
 
 pub use chunk::{Chunk, ChunkPool};
+pub use driver::{DriverKind, NoIoUring};
 pub use link::{Codec, DetachedLink, Endpoint, IdleCheck, Link, Sent};
-pub use listen::Acceptor;
+pub use listen::{Acceptor, Backlog, Listener};
 pub use ticker::{TICK, Ticker, Timer};
 pub use tls::TlsRole;

@@ -1,83 +1,80 @@
-//! Listening sockets, each with a thread that accepts. Another process may share the socket, so it is never shut down, only closed.
+//! Listening sockets. Another process may share one, so it is never shut down, only closed.
+//!
+//! A worker accepts between its other tasks: a thread for that would be woken for each client, and
+//! would then wake the worker.
 
 use std::fs;
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
-use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Token, Waker};
+use parking_lot::Mutex;
+use rustix::event::epoll;
 use rustix::io::{Errno, ioctl_fionbio};
 use rustix::net::{SocketFlags, accept_with, getsockname, listen};
+use tokio::sync::Notify;
+
+use crate::driver::Driven;
 
 /// Connections that the kernel may hold for us: a storm of logins after a failover is normal.
 const BACKLOG: i32 = 4096;
-/// Pause after a failed accept (no descriptors left), so that the thread does not spin.
-const PAUSE: Duration = Duration::from_millis(50);
 
-/// A listening socket with its thread. Dropping it stops accepting.
+/// A listening socket. Once it is dropped, the socket is closed and no client is accepted any more.
 #[derive(Debug)]
-pub struct Acceptor {
+pub struct Listener {
     address: String,
-    stopped: Arc<AtomicBool>,
-    waker: Waker,
-    running: Option<(Arc<OwnedFd>, JoinHandle<()>)>,
+    backlog: Arc<Backlog>,
 }
 
-impl Acceptor {
+/// The clients that wait at a [`Listener`].
+#[derive(Debug)]
+pub struct Backlog {
+    socket: Mutex<Option<OwnedFd>>,
+    /// An epoll instance that is readable while clients wait. A driver watches this: watching the
+    /// socket itself, it would keep that open until its own next turn.
+    waiting: OwnedFd,
+    closed: Notify,
+}
+
+/// Takes clients from a [`Backlog`], on one thread. There is one at a time.
+#[derive(Debug)]
+pub struct Acceptor {
+    backlog: Arc<Backlog>,
+    waiting: Driven,
+}
+
+impl Listener {
     /// Listens on `address` (`ip:port`, port 0 = any; or `/path` of a Unix socket), with the socket of another process if there is an
-    /// `inherited` one. `take` gets each client.
-    pub fn start(
-        address: &str,
-        inherited: Option<OwnedFd>,
-        mut take: impl FnMut(io::Result<OwnedFd>) + Send + 'static,
-    ) -> io::Result<Self> {
-        let socket = Arc::new(inherited.map_or_else(|| bind(address), Ok)?);
-        let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(2));
-        poll.registry().register(
-            &mut SourceFd(&socket.as_raw_fd()),
-            Token(0),
-            Interest::READABLE,
-        )?;
-        let (waker, stopped) = (
-            Waker::new(poll.registry(), Token(1))?,
-            Arc::new(AtomicBool::new(false)),
-        );
-        let (listener, ends) = (Arc::clone(&socket), Arc::clone(&stopped));
-        let thread = thread::Builder::new()
-            .name(format!("accept-{address}"))
-            .spawn(move || {
-                while !ends.load(Ordering::Acquire) {
-                    match accept_with(&listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
-                        Ok(socket) => take(Ok(socket)),
-                        // Only a signal makes the wait fail.
-                        Err(Errno::AGAIN) => drop(poll.poll(&mut events, None)),
-                        // The client gave up while it was queued.
-                        Err(Errno::CONNABORTED) => {}
-                        Err(error) => {
-                            take(Err(error.into()));
-                            thread::sleep(PAUSE);
-                        }
-                    }
-                }
-            })?;
+    /// `inherited` one.
+    pub fn open(address: &str, inherited: Option<OwnedFd>) -> io::Result<Self> {
+        let socket = inherited.map_or_else(|| bind(address), Ok)?;
+        let waiting = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+        let unused = epoll::EventData::new_u64(0);
+        epoll::add(&waiting, &socket, unused, epoll::EventFlags::IN)?;
         Ok(Self {
             address: address.into(),
-            stopped,
-            waker,
-            running: Some((socket, thread)),
+            backlog: Arc::new(Backlog {
+                socket: Mutex::new(Some(socket)),
+                waiting,
+                closed: Notify::new(),
+            }),
         })
+    }
+
+    /// For the thread that accepts.
+    #[must_use]
+    pub fn backlog(&self) -> Arc<Backlog> {
+        Arc::clone(&self.backlog)
     }
 
     /// The address as it was given, and a second descriptor of the socket.
     pub fn share(&self) -> io::Result<(String, OwnedFd)> {
-        let (socket, _) = self.running.as_ref().ok_or(ErrorKind::NotConnected)?;
+        let socket = self.backlog.socket.lock();
+        let socket = socket.as_ref().ok_or(ErrorKind::NotConnected)?;
         Ok((self.address.clone(), socket.try_clone()?))
     }
 
@@ -88,14 +85,52 @@ impl Acceptor {
     }
 }
 
-impl Drop for Acceptor {
+impl Drop for Listener {
     fn drop(&mut self) {
-        self.stopped.store(true, Ordering::Release);
-        if let (Some((_socket, thread)), Ok(())) = (self.running.take(), self.waker.wake()) {
-            // A panic of the thread has been reported by the panic hook.
-            let _ = thread.join();
-        }
+        drop(self.backlog.socket.lock().take());
+        self.backlog.closed.notify_one();
         let _ = remove_if_stale(&self.address);
+    }
+}
+
+impl Backlog {
+    /// Whether its listener has been dropped.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.socket.lock().is_none()
+    }
+}
+
+impl Acceptor {
+    /// Fails outside of a driver, or if there are no descriptors left.
+    pub fn new(backlog: &Arc<Backlog>) -> io::Result<Self> {
+        Ok(Self {
+            waiting: Driven::readiness(backlog.waiting.try_clone()?)?,
+            backlog: Arc::clone(backlog),
+        })
+    }
+
+    /// Waits for a client and gives it to `take`; `None` = the listener has been dropped. Who drops
+    /// it waits for a `take` that has begun, so `take` can count the client.
+    pub async fn accept<T>(&self, take: impl FnOnce(OwnedFd) -> T) -> Option<io::Result<T>> {
+        loop {
+            tokio::select! {
+                biased;
+                () = poll_fn(|cx| self.waiting.poll_readable(cx)) => {}
+                () = self.backlog.closed.notified() => {}
+            }
+            let socket = self.backlog.socket.lock();
+            match accept_with(
+                socket.as_ref()?,
+                SocketFlags::NONBLOCK | SocketFlags::CLOEXEC,
+            ) {
+                Ok(client) => return Some(Ok(take(client))),
+                Err(Errno::AGAIN) => self.waiting.clear_readiness(),
+                // The client gave up while it was queued.
+                Err(Errno::CONNABORTED | Errno::INTR) => {}
+                Err(error) => return Some(Err(error.into())),
+            }
+        }
     }
 }
 

@@ -250,6 +250,13 @@ impl Drop for Timer {
     }
 }
 
+/// The processor time that this thread has used.
+#[must_use]
+pub fn thread_time() -> Duration {
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
+    Duration::try_from(used).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

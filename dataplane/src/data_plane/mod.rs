@@ -13,10 +13,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_io::Acceptor;
+use quorumsql_io::{DriverKind, Listener};
 use tokio::sync::broadcast;
 
 use crate::config::{
@@ -37,9 +37,6 @@ use crate::worker::vacate::RemoteVacate;
 use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
 use crate::workload::{Scene, Workload};
 
-/// Time between two log lines about clients that cannot be accepted.
-const TELL_AGAIN: Duration = Duration::from_secs(10);
-
 /// Facts that do not change while the process runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DataPlaneOptions {
@@ -47,6 +44,23 @@ pub struct DataPlaneOptions {
     pub threads: usize,
     /// This member's slot, 1…127: the upper byte of connection ids.
     pub slot: u8,
+    /// How the workers talk to the kernel.
+    pub driver: DriverKind,
+    /// A worker that is not busy gets so many clients before the next gets any.
+    pub pack_clients: usize,
+}
+
+impl DataPlaneOptions {
+    /// For tests: [`DriverKind::of_environment`], and clients that are spread over all workers.
+    #[must_use]
+    pub fn of_environment(threads: usize, slot: u8) -> Self {
+        Self {
+            threads,
+            slot,
+            driver: DriverKind::of_environment(),
+            pack_clients: 0,
+        }
+    }
 }
 
 /// The running data plane. Cheap to clone; [`DataPlane::shutdown`] ends it.
@@ -57,7 +71,7 @@ pub struct DataPlane {
 
 struct Plane {
     shared: Arc<SharedState>,
-    acceptors: Mutex<Vec<Acceptor>>,
+    listeners: Mutex<Vec<Listener>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Held while another state is put in force.
     swaps: Mutex<()>,
@@ -78,11 +92,10 @@ impl DataPlane {
         state: RuntimeState,
         handlers: Handlers,
     ) -> io::Result<Self> {
-        let (shared, inboxes) =
-            SharedState::new(options.threads.max(1), options.slot, state, handlers);
+        let (shared, inboxes) = SharedState::new(options, state, handlers);
         let plane = Plane {
             shared: Arc::clone(&shared),
-            acceptors: Mutex::default(),
+            listeners: Mutex::default(),
             threads: Mutex::default(),
             swaps: Mutex::default(),
         };
@@ -91,7 +104,13 @@ impl DataPlane {
         };
         plane.configure_logins();
         for (seat, inbox) in shared.seats.iter().zip(inboxes) {
-            let thread = worker::start(Arc::clone(&shared), Arc::clone(seat), inbox)?;
+            let thread =
+                worker::start(Arc::clone(&shared), Arc::clone(seat), inbox, options.driver)
+                    .inspect_err(|_| {
+                        // Those that run have empty inboxes.
+                        (shared.seats.iter())
+                            .for_each(|seat| drop(seat.inbox.try_send(Message::Stop)));
+                    })?;
             plane.plane.threads.lock().push(thread);
         }
         Ok(plane)
@@ -123,17 +142,10 @@ impl DataPlane {
         if self.plane.shared.drain().is_some() {
             return Err(io::Error::other("the data plane is draining"));
         }
-        let (shared, mut told) = (Arc::clone(&self.plane.shared), None::<Instant>);
-        let acceptor = Acceptor::start(address, inherited, move |accepted| match accepted {
-            Ok(socket) => shared.hand_out(protocol, socket),
-            Err(_) if told.is_some_and(|told| told.elapsed() < TELL_AGAIN) => {}
-            Err(error) => {
-                told = Some(Instant::now());
-                tracing::warn!(%error, "cannot accept a client");
-            }
-        })?;
-        let bound = acceptor.bound()?;
-        self.plane.acceptors.lock().push(acceptor);
+        let listener = Listener::open(address, inherited)?;
+        let bound = listener.bound()?;
+        self.plane.shared.ports.add(&listener, protocol, false);
+        self.plane.listeners.lock().push(listener);
         Ok(bound)
     }
 
@@ -143,14 +155,11 @@ impl DataPlane {
         if !path.starts_with('/') {
             return Err(io::Error::other("a private listener is a Unix socket"));
         }
-        let shared = Arc::clone(&self.plane.shared);
-        let _acceptor = Acceptor::start(path, None, move |accepted| {
-            // The other listeners report that there are no descriptors left.
-            if let Ok(socket) = accepted {
-                shared.hand_out_private(protocol, socket);
-            }
-        })?;
-        Ok(PrivateListener { _acceptor })
+        let listener = Listener::open(path, None)?;
+        self.plane.shared.ports.add(&listener, protocol, true);
+        Ok(PrivateListener {
+            _listener: listener,
+        })
     }
 
     /// Replaces the targets of the private listeners. Sessions keep the one that they have.
@@ -169,16 +178,16 @@ impl DataPlane {
     /// The listening sockets with their addresses, for another process.
     pub fn listeners(&self) -> io::Result<Vec<(String, OwnedFd)>> {
         self.plane
-            .acceptors
+            .listeners
             .lock()
             .iter()
-            .map(Acceptor::share)
+            .map(Listener::share)
             .collect()
     }
 
     /// Closes all listeners; sessions go on.
     pub fn stop_listening(&self) {
-        self.plane.acceptors.lock().clear();
+        self.plane.listeners.lock().clear();
     }
 
     /// Puts `state` in force: every statement that starts after the return sees its configuration, running ones keep theirs; who looks

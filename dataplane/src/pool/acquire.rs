@@ -10,7 +10,7 @@ use quorumsql_io::ticker::micros;
 
 use super::choice::{Contender, ServerChoice};
 use super::connection::{PooledConnection, ServerConnection};
-use super::error::{AcquireError, ConnectError, Fault};
+use super::error::{AcquireError, Cause, ConnectError, Fault};
 use super::failover::Avoid;
 use super::key::PoolKey;
 use super::pick::pick;
@@ -117,7 +117,7 @@ impl<D: Dialect> Pool<D> {
         request: ConnectionRequest<'_, D>,
         mut first: Option<Offer<D>>,
     ) -> Result<PooledConnection<D>, AcquireError> {
-        let (asked, cause) = (Instant::now(), RefCell::new(String::new()));
+        let (asked, cause) = (Instant::now(), RefCell::new(Cause::Unknown));
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
         let (ticker, mut started) = (self.worker.ticker(), asked);
         let found = loop {
@@ -148,7 +148,7 @@ impl<D: Dialect> Pool<D> {
             Err(AcquireError::Timeout {
                 hostgroup: request.hostgroup,
                 waited: started.elapsed(),
-                cause: self.present_cause(request.hostgroup, cause.take()),
+                cause: self.present_cause(request.hostgroup, cause.borrow().to_string()),
             })
         };
         Ok(PooledConnection::new(
@@ -182,7 +182,7 @@ impl<D: Dialect> Pool<D> {
         &self,
         request: &ConnectionRequest<'_, D>,
         mut next: Option<Offer<D>>,
-        cause: &RefCell<String>,
+        cause: &RefCell<Cause>,
     ) -> Result<Option<Box<ServerConnection<D>>>, AcquireError> {
         let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
         let mut avoided = Vec::from_iter(request.avoid);
@@ -203,10 +203,18 @@ impl<D: Dialect> Pool<D> {
                     let mut pause = 1;
                     if row.health.may_dial(Instant::now()) && self.passes_throttle(&server, cause) {
                         enter(Phase::Connect);
+                        // In a box: most searches only wait, and are copied with all that they hold.
+                        let opening = Box::pin(self.open(
+                            slot,
+                            &server,
+                            request.key,
+                            request.login,
+                            &side.variables,
+                        ));
                         let error = tokio::select! {
                             biased;
                             () = self.out_of_service(&row) => continue,
-                            opened = self.open(slot, &server, request.key, request.login, &side.variables) => match opened {
+                            opened = opening => match opened {
                                 // A pause that begins later finds the connection in the ledger.
                                 Ok(opened) if self.is_paused(request.key) => {
                                     drop(opened.close());
@@ -221,14 +229,14 @@ impl<D: Dialect> Pool<D> {
                                 }
                                 Ok(opened) => {
                                     drop(opened.close());
-                                    *cause.borrow_mut() = format!("{} has moved, and has not been checked at its new address", server.address);
+                                    *cause.borrow_mut() = Cause::Text(format!("{} has moved, and has not been checked at its new address", server.address));
                                     ticker.next_tick().await;
                                     continue;
                                 }
                                 Err(error) => error,
                             },
                         };
-                        *cause.borrow_mut() = format!("{}: {error}", server.address);
+                        *cause.borrow_mut() = Cause::Text(format!("{}: {error}", server.address));
                         // In a domain another server may take its place at any moment.
                         let is_awaited = error.fault() == Fault::Starting
                             || error.is_outage() && side.is_in_domain(request.hostgroup);
@@ -256,17 +264,14 @@ impl<D: Dialect> Pool<D> {
                     });
                 }
                 Offer::Full(row, server) => {
-                    *cause.borrow_mut() = format!(
-                        "{} connections of {} are in use",
-                        row.slots.held(),
-                        server.address
-                    );
+                    *cause.borrow_mut() = Cause::Full(row.slots.held(), Arc::clone(&server));
                     next = self.wait_for(&row, server, request).await;
                 }
                 Offer::Nothing => {
-                    if cause.borrow().is_empty() {
-                        *cause.borrow_mut() =
-                            describe(self.worker.candidates().of(D::PROTOCOL, request.hostgroup));
+                    if matches!(*cause.borrow(), Cause::Unknown) {
+                        *cause.borrow_mut() = Cause::Text(describe(
+                            self.worker.candidates().of(D::PROTOCOL, request.hostgroup),
+                        ));
                     }
                     tokio::select! {
                         _ = ticker.next_tick() => {}
@@ -420,12 +425,13 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// The same for a statement, which is told why it waits.
-    fn passes_throttle(&self, server: &Server, cause: &RefCell<String>) -> bool {
+    fn passes_throttle(&self, server: &Server, cause: &RefCell<Cause>) -> bool {
         let limit = server.attributes.connections_per_second;
         let passes = self.throttle_admits(server);
         if !passes {
             self.worker.stats(D::PROTOCOL).throttled.add(1);
-            *cause.borrow_mut() = format!("new connections are throttled to {limit} a second");
+            *cause.borrow_mut() =
+                Cause::Text(format!("new connections are throttled to {limit} a second"));
         }
         passes
     }
@@ -502,12 +508,12 @@ pub(super) fn describe(candidates: &[Candidate]) -> String {
     text
 }
 
-fn give_up(error: ConnectError, hostgroup: HostgroupId, cause: &RefCell<String>) -> AcquireError {
+fn give_up(error: ConnectError, hostgroup: HostgroupId, cause: &RefCell<Cause>) -> AcquireError {
     match error {
         ConnectError::Server { error, .. } => AcquireError::Refused(error),
         _ => AcquireError::Failed {
             hostgroup,
-            cause: cause.take(),
+            cause: cause.borrow().to_string(),
         },
     }
 }

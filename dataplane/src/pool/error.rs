@@ -1,9 +1,10 @@
 //! Why no server connection could be had.
 
-use std::io;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use crate::config::HostgroupId;
+use crate::config::{HostgroupId, Server};
 use crate::tls::{TlsError, UnknownServer};
 
 /// An error that a server answered to a login, as it sent it.
@@ -135,6 +136,27 @@ impl AcquireError {
         match self {
             Self::Timeout { cause, .. } | Self::Failed { cause, .. } => cause,
             Self::Refused(error) => &error.message,
+        }
+    }
+}
+
+/// Why a search has no connection yet.
+pub(super) enum Cause {
+    Unknown,
+    /// So many connections of this server are in use. Every statement may meet that, so it is put
+    /// into words only for one that fails.
+    Full(u32, Arc<Server>),
+    Text(String),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unknown => Ok(()),
+            Self::Full(held, server) => {
+                write!(f, "{held} connections of {} are in use", server.address)
+            }
+            Self::Text(text) => f.write_str(text),
         }
     }
 }

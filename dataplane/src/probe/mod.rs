@@ -105,16 +105,18 @@ impl Prober {
             reason = "holds tasks until they start: one for each configured server"
         )]
         let (tasks, mut waiting) = mpsc::unbounded_channel::<Option<TaskStart>>();
-        let thread = driver::start_thread(name.into(), async move || {
-            let (_timers, chunks) = (timers.enter(), ChunkPool::new());
-            while let Some(Some(start)) = waiting.recv().await {
-                start(ProbeConnector {
-                    logins: Arc::clone(&logins),
-                    chunks: chunks.clone(),
-                    is_looking_up: Rc::default(),
-                });
-            }
-        })?;
+        // Probes come one by one: io_uring would find nothing to do in batches.
+        let thread =
+            driver::start_thread(name.into(), driver::DriverKind::Epoll, async move || {
+                let (_timers, chunks) = (timers.enter(), ChunkPool::new());
+                while let Some(Some(start)) = waiting.recv().await {
+                    start(ProbeConnector {
+                        logins: Arc::clone(&logins),
+                        chunks: chunks.clone(),
+                        is_looking_up: Rc::default(),
+                    });
+                }
+            })?;
         Ok(Self {
             tasks,
             thread: Some(thread),

@@ -149,6 +149,11 @@ impl ClientTls {
         };
         let mut config = builder.with_single_cert(chain, key)?;
         config.key_log = key_log;
+        // A session travels in its ticket, so that any number of clients can resume. The keys of
+        // the tickets change every six hours, and never leave this object.
+        config.ticketer = ring::Ticketer::new()?;
+        // Each resumption brings the next.
+        config.send_tls13_tickets = 1;
         if protocol == Protocol::Pgsql {
             config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
         }

@@ -12,8 +12,10 @@
 //! ctx.ticker().guard(limit, Box::pin(future)).await     // deadlines that are not per query
 //! ```
 
+mod accept;
 pub(crate) mod inspect;
 pub mod kill;
+mod placement;
 mod planning;
 mod runtime;
 pub mod session;

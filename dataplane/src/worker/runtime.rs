@@ -1,9 +1,8 @@
 //! A worker's thread: its inbox, and the one ticker that drives its deadlines.
 
 use std::io;
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -11,14 +10,17 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_io::driver;
-use quorumsql_io::{Link, TICK};
+use quorumsql_io::{DriverKind, Link, TICK};
 use tokio::sync::{Notify, mpsc};
 
+use super::accept::{self, NewClient, Ports};
 use super::kill::OtherNodes;
+use super::placement::{self, LoadMeter, WorkerLoad};
 use super::session::{SessionGuard, Signal};
 use super::sessions::SessionIds;
 use super::vacate::OtherPools;
 use super::{WorkerContext, random_u64};
+use crate::DataPlaneOptions;
 use crate::cache::QueryCache;
 use crate::client_limits::ClientLimits;
 use crate::config::{Protocol, RuntimeState};
@@ -35,7 +37,7 @@ use crate::stats::WorkerCells;
 use crate::vector::VectorIndex;
 use crate::workload::Workload;
 
-/// Accepted clients that may wait for a busy worker before its acceptors wait, too.
+/// Accepted clients that may wait for a busy worker before accepting waits, too.
 const INBOX: usize = 1024;
 
 /// Ticks between two sweeps of the pools (one second).
@@ -53,6 +55,8 @@ pub(crate) struct SharedState {
     pub(crate) state: Arc<ArcSwap<RuntimeState>>,
     pub(crate) ids: Arc<SessionIds>,
     pub(crate) seats: Vec<Arc<WorkerSeat>>,
+    pack_clients: usize,
+    pub(crate) ports: Ports,
     /// Ticks over which the idle sessions of each worker are told to close, which looks at it once per tick; `u64::MAX` = the node does not
     /// drain.
     drain: AtomicU64,
@@ -89,6 +93,7 @@ pub(crate) struct WorkerSeat {
     pub(crate) cells: Arc<WorkerCells>,
     pub(crate) inbox: mpsc::Sender<Message>,
     sessions: AtomicUsize,
+    is_busy: AtomicBool,
     ended: Arc<Notify>,
 }
 
@@ -98,7 +103,7 @@ pub(crate) type Work = Box<dyn FnOnce(&Rc<WorkerContext>) + Send>;
 /// What is put into a worker's inbox.
 pub(crate) enum Message {
     /// A client.
-    Accept(Protocol, OwnedFd, SessionPlace),
+    Accept(NewClient),
     /// Something to do on the worker's thread.
     Run(Work),
     /// End; tasks that are left are dropped.
@@ -120,7 +125,7 @@ impl WorkerSeat {
 
 /// Counts a client among the sessions of a worker, from its arrival to its end.
 #[derive(Debug)]
-pub(crate) struct SessionPlace(Arc<WorkerSeat>);
+pub(crate) struct SessionPlace(pub(super) Arc<WorkerSeat>);
 
 impl Drop for SessionPlace {
     fn drop(&mut self) {
@@ -130,13 +135,13 @@ impl Drop for SessionPlace {
 }
 
 impl SharedState {
-    /// For so many workers, whose inboxes are returned.
+    /// Also returns the inboxes of the workers.
     pub(crate) fn new(
-        workers: usize,
-        slot: u8,
+        options: DataPlaneOptions,
         state: RuntimeState,
         handlers: Handlers,
     ) -> (Arc<Self>, Vec<mpsc::Receiver<Message>>) {
+        let (workers, slot) = (options.threads.max(1), options.slot);
         let ended = Arc::new(Notify::new());
         let seat = |index| {
             let (inbox, messages) = mpsc::channel(INBOX);
@@ -147,6 +152,7 @@ impl SharedState {
                     cells,
                     inbox,
                     sessions,
+                    is_busy: AtomicBool::new(false),
                     ended: Arc::clone(&ended),
                 }),
                 messages,
@@ -166,6 +172,8 @@ impl SharedState {
             state: Arc::new(ArcSwap::from_pointee(state)),
             ids: Arc::new(SessionIds::new(slot, first_id)),
             seats,
+            pack_clients: options.pack_clients,
+            ports: Ports::default(),
             drain: AtomicU64::new(u64::MAX),
             ended,
             handlers,
@@ -190,26 +198,13 @@ impl SharedState {
         (Arc::new(shared), inboxes)
     }
 
-    /// Gives a client to the worker with the fewest sessions, the first of several. Blocks while that one is far behind: later clients
-    /// wait in the kernel's queue.
-    pub(crate) fn hand_out(&self, protocol: Protocol, socket: OwnedFd) {
-        let keepalive = self.state.load().config.side(protocol).variables.keepalive;
-        quorumsql_io::connect::tune(&socket, keepalive);
-        if let Some(seat) = self.seats.iter().min_by_key(|seat| seat.sessions()) {
-            // One that has ended takes none.
-            let _ = seat
-                .inbox
-                .blocking_send(Message::Accept(protocol, socket, seat.take_place()));
-        }
-    }
-
-    /// As [`Self::hand_out`], for a client of a private listener.
-    pub(crate) fn hand_out_private(&self, protocol: Protocol, socket: OwnedFd) {
-        if let Some(seat) = self.seats.iter().min_by_key(|seat| seat.sessions()) {
-            let place = seat.take_place();
-            let work: Work = Box::new(move |ctx| accept(ctx, protocol, socket, place, true));
-            let _ended = seat.inbox.blocking_send(Message::Run(work));
-        }
+    /// Counts a new client at the worker that is to serve it.
+    pub(super) fn place_client(&self) -> SessionPlace {
+        let loads = self.seats.iter().map(|seat| WorkerLoad {
+            sessions: seat.sessions(),
+            is_busy: seat.is_busy.load(Ordering::Relaxed),
+        });
+        self.seats[placement::choose(loads, self.pack_clients)].take_place()
     }
 
     /// Has the sessions told to close, evenly over `spread`; shortens a drain that is going on.
@@ -247,9 +242,10 @@ pub(crate) fn start(
     shared: Arc<SharedState>,
     seat: Arc<WorkerSeat>,
     mut messages: mpsc::Receiver<Message>,
+    kind: DriverKind,
 ) -> io::Result<JoinHandle<()>> {
     let mut starts = 0_u64;
-    driver::start_thread(format!("worker-{}", seat.index), async move || {
+    driver::start_thread(format!("worker-{}", seat.index), kind, async move || {
         if starts > 0 {
             seat.cells.panics.add(1);
             tracing::error!(
@@ -268,10 +264,14 @@ pub(crate) fn start(
 }
 
 async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
+    let mut meter = LoadMeter::new();
+    if ctx.index == 0 {
+        driver::spawn(accept::serve_ports(Rc::clone(&ctx)));
+    }
     loop {
         tokio::select! {
             message = messages.recv() => match message {
-                Some(Message::Accept(protocol, socket, place)) => accept(&ctx, protocol, socket, place, false),
+                Some(Message::Accept(client)) => client.start(&ctx),
                 Some(Message::Run(work)) => {
                     let ctx = Rc::clone(&ctx);
                     // In a task, so that a panic ends the work and not the worker.
@@ -280,31 +280,12 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                 None | Some(Message::Stop) => return ctx.flush_logs(u64::MAX),
             },
             // Counted by the clock that wakes: by any other, a tick may look like the one before it, and deadlines come early.
-            passed = driver::next_tick() => ctx.on_tick(ctx.ticker().now() + passed),
+            passed = driver::next_tick() => {
+                ctx.shared.seats[ctx.index].is_busy.store(meter.is_busy(passed), Ordering::Relaxed);
+                ctx.on_tick(ctx.ticker().now() + passed);
+            }
             () = ctx.rows.wanted(ctx.index) => ctx.keep_up(),
         }
-    }
-}
-
-/// Starts the session of a client.
-fn accept(
-    ctx: &Rc<WorkerContext>,
-    protocol: Protocol,
-    socket: OwnedFd,
-    place: SessionPlace,
-    is_private: bool,
-) {
-    match Link::new(socket, ctx.chunks().clone()) {
-        Ok(link) => {
-            let session = ctx.sessions().open(protocol, place);
-            session.is_private.set(is_private);
-            if ctx.shared.drain().is_some() {
-                session.signal(Signal::Drain);
-            }
-            ctx.shared.handlers[protocol.index()](link, session, Rc::clone(ctx));
-        }
-        // The client has gone already.
-        Err(error) => tracing::debug!(%error, "accepted socket is unusable"),
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use quorumsql_io::driver::Driver;
+use quorumsql_io::driver::{Driver, DriverKind};
 use quorumsql_io::{Chunk, ChunkPool, Link};
 use tokio::sync::mpsc;
 
@@ -63,7 +63,11 @@ pub(crate) fn config(index: u64, servers: &[Server]) -> RuntimeState {
 impl Workers {
     /// `count` workers; the protocols' handlers drop the client.
     pub(crate) fn new(count: usize, state: RuntimeState) -> Self {
-        let (shared, inboxes) = SharedState::new(count, 1, state, [|_, _, _| {}; 2]);
+        let (shared, inboxes) = SharedState::new(
+            crate::DataPlaneOptions::of_environment(count, 1),
+            state,
+            [|_, _, _| {}; 2],
+        );
         let contexts = shared
             .seats
             .iter()
@@ -147,5 +151,7 @@ pub(crate) async fn next_turn() {
 
 /// Runs a future on a driver of its own.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
-    Driver::new().unwrap().block_on(future)
+    Driver::new(DriverKind::of_environment())
+        .unwrap()
+        .block_on(future)
 }

@@ -84,14 +84,8 @@ impl Proxy {
             config,
             ..RuntimeState::default()
         };
-        let plane = DataPlane::start(
-            DataPlaneOptions {
-                threads: 1,
-                slot: 1,
-            },
-            state,
-        )
-        .expect("workers start");
+        let plane =
+            DataPlane::start(DataPlaneOptions::of_environment(1, 1), state).expect("workers start");
         let address = plane
             .listen(writer.protocol(), "127.0.0.1:0")
             .expect("a port is free");

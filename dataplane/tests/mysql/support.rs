@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -64,10 +65,7 @@ impl Setup {
 
     /// Starts it.
     pub(crate) fn start(self) -> Proxy {
-        let options = DataPlaneOptions {
-            threads: self.threads,
-            slot: 1,
-        };
+        let options = DataPlaneOptions::of_environment(self.threads, 1);
         let plane = DataPlane::start(options, self.state()).expect("workers start");
         let port = free_port();
         plane
@@ -216,6 +214,17 @@ pub(crate) async fn text(client: &mut Conn, sql: &str) -> String {
         Some(mysql_async::Value::NULL) => "NULL".into(),
         other => format!("{other:?}"),
     }
+}
+
+/// The server's id of the connection, without keeping it.
+pub(crate) async fn own_id(client: &mut Conn) -> String {
+    // A server still shows a statement for a moment after its answer, so each has a text of its own.
+    static ASKED: AtomicU64 = AtomicU64::new(0);
+    let number = ASKED.fetch_add(1, Ordering::Relaxed);
+    let sql = format!(
+        "SELECT id FROM information_schema.processlist WHERE info LIKE '%question {number} %'"
+    );
+    text(client, &sql).await
 }
 
 /// Number of the error that a statement gets.

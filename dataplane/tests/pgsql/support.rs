@@ -119,7 +119,7 @@ impl Setup {
 
     /// The same with so many workers.
     pub(crate) fn start_on(self, threads: usize) -> Plane {
-        let plane = DataPlane::start(DataPlaneOptions { threads, slot: 3 }, self.state())
+        let plane = DataPlane::start(DataPlaneOptions::of_environment(threads, 3), self.state())
             .expect("workers start");
         let address = plane
             .listen(Protocol::Pgsql, "127.0.0.1:0")

@@ -4,5 +4,6 @@
 
 mod clients;
 mod known_servers;
+mod resumption;
 mod servers;
 mod support;

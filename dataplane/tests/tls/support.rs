@@ -132,7 +132,7 @@ pub(crate) fn start_with(
         config: Arc::new(config),
         placement: Arc::new(placement),
     };
-    let plane = DataPlane::start(DataPlaneOptions { threads, slot: 1 }, state);
+    let plane = DataPlane::start(DataPlaneOptions::of_environment(threads, 1), state);
     let plane = plane.unwrap();
     let address = plane.listen(protocol, "127.0.0.1:0").unwrap();
     Plane {

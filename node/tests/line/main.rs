@@ -32,3 +32,4 @@ mod storage;
 mod support;
 mod tls;
 mod upgrade;
+mod workers;

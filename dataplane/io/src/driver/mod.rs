@@ -3,7 +3,7 @@
 //! A single thread needs little of what a general runtime does: no task moves, no socket has two
 //! readers, time comes from the ticker. On tokio's runtime, a sixth of a point select's
 //! instructions were the runtime's own. Futures and wakers are the standard ones, so that channels
-//! of other crates work here; the polling of sockets is `mio`'s.
+//! of other crates work here. Sockets are watched by epoll or by io_uring ([`DriverKind`]).
 //!
 //! ```text
 //! block_on ─► run what has been woken (at most a round) ─► turn: wait for sockets, or only look ─► …
@@ -11,14 +11,17 @@
 //!               turn ─► event ─► readiness of the socket, its wakers ─► queue
 //! ```
 
+mod epoll;
+mod kind;
 mod sleep;
 mod socket;
 mod tasks;
+mod uring;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::rc::Rc;
@@ -28,18 +31,17 @@ use std::task::{Context, Poll, Waker};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use mio::unix::SourceFd;
-use mio::{Events, Interest, Token};
 use parking_lot::Mutex;
+use rustix::event::{EventfdFlags, eventfd};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
 };
 
+pub use kind::{DriverKind, NoIoUring};
 use sleep::Sleepers;
 pub use sleep::sleep;
 pub(crate) use socket::Driven;
-use socket::Sockets;
 use tasks::{MAIN, TaskWaker, Tasks};
 
 use crate::ticker::TICK;
@@ -48,24 +50,18 @@ use crate::ticker::TICK;
 const ROUND: usize = 64;
 /// Reads and writes of one task in a row: what always has more to do lets others run.
 const BUDGET: u32 = 128;
-/// Events taken from the kernel at once.
-const EVENTS: usize = 1024;
-/// The events that tell of wake-ups from other threads and of time; above all numbers of sockets.
-const BELL: Token = Token(usize::MAX);
-const CLOCK: Token = Token(usize::MAX - 1);
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Driver>>> = const { RefCell::new(None) };
+    /// What is left of the running task's [`BUDGET`].
+    static BUDGET_LEFT: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Drives one thread.
 pub struct Driver {
-    poll: RefCell<mio::Poll>,
-    events: RefCell<Events>,
-    sockets: Sockets,
+    reactor: Reactor,
     tasks: Tasks,
     remote: Arc<Remote>,
-    budget: Cell<u32>,
     /// Expires every [`TICK`].
     clock: OwnedFd,
     /// It has, and nobody has asked since.
@@ -75,10 +71,26 @@ pub struct Driver {
     sleepers: Sleepers,
 }
 
+/// What asks the kernel about the sockets.
+enum Reactor {
+    Epoll(Rc<epoll::Reactor>),
+    Uring(Rc<uring::Reactor>),
+}
+
+/// What a turn of a reactor has brought besides the news of sockets.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+struct Signals {
+    /// Other threads have woken tasks.
+    bell: bool,
+    /// A tick has passed.
+    clock: bool,
+}
+
 /// What other threads may touch of a driver.
 struct Remote {
     woken: Mutex<Vec<usize>>,
-    bell: mio::Waker,
+    /// An eventfd. Each write to it is told, so it is never read.
+    bell: OwnedFd,
 }
 
 fn current() -> Option<Rc<Driver>> {
@@ -96,14 +108,15 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 /// thread, and begins it anew.
 ///
 /// # Errors
-/// The system has no thread or no descriptors left.
+/// The system has no thread left, or as of [`Driver::new`].
 pub fn start_thread(
     name: String,
+    kind: DriverKind,
     mut work: impl AsyncFnMut() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     let (started, standing) = sync_channel(1);
     let thread = thread::Builder::new().name(name).spawn(move || {
-        let (driver, outcome) = match Driver::new() {
+        let (driver, outcome) = match Driver::new(kind) {
             Ok(driver) => (Some(driver), Ok(())),
             Err(error) => (None, Err(error)),
         };
@@ -165,7 +178,9 @@ pub async fn yield_now() {
 /// Runs a future to its end on a driver of its own. For tests; a worker makes its driver first, to tell whether it can.
 #[cfg(test)]
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
-    Driver::new().unwrap().block_on(future)
+    Driver::new(DriverKind::of_environment())
+        .unwrap()
+        .block_on(future)
 }
 
 /// Makes a driver the thread's until it is dropped.
@@ -174,17 +189,20 @@ struct Entered;
 impl Drop for Entered {
     fn drop(&mut self) {
         let driver = CURRENT.with(|current| current.borrow_mut().take());
+        let Some(driver) = driver else { return };
         // The thread has none any more: what is dropped spawns in vain.
-        driver.into_iter().for_each(|driver| driver.tasks.clear());
+        driver.tasks.clear();
+        if let Reactor::Uring(uring) = &driver.reactor {
+            uring.finish();
+        }
     }
 }
 
 impl Driver {
-    /// A driver without tasks. Fails if the system has no descriptors left.
-    pub fn new() -> io::Result<Rc<Self>> {
-        let poll = mio::Poll::new()?;
-        let bell = mio::Waker::new(poll.registry(), BELL)?;
-        let registry = poll.registry().try_clone()?;
+    /// A driver without tasks, for this thread. Fails if the system has no descriptors left, or
+    /// refuses this kind.
+    pub fn new(kind: DriverKind) -> io::Result<Rc<Self>> {
+        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         let clock = timerfd_create(
             TimerfdClockId::Monotonic,
             TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK,
@@ -201,17 +219,17 @@ impl Driver {
                 it_value: tick,
             },
         )?;
-        registry.register(&mut SourceFd(&clock.as_raw_fd()), CLOCK, Interest::READABLE)?;
+        let reactor = match kind {
+            DriverKind::Epoll => Reactor::Epoll(Rc::new(epoll::Reactor::new(&bell, &clock)?)),
+            DriverKind::IoUring => Reactor::Uring(Rc::new(uring::Reactor::new(&bell, &clock)?)),
+        };
         Ok(Rc::new(Self {
-            poll: RefCell::new(poll),
-            events: RefCell::new(Events::with_capacity(EVENTS)),
-            sockets: Sockets::new(registry),
+            reactor,
             tasks: Tasks::default(),
             remote: Arc::new(Remote {
                 woken: Mutex::default(),
                 bell,
             }),
-            budget: Cell::new(0),
             clock,
             has_ticked: Cell::new(false),
             listener: RefCell::default(),
@@ -233,7 +251,7 @@ impl Driver {
                     None => break,
                     Some(MAIN) => {
                         main.starts();
-                        self.budget.set(BUDGET);
+                        BUDGET_LEFT.set(BUDGET);
                         if let Poll::Ready(done) =
                             future.as_mut().poll(&mut Context::from_waker(&waker))
                         {
@@ -241,7 +259,7 @@ impl Driver {
                         }
                     }
                     Some(task) => {
-                        self.budget.set(BUDGET);
+                        BUDGET_LEFT.set(BUDGET);
                         self.tasks.run(task);
                     }
                 }
@@ -258,37 +276,34 @@ impl Driver {
         } else {
             Some(Duration::ZERO)
         };
-        let mut events = self.events.borrow_mut();
-        match self.poll.borrow_mut().poll(&mut events, patience) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => return,
-            // Only a bad descriptor or bad memory can be the reason: nothing that could be lived with.
-            Err(error) => panic!("the kernel does not tell about sockets any more: {error}"),
-        }
-        for event in &*events {
-            match event.token() {
-                BELL => {
-                    let woken = std::mem::take(&mut *self.remote.woken.lock());
-                    woken.into_iter().for_each(|task| self.tasks.push(task));
-                }
-                CLOCK => {
-                    self.has_ticked.set(true);
-                    self.listener.take().into_iter().for_each(Waker::wake);
-                }
-                _ => self.sockets.tell(event),
-            }
-        }
-    }
-
-    /// Takes one step of the running task's budget; `false` = it must let others run.
-    fn spend(&self, running: &Waker) -> bool {
-        let Some(left) = self.budget.get().checked_sub(1) else {
-            running.wake_by_ref();
-            return false;
+        let signals = match &self.reactor {
+            Reactor::Epoll(epoll) => epoll.turn(patience),
+            Reactor::Uring(uring) => uring.turn(patience),
         };
-        self.budget.set(left);
-        true
+        // Only a bad descriptor or bad memory can be the reason: nothing that could be lived with.
+        let signals = signals.unwrap_or_else(|error| {
+            panic!("the kernel does not tell about sockets any more: {error}")
+        });
+        if signals.bell {
+            let woken = std::mem::take(&mut *self.remote.woken.lock());
+            woken.into_iter().for_each(|task| self.tasks.push(task));
+        }
+        if signals.clock {
+            self.has_ticked.set(true);
+            self.listener.take().into_iter().for_each(Waker::wake);
+        }
     }
+}
+
+/// Takes one step of the running task's budget; `false` = it must let others run.
+#[inline]
+fn spend(running: &Waker) -> bool {
+    let Some(left) = BUDGET_LEFT.get().checked_sub(1) else {
+        running.wake_by_ref();
+        return false;
+    };
+    BUDGET_LEFT.set(left);
+    true
 }
 
 impl Remote {
@@ -312,8 +327,8 @@ impl Remote {
         woken.push(task);
         if woken.len() == 1 {
             drop(woken);
-            // Only a driver that has ended cannot be told.
-            let _ = self.bell.wake();
+            // It fails only after 2^64 times.
+            let _ = rustix::io::write(&self.bell, &1_u64.to_ne_bytes());
         }
     }
 }

@@ -1,164 +1,118 @@
-//! Sockets that a driver watches. Edge-triggered: the kernel tells once that there is something, and it is there until a read
-//! or a write has found the end of it.
+//! A socket as links see it, whichever kind of driver watches it.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::rc::Rc;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::task::{Context, Poll, Waker};
 
-use mio::event::Event;
-use mio::unix::SourceFd;
-use mio::{Interest, Registry, Token};
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, SendFlags, recv, send};
-use slab::Slab;
+use rustix::net::{Shutdown, shutdown, sockopt};
 
-use super::{Driver, current};
+use super::{Reactor, current, epoll, spend, uring};
 
-/// What is known of a socket, and whom it concerns.
-struct Watched {
-    driver: Rc<Driver>,
-    number: usize,
-    readable: Cell<bool>,
-    writable: Cell<bool>,
-    /// The other side will send no more: reads never wait again.
-    ended: Cell<bool>,
-    /// Left in place when woken: whoever waits next is most often the same.
-    reader: RefCell<Option<Waker>>,
-    writer: RefCell<Option<Waker>>,
-}
+/// The task that waits for one direction of a socket. It stays when woken: whoever waits next is
+/// most often the same.
+#[derive(Default)]
+pub(super) struct Waiter(RefCell<Option<Waker>>);
 
-/// The sockets of one driver by number.
-pub(super) struct Sockets {
-    registry: Registry,
-    all: RefCell<Slab<Rc<Watched>>>,
-}
-
-impl Sockets {
-    pub(super) fn new(registry: Registry) -> Self {
-        Self {
-            registry,
-            all: RefCell::default(),
+impl Waiter {
+    #[inline]
+    pub(super) fn keep(&self, waiting: Option<&Waker>) {
+        let Some(waiting) = waiting else { return };
+        if !(self.0.borrow().as_ref()).is_some_and(|kept| kept.will_wake(waiting)) {
+            self.0.replace(Some(waiting.clone()));
         }
     }
 
-    /// An event that comes late concerns another socket of the same number, which then looks once in vain.
-    pub(super) fn tell(&self, event: &Event) {
-        let all = self.all.borrow();
-        let Some(socket) = all.get(event.token().0) else {
-            return;
-        };
-        let failed = event.is_error();
-        if event.is_read_closed() || failed {
-            socket.ended.set(true);
+    #[inline]
+    pub(super) fn wake(&self) {
+        if let Some(waker) = &*self.0.borrow() {
+            waker.wake_by_ref();
         }
-        if event.is_readable() || socket.ended.get() {
-            socket.readable.set(true);
-            wake(&socket.reader);
-        }
-        if event.is_writable() || event.is_write_closed() || failed {
-            // Nobody waits for what is so already; whose waker is left may be another task by now.
-            if !socket.writable.replace(true) {
-                wake(&socket.writer);
-            }
+    }
+
+    /// Wakes it and forgets it, so that later sends, for which nobody waits, wake nobody.
+    #[inline]
+    pub(super) fn wake_once(&self) {
+        if let Some(waker) = self.0.take() {
+            waker.wake();
         }
     }
 }
 
-fn wake(waker: &RefCell<Option<Waker>>) {
-    if let Some(waker) = &*waker.borrow() {
-        waker.wake_by_ref();
-    }
-}
-
-#[inline]
-fn keep(waker: &RefCell<Option<Waker>>, waiting: &Waker) {
-    if !waker
-        .borrow()
-        .as_ref()
-        .is_some_and(|kept| kept.will_wake(waiting))
-    {
-        waker.replace(Some(waiting.clone()));
-    }
+/// What a descriptor is when its watch begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Connected,
+    Connecting,
+    /// No socket: only its readiness is of interest.
+    Other,
 }
 
 /// A connected socket that does not block, watched by this thread's driver.
-pub(crate) struct Driven {
-    fd: OwnedFd,
-    watch: Watch,
-}
+pub(crate) struct Driven(Socket);
 
-/// Gives the number back at its end. Closing the descriptor is what makes the kernel forget it.
-struct Watch(Rc<Watched>);
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        let place = self
-            .0
-            .driver
-            .sockets
-            .all
-            .borrow_mut()
-            .try_remove(self.0.number);
-        drop(place);
-    }
+enum Socket {
+    Epoll(epoll::Socket),
+    Uring(uring::Socket),
 }
 
 impl Driven {
     /// Watches `fd`, which may be written to. Fails outside of a driver, or when the kernel watches no more.
     pub(crate) fn new(fd: OwnedFd) -> io::Result<Self> {
-        Self::watch(fd, true)
+        Self::watch(fd, Origin::Connected)
     }
 
     /// Watches `fd`, whose connection is being opened.
     pub(crate) fn connecting(fd: OwnedFd) -> io::Result<Self> {
-        Self::watch(fd, false)
+        Self::watch(fd, Origin::Connecting)
     }
 
-    fn watch(fd: OwnedFd, writable: bool) -> io::Result<Self> {
+    /// Watches `fd` only for [`Self::poll_readable`].
+    pub(crate) fn readiness(fd: OwnedFd) -> io::Result<Self> {
+        Self::watch(fd, Origin::Other)
+    }
+
+    fn watch(fd: OwnedFd, origin: Origin) -> io::Result<Self> {
         let driver = current().ok_or_else(|| io::Error::other("no driver runs on this thread"))?;
-        let mut all = driver.sockets.all.borrow_mut();
-        let place = all.vacant_entry();
-        let number = place.key();
-        // What was there before the watch began is told, too.
-        driver.sockets.registry.register(
-            &mut SourceFd(&fd.as_raw_fd()),
-            Token(number),
-            Interest::READABLE | Interest::WRITABLE,
-        )?;
-        let watched = place.insert(Rc::new(Watched {
-            driver: Rc::clone(&driver),
-            number,
-            readable: Cell::new(false),
-            writable: Cell::new(writable),
-            ended: Cell::new(false),
-            reader: RefCell::default(),
-            writer: RefCell::default(),
-        }));
-        Ok(Self {
-            fd,
-            watch: Watch(Rc::clone(watched)),
-        })
+        Ok(Self(match &driver.reactor {
+            Reactor::Epoll(epoll) => Socket::Epoll(epoll::Socket::new(epoll, fd, origin)?),
+            Reactor::Uring(uring) => Socket::Uring(uring::Socket::new(uring, fd, origin)),
+        }))
     }
 
     /// Ends the watch, and returns another descriptor of the socket, which any driver may watch.
+    /// Fails if this driver holds bytes of it.
     pub(crate) fn unwatch(&self) -> io::Result<OwnedFd> {
-        // The kernel would go on telling this driver for as long as any descriptor is open.
-        let registry = &self.watch.0.driver.sockets.registry;
-        registry.deregister(&mut SourceFd(&self.fd.as_raw_fd()))?;
-        self.fd.try_clone()
+        match &self.0 {
+            Socket::Epoll(socket) => socket.unwatch(),
+            Socket::Uring(socket) => socket.unwatch(),
+        }
     }
 
     /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
     #[inline]
     pub(crate) fn is_quiet(&self, waiting: Option<&Waker>) -> bool {
-        let quiet = !self.watch.0.readable.get();
-        if let (true, Some(waiting)) = (quiet, waiting) {
-            keep(&self.watch.0.reader, waiting);
+        match &self.0 {
+            Socket::Epoll(socket) => socket.is_quiet(waiting),
+            Socket::Uring(socket) => socket.is_quiet(waiting),
         }
-        quiet
+    }
+
+    /// Ready while there may be something to read, unless its task has to let others run first.
+    pub(crate) fn poll_readable(&self, cx: &Context<'_>) -> Poll<()> {
+        if self.is_quiet(Some(cx.waker())) || !spend(cx.waker()) {
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    }
+
+    /// Its user has found nothing to read.
+    pub(crate) fn clear_readiness(&self) {
+        match &self.0 {
+            Socket::Epoll(socket) => socket.clear_readiness(),
+            Socket::Uring(socket) => socket.clear_readiness(),
+        }
     }
 
     /// Reads into `buffer` if there is something as far as the driver knows; 0 = the peer closed (or there was no room). `waiting` is
@@ -169,81 +123,70 @@ impl Driven {
         waiting: Option<&Waker>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let socket = &*self.watch.0;
-        if waiting.is_some_and(|waiting| !socket.driver.spend(waiting)) {
-            return Poll::Pending;
+        match &self.0 {
+            _ if waiting.is_some_and(|waiting| !spend(waiting)) => Poll::Pending,
+            Socket::Epoll(socket) => socket.poll_read(waiting, buffer),
+            Socket::Uring(socket) => socket.poll_read(waiting, buffer),
         }
-        while socket.readable.get() {
-            match recv(&self.fd, &mut *buffer, RecvFlags::empty()) {
-                Ok((count, _)) => {
-                    // Less than there was room for: that was all, and the next byte makes a new edge.
-                    if count > 0 && count < buffer.len() {
-                        socket.readable.set(socket.ended.get());
-                    }
-                    return Poll::Ready(Ok(count));
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => socket.readable.set(false),
-                Err(error) => return Poll::Ready(Err(error.into())),
-            }
-        }
-        if let Some(waiting) = waiting {
-            keep(&socket.reader, waiting);
-        }
-        Poll::Pending
     }
 
-    /// Writes from the front of `bytes`. `waiting` as for a read.
+    /// Writes from the front of `bytes`. `waiting` as for a read. If nobody waits, the driver may
+    /// keep a few bytes until its next turn; what fails then is told by a later write.
+    #[inline]
     pub(crate) fn poll_write(
         &self,
         waiting: Option<&Waker>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let socket = &*self.watch.0;
-        if waiting.is_some_and(|waiting| !socket.driver.spend(waiting)) {
-            return Poll::Pending;
+        match &self.0 {
+            _ if waiting.is_some_and(|waiting| !spend(waiting)) => Poll::Pending,
+            Socket::Epoll(socket) => socket.poll_write(waiting, bytes),
+            Socket::Uring(socket) => socket.poll_write(waiting, bytes),
         }
-        while socket.writable.get() {
-            match send(&self.fd, bytes, SendFlags::NOSIGNAL) {
-                Ok(count) => {
-                    if count < bytes.len() {
-                        socket.writable.set(false);
-                    }
-                    return Poll::Ready(Ok(count));
-                }
-                Err(Errno::INTR) => {}
-                Err(Errno::AGAIN) => socket.writable.set(false),
-                Err(error) => return Poll::Ready(Err(error.into())),
-            }
+    }
+
+    /// Ready when the kernel has all that was written.
+    #[inline]
+    pub(crate) fn poll_flush(&self, waiting: &Waker) -> Poll<io::Result<()>> {
+        match &self.0 {
+            Socket::Epoll(_) => Poll::Ready(Ok(())),
+            Socket::Uring(socket) => socket.poll_flush(Some(waiting)),
         }
-        if let Some(waiting) = waiting {
-            keep(&socket.writer, waiting);
+    }
+
+    /// Tells the peer, behind all that was written, that nothing more comes.
+    pub(crate) fn end_output(&self) {
+        match &self.0 {
+            // It fails if the peer has gone, which the next read tells.
+            Socket::Epoll(socket) => drop(shutdown(socket, Shutdown::Write)),
+            Socket::Uring(socket) => socket.end_output(),
         }
-        Poll::Pending
     }
 
     /// Ready when a connection that is being opened stands or has failed.
     pub(crate) fn poll_connected(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        if self.watch.0.writable.get() {
-            let outcome = rustix::net::sockopt::socket_error(&self.fd)?;
-            return Poll::Ready(outcome.map_err(Into::into));
+        let is_writable = match &self.0 {
+            Socket::Epoll(socket) => socket.is_writable(cx.waker()),
+            Socket::Uring(socket) => socket.is_writable(cx.waker()),
+        };
+        if !is_writable {
+            return Poll::Pending;
         }
-        keep(&self.watch.0.writer, cx.waker());
-        Poll::Pending
+        Poll::Ready(sockopt::socket_error(self)?.map_err(Into::into))
     }
 }
 
 impl AsFd for Driven {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.fd.as_fd()
+        match &self.0 {
+            Socket::Epoll(socket) => socket.as_fd(),
+            Socket::Uring(socket) => socket.as_fd(),
+        }
     }
 }
 
 impl fmt::Debug for Driven {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Driven")
-            .field("fd", &self.fd)
-            .field("number", &self.watch.0.number)
-            .finish_non_exhaustive()
+        f.debug_tuple("Driven").field(&self.as_fd()).finish()
     }
 }

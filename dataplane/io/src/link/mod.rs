@@ -215,8 +215,8 @@ impl Link {
         Ok(more.len())
     }
 
-    /// Takes `chunk` over and sends it behind what was sent before, at once if the socket takes it: one write, and the buffer goes back
-    /// to the pool. Who must not run ahead of the peer, or wants to know of errors, awaits the result.
+    /// Takes `chunk` over and sends it behind what was sent before: one write, at the driver's next turn at the latest if the socket
+    /// has room, and the buffer goes back to the pool. Who must not run ahead of the peer, or wants to know of errors, awaits the result.
     #[inline]
     pub fn send(&mut self, chunk: Chunk) -> Sent<'_> {
         self.send_bytes(&chunk)
@@ -237,7 +237,7 @@ impl Link {
         Sent(self)
     }
 
-    /// Bytes that were sent and that the socket has not taken yet.
+    /// Bytes that were sent and wait for [`Link::poll_sent`], because the socket had no room.
     #[must_use]
     pub fn unsent(&self) -> usize {
         if let Some(Ok(unsent)) = self.unsent.as_deref() {
@@ -247,13 +247,18 @@ impl Link {
         }
     }
 
+    /// Why a send has failed, if that is known already. Without it, the bytes may have arrived.
+    #[inline]
+    pub fn take_send_error(&mut self) -> Option<io::Error> {
+        self.unsent.take_if(|unsent| unsent.is_err())?.err()
+    }
+
     /// Tells the peer that nothing more will be sent. What it still says can be read.
     pub fn end_output(&mut self) {
         if let Some(tls) = self.layers.as_mut().and_then(|layers| layers.tls.as_mut()) {
             tls.close(&self.socket);
         }
-        // It fails if the peer has gone, which the next read tells.
-        let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Write);
+        self.socket.end_output();
     }
 
     /// Gives bytes back, so that the next `recv` returns them (before any others).
@@ -348,7 +353,7 @@ impl Link {
     /// Ready when the socket has taken all that was sent, or has failed.
     pub fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(unsent) = self.unsent.take() else {
-            return Poll::Ready(Ok(()));
+            return self.socket.poll_flush(cx.waker());
         };
         let mut unsent = (*unsent)?;
         while !unsent.is_empty() {
@@ -386,8 +391,8 @@ impl Link {
         let (socket, session) = (&self.socket, TlsSession::new(role)?);
         let tls = self.layers.get_or_insert_default().tls.insert(session);
         let mut plain = self.chunks.take();
-        if let Some(early) = self.early.take() {
-            tls.open(socket, &early, &mut plain)?;
+        if let Some(mut early) = self.early.take() {
+            tls.open(socket, &mut early, &mut plain)?;
         }
         poll_fn(|cx| tls.poll_handshake(socket, cx, &mut plain, &self.chunks)).await?;
         self.unread(plain);

@@ -1,18 +1,18 @@
 //! TLS over a socket: rustls between the ciphertext that comes and goes, and the chunks of those above.
 //!
-//! Between two calls rustls holds at most the beginning of a record, and `sealed` what the socket has not taken yet: an idle session owns
-//! its keys and the four kilobytes that rustls reads into.
+//! Between two calls `arrived` holds at most the beginning of a record or of a handshake message, and `sealed` what the socket has not
+//! taken yet: an idle session owns its keys and no buffer.
 
-use std::error::Error;
-use std::io::{self, Read as _, Write as _};
+mod records;
+
+use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use rustls::pki_types::ServerName;
-use rustls::{
-    ClientConfig, ClientConnection, CommonState, Connection, ServerConfig, ServerConnection,
-};
+use rustls::{ClientConfig, CommonState, ServerConfig};
 
+use self::records::{Records, Task, invalid};
 use super::chunk::{Chunk, ChunkPool, SMALL};
 use super::driver::Driven;
 
@@ -21,6 +21,8 @@ const SEALED_AT_ONCE: usize = 3 * 16 * 1024;
 /// Most that a client of which nothing is known may send before the handshake is over. (A hello takes one or two thousand bytes, and
 /// so does each certificate.)
 const MAX_HELLO: usize = 16 * 1024;
+/// Most that waits for its rest: the longest handshake message that rustls takes, and a record.
+const MAX_UNFINISHED: usize = (64 + 18) * 1024;
 
 /// Which side of TLS a link is, with the settings for it.
 #[derive(Clone, Debug)]
@@ -33,7 +35,9 @@ pub enum TlsRole<'a> {
 
 /// One side of TLS, without its socket.
 pub(super) struct TlsSession {
-    session: Connection,
+    session: Records,
+    /// What has come and cannot be opened yet.
+    arrived: Vec<u8>,
     /// Records that the socket has not taken yet.
     sealed: Vec<u8>,
     /// Plain bytes that they stand for and whose writer has not been told.
@@ -48,17 +52,9 @@ pub(super) struct TlsSession {
 
 impl TlsSession {
     pub(super) fn new(role: TlsRole<'_>) -> io::Result<Self> {
-        let session = match role {
-            TlsRole::Server(config) => {
-                ServerConnection::new(Arc::clone(config)).map(Connection::from)
-            }
-            TlsRole::Client(config, name) => {
-                ClientConnection::new(Arc::clone(config), name).map(Connection::from)
-            }
-        };
-        let session = session.map_err(io::Error::other)?;
         Ok(Self {
-            session,
+            session: Records::new(role).map_err(io::Error::other)?,
+            arrived: Vec::new(),
             sealed: Vec::new(),
             owed: 0,
             greeted: 0,
@@ -69,7 +65,7 @@ impl TlsSession {
 
     /// What was agreed on.
     pub(super) fn facts(&self) -> &CommonState {
-        &self.session
+        self.session.facts()
     }
 
     /// Whether the peer sends nothing more.
@@ -88,9 +84,11 @@ impl TlsSession {
         plain: &mut Chunk,
         chunks: &ChunkPool,
     ) -> Poll<io::Result<()>> {
+        // A client speaks first.
+        self.open(socket, &mut [], plain)?;
         loop {
             ready!(self.poll_flush(socket, Some(cx.waker())))?;
-            if !self.session.is_handshaking() {
+            if !self.facts().is_handshaking() {
                 return Poll::Ready(Ok(()));
             }
             if self.has_ended {
@@ -134,10 +132,9 @@ impl TlsSession {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         }
         if self.owed == 0 {
-            self.owed = self
-                .session
-                .writer()
-                .write(&bytes[..bytes.len().min(SEALED_AT_ONCE)])?;
+            let plain = &bytes[..bytes.len().min(SEALED_AT_ONCE)];
+            self.run(socket, Task::Seal(plain), &mut [])?;
+            self.owed = plain.len();
         }
         ready!(self.poll_flush(socket, waiting))?;
         Poll::Ready(Ok(std::mem::take(&mut self.owed)))
@@ -145,9 +142,9 @@ impl TlsSession {
 
     /// Says good-bye, as far as the socket takes it at once: a peer must be able to tell the end from a cut.
     pub(super) fn close(&mut self, socket: &Driven) {
-        if self.sealed.is_empty() && !self.has_failed && !self.session.is_handshaking() {
-            self.session.send_close_notify();
-            // The connection is given up whatever the result is.
+        if self.sealed.is_empty() && !self.has_failed && !self.facts().is_handshaking() {
+            // The connection is given up whatever the results are.
+            let _ = self.run(socket, Task::Close, &mut []);
             let _ = self.poll_flush(socket, None);
         }
     }
@@ -168,56 +165,56 @@ impl TlsSession {
         let count = ready!(socket.poll_read(waiting, sealed.spare_mut()))?;
         sealed.filled(count);
         self.has_ended |= count == 0;
-        if self.session.is_handshaking() && matches!(self.session, Connection::Server(_)) {
+        if self.facts().is_handshaking() && matches!(self.session, Records::Server(_)) {
             self.greeted += count;
             if self.greeted > MAX_HELLO {
-                return Poll::Ready(Err(self.fail(socket, "a TLS handshake of more than 16 KiB")));
+                let error = invalid("a TLS handshake of more than 16 KiB");
+                return Poll::Ready(Err(self.fail(socket, error)));
             }
         }
-        Poll::Ready(self.open(socket, &sealed, plain))
+        Poll::Ready(self.open(socket, &mut sealed, plain))
     }
 
     /// Opens records, and appends their plain text.
     pub(super) fn open(
         &mut self,
         socket: &Driven,
-        mut sealed: &[u8],
+        sealed: &mut [u8],
         plain: &mut Chunk,
     ) -> io::Result<()> {
-        while !sealed.is_empty() && !self.has_ended {
-            self.session
-                .read_tls(&mut sealed)
-                .map_err(|error| self.fail(socket, error))?;
-            let state = self
-                .session
-                .process_new_packets()
-                .map_err(|error| self.fail(socket, error))?;
-            let count = state.plaintext_bytes_to_read();
-            plain.reserve(count);
-            self.session
-                .reader()
-                .read_exact(&mut plain.spare_mut()[..count])?;
-            plain.filled(count);
-            self.has_ended = state.peer_has_closed();
+        self.run(socket, Task::Open(plain), sealed)
+    }
+
+    /// Does `task`. `more` has come behind what is kept.
+    fn run(&mut self, socket: &Driven, task: Task<'_>, more: &mut [u8]) -> io::Result<()> {
+        let mut kept = std::mem::take(&mut self.arrived);
+        let arrived = if kept.is_empty() {
+            more
+        } else {
+            kept.extend_from_slice(more);
+            &mut kept
+        };
+        let progress = (self.session.run(task, arrived, &mut self.sealed))
+            .map_err(|error| self.fail(socket, error))?;
+        let rest = &arrived[progress.used..];
+        if rest.len() > MAX_UNFINISHED {
+            return Err(self.fail(socket, invalid("a TLS message of more than 64 KiB")));
         }
+        self.arrived = rest.to_vec();
+        self.has_ended |= progress.has_ended;
         Ok(())
     }
 
     /// Tells the peer why, as far as the socket takes it at once.
-    fn fail(
-        &mut self,
-        socket: &Driven,
-        error: impl Into<Box<dyn Error + Send + Sync>>,
-    ) -> io::Error {
+    #[cold]
+    fn fail(&mut self, socket: &Driven, error: io::Error) -> io::Error {
+        let _ = self.session.run(Task::Alert, &mut [], &mut self.sealed);
         let _ = self.poll_flush(socket, None);
         (self.has_ended, self.has_failed) = (true, true);
-        io::Error::new(io::ErrorKind::InvalidData, error)
+        error
     }
 
     fn poll_flush(&mut self, socket: &Driven, waiting: Option<&Waker>) -> Poll<io::Result<()>> {
-        while self.session.wants_write() {
-            self.session.write_tls(&mut self.sealed)?;
-        }
         while !self.sealed.is_empty() {
             let count = ready!(socket.poll_write(waiting, &self.sealed))?;
             self.sealed.drain(..count);

@@ -136,6 +136,12 @@ impl Far {
         bytes
     }
 
+    /// The ciphertext that the other side has sent so far.
+    async fn arrived(&mut self) -> Chunk {
+        next_turn().await;
+        self.wire.recv().await.unwrap()
+    }
+
     /// Sends `bytes` in pieces, letting the other side run in between.
     async fn send(&mut self, bytes: &[u8], piece: usize) {
         for part in bytes.chunks(piece) {
@@ -215,7 +221,7 @@ fn records_may_be_cut_anywhere() {
                 );
                 let answer = pool.copy_of(&received[..500]);
                 near.send(answer).await.unwrap();
-                let bytes = far.wire.recv().await.unwrap();
+                let bytes = far.arrived().await;
                 far.incoming(&bytes);
                 assert_eq!(far.plain(), &plain[..500]);
             }
@@ -241,7 +247,7 @@ fn several_records_of_one_read_come_as_one_chunk() {
             assert_eq!(
                 pool.lent(),
                 0,
-                "the beginning of the third record waits in rustls"
+                "the beginning of the third record waits outside the pool"
             );
             far.wire
                 .send_bytes(&sealed[sealed.len() - 1..])
@@ -312,7 +318,7 @@ fn new_keys_are_answered_with_new_keys() {
         far.wire.send_bytes(&sealed).await.unwrap();
         assert_eq!(&near.recv().await.unwrap()[..], b"with new keys");
         near.send(pool.copy_of(b"with ours, too")).await.unwrap();
-        let bytes = far.wire.recv().await.unwrap();
+        let bytes = far.arrived().await;
         far.incoming(&bytes);
         assert_eq!(far.plain(), b"with ours, too");
     });
@@ -326,7 +332,7 @@ fn the_end_can_be_told_from_a_cut() {
             let pool = ChunkPool::new();
             let (mut far, near) = established(&setup, version, 1 << 20, &pool).await;
             drop(near);
-            let bytes = far.wire.recv().await.unwrap();
+            let bytes = far.arrived().await;
             far.incoming(&bytes);
             assert_eq!(
                 far.tls.reader().read(&mut [0]).ok(),
@@ -438,7 +444,7 @@ fn what_was_changed_on_the_way_ends_the_connection() {
                 near.recv().await.unwrap_err().kind(),
                 io::ErrorKind::InvalidData
             );
-            let alert = far.wire.recv().await.unwrap();
+            let alert = far.arrived().await;
             assert!(
                 far.tls.read_tls(&mut &alert[..]).is_ok() && far.tls.process_new_packets().is_err(),
                 "the peer is told"

@@ -58,7 +58,7 @@ fn spawn_echo(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
 }
 
 fn start(threads: usize) -> (DataPlane, String) {
-    let options = DataPlaneOptions { threads, slot: 3 };
+    let options = DataPlaneOptions::of_environment(threads, 3);
     let plane = DataPlane::start_with(
         options,
         config(1, &[server(1, "a", 5)]),
@@ -112,6 +112,36 @@ fn clients_are_spread_evenly_and_answered() {
     clients.truncate(2);
     until(|| plane.stats().workers.iter().sum::<usize>() == 2);
     assert_eq!(plane.stats().sessions(Protocol::Mysql).connected, 2);
+    plane.shutdown();
+}
+
+#[test]
+fn few_clients_share_a_worker() {
+    let options = DataPlaneOptions {
+        pack_clients: 4,
+        ..DataPlaneOptions::of_environment(3, 3)
+    };
+    let plane = DataPlane::start_with(options, config(1, &[]), [spawn_echo; 2]).unwrap();
+    let address = plane.listen(Protocol::Mysql, "127.0.0.1:0").unwrap();
+    let connect = |_| {
+        let mut client = TcpStream::connect(&address).unwrap();
+        assert_eq!(ask(&mut client, "hi"), "hi");
+        client
+    };
+    let _clients: Vec<_> = (0..6).map(connect).collect();
+    assert_eq!(plane.stats().workers, [4, 2, 0]);
+    plane.shutdown();
+}
+
+#[test]
+fn the_address_of_a_closed_listener_is_free_at_once() {
+    let (plane, address) = start(2);
+    for _ in 0..50 {
+        assert_eq!(ask(&mut TcpStream::connect(&address).unwrap(), "hi"), "hi");
+        plane.stop_listening();
+        assert!(TcpStream::connect(&address).is_err());
+        plane.listen(Protocol::Mysql, &address).unwrap();
+    }
     plane.shutdown();
 }
 
@@ -203,10 +233,7 @@ impl std::task::Wake for Trap {
 #[test]
 fn a_worker_that_panics_begins_anew() {
     for place in ["accept", "tick"] {
-        let options = DataPlaneOptions {
-            threads: 1,
-            slot: 3,
-        };
+        let options = DataPlaneOptions::of_environment(1, 3);
         let handlers: Handlers = [spawn_echo, |_, _, _| panic!("as asked")];
         let plane = DataPlane::start_with(options, config(1, &[]), handlers).unwrap();
         let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql]

@@ -184,10 +184,7 @@ fn many_clients_share_few_connections_without_losing_an_answer() {
     const MAX: u32 = 3;
     let mut target = server(1, "127.0.0.1", MAX);
     target.address.port = echo_server();
-    let options = DataPlaneOptions {
-        threads: 3,
-        slot: 1,
-    };
+    let options = DataPlaneOptions::of_environment(3, 1);
     let plane = DataPlane::start_with(options, config(1, &[target]), [spawn; 2]).unwrap();
     let address = plane.listen(Protocol::Mysql, "127.0.0.1:0").unwrap();
     let clients: Vec<_> = (0..CLIENTS)

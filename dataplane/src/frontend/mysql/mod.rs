@@ -247,15 +247,18 @@ impl Session for MysqlSession {
         let Phase::Dialogue(task) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return self.go_on(Next::Wait);
         };
+        // The large and rare ones have boxes of their own: each wait at a full pool copies this future.
         let next = match *task {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
-            Task::RunUnlessKilled(unit, server) => self.run_unless_killed(unit, &server).await,
+            Task::RunUnlessKilled(unit, server) => {
+                Box::pin(self.run_unless_killed(unit, &server)).await
+            }
             Task::Delay(unit, millis) => self.delay(unit, millis).await,
             Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
             Task::AwaitResult(unit) => self.await_result(unit).await,
             Task::AwaitTurn(unit) => self.await_turn(unit).await,
-            Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
-            Task::Upload(running, upload) => self.upload(running, upload).await,
+            Task::Ask(running, changed) => Box::pin(self.ask_for_changes(running, changed)).await,
+            Task::Upload(running, upload) => Box::pin(self.upload(running, upload)).await,
             Task::AskForLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {
@@ -265,8 +268,8 @@ impl Session for MysqlSession {
                 rest,
             } => self.kill(id, query_only, sequence, rest).await,
             Task::ShowProcesses { full, sequence } => self.show_processes(full, sequence).await,
-            Task::ChangeUser(request) => self.change_user(&request).await,
-            Task::ResetSession(sequence) => self.reset_session(sequence).await,
+            Task::ChangeUser(request) => Box::pin(self.change_user(&request)).await,
+            Task::ResetSession(sequence) => Box::pin(self.reset_session(sequence)).await,
             Task::Replicate(request) => Box::pin(self.replicate(request)).await,
             Task::End => {
                 self.give_up_connection().await;

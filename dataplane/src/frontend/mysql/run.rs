@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorumsql_wire::mysql::error_code;
@@ -291,7 +290,7 @@ impl MysqlSession {
         {
             // It was kept for a few statements only, and this one goes elsewhere.
             self.state.affinity.drop_soft();
-            if self.give_back(held).await == Next::End {
+            if Box::pin(self.give_back(held)).await == Next::End {
                 let _ = self.fail(unit, |client, sequence| {
                     client.send_error(sequence, error_code::SERVER_LOST, LOST)
                 });
@@ -327,14 +326,19 @@ impl MysqlSession {
             } else if unit.read.fallback == Some(server.hostgroup()) {
                 (unit.hostgroup, unit.read.fallback) = (server.hostgroup(), None);
             }
+            // Behind a wait at a full pool it has most often just served a client like this one.
+            let is_plain = !unit.on_held && !unit.may_need_index();
+            if is_plain && self.is_ready(&server, &unit) && server.is_quiet() {
+                return self.send_to_server(server, unit);
+            }
             // Close connections that cannot take the session's settings; the pool then opens a new
             // one.
-            if unit.on_held || self.can_have(&mut server, &unit).await {
+            if unit.on_held || Box::pin(self.can_have(&mut server, &unit)).await {
                 break server;
             }
             unfit = Some(server);
         };
-        match self.align(&mut server, &unit).await {
+        match Box::pin(self.align(&mut server, &unit)).await {
             Ok(Ok(())) if unit.may_need_index() => Box::pin(self.send_nearest(server, unit)).await,
             Ok(Ok(())) => self.send_to_server(server, unit),
             // A new schema or table may not have arrived on a reader yet.
@@ -513,10 +517,7 @@ impl MysqlSession {
         self.ctx.stats(Protocol::Mysql).forwarded.add(1);
         server.cells().queries.add(1);
         server.cells().bytes_sent.add(unit.request.raw.len() as u64);
-        if let Poll::Ready(Err(error)) = server
-            .link()
-            .poll_sent(&mut Context::from_waker(Waker::noop()))
-        {
+        if let Some(error) = server.link().take_send_error() {
             // The connection had died: the command was not whole at the server.
             return self.lose(server, unit, LossCause::Server(error.to_string()), None);
         }

@@ -102,7 +102,7 @@ impl PgsqlSession {
     pub(super) async fn acquire(&mut self) -> Result<(), End> {
         if let Phase::Waiting(unit) = &mut self.phase {
             if let Some(terminated) = unit.terminated.take() {
-                self.fail_if_ended_on_purpose(*terminated).await;
+                Box::pin(self.fail_if_ended_on_purpose(*terminated)).await;
                 return Ok(());
             }
             if unit.delay > 0 {

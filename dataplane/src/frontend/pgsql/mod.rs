@@ -404,7 +404,8 @@ impl Session for PgsqlSession {
             .as_deref()
             .is_some_and(AttachedServer::is_killing)
         {
-            self.kill().await
+            // In a box: each wait at a full pool copies this future.
+            Box::pin(self.kill()).await
         } else {
             self.acquire().await
         };

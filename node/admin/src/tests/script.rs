@@ -79,10 +79,7 @@ pub(crate) async fn single_node() -> SingleNode {
         let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
     }
     let dataplane = DataPlane::start(
-        DataPlaneOptions {
-            threads: 1,
-            slot: 1,
-        },
+        DataPlaneOptions::of_environment(1, 1),
         RuntimeState::default(),
     )
     .unwrap();

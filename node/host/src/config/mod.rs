@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use self::sections::{
-    ClusterSection, DrainSection, ListenSection, LogFormat, LogSection, LogStore, NodeSection,
+    ClusterSection, DrainSection, Io, ListenSection, LogFormat, LogSection, LogStore, NodeSection,
     OtelSection, RaftSection, TlsSection, is_loopback,
 };
 pub use self::span::Span;

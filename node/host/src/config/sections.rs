@@ -22,6 +22,10 @@ pub struct NodeSection {
     pub logs_dir: PathBuf,
     /// Workers of the data plane; 0 = one per core.
     pub threads: usize,
+    /// How the workers talk to the kernel.
+    pub io: Io,
+    /// A worker that is not busy gets so many clients before the next gets any; 0 = all in turn.
+    pub pack_clients: usize,
     /// Rack or availability zone: servers that a hostgroup lists under this name come first.
     pub zone: String,
 }
@@ -64,6 +68,18 @@ pub struct ClusterSection {
     pub secret_file: PathBuf,
     /// Holds the password of `admin` in the cluster that they create; empty = a random one.
     pub admin_password_file: PathBuf,
+}
+
+/// The driver of the workers' sockets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", try_from = "String")]
+pub enum Io {
+    /// io_uring where it works well, else epoll.
+    Auto,
+    /// io_uring, or no start.
+    IoUring,
+    /// epoll.
+    Epoll,
 }
 
 /// Which store holds the Raft log.
@@ -166,6 +182,19 @@ pub struct DrainSection {
     pub transactions: Span,
 }
 
+impl TryFrom<String> for Io {
+    type Error = String;
+
+    fn try_from(word: String) -> Result<Self, String> {
+        let choices = [
+            ("auto", Self::Auto),
+            ("io_uring", Self::IoUring),
+            ("epoll", Self::Epoll),
+        ];
+        one_of(&word, choices)
+    }
+}
+
 impl TryFrom<String> for LogStore {
     type Error = String;
 
@@ -183,12 +212,12 @@ impl TryFrom<String> for LogFormat {
 }
 
 /// The choice that `word` names, in any letter case.
-fn one_of<T: Copy>(word: &str, choices: [(&str, T); 2]) -> Result<T, String> {
-    let [(first, _), (second, _)] = choices;
+fn one_of<T: Copy, const N: usize>(word: &str, choices: [(&str, T); N]) -> Result<T, String> {
+    let names = choices.map(|(name, _)| format!("`{name}`")).join(" or ");
     choices
         .into_iter()
         .find_map(|(name, choice)| name.eq_ignore_ascii_case(word).then_some(choice))
-        .ok_or_else(|| format!("unknown variant `{word}`, expected `{first}` or `{second}`"))
+        .ok_or_else(|| format!("unknown variant `{word}`, expected {names}"))
 }
 
 impl Default for NodeSection {
@@ -200,6 +229,8 @@ impl Default for NodeSection {
             import_dir: "import".into(),
             logs_dir: PathBuf::new(),
             threads: 0,
+            io: Io::Auto,
+            pack_clients: 8,
             zone: String::new(),
         }
     }

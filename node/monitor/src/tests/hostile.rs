@@ -222,10 +222,7 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     )
     .expect("it is ours");
     let plane = DataPlane::start(
-        DataPlaneOptions {
-            threads: 1,
-            slot: 1,
-        },
+        DataPlaneOptions::of_environment(1, 1),
         RuntimeState::default(),
     )
     .expect("threads");

@@ -25,10 +25,7 @@ struct Node {
 impl Node {
     fn start(protocol: Protocol) -> Self {
         let plane = DataPlane::start(
-            DataPlaneOptions {
-                threads: 1,
-                slot: 1,
-            },
+            DataPlaneOptions::of_environment(1, 1),
             RuntimeState::default(),
         );
         let prober = plane

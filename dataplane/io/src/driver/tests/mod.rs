@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
 
+mod delivery;
+
 /// A watched end and the test's end.
 fn pair() -> (Driven, UnixStream) {
     let (ours, theirs) = UnixStream::pair().unwrap();
@@ -204,20 +206,24 @@ fn a_thread_begins_anew_after_a_panic() {
     let count = Arc::clone(&dropped);
     let mut runs = 0;
     let (told, heard) = sync_channel(1);
-    let thread = start_thread("test".into(), async move || {
-        runs += 1;
-        let held = Dropped(Arc::clone(&count), false);
-        spawn(async move {
-            let _held = held;
-            std::future::pending().await
-        });
-        yield_now().await;
-        let (socket, mut peer) = pair();
-        peer.write_all(b"x").unwrap();
-        assert_eq!(read(&socket, 16).await, b"x");
-        assert!(runs > 2, "on purpose");
-        told.send((runs, count.load(Ordering::Relaxed))).unwrap();
-    });
+    let thread = start_thread(
+        "test".into(),
+        DriverKind::of_environment(),
+        async move || {
+            runs += 1;
+            let held = Dropped(Arc::clone(&count), false);
+            spawn(async move {
+                let _held = held;
+                std::future::pending().await
+            });
+            yield_now().await;
+            let (socket, mut peer) = pair();
+            peer.write_all(b"x").unwrap();
+            assert_eq!(read(&socket, 16).await, b"x");
+            assert!(runs > 2, "on purpose");
+            told.send((runs, count.load(Ordering::Relaxed))).unwrap();
+        },
+    );
     thread.unwrap().join().unwrap();
     assert_eq!(
         heard.recv(),

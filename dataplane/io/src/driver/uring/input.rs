@@ -1,0 +1,186 @@
+//! The receiving side of a socket on io_uring.
+//!
+//! While there is nothing to read, one operation waits for the socket: a multishot receive, or for a
+//! large stream a poll. When it ends, for whatever reason, the socket is read directly until it is
+//! empty, and only then does the next begin. So bytes keep their order, and a socket that nobody
+//! reads takes no more of them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+use quorumsql_ring::{BUFFER_SIZE, Buffer, OperationId};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
+
+use super::{Channel, Reactor};
+use crate::driver::socket::Waiter;
+
+/// With so many unread buffers a receive is cancelled. More may come until then; if all are taken,
+/// other sockets are read directly.
+const HELD: usize = 4;
+/// After a direct read of so many bytes, the next is direct too.
+const STREAM: usize = BUFFER_SIZE / 2;
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum State {
+    /// No operation waits; the socket may have bytes.
+    #[default]
+    Readable,
+    Waiting(OperationId),
+    /// A receive has taken the socket's error, which the next read tells.
+    Failed(Errno),
+    /// The peer sends nothing more.
+    Ended,
+}
+
+#[derive(Default)]
+pub(super) struct Input {
+    state: Cell<State>,
+    /// Comes before what the state says.
+    received: RefCell<VecDeque<Buffer>>,
+    is_stream: Cell<bool>,
+    /// Nobody will read any more.
+    is_closed: Cell<bool>,
+    reader: Waiter,
+}
+
+impl Channel {
+    /// Starts the operation that waits for the socket.
+    pub(super) fn await_input(self: &Rc<Self>, reactor: &Reactor, may_receive: bool) {
+        let mut ring = reactor.ring.borrow_mut();
+        let operation = if may_receive && ring.has_buffers() {
+            ring.receive(self)
+        } else {
+            ring.await_readable(self)
+        };
+        self.input.state.set(State::Waiting(operation));
+    }
+
+    pub(super) fn awaits_input(&self) -> bool {
+        matches!(self.input.state.get(), State::Waiting(_))
+    }
+
+    /// Whether something has been taken from the socket that nobody has read.
+    pub(super) fn holds_input(&self) -> bool {
+        !self.input.received.borrow().is_empty()
+            || matches!(self.input.state.get(), State::Failed(_))
+    }
+
+    /// May be repeated: the kernel can miss an operation that is about to run.
+    pub(super) fn cancel_input(&self, reactor: &Reactor) {
+        if let State::Waiting(operation) = self.input.state.get() {
+            reactor.ring.borrow_mut().cancel(operation);
+        }
+    }
+
+    pub(super) fn close_input(&self, reactor: &Reactor) {
+        self.cancel_input(reactor);
+        self.input.is_closed.set(true);
+        self.input.received.take();
+    }
+
+    #[inline]
+    pub(super) fn is_quiet(&self, waiting: Option<&Waker>) -> bool {
+        let quiet = self.awaits_input() && self.input.received.borrow().is_empty();
+        if quiet {
+            self.input.reader.keep(waiting);
+        }
+        quiet
+    }
+
+    #[inline]
+    pub(super) fn poll_read(
+        self: &Rc<Self>,
+        reactor: &Reactor,
+        waiting: Option<&Waker>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let mut received = self.input.received.borrow_mut();
+        if received.is_empty() {
+            return self.poll_read_directly(reactor, waiting, room);
+        }
+        let mut count = 0;
+        while let Some(first) = received.front_mut() {
+            count += first.read(&mut room[count..]);
+            if !first.is_empty() {
+                break;
+            }
+            received.pop_front();
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    #[inline(never)]
+    fn poll_read_directly(
+        self: &Rc<Self>,
+        reactor: &Reactor,
+        waiting: Option<&Waker>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let input = &self.input;
+        loop {
+            match input.state.get() {
+                State::Waiting(_) => {
+                    input.reader.keep(waiting);
+                    return Poll::Pending;
+                }
+                State::Failed(error) => {
+                    input.state.set(State::Ended);
+                    return Poll::Ready(Err(error.into()));
+                }
+                State::Ended => return Poll::Ready(Ok(0)),
+                State::Readable => {}
+            }
+            match recv(self, &mut *room, RecvFlags::empty()) {
+                Ok((count, _)) => {
+                    if count == room.len() {
+                        input.is_stream.set(true);
+                    } else if count > 0 {
+                        input.is_stream.set(count >= STREAM);
+                        self.await_input(reactor, count < STREAM);
+                    }
+                    return Poll::Ready(Ok(count));
+                }
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => self.await_input(reactor, !input.is_stream.get()),
+                Err(error) => return Poll::Ready(Err(error.into())),
+            }
+        }
+    }
+
+    pub(super) fn on_received(
+        &self,
+        reactor: &Reactor,
+        received: Result<Option<Buffer>, Errno>,
+        is_last: bool,
+    ) {
+        let input = &self.input;
+        if is_last {
+            input.state.set(match &received {
+                Ok(Some(_)) | Err(Errno::CANCELED | Errno::NOBUFS) => State::Readable,
+                Ok(None) => State::Ended,
+                Err(error) => State::Failed(*error),
+            });
+        }
+        if input.is_closed.get() {
+            return self.cancel_input(reactor);
+        }
+        if let Ok(Some(buffer)) = received {
+            let (is_full, mut all) = (buffer.len() == BUFFER_SIZE, input.received.borrow_mut());
+            all.push_back(buffer);
+            if is_full || all.len() >= HELD {
+                input.is_stream.set(is_full);
+                self.cancel_input(reactor);
+            }
+        }
+        input.reader.wake();
+    }
+
+    pub(super) fn on_readable(&self) {
+        self.input.state.set(State::Readable);
+        self.input.reader.wake();
+    }
+}

@@ -1,0 +1,129 @@
+//! From a listening socket to a session. The first worker accepts for all: at light load it serves
+//! the clients itself, and no other thread is woken.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorumsql_io::{Acceptor, Backlog, Link, Listener, connect, driver};
+use tokio::sync::Notify;
+
+use super::WorkerContext;
+use super::runtime::{Message, SessionPlace};
+use super::session::Signal;
+use crate::config::Protocol;
+
+/// Pause after a failed accept (no descriptors left), so that the worker does not spin.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Time between two log lines about clients that cannot be accepted.
+const TELL_AGAIN: Duration = Duration::from_secs(10);
+
+/// A listener as the workers know it.
+#[derive(Clone)]
+struct Port {
+    backlog: Arc<Backlog>,
+    protocol: Protocol,
+    is_private: bool,
+}
+
+/// All open listeners. A worker that begins anew after a panic finds them here.
+#[derive(Default)]
+pub(crate) struct Ports {
+    all: Mutex<Vec<Port>>,
+    added: Notify,
+}
+
+impl Ports {
+    /// Has the clients of `listener` served until it is dropped.
+    pub(crate) fn add(&self, listener: &Listener, protocol: Protocol, is_private: bool) {
+        let mut all = self.all.lock();
+        all.retain(|port| !port.backlog.is_closed());
+        all.push(Port {
+            backlog: listener.backlog(),
+            protocol,
+            is_private,
+        });
+        self.added.notify_one();
+    }
+}
+
+/// A client that has been accepted, on its way to its worker.
+pub(crate) struct NewClient {
+    socket: OwnedFd,
+    protocol: Protocol,
+    is_private: bool,
+    place: SessionPlace,
+}
+
+impl NewClient {
+    /// Starts its session on this worker.
+    pub(super) fn start(self, ctx: &Rc<WorkerContext>) {
+        if !self.is_private {
+            connect::tune(
+                &self.socket,
+                ctx.config().variables(self.protocol).keepalive,
+            );
+        }
+        match Link::new(self.socket, ctx.chunks().clone()) {
+            Ok(link) => {
+                let session = ctx.sessions().open(self.protocol, self.place);
+                session.is_private.set(self.is_private);
+                if ctx.shared.drain().is_some() {
+                    session.signal(Signal::Drain);
+                }
+                ctx.shared.handlers[self.protocol.index()](link, session, Rc::clone(ctx));
+            }
+            // The client has gone already.
+            Err(error) => tracing::debug!(%error, "accepted socket is unusable"),
+        }
+    }
+}
+
+/// Keeps a task on each listener.
+pub(super) async fn serve_ports(ctx: Rc<WorkerContext>) {
+    let mut served: Vec<Port> = Vec::new();
+    loop {
+        let ports = ctx.shared.ports.all.lock().clone();
+        for port in &ports {
+            if !(served.iter()).any(|known| Arc::ptr_eq(&known.backlog, &port.backlog)) {
+                driver::spawn(serve(Rc::clone(&ctx), port.clone()));
+            }
+        }
+        served = ports;
+        ctx.shared.ports.added.notified().await;
+    }
+}
+
+async fn serve(ctx: Rc<WorkerContext>, port: Port) {
+    let mut told = None::<Instant>;
+    while let Err(error) = accept_all(&ctx, &port).await {
+        if told.is_none_or(|told| told.elapsed() >= TELL_AGAIN) {
+            told = Some(Instant::now());
+            tracing::warn!(%error, "cannot accept a client");
+        }
+        driver::sleep(PAUSE).await;
+    }
+}
+
+/// Ends when the listener is closed. While a worker is far behind, later clients wait in the
+/// kernel's queue.
+async fn accept_all(ctx: &Rc<WorkerContext>, port: &Port) -> io::Result<()> {
+    let acceptor = Acceptor::new(&port.backlog)?;
+    let take = |socket| NewClient {
+        socket,
+        protocol: port.protocol,
+        is_private: port.is_private,
+        place: ctx.shared.place_client(),
+    };
+    while let Some(client) = acceptor.accept(take).await {
+        let client = client?;
+        let seat = &ctx.shared.seats[client.place.0.index];
+        // Also its own go through the inbox: a panic at a session's start must not end this task.
+        // A worker that has ended takes none.
+        let _ = seat.inbox.send(Message::Accept(client)).await;
+    }
+    Ok(())
+}
