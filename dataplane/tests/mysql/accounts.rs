@@ -10,11 +10,8 @@ use quorumsql_wire::mysql::command::byte;
 use crate::isolation::{close, direct};
 use crate::raw::{PLAIN, Raw};
 use crate::sets;
-use crate::support::{Proxy, Setup, block_on, error, run, text};
+use crate::support::{Proxy, Setup, block_on, error, own_id, run, text};
 
-/// The server's id of the connection, without keeping it.
-const OWN_ID: &str =
-    "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
 const OPTIONS: [&str; 3] = [
     "--max-allowed-packet=80M",
     "--session-track-schema=OFF",
@@ -285,24 +282,21 @@ async fn retired_connections_serve_no_further_client(server: u16) {
     .start();
     let (mut busy, mut other) = (proxy.client().await, proxy.client().await);
     run(&mut busy, &["BEGIN"]).await;
-    let before = [
-        text(&mut busy, OWN_ID).await,
-        text(&mut other, OWN_ID).await,
-    ];
+    let before = [own_id(&mut busy).await, own_id(&mut other).await];
     proxy.plane.retire_connections(Protocol::Pgsql).await;
-    assert_eq!(text(&mut other, OWN_ID).await, before[1]);
+    assert_eq!(own_id(&mut other).await, before[1]);
     // The warning keeps the connection for a moment.
     run(&mut other, &["SELECT CAST('x' AS SIGNED)"]).await;
     proxy.plane.retire_connections(Protocol::Mysql).await;
-    assert!(!before.contains(&text(&mut other, OWN_ID).await));
+    assert!(!before.contains(&own_id(&mut other).await));
     assert_eq!(
-        text(&mut busy, OWN_ID).await,
+        own_id(&mut busy).await,
         before[0],
         "its transaction goes on"
     );
     run(&mut busy, &["COMMIT"]).await;
     for client in [&mut busy, &mut other] {
-        assert!(!before.contains(&text(client, OWN_ID).await));
+        assert!(!before.contains(&own_id(client).await));
     }
 }
 

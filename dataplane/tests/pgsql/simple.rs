@@ -155,8 +155,9 @@ async fn a_cancel_request_that_comes_late_stops_nothing() {
         tokio::time::sleep(Duration::from_micros(100 * turn)).await;
         raw.cancel(&plane).await;
         let first = raw.tags().await;
+        // The server looks for a request at each step of the answer, also behind the last row.
         assert!(
-            first == "TDCZI" || first == "TEZI" || first == "EZI",
+            ["EZI", "TEZI", "TDEZI", "TDCZI"].contains(&&*first),
             "{first}"
         );
         raw.send(|out| frontend::query(out, b"SELECT pg_sleep(0.002)"))

@@ -168,7 +168,7 @@ async fn one(
     expect("said", outcomes(&mut a, set).await, &said)?;
     expect("own", read_state(&mut a, read).await, &mine)?;
     if kept == Pinned {
-        leave(proxy, a).await;
+        leave(proxy, a, server).await;
         expect(
             "other, after the end",
             read_state(&mut b, read).await,
@@ -200,7 +200,7 @@ async fn one(
         expect("own, second", read_state(&mut a, read).await, &mine)?;
         a.reset().await.map_err(|error| error.to_string())?;
         expect("own, after a reset", read_state(&mut a, read).await, &anew)?;
-        leave(proxy, a).await;
+        leave(proxy, a, server).await;
         expect("other, second", read_state(&mut b, read).await, &others)?;
     }
     close(b).await;
@@ -226,11 +226,20 @@ pub(crate) async fn close(client: Conn) {
 }
 
 /// Waits until the server connection is clean, too: what it had is seen from others until then (`IS_USED_LOCK`).
-async fn leave(proxy: &Proxy, client: Conn) {
+async fn leave(proxy: &Proxy, client: Conn, server: u16) {
     close(client).await;
     while proxy.plane.stats().pool.iter().any(|row| row.used > 0) {
         tokio::task::yield_now().await;
     }
+    let mut watcher = direct(server).await;
+    until_free(&mut watcher, "mine").await;
+    close(watcher).await;
+}
+
+/// A connection that was closed, not reset, has its locks until the server has noticed.
+async fn until_free(watcher: &mut Conn, lock: &str) {
+    let is_free = format!("SELECT IS_FREE_LOCK('{lock}')");
+    while watcher.query_first(&is_free).await.unwrap() != Some(true) {}
 }
 
 /// All rows, or the error, with the counters that came with them.

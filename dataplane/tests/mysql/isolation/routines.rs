@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use super::{close, direct, leave};
+use super::{close, direct, until_free};
 use crate::support::{Proxy, Setup, error, run, text};
 
 const MADE: &[&str] = &[
@@ -182,12 +182,8 @@ async fn a_lock_of_a_routine_stays_with_its_caller(proxy: &Proxy, admin: &mut Co
             "0",
             "{take}"
         );
-        leave(proxy, caller).await;
-        assert_eq!(
-            text(admin, "SELECT IS_FREE_LOCK('job')").await,
-            "1",
-            "{take}"
-        );
+        close(caller).await;
+        until_free(admin, "job").await;
     }
 }
 

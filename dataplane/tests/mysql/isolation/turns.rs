@@ -5,11 +5,7 @@ use mysql_async::prelude::Queryable;
 use quorumsql_dataplane::rules::RuleRow;
 
 use super::{close, direct, direct_options, outcome};
-use crate::support::{Setup, WRITER, error, rule, run, text};
-
-/// The server's id of the connection, without keeping it.
-const OWN_ID: &str =
-    "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
+use crate::support::{Setup, WRITER, error, own_id, rule, run, text};
 
 /// Statements, each behind the name of its client. C has no schema. RESET is COM_RESET_CONNECTION.
 const SCRIPTS: &[&[&str]] = &[
@@ -356,7 +352,7 @@ async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16
         &["SET autocommit = 0", "INSERT INTO beside VALUES (1)"],
     )
     .await;
-    kill(admin, &text(&mut client, OWN_ID).await).await;
+    kill(admin, &own_id(&mut client).await).await;
     let _swallowed = client.prep("INSERT INTO beside VALUES (?)").await;
     client.prep("SELECT ?").await.unwrap();
     client.ping().await.unwrap();
@@ -393,7 +389,7 @@ async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Con
             &["BEGIN", "UPDATE turns SET line = 'a' WHERE id = 1"],
         )
         .await;
-        let id = text(&mut client, OWN_ID).await;
+        let id = own_id(&mut client).await;
         assert_eq!(error_in_a_deadlock(admin, &mut client, sql).await, code);
         // It is answered when the server has been asked about the error.
         text(&mut client, "SELECT CONNECTION_ID()").await;
