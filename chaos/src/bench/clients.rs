@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, OptsBuilder, Row};
+use mysql_async::{Conn, OptsBuilder, Row, SslOpts};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -20,11 +20,21 @@ pub(crate) enum Client {
 }
 
 impl Client {
-    /// Logs in as demo.
+    /// Logs in as demo. Only MySQL's client speaks TLS.
+    pub(crate) async fn over(protocol: Protocol, way: &Way) -> anyhow::Result<Self> {
+        if way.tls.is_none() {
+            return Self::connect(protocol, &way.host, way.port).await;
+        }
+        let tls = SslOpts::default().with_danger_accept_invalid_certs(true);
+        let options = mysql(&way.host, way.port, "demo", Some("demo")).ssl_opts(tls);
+        Ok(Self::Mysql(Box::new(Conn::new(options).await?)))
+    }
+
+    /// Logs in as demo, without TLS.
     pub(crate) async fn connect(protocol: Protocol, host: &str, port: u16) -> anyhow::Result<Self> {
         match protocol {
             Protocol::Mysql => Ok(Self::Mysql(Box::new(
-                mysql(host, port, "demo", Some("demo")).await?,
+                Conn::new(mysql(host, port, "demo", Some("demo"))).await?,
             ))),
             Protocol::Pgsql => {
                 let settings =
@@ -65,12 +75,7 @@ impl Client {
     }
 }
 
-async fn mysql(
-    host: &str,
-    port: u16,
-    user: &str,
-    database: Option<&str>,
-) -> mysql_async::Result<Conn> {
+fn mysql(host: &str, port: u16, user: &str, database: Option<&str>) -> OptsBuilder {
     let options = OptsBuilder::default()
         .ip_or_hostname(host)
         .tcp_port(port)
@@ -78,25 +83,22 @@ async fn mysql(
         .pass(Some(user))
         .db_name(database);
     // Both given: else the driver asks for them at each login.
-    Conn::new(
-        options
-            .prefer_socket(false)
-            .max_allowed_packet(Some(16 << 20))
-            .wait_timeout(Some(28_800)),
-    )
-    .await
+    options
+        .prefer_socket(false)
+        .max_allowed_packet(Some(16 << 20))
+        .wait_timeout(Some(28_800))
 }
 
 /// An admin connection to the node at `host`.
 pub(crate) async fn admin(host: &str) -> anyhow::Result<Conn> {
-    mysql(host, 6032, "admin", None)
+    Conn::new(mysql(host, 6032, "admin", None))
         .await
         .with_context(|| format!("no login on the admin port of {host}"))
 }
 
 /// A client on the MySQL port of the node at `host`.
 pub(crate) async fn traffic(host: &str) -> anyhow::Result<Conn> {
-    mysql(host, 6033, "demo", Some("demo"))
+    Conn::new(mysql(host, 6033, "demo", Some("demo")))
         .await
         .with_context(|| format!("no login on the MySQL port of {host}"))
 }
@@ -122,7 +124,7 @@ pub(crate) async fn idle(
         let (way, places) = (way.clone(), places.clone());
         logins.spawn(async move {
             let _place = places.acquire().await?;
-            let mut client = Client::connect(protocol, &way.host, way.port).await?;
+            let mut client = Client::over(protocol, &way).await?;
             client.read("SELECT 1").await?;
             anyhow::Ok(client)
         });

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use super::load::{Done, Load, Query};
-use super::report::{Table, figure, fine, median, percentile};
-use super::rig::{BEFORE, DIRECT, NODE, Protocol, Rig, Way};
+use super::report::{figure, fine, median, spread};
+use super::rig::{NODE, Protocol, Way};
 use super::usage::Cpu;
 
 /// How often each way has its turn; the order is reversed every other time.
@@ -17,6 +17,21 @@ pub(crate) struct Pass {
     /// Of the process in between, microseconds a query; NaN without one.
     user: f64,
     system: f64,
+}
+
+impl Pass {
+    pub(crate) fn new(done: Done, used: Cpu) -> Self {
+        let micros = |seconds: f64| seconds / done.queries * 1e6;
+        Self {
+            done,
+            user: micros(used.user),
+            system: micros(used.system),
+        }
+    }
+
+    fn cpu(&self) -> f64 {
+        self.user + self.system
+    }
 }
 
 /// Medians over the passes of one way.
@@ -43,7 +58,7 @@ impl Cell {
             p99_ms: of(|pass| pass.done.p99_ms),
             user: of(|pass| pass.user),
             system: of(|pass| pass.system),
-            cpu: of(|pass| pass.user + pass.system),
+            cpu: of(Pass::cpu),
             passes: passes.to_vec(),
         }
     }
@@ -51,6 +66,10 @@ impl Cell {
 
 /// One run over one way. Logins are no queries: what they cost is taken off, and pgbench, whose time begins with them, gets so much more of it.
 pub(crate) fn pass(load: &Load, way: &Way) -> anyhow::Result<Pass> {
+    if load.query == Query::Login {
+        let (done, used) = measured(load, way)?;
+        return Ok(Pass::new(done, used));
+    }
     let begin = Instant::now();
     let (_, logins) = measured(
         &Load {
@@ -60,7 +79,7 @@ pub(crate) fn pass(load: &Load, way: &Way) -> anyhow::Result<Pass> {
         way,
     )?;
     let more = if load.protocol == Protocol::Pgsql {
-        begin.elapsed().as_secs() + 1
+        begin.elapsed().as_secs_f64().round() as u64
     } else {
         0
     };
@@ -71,13 +90,7 @@ pub(crate) fn pass(load: &Load, way: &Way) -> anyhow::Result<Pass> {
         },
         way,
     )?;
-    let micros = |seconds: f64| seconds / done.queries * 1e6;
-    let used = used.since(logins);
-    Ok(Pass {
-        done,
-        user: micros(used.user),
-        system: micros(used.system),
-    })
+    Ok(Pass::new(done, used.since(logins)))
 }
 
 /// A run, and what the process in between has used for it; NaN without one.
@@ -122,179 +135,51 @@ pub(crate) fn interleaved(load: &Load, ways: &[&Way]) -> anyhow::Result<Vec<Cell
         .collect())
 }
 
-/// Point selects at each number of clients, text and prepared: the ratios of the node to the others, then the figures.
-pub(crate) fn point_selects(rig: &Rig, clients: &[usize], seconds: u64) -> anyhow::Result<()> {
-    let name = rig.protocol.name();
-    let mut ratios = Table::new(
-        format!(
-            "### {name} point selects: the node in relation to the others (CPU a query and p99: below 1 is better; q/s: above 1)"
-        ),
-        &[&["statements", "clients"], COMPARED].concat(),
-    );
-    let mut figures = Table::new(
-        format!(
-            "### {name} point selects: figures (CPU: seconds of the process in between for a million queries)"
-        ),
-        &[&["statements", "clients"], ROW].concat(),
-    );
-    let mut changes = Table::new(
-        format!(
-            "### {name} point selects: the node in relation to the other build, as the median of the passes and their extremes"
-        ),
-        &[
-            "statements",
-            "clients",
-            "user before",
-            "user",
-            "ratio of user",
-            "of CPU",
-            "of q/s",
-            "of p99",
-        ],
-    );
-    let outcome = [Query::PointSelect, Query::Call, Query::Constant]
-        .into_iter()
-        .filter(|query| *query == Query::PointSelect || rig.protocol == Protocol::Pgsql)
-        .try_for_each(|query| {
-            measure(
-                rig,
-                query,
-                clients,
-                seconds,
-                [&mut ratios, &mut figures, &mut changes],
-            )
-        });
-    println!("{ratios}{figures}");
-    if rig.nodes().count() > 1 {
-        println!("{changes}");
-    }
-    outcome
-}
-
-fn measure(
-    rig: &Rig,
-    query: Query,
-    clients: &[usize],
-    seconds: u64,
-    [ratios, figures, changes]: [&mut Table; 3],
-) -> anyhow::Result<()> {
-    for prepared in [false, true] {
-        // A call is compared with the server's own.
-        let is_wanted = |way: &&Way| match query {
-            Query::PointSelect | Query::FewRows => way.prepared || !prepared,
-            Query::Call => [DIRECT, BEFORE, NODE].contains(&way.name),
-            Query::Constant => [DIRECT, NODE].contains(&way.name),
-        };
-        let ways: Vec<&Way> = rig.ways.iter().filter(is_wanted).collect();
-        for &clients in clients {
-            let load = Load {
-                protocol: rig.protocol,
-                query,
-                prepared,
-                clients,
-                seconds,
-            };
-            eprintln!(
-                "{}, {}, {clients} clients",
-                rig.protocol.name(),
-                load.kind()
-            );
-            let cells = interleaved(&load, &ways)?;
-            let about = || vec![load.kind().to_owned(), clients.to_string()];
-            for row in compared(&cells) {
-                ratios.row([about(), row].concat());
-            }
-            for cell in &cells {
-                figures.row([about(), row(cell)].concat());
-            }
-            changed(&cells)
-                .into_iter()
-                .for_each(|cells| changes.row([about(), cells].concat()));
-        }
-    }
-    Ok(())
-}
-
 /// The headings of what [`compared`] and [`row`] give.
-pub(crate) const COMPARED: &[&str] = &["to", "CPU", "q/s", "p50", "p99"];
-pub(crate) const ROW: &[&str] = &["way", "q/s", "p50 ms", "p99 ms", "CPU", "user", "system"];
+pub(crate) const COMPARED: &[&str] = &["to", "CPU", "spread", "q/s", "p50", "p99"];
+pub(crate) const ROW: &[&str] = &[
+    "way", "q/s", "p50 ms", "p99 ms", "CPU", "spread", "user", "system",
+];
 
-/// The node's cell divided by each other one.
+/// The node's cell divided by each other one. The ratio of CPU is the median of the passes' ratios.
 pub(crate) fn compared(cells: &[Cell]) -> Vec<Vec<String>> {
     let Some(node) = cells.iter().find(|cell| cell.way == NODE) else {
         return Vec::new();
     };
     let others = cells.iter().filter(|cell| cell.way != NODE);
     let ratios = others.map(|other| {
-        let cpu = if other.way == DIRECT {
-            f64::NAN
-        } else {
-            node.cpu / other.cpu
-        };
-        let of = [
-            cpu,
-            node.per_second / other.per_second,
-            node.p50_ms / other.p50_ms,
-            node.p99_ms / other.p99_ms,
-        ];
-        [vec![other.way.to_owned()], of.map(fine).to_vec()].concat()
+        let pairs = node.passes.iter().zip(&other.passes);
+        let cpu: Vec<f64> = pairs.map(|(own, other)| own.cpu() / other.cpu()).collect();
+        vec![
+            other.way.to_owned(),
+            fine(median(cpu.iter().copied())),
+            spread(&cpu, fine),
+            fine(node.per_second / other.per_second),
+            fine(node.p50_ms / other.p50_ms),
+            fine(node.p99_ms / other.p99_ms),
+        ]
     });
     ratios.collect()
 }
 
-/// The node's passes divided by those of the other build.
-fn changed(cells: &[Cell]) -> Option<Vec<String>> {
-    let of = |name| cells.iter().find(|cell| cell.way == name);
-    let (before, now) = (of(BEFORE)?, of(NODE)?);
-    let ratio = |field: fn(&Pass) -> f64| {
-        let of_passes = || {
-            before
-                .passes
-                .iter()
-                .zip(&now.passes)
-                .map(|(before, now)| field(now) / field(before))
-        };
-        format!(
-            "{:.2} ({:.2}–{:.2})",
-            median(of_passes()),
-            percentile(of_passes(), 0.0),
-            percentile(of_passes(), 1.0)
-        )
-    };
-    let ratios = [
-        ratio(|pass| pass.user),
-        ratio(|pass| pass.user + pass.system),
-        ratio(|pass| pass.done.per_second),
-        ratio(|pass| pass.done.p99_ms),
-    ];
-    Some([vec![figure(before.user), figure(now.user)], ratios.to_vec()].concat())
-}
-
 pub(crate) fn row(cell: &Cell) -> Vec<String> {
-    let Cell {
-        way,
-        per_second,
-        p50_ms,
-        p99_ms,
-        user,
-        system,
-        cpu,
-        ..
-    } = *cell;
+    let cpu: Vec<f64> = cell.passes.iter().map(Pass::cpu).collect();
     vec![
-        way.into(),
-        format!("{per_second:.0}"),
-        fine(p50_ms),
-        fine(p99_ms),
-        figure(cpu),
-        figure(user),
-        figure(system),
+        cell.way.into(),
+        format!("{:.0}", cell.per_second),
+        fine(cell.p50_ms),
+        fine(cell.p99_ms),
+        figure(cell.cpu),
+        spread(&cpu, figure),
+        figure(cell.user),
+        figure(cell.system),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bench::rig::DIRECT;
 
     fn pass_of(per_second: f64, user: f64) -> Pass {
         Pass {
@@ -320,7 +205,7 @@ mod tests {
             ],
         );
         assert_eq!((node.per_second, node.user, node.cpu), (100.0, 10.0, 30.0));
-        let peer = Cell::new("HAProxy", &[pass_of(200.0, 20.0)]);
+        let peer = Cell::new("HAProxy", &[pass_of(200.0, 20.0); 3]);
         let direct = Cell::new(
             DIRECT,
             &[Pass {
@@ -333,16 +218,10 @@ mod tests {
         assert_eq!(
             rows,
             [
-                vec!["direct", "", "0.25", "1.00", "1.00"],
-                vec!["HAProxy", "0.50", "0.50", "1.00", "1.00"]
+                vec!["direct", "", "", "0.25", "1.00", "1.00"],
+                vec!["HAProxy", "0.50", "0.45–4.95", "0.50", "1.00", "1.00"]
             ]
         );
         assert!(compared(&[]).is_empty());
-        let build = |way, user: [f64; 3]| Cell::new(way, &user.map(|user| pass_of(100.0, user)));
-        let row = changed(&[
-            build(BEFORE, [10.0, 20.0, 30.0]),
-            build(NODE, [5.0, 16.0, 30.0]),
-        ]);
-        assert_eq!(row.unwrap()[..3], ["20.0", "16.0", "0.80 (0.50–1.00)"]);
     }
 }

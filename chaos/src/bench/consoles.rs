@@ -13,7 +13,7 @@ use quorumsql_harness::cluster::Demo;
 use super::compare::{COMPARED, Cell, PASSES, Pass, ROW, compared, pass, row};
 use super::load::{Load, Query};
 use super::report::Table;
-use super::rig::{NODE, Protocol, Rig, Way};
+use super::rig::{Duty, Field, NODE, Protocol, Rig, Way};
 
 const CLIENTS: usize = 16;
 /// As in `node/web/assets/main.js`.
@@ -35,7 +35,7 @@ const PAGES: [&[&str]; 10] = [
 ];
 
 pub(crate) fn run(seconds: u64) -> anyhow::Result<()> {
-    let rig = Rig::start(Protocol::Mysql, None)?;
+    let rig = Rig::start(Protocol::Mysql, &Field::without_peers(), Duty::default())?;
     let direct = &rig.ways[0];
     let demo = Demo::start(3, &["--mysql", &format!("{}:{}", direct.host, direct.port)]);
     let node = Way {

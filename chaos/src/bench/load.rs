@@ -1,4 +1,4 @@
-//! Point selects and calls of a function by sysbench (MySQL) and pgbench (PostgreSQL), and what they print.
+//! Point selects, transactions and logins by sysbench (MySQL) and pgbench (PostgreSQL), and what they print.
 
 use std::fs;
 use std::io::Write as _;
@@ -12,6 +12,16 @@ use super::report::{percentile, weighted_percentile};
 use super::rig::{Protocol, Way};
 
 const TABLE_SIZE: &str = "--table-size=10000";
+/// Version 1.0 has no test that reconnects.
+const LOGIN_SCRIPT: &str = r#"require("oltp_common")
+function thread_init() driver = sysbench.sql.driver() end
+function thread_done() end
+function event()
+  local connection = driver:connect()
+  connection:query("SELECT c FROM sbtest1 WHERE id=" .. sysbench.rand.uniform(1, 10000))
+  connection:disconnect()
+end
+"#;
 
 /// What the clients do over and over.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -23,6 +33,10 @@ pub(crate) enum Query {
     Call,
     /// `SELECT 6`: the same answer without the call (PostgreSQL).
     Constant,
+    /// sysbench's `oltp_read_write`, or `pgbench -N`, whose five statements count as one query.
+    Transaction,
+    /// A point select on a new connection.
+    Login,
 }
 
 /// One run of the load generator.
@@ -52,6 +66,9 @@ impl Load {
         match (self.query, self.prepared) {
             (Query::PointSelect | Query::FewRows, false) => "text",
             (Query::PointSelect | Query::FewRows, true) => "prepared",
+            (Query::Transaction, false) => "text, read-write",
+            (Query::Transaction, true) => "prepared, read-write",
+            (Query::Login, _) => "a login a query",
             (Query::Call, false) => "text, f(5)",
             (Query::Call, true) => "prepared, f(5)",
             (Query::Constant, false) => "text, SELECT 6",
@@ -96,9 +113,17 @@ impl Load {
                 } else {
                     TABLE_SIZE
                 };
+                let mut login = NamedTempFile::with_suffix(".lua")?;
+                login.write_all(LOGIN_SCRIPT.as_bytes())?;
+                let login = login.path().display().to_string();
+                let test = match self.query {
+                    Query::Transaction => "oltp_read_write",
+                    Query::Login => &login,
+                    _ => "oltp_point_select",
+                };
                 let text = sysbench(
-                    &way.host,
-                    way.port,
+                    way,
+                    test,
                     &[
                         &options,
                         &threads,
@@ -132,13 +157,14 @@ impl Load {
                 Query::FewRows => {
                     "\\set aid random(1, 400)\nSELECT abalance FROM pgbench_accounts WHERE aid = :aid;\n"
                 }
-                Query::PointSelect | Query::Constant => "SELECT 6;\n",
+                _ => "SELECT 6;\n",
             },
         )?;
-        let query = if self.query == Query::PointSelect {
-            vec!["-S"]
-        } else {
-            vec!["-f", &script]
+        let query = match self.query {
+            Query::PointSelect => vec!["-S"],
+            Query::Login => vec!["-S", "-C"],
+            Query::Transaction => vec!["-N"],
+            Query::FewRows | Query::Call | Query::Constant => vec!["-f", &script],
         };
         let length = if self.seconds == 0 {
             ["-t", "1"]
@@ -171,7 +197,7 @@ pub(crate) fn prepare(protocol: Protocol, way: &Way) -> anyhow::Result<()> {
     const FUNCTION: &str =
         "CREATE FUNCTION f(a int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN a + 1; END'\n";
     if protocol == Protocol::Mysql {
-        sysbench(&way.host, way.port, &[TABLE_SIZE, "prepare"])?;
+        sysbench(way, "oltp_point_select", &[TABLE_SIZE, "prepare"])?;
         return Ok(());
     }
     pgbench(way, &["-i", "-q", "demo"])?;
@@ -191,18 +217,21 @@ pub(crate) fn prepare(protocol: Protocol, way: &Way) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn sysbench(host: &str, port: u16, options: &[&str]) -> anyhow::Result<String> {
+fn sysbench(way: &Way, test: &str, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("sysbench");
+    if let Some(files) = &way.tls {
+        command.current_dir(files).arg("--mysql-ssl=on");
+    }
     command.args([
-        "oltp_point_select",
+        test,
         "--db-driver=mysql",
         "--mysql-user=demo",
         "--mysql-password=demo",
         "--mysql-db=sbtest",
     ]);
     command.args([
-        format!("--mysql-host={host}"),
-        format!("--mysql-port={port}"),
+        format!("--mysql-host={}", way.host),
+        format!("--mysql-port={}", way.port),
     ]);
     output(
         command
@@ -213,8 +242,8 @@ fn sysbench(host: &str, port: u16, options: &[&str]) -> anyhow::Result<String> {
 
 fn pgbench(way: &Way, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("pgbench");
-    // pgbench takes TLS wherever it is offered, and only the node offers it.
-    command.env("PGSSLMODE", "disable");
+    let tls = way.tls.as_ref().map_or("disable", |_| "require");
+    command.env("PGSSLMODE", tls);
     command.env("PGPASSWORD", "demo").args([
         "-h",
         &way.host,

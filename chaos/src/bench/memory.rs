@@ -1,19 +1,17 @@
-//! What idle clients cost in memory and beside active ones, what big results cost, and what rules that do not match cost.
+//! What idle clients cost in memory, what big results cost, and what rules that do not match cost.
 
 use std::time::{Duration, Instant};
 
 use super::clients::{Client, admin, execute, idle};
 use super::compare::{Cell, PASSES, pass};
 use super::load::{Load, Query};
-use super::report::{Table, figure, fine, median};
+use super::report::{Table, figure, fine, median, spread};
 use super::rig::{HAPROXY, NODE, Protocol, Rig, Way};
 use super::usage::{Cpu, settled_rss};
 
 /// Idle connections through each proxy.
 const IDLE: usize = 1_000;
-/// Idle connections through the node beside active ones.
-const CROWD: usize = 8_000;
-/// Clients that work beside the idle ones.
+/// Clients that work behind the rules.
 const ACTIVE: usize = 16;
 /// Rules that match nothing.
 const RULES: usize = 1_000;
@@ -25,15 +23,15 @@ pub(crate) async fn run(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
     if rig.protocol == Protocol::Mysql {
         for node in rig.nodes() {
             rules(node, seconds).await?;
-            crowd(rig, node, seconds).await?;
         }
     }
     Ok(())
 }
 
 /// Resident memory of each proxy with and without idle connections.
-async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
-    let name = rig.protocol.name();
+pub(crate) async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
+    let tls = rig.ways[0].tls.as_ref().map_or("", |_| " TLS");
+    let name = format!("{}{tls}", rig.protocol.name());
     let columns = ["way", "KiB a client", "MiB for 1000", "MiB before"];
     let mut table = Table::new(
         format!("### Memory of {IDLE} idle {name} clients that have run one query"),
@@ -72,7 +70,13 @@ async fn big_results(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
             of_way.push(stream(rig.protocol, way, pid, sql, seconds).await?);
         }
     }
-    let columns = ["way", "to HAProxy", "MB a CPU second", "MB a second"];
+    let columns = [
+        "way",
+        "to HAProxy",
+        "MB a CPU second",
+        "spread",
+        "MB a second",
+    ];
     let mut table = Table::new(
         format!("### {name} results of 10 MB, one client (above 1 is better)"),
         &columns,
@@ -94,6 +98,9 @@ async fn big_results(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
             way.name.into(),
             fine(per_cpu / peer),
             format!("{per_cpu:.0}"),
+            spread(&Vec::from_iter(of_way.iter().map(|m| m.0)), |it| {
+                format!("{it:.0}")
+            }),
             format!("{per_second:.0}"),
         ]);
     }
@@ -109,7 +116,7 @@ async fn stream(
     sql: &str,
     seconds: u64,
 ) -> anyhow::Result<(f64, f64)> {
-    let mut client = Client::connect(protocol, &way.host, way.port).await?;
+    let mut client = Client::over(protocol, way).await?;
     client.read(sql).await?;
     let (before, begin, mut bytes) = (Cpu::of(pid)?, Instant::now(), 0);
     while begin.elapsed() < Duration::from_secs(seconds) {
@@ -186,54 +193,6 @@ async fn rules(node: &Way, seconds: u64) -> anyhow::Result<()> {
             figure(cell.cpu),
             format!("{:.0}", cell.per_second),
         ]);
-    }
-    println!("{table}");
-    Ok(())
-}
-
-/// Point selects beside a growing number of idle clients; HAProxy without any in the same passes shows the noise.
-async fn crowd(rig: &Rig, node: &Way, seconds: u64) -> anyhow::Result<()> {
-    let load = Load {
-        protocol: rig.protocol,
-        query: Query::PointSelect,
-        prepared: false,
-        clients: ACTIVE,
-        seconds,
-    };
-    let haproxy = rig.ways.iter().find(|way| way.name == HAPROXY);
-    let columns = [
-        "idle",
-        "CPU to none idle",
-        "CPU to HAProxy",
-        "CPU s/million",
-        "q/s",
-        "p99 ms",
-    ];
-    let mut table = Table::new(
-        format!("### {ACTIVE} MySQL clients beside idle ones, {}", node.name),
-        &columns,
-    );
-    let (mut clients, mut alone) = (Vec::new(), f64::NAN);
-    for count in [0, IDLE, CROWD] {
-        eprintln!("MySQL, {ACTIVE} clients beside {count} idle ones");
-        clients.extend(idle(rig.protocol, node, count - clients.len()).await?);
-        let (mut own, mut peer) = (Vec::new(), Vec::new());
-        for _ in 0..PASSES {
-            own.push(pass(&load, node)?);
-            peer.extend(haproxy.map(|way| pass(&load, way)).transpose()?);
-        }
-        let (own, peer) = (Cell::new(NODE, &own), Cell::new(HAPROXY, &peer));
-        if count == 0 {
-            alone = own.cpu;
-        }
-        let ratios = [
-            fine(own.cpu / alone),
-            fine(own.cpu / peer.cpu),
-            figure(own.cpu),
-            format!("{:.0}", own.per_second),
-            fine(own.p99_ms),
-        ];
-        table.row([vec![count.to_string()], ratios.to_vec()].concat());
     }
     println!("{table}");
     Ok(())

@@ -7,7 +7,7 @@ mod compare;
 mod compression;
 mod consensus;
 mod consoles;
-mod full_pool;
+mod crowd;
 mod leader_loss;
 mod learners;
 mod load;
@@ -18,10 +18,11 @@ mod report;
 pub(crate) mod rig;
 mod rules;
 mod snapshot;
+mod traffic;
 mod usage;
 mod workload;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
@@ -31,17 +32,30 @@ use quorumsql_harness::cluster::binary;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
-use self::rig::{Protocol, Rig, wanted};
+use self::rig::{Duty, Field, Protocol, Rig, TlsSide, wanted};
+use self::traffic::Series;
+
+const BOTH: &[Protocol] = &[Protocol::Mysql, Protocol::Pgsql];
 
 /// What is measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Part {
-    /// MySQL point selects by sysbench: directly, through HAProxy, through one node.
+    /// MySQL point selects by sysbench: directly, through HAProxy, MySQL Router and one node.
     Mysql,
-    /// PostgreSQL point selects and calls of a function by pgbench: directly, through HAProxy, through PgBouncer, through one node.
+    /// PostgreSQL point selects by pgbench: directly, through HAProxy, PgBouncer, Odyssey and one node.
     Pgsql,
-    /// PostgreSQL point selects of 128 clients on 40 connections: through PgBouncer, through one node.
+    /// Calls of a PostgreSQL function, beside a constant.
+    Calls,
+    /// Read-write transactions of 16 clients.
+    Transactions,
+    /// Point selects of 16 clients with TLS towards the clients, and towards the server.
+    Tls,
+    /// A login for each query, with and without TLS.
+    Logins,
+    /// Point selects of 128 clients on 40 connections.
     FullPool,
+    /// Point selects of 1,000 and 10,000 clients on 40 connections.
+    Crowd,
     /// Point selects with the query cache, with 10,000 rules and a million fast routes, and with mirroring to a silent server.
     Rules,
     /// A vector flood, a noisy tenant and 256 clients, with and without workload control.
@@ -104,9 +118,8 @@ pub(crate) struct BenchArgs {
     /// All figures in half the time: runs of a second, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
     #[arg(long, conflicts_with_all = ["seconds", "users", "failovers"])]
     short: bool,
-    /// Another build of the node, which has its turns in the parts mysql, pgsql, full-pool and memory.
-    #[arg(long, value_name = "BINARY")]
-    against: Option<PathBuf>,
+    #[command(flatten)]
+    field: Field,
     /// For the part ai: Chinook_PostgreSql.sql of the Chinook database, plain or compressed by gzip.
     #[arg(long, value_name = "FILE")]
     chinook: Option<PathBuf>,
@@ -168,47 +181,37 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
         .enable_all()
         .build()?;
     let (extent, started) = (args.extent(), Instant::now());
-    let against = args.against.as_deref();
+    let field = &args.field;
     let clients: Vec<usize> = args.clients.iter().copied().map(usize::from).collect();
     let mut failed = 0_u32;
-    for part in [
-        Part::Mysql,
-        Part::Pgsql,
-        Part::FullPool,
-        Part::Rules,
-        Part::Workload,
-        Part::Consoles,
-        Part::Memory,
-        Part::Compression,
-        Part::AiMcp,
-        Part::AiScifact,
-        Part::AiScan,
-        Part::AiIngest,
-        Part::Consensus,
-        Part::Snapshot,
-        Part::Monitor,
-        Part::Failover,
-        Part::Galera,
-    ] {
+    let traffic = |series: &[Series], protocols: &[Protocol]| -> Vec<anyhow::Result<()>> {
+        let protocols = protocols.iter().filter(|protocol| generator(**protocol));
+        let pairs = protocols.flat_map(|protocol| series.iter().map(|series| (*series, *protocol)));
+        pairs
+            .map(|(series, protocol)| {
+                traffic::run(series, protocol, field, &clients, extent.seconds)
+            })
+            .collect()
+    };
+    for &part in Part::value_variants()
+        .iter()
+        .filter(|part| **part != Part::Ai)
+    {
         if !args.parts.is_empty() && !args.parts.iter().any(|named| named.includes(part)) {
             continue;
         }
         let begin = Instant::now();
         let outcomes = match part {
-            Part::Mysql => vec![point_selects(
-                Protocol::Mysql,
-                against,
-                &clients,
-                extent.seconds,
-            )],
-            Part::Pgsql => vec![point_selects(
-                Protocol::Pgsql,
-                against,
-                &clients,
-                extent.seconds,
-            )],
-            Part::FullPool if !generator(Protocol::Pgsql) => Vec::new(),
-            Part::FullPool => vec![runtime.block_on(full_pool::run(against, extent.seconds))],
+            Part::Mysql => traffic(&[traffic::POINT_SELECTS], &[Protocol::Mysql]),
+            Part::Pgsql => traffic(&[traffic::POINT_SELECTS], &[Protocol::Pgsql]),
+            Part::Calls => traffic(&[traffic::CALLS], &[Protocol::Pgsql]),
+            Part::Transactions => traffic(&[traffic::TRANSACTIONS], BOTH),
+            Part::Tls => traffic(&traffic::TLS, BOTH),
+            Part::Logins => traffic(&traffic::LOGINS, BOTH),
+            Part::FullPool => traffic(&[traffic::FULL_POOL], BOTH),
+            Part::Crowd => (BOTH.iter().filter(|protocol| generator(**protocol)))
+                .map(|protocol| runtime.block_on(crowd::run(*protocol, field, extent.seconds)))
+                .collect(),
             Part::Rules => [Protocol::Mysql, Protocol::Pgsql]
                 .into_iter()
                 .filter(|protocol| generator(*protocol))
@@ -218,7 +221,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Consoles if !generator(Protocol::Mysql) => Vec::new(),
             Part::Consoles => vec![consoles::run(extent.seconds)],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
-                .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
+                .map(|protocol| memory(&runtime, protocol, field, extent.seconds))
                 .into(),
             Part::Ai | Part::AiMcp | Part::AiScifact | Part::AiScan | Part::AiIngest => {
                 vec![agents(&runtime, part, args, extent.seconds)]
@@ -251,14 +254,24 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
 fn memory(
     runtime: &Runtime,
     protocol: Protocol,
-    against: Option<&Path>,
+    field: &Field,
     seconds: u64,
 ) -> anyhow::Result<()> {
     if !generator(protocol) {
         return Ok(());
     }
-    let rig = Rig::start(protocol, against)?;
-    runtime.block_on(memory::run(&rig, seconds))
+    runtime.block_on(memory::run(
+        &Rig::start(protocol, field, Duty::default())?,
+        seconds,
+    ))?;
+    if protocol == Protocol::Mysql {
+        let duty = Duty {
+            tls: Some(TlsSide::Clients),
+            connections: None,
+        };
+        runtime.block_on(memory::idle_memory(&Rig::start(protocol, field, duty)?))?;
+    }
+    Ok(())
 }
 
 fn agents(runtime: &Runtime, part: Part, args: &BenchArgs, seconds: u64) -> anyhow::Result<()> {
@@ -278,18 +291,6 @@ fn agents(runtime: &Runtime, part: Part, args: &BenchArgs, seconds: u64) -> anyh
         _ => {}
     }
     Ok(())
-}
-
-fn point_selects(
-    protocol: Protocol,
-    against: Option<&Path>,
-    clients: &[usize],
-    seconds: u64,
-) -> anyhow::Result<()> {
-    if !generator(protocol) {
-        return Ok(());
-    }
-    compare::point_selects(&Rig::start(protocol, against)?, clients, seconds)
 }
 
 /// Whether the tool that makes the load is installed.

@@ -1,9 +1,16 @@
-//! One server, and the ways that lead to it: directly, through HAProxy, through PgBouncer, through one node, and through one of another build.
+//! One server, and the ways that lead to it: directly, through other proxies, through one node, and
+//! through nodes of another build or with other settings.
 
-use std::path::Path;
+use std::any::Any;
+use std::path::PathBuf;
 
+use clap::Args;
+use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_harness::cluster::{Demo, binary};
-use quorumsql_harness::servers::{HaProxy, MariaDb, PgBouncer, Postgres};
+use quorumsql_harness::process::run;
+use quorumsql_harness::servers::{
+    HaProxy, MariaDb, MysqlRouter, Odyssey, PeerOptions, PgBouncer, Postgres,
+};
 
 use super::load;
 
@@ -21,6 +28,14 @@ impl Protocol {
             Self::Pgsql => "PostgreSQL",
         }
     }
+
+    /// With which its tables and variables begin.
+    pub(crate) fn prefix(self) -> &'static str {
+        match self {
+            Self::Mysql => "mysql",
+            Self::Pgsql => "pgsql",
+        }
+    }
 }
 
 /// An address that leads to the server.
@@ -33,124 +48,251 @@ pub(crate) struct Way {
     pub(crate) pid: Option<u32>,
     /// Whether prepared statements get through.
     pub(crate) prepared: bool,
+    /// Clients speak TLS, with the files of this directory.
+    pub(crate) tls: Option<PathBuf>,
 }
 
 /// Names of the ways, as the tables show them.
 pub(crate) const DIRECT: &str = "direct";
 pub(crate) const HAPROXY: &str = "HAProxy";
 pub(crate) const PGBOUNCER: &str = "PgBouncer";
+pub(crate) const ODYSSEY: &str = "Odyssey";
+pub(crate) const ROUTER: &str = "Router";
 pub(crate) const NODE: &str = "node";
 /// A node of the build with which this one is compared.
 pub(crate) const BEFORE: &str = "before";
 
+/// Which ways take part, besides the node.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct Field {
+    /// Another build of the node, which has its turns wherever peers have.
+    #[arg(long, value_name = "BINARY")]
+    against: Option<PathBuf>,
+    /// The same for a node with this variable in its environment, such as QUORUMSQL_NODE__IO=epoll. May be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
+    variant: Vec<(String, String)>,
+    /// Peers that are left out: HAProxy, PgBouncer, Odyssey, Router.
+    #[arg(long, value_delimiter = ',', value_name = "PEERS")]
+    without: Vec<String>,
+}
+
+fn assignment(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("it has no `=`")?;
+    Ok((name.into(), value.into()))
+}
+
+impl Field {
+    /// For parts that compare the node with itself.
+    pub(crate) fn without_peers() -> Self {
+        Self {
+            without: [HAPROXY, PGBOUNCER, ODYSSEY, ROUTER].map(Into::into).into(),
+            ..Self::default()
+        }
+    }
+
+    fn has(&self, program: &str, name: &str) -> bool {
+        !self.without.iter().any(|it| it.eq_ignore_ascii_case(name)) && wanted(program, name)
+    }
+}
+
+/// The side of the proxies on which TLS is spoken.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TlsSide {
+    Clients,
+    Servers,
+}
+
+/// What all proxies of a rig do. HAProxy can do neither.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Duty {
+    pub(crate) tls: Option<TlsSide>,
+    /// All clients share so many server connections.
+    pub(crate) connections: Option<u32>,
+}
+
 /// A server with everything in front of it; all stopped on drop.
 pub(crate) struct Rig {
     pub(crate) protocol: Protocol,
-    /// Direct first, the node last.
+    /// Direct first, then the peers, then the nodes, with this build's last.
     pub(crate) ways: Vec<Way>,
-    _nodes: Vec<Demo>,
-    _haproxy: Option<HaProxy>,
-    _pgbouncer: Option<PgBouncer>,
-    _server: Server,
+    nodes: Vec<Demo>,
+    peers: Vec<Box<dyn Any>>,
+    _server: Box<dyn Any>,
+    /// One certificate (ECDSA P-256) for all, under the names that sysbench expects.
+    files: Files,
 }
 
-enum Server {
-    Maria(MariaDb),
-    Postgres(Postgres),
-}
-
-impl Server {
-    fn start(protocol: Protocol) -> Self {
-        match protocol {
+/// The server and its port.
+fn start_server(protocol: Protocol, files: &Files, has_tls: bool) -> (u16, Box<dyn Any>) {
+    let [cert, key] = ["client-cert.pem", "server-key.pem"].map(|name| files.path().join(name));
+    let (cert, key) = (cert.display(), key.display());
+    let with_tls = |plain: &[&str], tls: &[String]| -> Vec<String> {
+        let tls = tls.iter().filter(|_| has_tls).cloned();
+        plain.iter().map(|&it| it.into()).chain(tls).collect()
+    };
+    match protocol {
+        Protocol::Mysql => {
             // One connection a client through HAProxy, one statement a connection where clients prepare.
-            Protocol::Mysql => Self::Maria(MariaDb::start(
-                1,
+            let options = with_tls(
                 &[
                     "--max-connections=4000",
                     "--max-prepared-stmt-count=1000000",
                 ],
-            )),
-            Protocol::Pgsql => Self::Postgres(Postgres::start(&["max_connections=2000"])),
+                &[
+                    format!("--ssl-cert={cert}"),
+                    format!("--ssl-key={key}"),
+                    format!("--ssl-ca={}", files.path().join("cacert.pem").display()),
+                ],
+            );
+            files.give("server-key.pem", "mysql");
+            let server = MariaDb::start(1, &Vec::from_iter(options.iter().map(String::as_str)));
+            (server.port, Box::new(server))
         }
-    }
-
-    fn port(&self) -> u16 {
-        match self {
-            Self::Maria(server) => server.port,
-            Self::Postgres(server) => server.port,
+        Protocol::Pgsql => {
+            let tls = [
+                "ssl=on".into(),
+                format!("ssl_cert_file={cert}"),
+                format!("ssl_key_file={key}"),
+            ];
+            let options = with_tls(&["max_connections=2000"], &tls);
+            files.give("server-key.pem", "postgres");
+            let server = Postgres::start(&Vec::from_iter(options.iter().map(String::as_str)));
+            (server.port, Box::new(server))
         }
     }
 }
 
 impl Rig {
-    /// Starts the server with the tables of the loads, and what is installed of the ways; `against` is another build of the node.
-    pub(crate) fn start(protocol: Protocol, against: Option<&Path>) -> anyhow::Result<Self> {
-        let server = Server::start(protocol);
-        let address = format!("127.0.0.1:{}", server.port());
-        let way = |name, port, pid| Way {
-            name,
+    /// Starts the server with the tables of the loads, and what is installed of the ways.
+    pub(crate) fn start(protocol: Protocol, field: &Field, duty: Duty) -> anyhow::Result<Self> {
+        let (authority, files) = (Authority::new("bench"), Files::default());
+        let certified = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);
+        files.write("cacert.pem", &authority.pem);
+        files.write("client-cert.pem", &certified.certificate);
+        files.write("client-key.pem", &certified.key);
+        files.write("server-key.pem", &certified.key);
+        let (port, server) = start_server(protocol, &files, duty.tls.is_some());
+        let direct = Way {
+            name: DIRECT,
             host: "127.0.0.1".into(),
             port,
-            pid,
+            pid: None,
             prepared: true,
+            tls: (duty.tls == Some(TlsSide::Clients)).then(|| files.path().to_owned()),
         };
-        let mut ways = vec![way(DIRECT, server.port(), None)];
-        load::prepare(protocol, &ways[0])?;
+        load::prepare(protocol, &direct)?;
+        let mut rig = Self {
+            protocol,
+            ways: vec![direct],
+            nodes: Vec::new(),
+            peers: Vec::new(),
+            _server: server,
+            files,
+        };
+        rig.start_peers(field, duty, &certified);
+        if let Some(other) = &field.against {
+            rig.start_node(BEFORE, other.clone(), None, duty);
+        }
+        for (name, value) in &field.variant {
+            let key = name.rsplit("__").next().unwrap_or(name).to_lowercase();
+            let shown = format!("node, {key}={value}").leak();
+            rig.start_node(shown, binary(), Some((name, value)), duty);
+        }
+        rig.start_node(NODE, binary(), None, duty);
+        Ok(rig)
+    }
 
-        let haproxy =
-            wanted("haproxy", HAPROXY).then(|| HaProxy::start(&[(address.clone(), String::new())]));
-        ways.extend(
-            haproxy
-                .as_ref()
-                .map(|peer| way(HAPROXY, peer.port, Some(peer.process.pid()))),
-        );
-        let pooled = protocol == Protocol::Pgsql && wanted("pgbouncer", PGBOUNCER);
-        let pgbouncer = pooled.then(|| PgBouncer::start(server.port()));
-        if let Some(peer) = &pgbouncer {
-            let prepared = PgBouncer::keeps_prepared_statements();
-            if !prepared {
+    fn start_peers(&mut self, field: &Field, duty: Duty, certified: &Certified) {
+        let plain = PeerOptions::plain(self.ways[0].port);
+        let options = PeerOptions {
+            connections: duty.connections.unwrap_or(plain.connections),
+            certificate: (duty.tls == Some(TlsSide::Clients)).then_some(certified),
+            server_tls: duty.tls == Some(TlsSide::Servers),
+            ..plain
+        };
+        let is_pgsql = self.protocol == Protocol::Pgsql;
+        // No peer ends a client's TLS in front of MariaDB; HAProxy passes it on to the server.
+        let passes_tls = !is_pgsql && duty.tls == Some(TlsSide::Clients);
+        if (duty == Duty::default() || passes_tls) && field.has("haproxy", HAPROXY) {
+            let peer = HaProxy::start(&[(format!("127.0.0.1:{}", plain.server), String::new())]);
+            self.add_peer(HAPROXY, peer.port, peer.process.pid(), peer);
+        }
+        if is_pgsql && field.has("pgbouncer", PGBOUNCER) {
+            let peer = PgBouncer::start_with(options);
+            let way = self.add_peer(PGBOUNCER, peer.port, peer.process.pid(), peer);
+            way.prepared = PgBouncer::keeps_prepared_statements();
+            if !way.prepared {
                 println!(
                     "{PGBOUNCER} is older than 1.21: it is left out where statements are prepared"
                 );
             }
-            ways.push(Way {
-                prepared,
-                ..way(PGBOUNCER, peer.port, Some(peer.process.pid()))
-            });
         }
+        if is_pgsql && field.has("odyssey", ODYSSEY) {
+            let peer = Odyssey::start(options);
+            self.add_peer(ODYSSEY, peer.port, peer.process.pid(), peer);
+        }
+        // Only with MySQL's own servers does it share connections, or end a client's TLS.
+        let routes = !is_pgsql && duty.connections.is_none() && !passes_tls;
+        if routes && field.has("mysqlrouter", ROUTER) {
+            let peer = MysqlRouter::start(options);
+            self.add_peer(ROUTER, peer.port, peer.process.pid(), peer);
+        }
+    }
 
-        let (option, port) = match protocol {
-            Protocol::Mysql => ("--mysql", 6033),
-            Protocol::Pgsql => ("--pgsql", 6133),
-        };
-        let mut nodes = Vec::new();
-        for (name, binary) in against
-            .map(|path| (BEFORE, path.to_owned()))
-            .into_iter()
-            .chain([(NODE, binary())])
-        {
-            let demo = Demo::start_binary(&binary, 1, &[option, &address], &[]);
-            ways.push(Way {
-                host: demo.host(1),
-                ..way(name, port, Some(demo.pid(1)))
-            });
-            nodes.push(demo);
-        }
-        Ok(Self {
-            protocol,
-            ways,
-            _nodes: nodes,
-            _haproxy: haproxy,
-            _pgbouncer: pgbouncer,
-            _server: server,
-        })
+    fn add_peer(&mut self, name: &'static str, port: u16, pid: u32, peer: impl Any) -> &mut Way {
+        let (place, direct) = (self.ways.len(), self.ways[0].clone());
+        self.peers.push(Box::new(peer));
+        self.ways.push(Way {
+            name,
+            port,
+            pid: Some(pid),
+            ..direct
+        });
+        &mut self.ways[place]
+    }
+
+    fn start_node(
+        &mut self,
+        name: &'static str,
+        binary: PathBuf,
+        variable: Option<(&str, &str)>,
+        duty: Duty,
+    ) {
+        let (prefix, direct) = (self.protocol.prefix(), self.ways[0].clone());
+        let [cert, key] = ["client-cert.pem", "client-key.pem"]
+            .map(|name| self.files.path().join(name).display().to_string());
+        let tls = [
+            ("QUORUMSQL_TLS__SERVER_CERT", &*cert),
+            ("QUORUMSQL_TLS__SERVER_KEY", &*key),
+        ];
+        let tls = tls.into_iter().filter(|_| direct.tls.is_some());
+        let environment: Vec<_> = tls.chain(variable).collect();
+        let (option, server) = (format!("--{prefix}"), format!("127.0.0.1:{}", direct.port));
+        let demo = Demo::start_binary(&binary, 1, &[&option, &server], &environment);
+        let host = demo.host(1);
+        let admin = ["mariadb", "-h", &host, "-P6032", "-uadmin", "-padmin", "-e"];
+        let _done = run(&[&admin[..], &[&settings(duty).replace("{p}", prefix)]].concat());
+        self.ways.push(Way {
+            name,
+            host,
+            port: match self.protocol {
+                Protocol::Mysql => 6033,
+                Protocol::Pgsql => 6133,
+            },
+            pid: Some(demo.pid(1)),
+            ..direct
+        });
+        self.nodes.push(demo);
+    }
+
+    /// Whether `way` leads through another proxy.
+    pub(crate) fn is_peer(&self, way: &Way) -> bool {
+        way.pid.is_some() && self.nodes().all(|node| node.pid != way.pid)
     }
 
     /// The ways through nodes; their hosts have admin ports.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Way> {
-        self.ways
-            .iter()
-            .filter(|way| [BEFORE, NODE].contains(&way.name))
+        self.ways[1 + self.peers.len()..].iter()
     }
 
     /// The ways with a process in between.
@@ -159,6 +301,24 @@ impl Rig {
             .iter()
             .filter_map(|way| way.pid.map(|pid| (way, pid)))
     }
+}
+
+/// The admin statements that give a node this duty; `{p}` stands for the protocol.
+fn settings(duty: Duty) -> String {
+    // The peers, too, keep their idle connections while others have their turn.
+    let mut sql = "SET {p}-free_connections_pct = 100; SET {p}-max_connections = 12000; \
+        LOAD {p} VARIABLES TO RUNTIME; \
+        UPDATE {p}_users SET max_connections = 12000; LOAD {p} USERS TO RUNTIME;"
+        .to_owned();
+    if duty.tls == Some(TlsSide::Servers) {
+        sql += "UPDATE {p}_servers SET use_ssl = 1;";
+    }
+    if let Some(connections) = duty.connections {
+        // Without rules all statements go to one hostgroup, so the node has one limit, as a peer has.
+        sql += "DELETE FROM {p}_query_rules; LOAD {p} QUERY RULES TO RUNTIME FORCE;";
+        sql += &format!("UPDATE {{p}}_servers SET max_connections = {connections};");
+    }
+    sql + "LOAD {p} SERVERS TO RUNTIME"
 }
 
 /// Whether a program is installed; says so when it is not.

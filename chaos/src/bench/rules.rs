@@ -11,7 +11,7 @@ use super::clients::{admin, execute};
 use super::compare::{COMPARED, ROW, compared, interleaved, row};
 use super::load::{Load, Query};
 use super::report::Table;
-use super::rig::{DIRECT, NODE, Protocol, Rig, Way};
+use super::rig::{DIRECT, Duty, Field, NODE, Protocol, Rig, Way};
 
 const CLIENTS: usize = 16;
 /// The way through the node that has only the demo's rules.
@@ -30,7 +30,7 @@ struct Case {
 
 /// `routes` is the number of fast routes; there are a hundredth as many rules.
 pub(crate) async fn run(protocol: Protocol, seconds: u64, routes: usize) -> anyhow::Result<()> {
-    let rig = Rig::start(protocol, None)?;
+    let rig = Rig::start(protocol, &Field::without_peers(), Duty::default())?;
     let plain = rig.nodes().last().context("the rig has no node")?;
     let plain = Way {
         name: PLAIN,
@@ -140,10 +140,7 @@ async fn measure(
     [ratios, figures]: &mut [Table; 2],
 ) -> anyhow::Result<()> {
     let (protocol, direct) = (rig.protocol, &rig.ways[0]);
-    let prefix = match protocol {
-        Protocol::Mysql => "mysql",
-        Protocol::Pgsql => "pgsql",
-    };
+    let prefix = protocol.prefix();
     eprintln!("{}, {}", protocol.name(), case.name);
     let server = format!("{}:{}", direct.host, direct.port);
     let demo = Demo::start(1, &[&format!("--{prefix}"), &server]);

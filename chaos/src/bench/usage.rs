@@ -1,16 +1,17 @@
-//! What a process has used: processor time and resident memory, from /proc (proc(5)).
+//! What a process has used: processor time and resident memory, from its clock and /proc (proc(5)).
 
-use std::collections::HashMap;
-use std::ffi::OsString;
 use std::fs;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 
 /// Ticks a second in /proc: `USER_HZ`, the same on all architectures that we build for (time(7)).
 const TICKS: f64 = 100.0;
 
-/// Processor time of a process with all its threads, in seconds.
+/// Processor time of a process with all its threads, in seconds. The total is exact to the
+/// nanosecond; the kernel only samples how it divides.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(crate) struct Cpu {
     pub(crate) user: f64,
@@ -22,7 +23,11 @@ impl Cpu {
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
             .with_context(|| format!("process {pid} has ended"))?;
-        parse_stat(&stat).with_context(|| format!("/proc/{pid}/stat is not understood: {stat}"))
+        let user = user_time(&stat)
+            .with_context(|| format!("/proc/{pid}/stat is not understood: {stat}"))?;
+        let clock = clock_getcpuclockid(Pid::from_raw(pid.try_into()?))?;
+        let system = Duration::from(clock.now()?).as_secs_f64() - user;
+        Ok(Self { user, system })
     }
 
     /// What it has used since `before`.
@@ -39,47 +44,22 @@ impl Cpu {
     }
 }
 
-/// Fields 14 and 15, counted behind the name, which may itself hold blanks and brackets.
-fn parse_stat(stat: &str) -> Option<Cpu> {
+/// Field 14, counted behind the name, which may itself hold blanks and brackets.
+fn user_time(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields
-        .split_ascii_whitespace()
-        .skip(11)
-        .map(|field| field.parse::<f64>().ok());
-    Some(Cpu {
-        user: fields.next()?? / TICKS,
-        system: fields.next()?? / TICKS,
-    })
-}
-
-/// Seconds that each living thread has run, by its id. Unlike [`Cpu`] it is exact: an idle node uses one tick a second.
-fn thread_times(pid: u32) -> anyhow::Result<HashMap<OsString, f64>> {
-    let threads = fs::read_dir(format!("/proc/{pid}/task"))
-        .with_context(|| format!("process {pid} has ended"))?;
-    let time = |thread: fs::DirEntry| {
-        let nanoseconds: f64 = fs::read_to_string(thread.path().join("schedstat"))
-            .ok()?
-            .split(' ')
-            .next()?
-            .parse()
-            .ok()?;
-        Some((thread.file_name(), nanoseconds / 1e9))
-    };
-    Ok(threads.flatten().filter_map(time).collect())
+    let ticks: f64 = fields.split_ascii_whitespace().nth(11)?.parse().ok()?;
+    Some(ticks / TICKS)
 }
 
 /// Percent of a core that each process takes during the next `interval`.
 pub(crate) async fn core_shares(pids: &[u32], interval: Duration) -> anyhow::Result<Vec<f64>> {
     let before = pids
         .iter()
-        .map(|pid| thread_times(*pid))
+        .map(|pid| Cpu::of(*pid))
         .collect::<anyhow::Result<Vec<_>>>()?;
     tokio::time::sleep(interval).await; // the interval that is measured
-    let share = |(pid, before): (&u32, HashMap<OsString, f64>)| {
-        let used: f64 = thread_times(*pid)?
-            .iter()
-            .map(|(thread, time)| time - before.get(thread).unwrap_or(&0.0))
-            .sum();
+    let share = |(pid, before): (&u32, Cpu)| {
+        let used = Cpu::of(*pid)?.since(before).total();
         Ok(used / interval.as_secs_f64() * 100.0)
     };
     pids.iter().zip(before).map(share).collect()
@@ -122,13 +102,9 @@ mod tests {
     fn processor_time_is_found_behind_any_name() {
         let rest = "S 1 2 3 4 5 6 7 8 9 10 250 75 0 0 20 0 5 0 100";
         for name in ["haproxy", "a b", "odd) (name"] {
-            let expected = Cpu {
-                user: 2.5,
-                system: 0.75,
-            };
             assert_eq!(
-                parse_stat(&format!("42 ({name}) {rest}")),
-                Some(expected),
+                user_time(&format!("42 ({name}) {rest}")),
+                Some(2.5),
                 "{name}"
             );
         }
@@ -138,7 +114,7 @@ mod tests {
             "42 (x) S 1 2",
             "42 (x) S 1 2 3 4 5 6 7 8 9 10 many 75",
         ] {
-            assert_eq!(parse_stat(broken), None, "{broken}");
+            assert_eq!(user_time(broken), None, "{broken}");
         }
         let (before, after) = (
             Cpu {

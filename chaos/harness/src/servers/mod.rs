@@ -1,4 +1,4 @@
-//! Real database servers, HAProxy, PgBouncer and toxiproxy, each in its own temporary directory, on its own port of 127.0.0.1.
+//! Real database servers, other proxies and toxiproxy, each in its own temporary directory, on its own port of 127.0.0.1.
 //!
 //! Accounts of every database: `demo`/`demo` (everything) and `monitor`/`monitor`; databases `demo` and `sbtest`.
 
@@ -8,7 +8,10 @@ mod group_replication;
 mod haproxy;
 mod mariadb;
 mod mysql9;
+mod mysql_router;
+mod odyssey;
 mod patroni;
+mod peer;
 mod pgbouncer;
 mod postgres;
 mod prepared;
@@ -19,8 +22,11 @@ pub use galera::Galera;
 pub use group_replication::GroupReplication;
 pub use haproxy::HaProxy;
 pub use mariadb::MariaDb;
+pub use mysql_router::MysqlRouter;
 pub use mysql9::Mysql9;
+pub use odyssey::Odyssey;
 pub use patroni::Patroni;
+pub use peer::PeerOptions;
 pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
 pub use toxiproxy::{Toxiproxy, ToxiproxyServer};

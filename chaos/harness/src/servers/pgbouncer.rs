@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{directory, words};
+use super::{PeerOptions, directory, words};
 use crate::process::{Process, connects, free_port, run};
 
 /// A running PgBouncer.
@@ -25,15 +25,16 @@ impl PgBouncer {
     /// When it does not start: PgBouncer is not installed.
     #[must_use]
     pub fn start(server: u16) -> Self {
-        Self::with_pool(server, 400)
+        Self::start_with(PeerOptions::plain(server))
     }
 
-    /// The same with at most so many `connections` to the server.
+    /// The same with other settings.
     ///
     /// # Panics
     /// When it does not start.
     #[must_use]
-    pub fn with_pool(server: u16, connections: u32) -> Self {
+    pub fn start_with(options: PeerOptions<'_>) -> Self {
+        let (server, connections) = (options.server, options.connections);
         let dir = directory("pgbouncer");
         let (base, port) = (dir.path().display().to_string(), free_port());
         let prepared = if Self::keeps_prepared_statements() {
@@ -41,10 +42,19 @@ impl PgBouncer {
         } else {
             ""
         };
+        let client_tls = options.write_certificate(dir.path()).map_or_else(String::new, |[cert, key]| {
+            format!("client_tls_sslmode = allow\nclient_tls_cert_file = {cert}\nclient_tls_key_file = {key}\n")
+        });
+        let server_tls = if options.server_tls {
+            "require"
+        } else {
+            "disable"
+        };
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              stats_users = demo\nauth_type = scram-sha-256\nauth_file = {base}/users\npool_mode = transaction\nmax_client_conn = 12000\n\
-             default_pool_size = {connections}\nlog_connections = 0\nlog_disconnections = 0\n{prepared}"
+             default_pool_size = {connections}\nlog_connections = 0\nlog_disconnections = 0\n{prepared}\
+             server_tls_sslmode = {server_tls}\nlisten_backlog = 4096\n{client_tls}"
         );
         fs::write(dir.path().join("users"), "\"demo\" \"demo\"\n").expect("the directory is ours");
         let file = dir.path().join("pgbouncer.ini");

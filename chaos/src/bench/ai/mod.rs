@@ -62,6 +62,7 @@ pub(crate) fn run(runtime: &Runtime, chinook: &Path, seconds: u64) -> anyhow::Re
         port,
         pid: None,
         prepared: true,
+        tls: None,
     };
     load::prepare(
         Protocol::Pgsql,

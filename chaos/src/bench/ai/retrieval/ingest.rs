@@ -36,6 +36,7 @@ pub(crate) fn run(runtime: &Runtime, rows: usize, seconds: u64) -> anyhow::Resul
         port,
         pid: None,
         prepared: true,
+        tls: None,
     };
     load::prepare(
         Protocol::Pgsql,

@@ -1,0 +1,64 @@
+//! MySQL Router with one static route, as a peer to compare with.
+
+use std::fs;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::{PeerOptions, directory, words};
+use crate::process::{Process, connects, free_port};
+
+/// A running MySQL Router.
+#[derive(Debug)]
+pub struct MysqlRouter {
+    /// Port on 127.0.0.1 where it listens.
+    pub port: u16,
+    /// The process.
+    pub process: Process,
+    _dir: TempDir,
+}
+
+impl MysqlRouter {
+    /// Gives each client a connection of its own.
+    ///
+    /// # Panics
+    /// When it does not start: MySQL Router is not installed.
+    #[must_use]
+    pub fn start(options: PeerOptions<'_>) -> Self {
+        let (dir, port) = (directory("mysqlrouter"), free_port());
+        let client_tls = options.write_certificate(dir.path()).map_or_else(
+            || "client_ssl_mode = DISABLED".to_owned(),
+            |[cert, key]| {
+                format!(
+                    "client_ssl_mode = PREFERRED\nclient_ssl_cert = {cert}\nclient_ssl_key = {key}"
+                )
+            },
+        );
+        let server_tls = if options.server_tls {
+            "REQUIRED"
+        } else {
+            "DISABLED"
+        };
+        let config = format!(
+            "[DEFAULT]\nlogging_folder =\nruntime_folder = {base}\ndata_folder = {base}\n\
+             max_total_connections = 4000\n[logger]\nlevel = WARNING\n[io]\nthreads = 2\n\
+             [routing:server]\nbind_address = 127.0.0.1\nbind_port = {port}\n\
+             destinations = 127.0.0.1:{server}\nrouting_strategy = first-available\n\
+             {client_tls}\nserver_ssl_mode = {server_tls}\n",
+            base = dir.path().display(),
+            server = options.server
+        );
+        let file = dir.path().join("mysqlrouter.conf");
+        fs::write(&file, config).expect("the directory is ours");
+        let argv = words(&["mysqlrouter", "-c", &file.display().to_string()]);
+        let mut process = Process::start("mysqlrouter", None, &argv, &dir.path().join("log"));
+        process.wait_ready(Duration::from_secs(20), || {
+            connects(&format!("127.0.0.1:{port}"))
+        });
+        Self {
+            port,
+            process,
+            _dir: dir,
+        }
+    }
+}
