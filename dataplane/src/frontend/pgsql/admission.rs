@@ -4,7 +4,7 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
 
@@ -129,6 +129,8 @@ fn error_of(refusal: &Refusal) -> ErrorFields {
     if refusal.is_final() {
         ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, refusal.to_string())
     } else {
-        ErrorFields::error(sqlstate::QUERY_CANCELED, refusal.to_string()).hint("retry later")
+        ErrorFields::error(sqlstate::QUERY_CANCELED, refusal.to_string())
+            .hint("retry later")
+            .routine(Routine::Workload)
     }
 }

@@ -42,6 +42,32 @@ impl Severity {
     }
 }
 
+/// Field `R`, by which a program tells apart errors that share a SQLSTATE.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Routine {
+    /// Any error that needs no such mark, and every error of a server.
+    General,
+    /// A workload limit or breaker has refused the statement.
+    Workload,
+}
+
+impl Routine {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::General => "quorumsql",
+            Self::Workload => "quorumsql_workload",
+        }
+    }
+
+    fn parse(name: &[u8]) -> Self {
+        if name == Self::Workload.as_str().as_bytes() {
+            Self::Workload
+        } else {
+            Self::General
+        }
+    }
+}
+
 /// An error or notice of our own, or what we need of a server's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ErrorFields {
@@ -57,6 +83,8 @@ pub struct ErrorFields {
     pub hint: Option<String>,
     /// `P`: position in the statement, 1 = its first character.
     pub position: Option<u32>,
+    /// `R`.
+    pub routine: Routine,
 }
 
 impl ErrorFields {
@@ -68,6 +96,7 @@ impl ErrorFields {
             detail: None,
             hint: None,
             position: None,
+            routine: Routine::General,
         }
     }
 
@@ -116,6 +145,13 @@ impl ErrorFields {
         self
     }
 
+    /// With field `R`.
+    #[must_use]
+    pub const fn routine(mut self, routine: Routine) -> Self {
+        self.routine = routine;
+        self
+    }
+
     /// Reads the body of a server's `E` or `N`. Fields missing from it are empty (a server error without a SQLSTATE is legal), unknown ones are
     /// skipped, and a body cut off in the middle yields what came before the cut.
     ///
@@ -143,6 +179,7 @@ impl ErrorFields {
                 b'D' => fields.detail = Some(text()),
                 b'H' => fields.hint = Some(text()),
                 b'P' => fields.position = text().parse().ok(),
+                b'R' => fields.routine = Routine::parse(value),
                 _ => {}
             }
         }
@@ -177,7 +214,7 @@ impl ErrorFields {
             if let Some(position) = self.position {
                 field(b'P', &position.to_string());
             }
-            field(b'R', "quorumsql");
+            field(b'R', self.routine.as_str());
             out.push(0);
         });
     }
@@ -215,6 +252,7 @@ mod tests {
             ErrorFields::fatal("57P01", "bye").detail("d").hint("h"),
             ErrorFields::warning("25P01", "there is no transaction in progress"),
             ErrorFields::notice("00000", ""),
+            ErrorFields::error("57014", "limited").routine(Routine::Workload),
         ] {
             let mut out = Vec::new();
             fields.encode(&mut out);

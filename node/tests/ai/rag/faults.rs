@@ -15,6 +15,7 @@ use crate::lab::{Lab, NODES, PATIENCE, rows};
 const COPIED: &str = "a store was copied from another member";
 
 pub(super) fn check(lab: &mut Lab) {
+    a_workload_limit_pauses_indexing(lab);
     add_source(lab, 43, "alerts");
     let leader = lab.leader(1);
     let follower = leader % 3 + 1;
@@ -42,6 +43,38 @@ pub(super) fn check(lab: &mut Lab) {
     );
     for client in clients {
         lab.runtime.block_on(client.disconnect()).unwrap();
+    }
+    lab.load_rag("DELETE FROM rag_sources");
+}
+
+fn a_workload_limit_pauses_indexing(lab: &Lab) {
+    add_source(lab, 141, "limited_my");
+    lab.on_postgres(
+        "CREATE TABLE limited_pg (id INT PRIMARY KEY, body TEXT); \
+         INSERT INTO limited_pg VALUES (1, 'alarm')",
+    );
+    lab.load_rag(&source(142, "limited_pg", "pg", 1));
+    await_docs(lab, 1, "limited_pg", 1);
+
+    // No pass over a table is done with one statement.
+    lab.admin(
+        1,
+        "INSERT INTO workload_limits (protocol, class, max_rps, over_action) \
+         VALUES ('mysql', 'rag_ingest', 1, 'reject'), ('pgsql', 'rag_ingest', 1, 'reject'); \
+         LOAD WORKLOAD TO RUNTIME",
+    );
+    for table in ["limited_my", "limited_pg"] {
+        let state = format!("SELECT state FROM stats_rag_sources WHERE name = '{table}'");
+        lab.await_rows(1, &state, &[&["paused"]]);
+    }
+    add_row(lab, "limited_my");
+    lab.on_postgres("INSERT INTO limited_pg VALUES (2, 'another alarm')");
+    lab.admin(
+        1,
+        "DELETE FROM workload_limits; LOAD WORKLOAD TO RUNTIME FORCE",
+    );
+    for table in ["limited_my", "limited_pg"] {
+        await_docs(lab, 1, table, 2);
     }
     lab.load_rag("DELETE FROM rag_sources");
 }

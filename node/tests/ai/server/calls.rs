@@ -2,10 +2,11 @@
 
 use std::io::Write as _;
 
+use quorumsql_harness::process::wait_for;
 use serde_json::{Value, json};
 
 use super::{add_user, remove_user, with_variables};
-use crate::lab::{Lab, answer};
+use crate::lab::{Lab, PATIENCE, answer};
 
 const ENDLESS: &str = "SELECT sum(w.id % 7 + x.id % 5 + y.id % 3 + z.id % 2) AS endless \
                        FROM orders w, orders x, orders y, orders z";
@@ -26,6 +27,7 @@ pub(crate) fn check(lab: &mut Lab) {
     rules(lab);
     data_is_marked(lab);
     admission_and_cancellation(lab);
+    a_workload_limit_is_busy_and_no_cancel(lab);
 }
 
 fn refusal(result: Result<Value, String>) -> String {
@@ -202,4 +204,31 @@ fn admission_and_cancellation(lab: &Lab) {
     let last = start();
     remove_user(lab, "single");
     assert_eq!(code(last), "CANCELLED");
+}
+
+fn a_workload_limit_is_busy_and_no_cancel(lab: &Lab) {
+    lab.admin(
+        1,
+        "INSERT INTO workload_limits (protocol, class, max_rps, over_action) \
+         VALUES ('mysql', 'mcp', 1, 'reject'), ('pgsql', 'mcp', 1, 'reject'); \
+         LOAD WORKLOAD TO RUNTIME",
+    );
+    for target in ["my", "pg"] {
+        let arguments = json!({"target_id": target, "sql": "SELECT 1"});
+        let params = json!({"name": "run_sql_readonly", "arguments": arguments});
+        let error = wait_for("a call beyond max_rps", PATIENCE, || {
+            let body = lab.request(1, &lab.ann, "tools/call", &params).body;
+            body["result"]["structuredContent"].get("error").cloned()
+        });
+        assert_eq!(error["code"], "BUSY", "{target}: {error}");
+        assert_eq!(error["retryable"], true, "{target}: {error}");
+        assert_eq!(error["details"]["admission"], "workload");
+        let pause = format!("retry after {}ms", error["details"]["retry_after_ms"]);
+        let message = error["message"].as_str().expect("a message");
+        assert!(message.contains(&pause), "{target}: {error}");
+    }
+    lab.admin(
+        1,
+        "DELETE FROM workload_limits; LOAD WORKLOAD TO RUNTIME FORCE",
+    );
 }

@@ -7,6 +7,8 @@ mod tests;
 use quorumsql_proto::ai;
 use quorumsql_wire::sql::{Dialect, fold};
 use regex::{Captures, Regex, RegexBuilder};
+use regex_syntax::ast::ErrorKind;
+use regex_syntax::ast::parse::Parser;
 
 pub use self::explain::explain;
 use super::glob;
@@ -293,12 +295,17 @@ fn pattern(rule: &ai::Rule) -> Result<Option<Regex>, String> {
     built.map(Some).map_err(|error| {
         let error = error.to_string();
         let why = error.lines().last().unwrap_or_default();
-        let hint = match why.contains("look-around") {
+        let hint = match has_look_around(text) {
             true => "; use negate_match_pattern, or two rules joined by flagOUT",
             false => "",
         };
         format!("match_pattern: {}{hint}", why.trim_start_matches("error: "))
     })
+}
+
+fn has_look_around(pattern: &str) -> bool {
+    let parsed = Parser::new().parse(pattern);
+    parsed.is_err_and(|error| *error.kind() == ErrorKind::UnsupportedLookAround)
 }
 
 /// `subject` with the first match replaced, or with all; `None` if that is too long.

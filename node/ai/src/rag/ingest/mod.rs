@@ -95,11 +95,7 @@ pub enum IngestError {
 
 impl From<ToolError> for IngestError {
     fn from(error: ToolError) -> Self {
-        let has = |key, value: serde_json::Value| error.details.get(key) == Some(&value);
-        let is_shed = error.code == ErrorCode::Busy
-            || has("errno", 9030.into())
-            || has("sqlstate", "57014".into()) && error.message.starts_with("Workload");
-        if is_shed {
+        if error.code == ErrorCode::Busy {
             return Self::Shed(error.message);
         }
         Self::Source(format!("the table cannot be read: {}", error.message))

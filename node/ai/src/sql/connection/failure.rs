@@ -15,6 +15,8 @@ pub(super) struct ServerError {
     pub(super) errno: Option<u16>,
     pub(super) sqlstate: String,
     pub(super) message: String,
+    /// A workload limit or breaker of the data plane has refused the statement.
+    pub(super) is_limited: bool,
 }
 
 /// A failed exchange.
@@ -67,20 +69,11 @@ impl From<quorumsql_wire::pgsql::WireError> for Failure {
 }
 
 impl ServerError {
-    /// When to try again, if a workload limit or breaker of the data plane has refused the
-    /// statement. On PostgreSQL only the text tells that from a cancel.
+    /// The pause that a workload refusal suggests, to pass on to the caller. MySQL's error packet
+    /// has no other place for a number than the message.
     fn retry_after_ms(&self) -> Option<u64> {
-        let code = (self.errno, self.sqlstate.as_str());
-        let is_limited = matches!(code, (Some(9030), _) | (None, "57014"));
-        let text = self
-            .message
-            .strip_prefix("Workload class '")
-            .filter(|_| is_limited)?;
-        text.rsplit_once("; retry after ")?
-            .1
-            .strip_suffix("ms")?
-            .parse()
-            .ok()
+        let (_, rest) = self.message.rsplit_once("; retry after ")?;
+        rest.split_once("ms")?.0.parse().ok()
     }
 
     fn code(&self) -> ErrorCode {
@@ -96,10 +89,13 @@ impl ServerError {
     }
 
     fn into_error(self, limit: Duration) -> ToolError {
-        if let Some(millis) = self.retry_after_ms() {
-            return ToolError::new(ErrorCode::Busy, shortened(&self.message))
-                .detail("admission", "workload")
-                .detail("retry_after_ms", millis);
+        if self.is_limited {
+            let error = ToolError::new(ErrorCode::Busy, shortened(&self.message))
+                .detail("admission", "workload");
+            return match self.retry_after_ms() {
+                Some(millis) => error.detail("retry_after_ms", millis),
+                None => error,
+            };
         }
         let code = self.code();
         if code == ErrorCode::Timeout {

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::packet::{Header, MAX_PART};
 use quorumsql_wire::mysql::response::PrepareOk;
 use quorumsql_wire::mysql::writer::Put;
 use quorumsql_wire::mysql::{
-    Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Reader, Status,
+    Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Reader, Status, error_code,
 };
 use serde_json::Value;
 
@@ -303,6 +303,7 @@ impl Client {
             errno: Some(error.code),
             sqlstate: String::from_utf8_lossy(&error.sqlstate).into_owned(),
             message: error.message,
+            is_limited: error.code == error_code::WORKLOAD_LIMITED.code,
         }))
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorumsql_wire::pgsql::backend::{decode_backend_key_data, tag};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::startup;
 use serde_json::Value;
@@ -262,6 +262,7 @@ fn server_error(mut body: Vec<u8>) -> ServerError {
         errno: None,
         sqlstate: fields.code,
         message: parts.into_iter().flatten().collect::<Vec<_>>().join("; "),
+        is_limited: fields.routine == Routine::Workload,
     }
 }
 
