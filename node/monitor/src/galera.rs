@@ -3,9 +3,10 @@
 //! SHOW works alike on MariaDB and Percona XtraDB Cluster, needs no privilege, is answered outside a primary component, and leaves out
 //! what a product does not have.
 
+use quorumsql_dataplane::probe::QueryRows;
 use quorumsql_topology::{GaleraFacts, Position, ServerFacts};
 
-use super::check::{CheckAnswer, Failure};
+use super::check::{CheckAnswer, Failure, Sign};
 use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
 
@@ -19,11 +20,35 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_onl
     'wsrep_sst_donor_rejects_queries', 'pxc_maint_mode', 'wsrep_provider_options')";
 
 pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
-    let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
-    let answer = pivot(status.rows.into_iter().chain(variables.rows));
+    let mut answer = ask(server).await?;
+    // MariaDB now and then answers with stray bytes for `wsrep_gcomm_uuid`. They would count as
+    // another machine, and could move the writer. They may begin with a NUL, and so be empty.
+    if !matches!(identity(ProbeRow::first(&answer)?), Ok(Some(_))) {
+        answer = ask(server).await?;
+    }
     let row = ProbeRow::first(&answer)?;
-    server.machine = row.text("wsrep_gcomm_uuid").map(String::from);
+    server.machine = identity(row)?.map(String::from);
     Ok(CheckAnswer::Role(ServerFacts::Galera(facts(row)?), None))
+}
+
+async fn ask(server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
+    let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
+    Ok(pivot(status.rows.into_iter().chain(variables.rows)))
+}
+
+/// The member's identity; a server outside any cluster may have none.
+fn identity(row: ProbeRow<'_>) -> Result<Option<&str>, Failure> {
+    let is_uuid = |text: &str| {
+        text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+            && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
+    };
+    match row.text("wsrep_gcomm_uuid") {
+        Some(text) if !is_uuid(text) => Err(Failure::new(
+            Sign::Answered,
+            "the answer has no usable value for wsrep_gcomm_uuid",
+        )),
+        text => Ok(text),
+    }
 }
 
 fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
@@ -76,7 +101,6 @@ fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::check::Sign;
     use super::super::row::scripted;
     use super::*;
 
@@ -102,6 +126,21 @@ mod tests {
                     "{failure:?}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn stray_bytes_are_no_identity() {
+        let read = |value: &str| {
+            let answer = scripted(&format!("wsrep_gcomm_uuid={value}"));
+            let found = identity(ProbeRow::first(&answer).unwrap());
+            found.map(|it| it.map(String::from)).map_err(|it| it.sign)
+        };
+        let uuid = "e1f9eb14-025d-11f2-a7bd-87c7dd0bf4f9";
+        assert_eq!(read(uuid), Ok(Some(uuid.into())));
+        assert_eq!(read("NULL"), Ok(None));
+        for stray in ["@?\u{2}$\u{e}\u{7f}", &uuid[..35], &uuid.replace('e', "?")] {
+            assert_eq!(read(stray), Err(Sign::Answered), "{stray:?}");
         }
     }
 
