@@ -41,7 +41,7 @@ impl Refusal {
     }
 }
 
-/// Programs read the pause from the end of this text.
+/// Programs read the beginning and the end of this text.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_final() {

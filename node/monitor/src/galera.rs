@@ -6,7 +6,7 @@
 use quorumsql_dataplane::probe::QueryRows;
 use quorumsql_topology::{GaleraFacts, Position, ServerFacts};
 
-use super::check::{CheckAnswer, Failure, Sign};
+use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
 use super::row::{ProbeRow, pivot};
 
@@ -38,17 +38,19 @@ async fn ask(server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
 
 /// The member's identity; a server outside any cluster may have none.
 fn identity(row: ProbeRow<'_>) -> Result<Option<&str>, Failure> {
-    let is_uuid = |text: &str| {
-        text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
-            && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
-    };
-    match row.text("wsrep_gcomm_uuid") {
-        Some(text) if !is_uuid(text) => Err(Failure::new(
-            Sign::Answered,
-            "the answer has no usable value for wsrep_gcomm_uuid",
-        )),
-        text => Ok(text),
+    const NAME: &str = "wsrep_gcomm_uuid";
+    if row.text(NAME).is_none() {
+        return Ok(None);
     }
+    row.required(NAME, |row, name| {
+        row.text(name).filter(|text| is_uuid(text))
+    })
+    .map(Some)
+}
+
+fn is_uuid(text: &str) -> bool {
+    text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+        && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit())
 }
 
 fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
@@ -101,6 +103,7 @@ fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::check::Sign;
     use super::super::row::scripted;
     use super::*;
 
