@@ -54,7 +54,8 @@ impl Hold {
         self.releases.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits until a statement runs there. On a paused clock, which goes on only when nothing runs, it fails if none ever will.
+    /// Waits for the next call from there, so a statement has to call the function for as long as it runs. On a paused clock, which
+    /// goes on only when nothing runs, it fails if none ever will.
     pub(super) async fn runs_on(&self, place: Place) {
         let mut calls = self.calls.subscribe();
         let before = calls.borrow()[place as usize];

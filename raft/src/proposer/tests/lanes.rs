@@ -45,8 +45,9 @@ async fn an_endless_statement_holds_up_neither_decisions_nor_the_log_nor_others(
         ),
         (
             &product,
+            // Not in WHERE: SQLite would call it there once for each row of the outermost table.
             format!(
-                "UPDATE mysql_servers SET weight = (SELECT count(*) FROM {tables} WHERE NOT released('product'))"
+                "UPDATE mysql_servers SET weight = (SELECT count(released('product')) FROM {tables})"
             ),
         ),
     ] {

@@ -76,6 +76,11 @@ impl Log for MemoryLog {
         entries: Vec<Bytes>,
     ) -> Vec<Result<ApplyResult, ProposeError>> {
         assert_eq!(term, TERM);
+        // A tick comes by the clock, at a moment that no test chooses. It would shift indexes, and wait for a statement's turn to end
+        // on the only thread that can move a paused clock.
+        if entries.iter().all(is_tick) {
+            return Vec::new();
+        }
         let (intruders, error) = {
             let mut inner = self.inner.lock();
             (std::mem::take(&mut inner.intruders), inner.errors.pop())
@@ -91,6 +96,11 @@ impl Log for MemoryLog {
             .collect();
         self.append(all).into_iter().skip(skipped).map(Ok).collect()
     }
+}
+
+fn is_tick(entry: &Bytes) -> bool {
+    pb::LogEntry::decode(entry.clone())
+        .is_ok_and(|entry| matches!(entry.op, Some(pb::log_entry::Op::Tick(_))))
 }
 
 /// Refuses the rows that a test names.
