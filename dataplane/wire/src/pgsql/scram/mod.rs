@@ -1,0 +1,120 @@
+//! SCRAM-SHA-256, both sides (RFC 5802, RFC 7677; PostgreSQL manual, "SASL Authentication").
+//!
+//! Channel binding is `tls-server-end-point` ([`super::channel_binding`]). The user name inside the exchange is ignored, as PostgreSQL does.
+
+mod client;
+mod server;
+#[cfg(test)]
+mod tests;
+mod verifier;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+use thiserror::Error;
+
+pub use self::client::ClientExchange;
+pub use self::server::ServerExchange;
+pub use self::verifier::{Challenge, Verifier};
+
+/// The mechanism's name.
+pub const MECHANISM: &str = "SCRAM-SHA-256";
+/// The name of the one with channel binding.
+pub const MECHANISM_PLUS: &str = "SCRAM-SHA-256-PLUS";
+/// How the one kind of channel binding that there is starts (RFC 5802, section 7).
+const BINDING_HEADER: &str = "p=tls-server-end-point,,";
+/// Iterations of a verifier that we derive (PostgreSQL's default).
+pub const DEFAULT_ITERATIONS: u32 = 4096;
+/// Most iterations that a server may ask of us: a bound on the CPU time that a hostile one can take.
+pub const MAX_ITERATIONS: u32 = 1_000_000;
+/// Longest salt, decoded, that is accepted from either side.
+pub const MAX_SALT: usize = 1024;
+/// Random bytes in a nonce of ours.
+pub const NONCE_BYTES: usize = 18;
+
+pub(super) type Key = [u8; 32];
+
+/// Why a SCRAM exchange ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum ScramError {
+    /// The message breaks the grammar.
+    #[error("malformed SCRAM message")]
+    Malformed,
+    /// The client believes that we do not offer what we offer, or wants a binding that we do not offer.
+    #[error("SCRAM channel binding negotiation error")]
+    ChannelBinding,
+    /// The proof is wrong.
+    #[error("wrong password")]
+    WrongPassword,
+    /// The server could not prove that it knows the password.
+    #[error("invalid server signature")]
+    ServerSignature,
+    /// The server asks for more iterations than [`MAX_ITERATIONS`], or none.
+    #[error("SCRAM iteration count {0} is out of range")]
+    Iterations(u32),
+    /// A client's key does not serve this server, whose salt or iterations are others.
+    #[error("the server has another SCRAM verifier than the one by which the client has logged in")]
+    OtherVerifier,
+}
+
+/// What both sides say of channel binding.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Binding<'a> {
+    /// The server offers none.
+    NotOffered,
+    /// Offered or possible, and the client took the mechanism without it.
+    NotChosen,
+    /// Chosen: hash of the server's certificate.
+    Bound(&'a [u8]),
+}
+
+impl Binding<'_> {
+    /// `c=` for [`BINDING_HEADER`].
+    fn bound(data: &[u8]) -> String {
+        BASE64.encode([BINDING_HEADER.as_bytes(), data].concat())
+    }
+}
+
+pub(super) fn decode_key(text: &str) -> Option<Key> {
+    BASE64.decode(text).ok()?.try_into().ok()
+}
+
+fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    <Hmac<Sha256> as KeyInit>::new_from_slice(key).expect("HMAC takes keys of any length")
+}
+
+pub(super) fn hmac(key: &[u8], parts: &[&[u8]]) -> Key {
+    let mut mac = keyed(key);
+    for part in parts {
+        mac.update(part);
+    }
+    mac.finalize().into_bytes().into()
+}
+
+fn xor(mut left: Key, right: Key) -> Key {
+    for (left, right) in left.iter_mut().zip(right) {
+        *left ^= right;
+    }
+    left
+}
+
+/// PBKDF2-HMAC-SHA-256 with one block. SASLprep applies to valid UTF-8; anything else is taken as bytes (PostgreSQL's rule).
+pub(super) fn salted_password(password: &[u8], salt: &[u8], iterations: u32) -> Key {
+    let prepared = std::str::from_utf8(password)
+        .ok()
+        .and_then(|text| stringprep::saslprep(text).ok());
+    let mac = keyed(prepared.as_ref().map_or(password, |text| text.as_bytes()));
+    let mut first = mac.clone();
+    first.update(salt);
+    first.update(&[0, 0, 0, 1]);
+    let mut block: Key = first.finalize().into_bytes().into();
+    let mut sum = block;
+    for _ in 1..iterations {
+        let mut next = mac.clone();
+        next.update(&block);
+        block = next.finalize().into_bytes().into();
+        sum = xor(sum, block);
+    }
+    sum
+}

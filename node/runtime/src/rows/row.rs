@@ -1,0 +1,135 @@
+//! A row's columns by name and type.
+
+use std::str::FromStr;
+
+use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_raft::command::{TableRows, Value};
+
+pub(crate) fn each<T>(
+    table: &TableRows,
+    mut parse: impl FnMut(Row<'_>) -> Result<T, String>,
+) -> Result<Vec<T>, String> {
+    table
+        .rows
+        .iter()
+        .map(|values| parse(Row { table, values }))
+        .collect()
+}
+
+/// A row whose columns are asked for by name.
+pub(crate) struct Row<'a> {
+    table: &'a TableRows,
+    pub(super) values: &'a [Value],
+}
+
+impl Row<'_> {
+    pub(crate) fn has(&self, column: &str) -> bool {
+        self.table.columns.iter().any(|name| name == column)
+    }
+
+    fn value(&self, column: &str) -> Result<&Value, String> {
+        let position = self.table.columns.iter().position(|name| name == column);
+        position
+            .and_then(|at| self.values.get(at))
+            .ok_or_else(|| format!("{}: no column {column}", self.table.table))
+    }
+
+    pub(crate) fn optional_text(&self, column: &str) -> Result<Option<String>, String> {
+        Ok(match self.value(column)? {
+            Value::Null => None,
+            Value::Integer(number) => Some(number.to_string()),
+            Value::Real(number) => Some(number.to_string()),
+            Value::Text(text) => Some(text.clone()),
+            Value::Blob(bytes) => Some(
+                String::from_utf8(bytes.clone()).map_err(|_| self.error(column, "is no text"))?,
+            ),
+        })
+    }
+
+    pub(crate) fn text(&self, column: &str) -> Result<String, String> {
+        self.optional_text(column)?
+            .ok_or_else(|| self.error(column, "must not be NULL"))
+    }
+
+    pub(crate) fn optional_number<N: TryFrom<i64>>(
+        &self,
+        column: &str,
+    ) -> Result<Option<N>, String> {
+        let number = match self.value(column)? {
+            Value::Null => return Ok(None),
+            Value::Integer(number) => Some(*number),
+            // INT affinity turns numbers into integers; what is still text is no number.
+            Value::Real(_) | Value::Text(_) | Value::Blob(_) => None,
+        };
+        match number.and_then(|number| N::try_from(number).ok()) {
+            Some(number) => Ok(Some(number)),
+            None => Err(self.error(column, "is no number in range")),
+        }
+    }
+
+    pub(crate) fn number<N: TryFrom<i64>>(&self, column: &str) -> Result<N, String> {
+        self.optional_number(column)?
+            .ok_or_else(|| self.error(column, "must not be NULL"))
+    }
+
+    pub(crate) fn flag(&self, column: &str) -> Result<bool, String> {
+        Ok(self.number::<i64>(column)? != 0)
+    }
+
+    pub(crate) fn optional_word<W: FromStr<Err = String>>(
+        &self,
+        column: &str,
+    ) -> Result<Option<W>, String> {
+        self.optional_text(column)?
+            .map(|text| {
+                text.parse()
+                    .map_err(|error: String| self.error(column, &error))
+            })
+            .transpose()
+    }
+
+    pub(crate) fn word<W: FromStr<Err = String>>(&self, column: &str) -> Result<W, String> {
+        self.optional_word(column)?
+            .ok_or_else(|| self.error(column, "must not be NULL"))
+    }
+
+    /// The columns `hostname` and `port`.
+    pub(crate) fn address(&self) -> Result<ServerAddress, String> {
+        let host = self.text("hostname")?;
+        if host.is_empty() {
+            return Err(self.error("hostname", "must not be empty"));
+        }
+        Ok(ServerAddress {
+            host: host.into(),
+            port: self.number("port")?,
+        })
+    }
+
+    /// `mysql_query_rules (7): digest must be …`; the first columns name the row.
+    pub(crate) fn error(&self, column: &str, message: &str) -> String {
+        let width = match self.table.table.as_str() {
+            "failover_domains" => 2,
+            "workload_routes" | "workload_tenants" => 3,
+            "workload_limits" => 6,
+            name if name.ends_with("_ssl_params") => 3,
+            name if name.ends_with("_servers") || name.ends_with("_fast_routing") => 3,
+            _ => 1,
+        };
+        let key: Vec<String> = self.values.iter().take(width).map(show).collect();
+        format!(
+            "{} ({}): {column} {message}",
+            self.table.table,
+            key.join(", ")
+        )
+    }
+}
+
+fn show(value: &Value) -> String {
+    match value {
+        Value::Null => "NULL".into(),
+        Value::Integer(number) => number.to_string(),
+        Value::Real(number) => number.to_string(),
+        Value::Text(text) => text.clone(),
+        Value::Blob(_) => "BLOB".into(),
+    }
+}
