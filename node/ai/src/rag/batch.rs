@@ -1,7 +1,7 @@
 //! The content of a batch file: one step of a source's index.
 //!
-//! A file is [`MAGIC`], a version byte and a protobuf message. Files outlive the build that wrote
-//! them: never reuse a tag, and raise [`VERSION`] for a field that older builds must not ignore.
+//! A file is `MAGIC`, a version byte and a protobuf message. Files outlive the build that wrote
+//! them: never reuse a tag, and raise `VERSION` for a field that older builds must not ignore.
 
 use prost::Message;
 

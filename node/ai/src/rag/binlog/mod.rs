@@ -53,7 +53,7 @@ pub enum Item {
         /// Where to go on when those rows are stored.
         position: Position,
     },
-    /// Any row may have changed. Take a new [`position`], read the whole table, and follow anew.
+    /// Any row may have changed. Take a new [`position()`], read the whole table, and follow anew.
     Pass(PassReason),
 }
 
