@@ -44,13 +44,19 @@ struct Pair<'a> {
 pub(super) fn check(lab: &mut Lab) {
     let shared = &*lab;
     thread::scope(|scope| {
-        scope.spawn(|| {
+        let maria = scope.spawn(|| {
             let servers = MariaDb::replicated().map(Server::MariaDb);
-            Pair::start(shared, "maria", 40, servers, "UUID").check();
+            let mut pair = Pair::start(shared, "maria", 40, servers, "UUID");
+            pair.check_one_writer();
+            pair.check_new_writers();
         });
         let servers = [1, 2].map(|id| Server::Mysql(Mysql9::start(id, &[])));
         servers[1].follow(&servers[0]);
-        Pair::start(shared, "nine", 42, servers, "VECTOR(3)").check();
+        let mut pair = Pair::start(shared, "nine", 42, servers, "VECTOR(3)");
+        pair.check_one_writer();
+        // MySQL's switchover kills a worker, which would cut the calls of MariaDB's checks.
+        maria.join().expect("MariaDB's checks pass");
+        pair.check_new_writers();
     });
     lab.load_rag("DELETE FROM rag_sources");
     lab.admin(
@@ -134,7 +140,7 @@ impl<'a> Pair<'a> {
         self.lab.load_rag(sql);
     }
 
-    fn check(mut self) {
+    fn check_one_writer(&self) {
         self.await_index();
         self.rows_are_followed_by_their_keys();
         self.a_missing_privilege_is_named();
@@ -143,6 +149,9 @@ impl<'a> Pair<'a> {
             self.changes_without_keys_lead_to_a_pass();
         }
         self.purged_logs_lead_to_a_pass();
+    }
+
+    fn check_new_writers(&mut self) {
         self.a_switchover_loses_nothing();
         // MySQL is given five seconds to get what it lacks.
         if depth(matches!(self.writer, Server::MariaDb(_)), true) {
