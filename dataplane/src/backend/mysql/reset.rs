@@ -115,12 +115,17 @@ impl Backend {
         Ok(Ok(read.max_packet))
     }
 
+    /// Whether [`Self::reset`] would try; if not, the connection is closed after its session.
+    pub(crate) fn may_be_reset_for_others(&self) -> bool {
+        !self.state.login.is_lost_by_reset && !self.state.is_ones_own
+    }
+
     /// Takes all session state but the schema off the connection, so that it may serve another client. `false` = it must be closed instead.
     pub(crate) async fn reset(&mut self) -> Result<bool, BrokenBackend> {
         if self.state.is_new {
             return Ok(true);
         }
-        if self.state.login.is_lost_by_reset || self.state.is_ones_own {
+        if !self.may_be_reset_for_others() {
             return Ok(false);
         }
         if !self.send_reset().await? || self.has_resource_group().await? {

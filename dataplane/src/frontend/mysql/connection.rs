@@ -145,7 +145,24 @@ impl MysqlSession {
         )
     }
 
-    /// At the end, and at COM_RESET_CONNECTION: the connection goes back clean, or is closed.
+    /// For COM_RESET_CONNECTION and COM_CHANGE_USER, whose OK tells the client that its transaction and
+    /// locks are gone. A server frees those of a closed connection some time later, so a connection
+    /// that will be closed is reset first, too.
+    pub(super) async fn end_server_session(&mut self) {
+        let may_have_locks = self.state.affinity.hard() || self.is_fast_forward();
+        let will_be_closed = |held: &mut PooledConnection<Mysql>| {
+            may_have_locks && !(held.is_current() && held.may_be_reset_for_others())
+        };
+        if let Some(mut held) = self.held.take_if(will_be_closed) {
+            let reset = Box::pin(held.call(ResponseKind::Simple, &[byte::RESET_CONNECTION]));
+            if let Ok(Ok(_)) = self.ctx.ticker().guard(RESET_LIMIT, reset).await {
+                held.link.send_bytes(Mysql::goodbye());
+            }
+        }
+        self.give_up_connection().await;
+    }
+
+    /// The session's connection goes back clean, or is closed.
     pub(super) async fn give_up_connection(&mut self) {
         self.parked.clear();
         let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {

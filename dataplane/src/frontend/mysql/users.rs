@@ -31,7 +31,7 @@ const SCHEMA_LIMIT: Duration = Duration::from_secs(2);
 impl MysqlSession {
     /// Everything but user and schema returns to the state after login; the connection is reset or given back.
     pub(super) async fn reset_session(&mut self, sequence: u8) -> Next {
-        self.give_up_connection().await;
+        self.end_server_session().await;
         self.state.reset();
         self.take_user_options();
         self.send_ok(sequence, "")
@@ -110,7 +110,7 @@ impl MysqlSession {
         }
         let (mapping, proof) = wire.map(&config.mysql, &user, proof)?;
         let sequence = wire.sequence;
-        self.give_up_connection().await;
+        self.end_server_session().await;
         let schema = first_schema(
             change.schema,
             &user,

@@ -1,9 +1,11 @@
 //! What a statement leaves behind on a connection is not seen by the next session, however it asks.
 
+use mysql_async::ChangeUserOpts;
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_harness::servers::MariaDb;
 
 use super::{close, direct, outcomes};
-use crate::support::Proxy;
+use crate::support::{Proxy, Setup, block_on, run, text};
 
 /// Statements that leave an error or a warning behind, and free the connection. The second of a pair has no table, so that
 /// MariaDB forgets nothing.
@@ -131,6 +133,39 @@ pub(crate) async fn a_reset_has_ended_what_was_open(proxy: &Proxy, server: u16) 
         close(client).await;
     }
     close(direct).await;
+}
+
+/// The same where the server connection is closed, not reset: the client has learnt its id. A server
+/// first closes the socket and then rolls back, so the transaction is large enough to lose that race.
+#[test]
+fn a_reset_has_freed_the_locks_of_a_connection_that_is_not_used_again() {
+    let server = MariaDb::start(1, &[]);
+    let proxy = Setup::sharing(server.port).start();
+    block_on(async {
+        let mut direct = direct(server.port).await;
+        run(&mut direct, &["CREATE TABLE numbers (a INT PRIMARY KEY)"]).await;
+        // MariaDB undoes an insert into an empty table in one step.
+        run(&mut direct, &["INSERT INTO numbers VALUES (0)"]).await;
+        for changes_user in [false, true] {
+            let mut client = proxy.client().await;
+            let statements = [
+                "SELECT GET_LOCK('mine', 0)",
+                "SELECT IS_USED_LOCK('mine') = CONNECTION_ID()",
+                "BEGIN",
+                "INSERT INTO numbers SELECT seq FROM seq_1_to_2000",
+            ];
+            run(&mut client, &statements).await;
+            if changes_user {
+                client.change_user(ChangeUserOpts::new()).await.unwrap();
+            } else {
+                client.reset().await.unwrap();
+            }
+            let is_free = text(&mut direct, "SELECT IS_FREE_LOCK('mine')").await;
+            assert_eq!(is_free, "1", "COM_CHANGE_USER: {changes_user}");
+            close(client).await;
+        }
+        close(direct).await;
+    });
 }
 
 /// MariaDB: what a session took from a sequence last is its own, however it took it.
