@@ -6,6 +6,8 @@
 //! client's, and an operation that still named it would reach that client.
 
 mod buffers;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, AsRawFd as _};
