@@ -1,6 +1,8 @@
 //! A cluster of real node processes: the demo, with its nodes killed, paused and started again one by one.
 
-use std::net::Ipv4Addr;
+use std::collections::HashMap;
+use std::io::{self, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,8 +10,18 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::ports::{Ports, START_LIMIT};
 use crate::process::{Process, run, signal_pid, wait_for};
 use crate::reservation::{can_listen, reserve};
+
+/// Raft's timings for a test that is not about elections. With the defaults, a debug build on a busy
+/// machine misses heartbeats, and statements fail while a new leader is elected.
+pub const PATIENT: [(&str, &str); 4] = [
+    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
+    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
+    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
+    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
+];
 
 /// The binary under test: `QUORUMSQL_BIN`, which `deploy/test` sets; without it, the one beside this program.
 ///
@@ -76,6 +88,8 @@ pub struct Demo {
     /// Address prefix; node `i` is at `NET.i`.
     pub net: String,
     restarted: Vec<(usize, Process)>,
+    /// Which of `web` and `mcp` each killed node had open. A restart waits for these ports too.
+    switched_on: HashMap<usize, Vec<&'static str>>,
     /// Unmounted when all processes have ended, and before the directory is removed.
     disks: Vec<SmallDisk>,
     dir: TempDir,
@@ -113,7 +127,8 @@ impl Drop for SmallDisk {
 }
 
 impl Demo {
-    /// Starts a demo of `nodes` nodes with further arguments (`--mysql`, `--pgsql` …) and waits for its line `ready`.
+    /// Starts a demo of `nodes` nodes with further arguments (`--mysql`, `--pgsql` …). Returns when it has printed
+    /// `ready` and all ports of all nodes are open.
     ///
     /// # Panics
     /// When it does not become ready.
@@ -163,17 +178,29 @@ impl Demo {
         argv.extend(args.iter().map(|&a| a.to_owned()));
         let log = dir.path().join("log");
         let mut process = Process::start("quorumsql demo", None, &argv, &log);
-        process.wait_ready(Duration::from_secs(120), || {
+        process.wait_ready(START_LIMIT, || {
             std::fs::read_to_string(&log)
                 .is_ok_and(|text| text.lines().any(|line| line.trim() == "ready"))
         });
-        Self {
+        let has_mcp = dir.path().join("d/mcp-token").exists();
+        let switched_on: &[&str] = if has_mcp { &["web", "mcp"] } else { &["web"] };
+        let mut demo = Self {
             process,
             net,
             restarted: Vec::new(),
+            switched_on: HashMap::new(),
             disks: Vec::new(),
             dir,
+        };
+        for node in 1..=nodes {
+            let ports = demo.ports(node, environment);
+            ports.wait_open(&mut demo.process, switched_on);
         }
+        demo
+    }
+
+    fn ports(&self, node: usize, environment: &[(&str, &str)]) -> Ports {
+        Ports::of(&self.node_dir(node).join("quorumsql.toml"), environment)
     }
 
     /// IP address of node `i` (from 1).
@@ -218,6 +245,8 @@ impl Demo {
     /// kill -9 of node `i`; returns when the process is gone.
     pub fn kill(&mut self, node: usize) {
         let pid = self.pid(node);
+        let switched_on = self.ports(node, &[]).switched_on();
+        self.switched_on.insert(node, switched_on);
         self.signal(node, Signal::KILL);
         if let Some((_, process)) = self.restarted.iter_mut().rev().find(|(n, _)| *n == node) {
             process.kill();
@@ -247,7 +276,7 @@ impl Demo {
         ]);
     }
 
-    /// Starts node `i` again with `quorumsql run`, as the demo says it.
+    /// Starts node `i` again with `quorumsql run`, as the demo says it. Returns when all its ports are open.
     pub fn restart(&mut self, node: usize) {
         self.restart_with(node, &[]);
     }
@@ -271,6 +300,18 @@ impl Demo {
 
     /// As [`Self::restart_with`]. `wrapper` is a command that runs the rest of its arguments in its own process.
     pub fn restart_under(&mut self, node: usize, wrapper: &[&str], environment: &[(&str, &str)]) {
+        let ports = self.ports(node, environment);
+        let switched_on = self.switched_on.remove(&node).unwrap_or_default();
+        ports.wait_open(self.launch(node, wrapper, environment), &switched_on);
+    }
+
+    /// As [`Self::restart_under`], but returns at once: for a start that must fail, or that the test observes.
+    pub fn launch(
+        &mut self,
+        node: usize,
+        wrapper: &[&str],
+        environment: &[(&str, &str)],
+    ) -> &mut Process {
         let dir = self.node_dir(node);
         let config = dir.join("quorumsql.toml").display().to_string();
         // A change of group clears the signal that ends the process with its parent, so it is set again.
@@ -301,6 +342,7 @@ impl Demo {
         ]);
         let process = Process::start("quorumsql run", None, &argv, &dir.join("log.restarted"));
         self.restarted.push((node, process));
+        &mut self.restarted.last_mut().expect("it was just added").1
     }
 
     /// Exit code of node `i`, which was started again, once it has ended; `None` = it runs longer than `limit`.
@@ -325,7 +367,7 @@ impl Demo {
     ///
     /// # Errors
     /// When the files cannot be read or written.
-    pub fn configure(&self, node: usize) -> std::io::Result<PathBuf> {
+    pub fn configure(&self, node: usize) -> io::Result<PathBuf> {
         let first = std::fs::read_to_string(self.node_dir(1).join("quorumsql.toml"))?;
         let config = first
             .replace(
@@ -389,17 +431,19 @@ impl Demo {
         self.process.wait_exit(Duration::from_secs(30))
     }
 
-    /// Body of an HTTP GET on node `i`'s port 6070 with its status code.
+    /// Body of an HTTP GET on node `i`'s port 6070 with its status code; `None` = no answer.
     #[must_use]
     pub fn http(&self, node: usize, path: &str) -> Option<(u16, String)> {
-        let url = format!("http://{}:6070{path}", self.host(node));
-        let output = Command::new("curl")
-            .args(["-s", "-m", "5", "-w", "\n%{http_code}", &url])
-            .output()
+        // Tests poll this, and a start of curl costs more than the answer. HTTP/1.0 has no chunks.
+        let mut socket = TcpStream::connect((self.host(node), 6070)).ok()?;
+        socket
+            .set_read_timeout(Some(Duration::from_secs(30)))
             .ok()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let (body, code) = text.rsplit_once('\n')?;
-        Some((code.trim().parse().ok()?, body.to_owned()))
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.host(node));
+        socket.write_all(request.as_bytes()).ok()?;
+        let answer = io::read_to_string(socket).ok()?;
+        let (head, body) = answer.split_once("\r\n\r\n")?;
+        Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
     }
 }
 

@@ -3,13 +3,14 @@
 //!
 //! Everything that it starts is stopped by pid when its handle is dropped, and ends with the thread that started it even
 //! if that thread is killed. Every wait is for a condition, with a limit after which the test fails and says what it
-//! waited for. A server that is not installed is a failure of set-up, not a skip: `deploy/test` installs them all.
+//! waited for. A server that is not installed is a failure of set-up, not a skip: `deploy/test --full` installs them all.
 #![forbid(unsafe_code)]
 
 pub mod certificates;
 pub mod cluster;
 mod depth;
 pub mod network;
+pub mod ports;
 pub mod process;
 pub mod random;
 mod reservation;

@@ -18,23 +18,47 @@ const PORTS: Range<u16> = 20_000..32_000;
 /// How long a process may take to end after SIGTERM before it is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
+/// The time limit of a wait for a condition, and the pauses between its checks.
+#[derive(Debug)]
+pub struct Deadline {
+    start: Instant,
+    limit: Duration,
+}
+
+impl Deadline {
+    /// Begins now.
+    #[must_use]
+    pub fn after(limit: Duration) -> Self {
+        let start = Instant::now();
+        Self { start, limit }
+    }
+
+    /// The pause before the next check. It grows with the wait, because a check costs the nodes
+    /// processor time that they need to reach the condition.
+    ///
+    /// # Panics
+    /// When the limit has passed, naming what was waited for: in a test that is the failure.
+    #[must_use]
+    #[track_caller]
+    pub fn next_pause(&self, what: &str) -> Duration {
+        let (waited, seconds) = (self.start.elapsed(), self.limit.as_secs());
+        assert!(waited < self.limit, "waited {seconds} s for {what}");
+        (waited / 8).clamp(Duration::from_millis(20), Duration::from_millis(250))
+    }
+}
+
 /// Polls `test` until it answers, at most for `limit`.
 ///
 /// # Panics
 /// When the limit has passed, naming what was waited for: in a test that is the failure.
+#[track_caller]
 pub fn wait_for<T>(what: &str, limit: Duration, mut test: impl FnMut() -> Option<T>) -> T {
-    let end = Instant::now() + limit;
+    let deadline = Deadline::after(limit);
     loop {
         if let Some(answer) = test() {
             return answer;
         }
-        assert!(
-            Instant::now() < end,
-            "waited {} s for {what}",
-            limit.as_secs()
-        );
-        // The pause between two looks at the condition; nothing depends on its length.
-        thread::sleep(Duration::from_millis(20));
+        thread::sleep(deadline.next_pause(what));
     }
 }
 
@@ -94,7 +118,7 @@ impl Process {
             .stderr(output())
             .spawn();
         let child = child.unwrap_or_else(|error| {
-            panic!("cannot start {name} ({argv:?}): {error}; deploy/test installs it")
+            panic!("cannot start {name} ({argv:?}): {error}; deploy/test --full installs it")
         });
         Self {
             child,
@@ -132,7 +156,17 @@ impl Process {
     ///
     /// # Panics
     /// When the process ends before, or `limit` passes; with the end of its log.
-    pub fn wait_ready(&mut self, limit: Duration, mut ready: impl FnMut() -> bool) {
+    pub fn wait_ready(&mut self, limit: Duration, ready: impl FnMut() -> bool) {
+        self.wait_until("ready", limit, ready);
+    }
+
+    /// As [`Self::wait_ready`]; a failure names the `state` that was waited for.
+    pub(crate) fn wait_until(
+        &mut self,
+        state: &str,
+        limit: Duration,
+        mut ready: impl FnMut() -> bool,
+    ) {
         let end = Instant::now() + limit;
         while !ready() {
             assert!(
@@ -143,7 +177,7 @@ impl Process {
             );
             assert!(
                 Instant::now() < end,
-                "{} was not ready within {} s:\n{}",
+                "{} was not {state} within {} s:\n{}",
                 self.name,
                 limit.as_secs(),
                 tail(&self.output())
@@ -227,7 +261,10 @@ pub(crate) fn try_run(argv: &[&str]) -> Result<String, String> {
         .stdin(Stdio::null())
         .output();
     let output = output.unwrap_or_else(|error| {
-        panic!("cannot start {}: {error}; deploy/test installs it", argv[0])
+        panic!(
+            "cannot start {}: {error}; deploy/test --full installs it",
+            argv[0]
+        )
     });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() {

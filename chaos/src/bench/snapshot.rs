@@ -221,7 +221,7 @@ async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
         .await?
         .context("a node knows what it has applied")?;
     let begin = Instant::now();
-    demo.restart(LEARNER);
+    demo.launch(LEARNER, &[], &[]);
     loop {
         if let Ok(mut conn) = admin(&demo.host(LEARNER)).await
             && conn

@@ -182,7 +182,7 @@ impl Suite {
         let output = command.envs((self.environment)(target, database)).output();
         let output = output.unwrap_or_else(|error| {
             panic!(
-                "cannot start the tests of {}: {error}; deploy/test builds them",
+                "cannot start the tests of {}: {error}; deploy/test --full builds them",
                 self.package
             )
         });

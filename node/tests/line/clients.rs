@@ -125,7 +125,10 @@ fn feed(argv: &[&str], sql: &str) -> (String, String) {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| {
-        panic!("cannot start {}: {error}; deploy/test installs it", argv[0])
+        panic!(
+            "cannot start {}: {error}; deploy/test --full installs it",
+            argv[0]
+        )
     });
     child
         .stdin

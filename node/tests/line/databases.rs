@@ -1,6 +1,6 @@
 //! Statements that need a PostgreSQL database to themselves, while every node has pooled connections to it.
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::error::SqlState;
 
@@ -24,7 +24,7 @@ async fn visit(demo: &Demo, database: &str) {
 fn pooled_connections_of_all_nodes_make_way() {
     run(async {
         let server = Postgres::start(&[]);
-        let demo = Demo::start(3, &["--pgsql", &server.address()]);
+        let demo = Demo::start_with(3, &["--pgsql", &server.address()], &PATIENT);
         let owner = pgsql(&demo.host(1)).await;
         visit(&demo, "sbtest").await;
         owner

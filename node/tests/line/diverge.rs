@@ -79,7 +79,7 @@ fn a_node_that_differs_exits_with_79_and_the_others_stay_equal() {
             );
         }
 
-        demo.restart(different);
+        demo.launch(different, &[], &[]);
         assert_eq!(
             demo.exit_code(different, PATIENCE),
             Some(79),

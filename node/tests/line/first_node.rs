@@ -4,15 +4,12 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use quorumsql_harness::cluster::{binary, own_net};
-use quorumsql_harness::process::{Process, connects};
+use quorumsql_harness::ports::Ports;
+use quorumsql_harness::process::Process;
 
 use crate::support::{ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, execute, one, run, try_mysql};
-
-/// Time for a node to start.
-const LIMIT: Duration = Duration::from_secs(30);
 
 /// A bootstrap file for one node at `host`.
 pub(crate) fn configure(directory: &Path, host: &str) -> String {
@@ -26,7 +23,7 @@ pub(crate) fn configure(directory: &Path, host: &str) -> String {
     ];
     let listen: String = ports
         .iter()
-        .chain(&[("peer", 6035), ("http", 6070)])
+        .chain(&[("peer", 6035), ("http", 6070), ("mcp", 6071), ("web", 6080)])
         .map(|(key, port)| format!("{key} = \"{host}:{port}\"\n"))
         .collect();
     let data = directory.join("data");
@@ -90,9 +87,7 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
         config.clone(),
     ];
     let mut node = Process::start("quorumsql run", None, &argv, &directory.path().join("log"));
-    node.wait_ready(LIMIT, || {
-        connects(&format!("{host}:{ADMIN_MYSQL}")) && connects(&format!("{host}:6034"))
-    });
+    Ports::of(config.as_ref(), &[]).wait_open(&mut node, &[]);
     assert_eq!(
         fs::metadata(directory.path().join("data"))
             .expect("it is there")

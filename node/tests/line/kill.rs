@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use parking_lot::Mutex;
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -39,7 +39,7 @@ fn a_kill_finds_its_session_on_every_node() {
     run(async {
         let server = MariaDb::start(1, &[]);
         let _guest = server.root("CREATE USER guest@'%' IDENTIFIED BY 'guest'");
-        let demo = Demo::start(3, &["--mysql", &server.address()]);
+        let demo = Demo::start_with(3, &["--mysql", &server.address()], &PATIENT);
         let mut operator = admin(&demo.host(1)).await;
         let guest = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('guest', 'guest', 10)";
         execute(&mut operator, &[guest, "LOAD MYSQL USERS TO RUNTIME"]).await;
@@ -133,7 +133,7 @@ fn command_kill(host: &str, id: u32) {
 fn a_cancel_request_finds_its_session_on_every_node() {
     run(async {
         let server = Postgres::start(&[]);
-        let demo = Demo::start(3, &["--pgsql", &server.address()]);
+        let demo = Demo::start_with(3, &["--pgsql", &server.address()], &PATIENT);
         let node = Arc::new(Mutex::new(String::new()));
         let balancer = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = balancer.local_addr().expect("it is bound").port();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
@@ -21,7 +21,7 @@ fn a_mysql_rule_loaded_on_one_node_is_obeyed_by_all() {
         .map(MariaDb::address)
         .collect::<Vec<_>>()
         .join(",");
-    let demo = Demo::start(3, &["--mysql", &addresses]);
+    let demo = Demo::start_with(3, &["--mysql", &addresses], &PATIENT);
     run(async {
         let (mut admins, mut clients) = (Vec::new(), Vec::new());
         for node in 1..=3 {

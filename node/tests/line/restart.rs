@@ -10,6 +10,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::{Demo, binary, gone};
+use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::{Process, Signal, connects};
 
 use super::support::{admin, eventually, execute, leader, mysql, one, pg_one, pgsql, run};
@@ -124,6 +125,7 @@ fn a_new_binary_that_fails_costs_no_session() {
         &["bash".into(), "-c".into(), start],
         &directory.join("log"),
     );
+    Ports::of(&directory.join("quorumsql.toml"), &[]).wait_open(&mut old, &["web"]);
     old.wait_ready(PATIENCE, || {
         demo.http(1, "/readyz").is_some_and(|(code, _)| code == 200)
     });

@@ -1,11 +1,12 @@
 //! Connections to nodes as clients have them, and waiting for conditions.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::Deadline;
 pub(crate) use quorumsql_harness::random::SeededRandom;
 
 pub(crate) const MYSQL: u16 = 6033;
@@ -25,14 +26,9 @@ pub(crate) fn run<F: Future>(test: F) -> F::Output {
 
 /// Polls `test` until it holds.
 pub(crate) async fn eventually(what: &str, limit: Duration, mut test: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + limit;
+    let deadline = Deadline::after(limit);
     while !test().await {
-        assert!(
-            Instant::now() < end,
-            "waited {} s for {what}",
-            limit.as_secs()
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await; // the pause between two looks at the condition
+        tokio::time::sleep(deadline.next_pause(what)).await;
     }
 }
 

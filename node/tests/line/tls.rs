@@ -39,7 +39,10 @@ fn ask(argv: &[&str]) -> Result<String, String> {
         .env("PGPASSWORD", "")
         .output();
     let output = output.unwrap_or_else(|error| {
-        panic!("cannot start {}: {error}; deploy/test installs it", argv[0])
+        panic!(
+            "cannot start {}: {error}; deploy/test --full installs it",
+            argv[0]
+        )
     });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {

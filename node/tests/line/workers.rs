@@ -60,7 +60,7 @@ fn a_node_takes_the_driver_that_is_named_or_allowed_and_says_why() {
         );
 
         demo.kill(1);
-        demo.restart_under(1, &SANDBOX, &io("io_uring"));
+        demo.launch(1, &SANDBOX, &io("io_uring"));
         assert_eq!(demo.exit_code(1, PATIENCE), Some(1));
         let logs = demo.logs(1);
         assert!(

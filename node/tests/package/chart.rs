@@ -23,7 +23,7 @@ fn helm(verb: &str, values: &str) -> Result<String, String> {
         .arg(repository().join("deploy/helm/quorumsql"))
         .args(["--namespace", "shop", "--set", values])
         .output()
-        .expect("deploy/test installs helm");
+        .expect("deploy/test --full installs helm");
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.success() {
         Ok(said)

@@ -4,18 +4,11 @@ use std::collections::BTreeMap;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
-/// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 4] = [
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
-];
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// Values by column.

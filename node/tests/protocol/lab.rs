@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::process::{Command, Stdio};
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::process::run;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use tempfile::NamedTempFile;
@@ -12,14 +12,6 @@ use tempfile::NamedTempFile;
 pub(crate) const ROWS: usize = 5000;
 pub(crate) const PASSWORD: &str = "secret";
 pub(crate) const PHP: &[&str] = &["php", "-d", "mysqli.allow_local_infile=1"];
-
-/// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 4] = [
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
-];
 
 pub(crate) enum Server {
     MariaDb(MariaDb),

@@ -1,22 +1,18 @@
 //! Three nodes, and the programs that are run against them. In admin statements, `{p}` stands for
 //! `mysql` or `pgsql`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::Process;
+use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::process::{Deadline, Process};
 use tempfile::TempDir;
 
 use crate::client::{Client, Error, Rows};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A busy machine is not to cost the cluster its leader, and nobody waits for a load balancer.
-const ENVIRONMENT: [(&str, &str); 6] = [
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
+/// Nobody waits for a load balancer.
+const QUICK_DRAIN: [(&str, &str); 2] = [
     ("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s"),
     ("QUORUMSQL_DRAIN__IDLE_SPREAD", "1s"),
 ];
@@ -37,7 +33,11 @@ impl Lab {
     pub(crate) async fn start(protocol: &'static str, ports: &[u16]) -> Self {
         let servers: Vec<_> = ports.iter().map(|it| format!("127.0.0.1:{it}")).collect();
         let (flag, servers) = (format!("--{protocol}"), servers.join(","));
-        let demo = Demo::start_with(3, &[&flag, &servers], &ENVIRONMENT);
+        let demo = Demo::start_with(
+            3,
+            &[&flag, &servers],
+            &[&PATIENT[..], &QUICK_DRAIN].concat(),
+        );
         let lab = Self { demo, protocol };
         lab.load("QUERY RULES", "DELETE FROM {p}_query_rules").await;
         lab
@@ -163,13 +163,11 @@ impl Program {
 
 /// Polls `look` until it finds something.
 pub(crate) async fn eventually<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
-    let end = Instant::now() + PATIENCE;
+    let deadline = Deadline::after(PATIENCE);
     loop {
         if let Some(found) = look().await {
             return found;
         }
-        assert!(Instant::now() < end, "waited in vain for {what}");
-        // The pause between two looks at the condition.
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(deadline.next_pause(what)).await;
     }
 }

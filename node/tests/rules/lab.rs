@@ -1,8 +1,9 @@
 //! One server behind three nodes. In admin statements, `{p}` stands for `mysql` or `pgsql`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::process::Deadline;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 use crate::client::{Client, Error, Rows};
@@ -11,14 +12,6 @@ use crate::client::{Client, Error, Rows};
 pub(crate) const HOME: u32 = 10;
 /// A hostgroup outside any domain, with the same server.
 pub(crate) const OTHER: u32 = 30;
-
-/// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 4] = [
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
-];
 
 pub(crate) enum Server {
     MariaDb(MariaDb),
@@ -186,10 +179,8 @@ impl Lab {
 
 /// Polls `test` until it holds.
 pub(crate) async fn eventually(what: &str, mut test: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
+    let deadline = Deadline::after(Duration::from_secs(60));
     while !test().await {
-        assert!(Instant::now() < end, "waited a minute for {what}");
-        // The pause between two looks at the condition.
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep(deadline.next_pause(what)).await;
     }
 }

@@ -3,17 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
-
-/// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 4] = [
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
-];
 
 /// What a client printed, or its error.
 pub(crate) type Answer = Result<String, String>;

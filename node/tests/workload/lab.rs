@@ -7,9 +7,10 @@
 //!
 //! In admin statements, `{p}` stands for `mysql` or `pgsql`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::process::Deadline;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio::task::JoinHandle;
 
@@ -26,13 +27,6 @@ pub(crate) const VECTOR: u32 = 30;
 
 /// Rules that send reads to [`READER`], for [`Lab::rules`].
 pub(crate) const SPLIT: &[&str] = &["match_digest = '^SELECT', destination_hostgroup = 20"];
-
-/// A busy machine is not to cost the cluster its leader.
-const PATIENT: [(&str, &str); 3] = [
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-    ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
-];
 
 const TABLES: &str = "CREATE TABLE items (id INT PRIMARY KEY, embedding VECTOR(3) NOT NULL); \
     CREATE TABLE accounts (id INT PRIMARY KEY, balance INT NOT NULL); \
@@ -340,10 +334,8 @@ pub(crate) async fn await_values(client: &mut Client, sql: &str, expected: &str)
 
 /// Polls `test` until it holds.
 pub(crate) async fn eventually(what: &str, mut test: impl AsyncFnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
+    let deadline = Deadline::after(Duration::from_secs(60));
     while !test().await {
-        assert!(Instant::now() < end, "waited a minute for {what}");
-        // The pause between two looks at the condition.
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(deadline.next_pause(what)).await;
     }
 }

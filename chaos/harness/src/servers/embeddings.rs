@@ -29,11 +29,18 @@ impl Embeddings {
     /// The folder with `model.onnx` and `tokenizer.json`.
     ///
     /// # Panics
-    /// When `QUORUMSQL_MODEL` is not set.
+    /// When the model is not installed.
     #[must_use]
     pub fn folder() -> PathBuf {
         let folder = std::env::var_os("QUORUMSQL_MODEL");
-        folder.expect("deploy/test sets QUORUMSQL_MODEL").into()
+        let folder = PathBuf::from(folder.expect("deploy/test sets QUORUMSQL_MODEL"));
+        assert!(
+            folder.join("model.onnx").exists(),
+            "the model {} is not in {}; deploy/test downloads it",
+            Self::MODEL,
+            folder.display()
+        );
+        folder
     }
 
     /// Starts it and waits until it listens.

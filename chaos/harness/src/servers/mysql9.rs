@@ -1,4 +1,4 @@
-//! MySQL 9 as `deploy/test` installs it: from conda-forge in the prefix `QUORUMSQL_MYSQL9`, or else
+//! MySQL 9 as `deploy/test --full` installs it: from conda-forge in the prefix `QUORUMSQL_MYSQL9`, or else
 //! from Debian sid in the chroot `QUORUMSQL_SID` (by default `sid` in the temporary directory).
 
 use std::path::PathBuf;
@@ -77,7 +77,7 @@ impl Mysql9 {
         let parent = temporary();
         TempDir::with_prefix_in("quorumsql-mysql-", &parent).unwrap_or_else(|error| {
             panic!(
-                "{}: {error}; deploy/test installs MySQL 9",
+                "{}: {error}; deploy/test --full installs MySQL 9",
                 parent.display()
             )
         })

@@ -254,7 +254,8 @@ impl Postgres {
     pub fn root(&self, database: &str, sql: &str) -> String {
         let (dir, port) = (self.dir.path().display().to_string(), self.port.to_string());
         run(&[
-            "psql",
+            // The `psql` on Debian's PATH is a Perl script, which takes longer than most statements.
+            &self.program("psql"),
             "-X",
             "-h",
             &dir,

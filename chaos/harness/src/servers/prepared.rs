@@ -19,8 +19,12 @@ pub(super) fn copy_data(
     make: impl FnOnce() -> TempDir,
 ) {
     let built = fs::metadata(program).and_then(|program| program.modified());
-    let built = built
-        .unwrap_or_else(|error| panic!("{}: {error}; deploy/test installs it", program.display()));
+    let built = built.unwrap_or_else(|error| {
+        panic!(
+            "{}: {error}; deploy/test --full installs it",
+            program.display()
+        )
+    });
     let mut hasher = DefaultHasher::new();
     (program, built, contents).hash(&mut hasher);
     let kept = place.join(format!("quorumsql-prepared-{:016x}", hasher.finish()));

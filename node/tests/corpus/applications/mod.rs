@@ -6,7 +6,7 @@ mod long;
 use std::path::Path;
 use std::time::Duration;
 
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 use quorumsql_harness::process::{run, wait_for};
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
@@ -39,7 +39,7 @@ impl Site {
         let mysql = format!("{},{}", source.address(), replica.address());
         let pgsql = format!("{},{}", primary.address(), standby.address());
         let site = Self {
-            demo: Demo::start(3, &["--mysql", &mysql, "--pgsql", &pgsql]),
+            demo: Demo::start_with(3, &["--mysql", &mysql, "--pgsql", &pgsql], &PATIENT),
             source,
             _replica: replica,
             primary,

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use mysql_async::Conn;
-use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::cluster::{Demo, PATIENT};
 
 use super::support::{admin, eventually, execute, mysql, one, pg_one, pgsql, run, text};
 
@@ -17,13 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Three nodes on which a busy machine causes neither an election nor a timeout: these tools do not repeat a statement.
 fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
-    let timings = [
-        ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-        ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
-        ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-        ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
-    ];
-    let demo = Demo::start_with(3, &[], &[&timings[..], environment].concat());
+    let demo = Demo::start_with(3, &[], &[&PATIENT[..], environment].concat());
     let settings = [
         "SET admin-force_empty_load = 'admin'",
         "SET admin-write_timeout_ms = 60000",

@@ -77,9 +77,9 @@ fn twenty_learners_follow_and_serve_without_a_vote() {
             .for_each(|node| demo.join_member(node, "learner", 1));
         // The learners inherit this thread's priority: they must not starve the clusters of other tests.
         rustix::process::setpriority_process(None, 10).expect("root may do this");
-        learners
-            .clone()
-            .for_each(|node| demo.restart_with(node, SLOW_TIMINGS));
+        for node in learners.clone() {
+            demo.launch(node, &[], SLOW_TIMINGS);
+        }
         for node in learners.clone() {
             ready(&demo, node).await;
             // At the first attempt: a node is not ready while it replays configurations from before the user existed.
