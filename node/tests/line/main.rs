@@ -18,6 +18,7 @@ mod first_node;
 mod greeting;
 mod guests;
 mod hostgroups;
+mod kept;
 mod kill;
 mod lone_node;
 mod members;

@@ -1,0 +1,331 @@
+//! Data directories that earlier builds have written open with all they had.
+
+mod level_5;
+
+use std::path::Path;
+use std::process::Command;
+
+use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::cluster::{binary, own_net};
+use quorumsql_harness::ports::Ports;
+use quorumsql_harness::process::Process;
+use quorumsql_raft::command::Layer;
+use quorumsql_raft::tables::{Schema, newest_level};
+use rusqlite::Connection;
+use tempfile::TempDir;
+
+use crate::first_node::configure;
+use crate::support::{admin, eventually, one, run, text};
+use crate::upgrade::{NEXT, PATIENCE, ctl, done, said};
+
+const LEVEL_4: &str = include_str!("level-4.txt");
+
+/// A statement that needs feature level 5.
+const OF_LEVEL_5: &str = "SET mysql-read_consistency = 'session'";
+/// Others, of the MCP server.
+const OF_MCP: [&str; 4] = [
+    "INSERT INTO mcp_users (name) VALUES ('ann')",
+    "LOAD MCP USERS TO RUNTIME",
+    "MCP TOKEN CREATE FOR 'ann'",
+    "SET mcp-enabled = true",
+];
+
+/// Rows that a node of level 4 would serve without their protection.
+const PROTECTED_AT_LEVEL_5: [(&str, &str, &str); 3] = [
+    (
+        "mysql_users",
+        "MYSQL USERS",
+        r#"(username, attributes) VALUES ('cert', '{"spiffe_id": "spiffe://a/b"}')"#,
+    ),
+    ("pgsql_users", "PGSQL USERS", "(username) VALUES ('*')"),
+    (
+        "mysql_servers_ssl_params",
+        "MYSQL SERVERS",
+        "(hostname) VALUES ('db')",
+    ),
+];
+
+/// The text of each table in `state.db`.
+fn layout(state: &Path) -> Vec<(String, String)> {
+    let connection = Connection::open(state).expect("opens");
+    let mut statement = connection
+        .prepare("SELECT name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name")
+        .expect("prepares");
+    let rows = statement
+        .query_map([], |row| Ok((row.get(0)?, row.get(1)?)))
+        .expect("runs");
+    rows.map(|row| row.expect("a row")).collect()
+}
+
+/// Unpacks a directory of `kept`. They were made by the builds of commits abe981f (level 1), 58d1bab
+/// (2), d75e992 (3), c4bc6b0 (4) and 46e3fedc (5), killed after their last entry. One of each later
+/// level that has landed belongs beside them.
+fn unpack(level: u32) -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let kept = format!(
+        "{}/tests/line/kept/level-{level}.tar.xz",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let unpacked = Command::new("tar")
+        .args(["-xf", &kept, "-C"])
+        .arg(directory.path())
+        .status()
+        .expect("tar runs");
+    assert!(unpacked.success());
+    let stored = layout(&directory.path().join("data/state.db"));
+    for (table, layer) in Schema::at(level.max(2))
+        .tables
+        .iter()
+        .flat_map(|table| [Layer::Memory, Layer::Runtime, Layer::Disk].map(|layer| (table, layer)))
+    {
+        let expected = (table.physical(layer), table.ddl(layer));
+        assert!(
+            stored.contains(&expected),
+            "what has landed never changes: describe it once more, with a later `since`: {expected:?}"
+        );
+    }
+    directory
+}
+
+/// Starts a node on an unpacked directory, and returns when its ports are open.
+fn start(directory: &Path, host: &str, environment: &[(&str, &str)]) -> Process {
+    let config = configure(directory, host);
+    let mut argv = vec!["env".to_owned()];
+    argv.extend(
+        environment
+            .iter()
+            .map(|(name, value)| format!("{name}={value}")),
+    );
+    argv.extend([
+        binary().display().to_string(),
+        "run".into(),
+        // The directory has the addresses at which it was written, and tests run side by side.
+        "--reset-interfaces".into(),
+        "--config".into(),
+        config.clone(),
+    ]);
+    let mut node = Process::start("quorumsql run", None, &argv, &directory.join("log"));
+    Ports::of(config.as_ref(), environment).wait_open(&mut node, &[]);
+    node
+}
+
+#[test]
+fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
+    let (directory, host) = (unpack(4), format!("{}.1", own_net()));
+    let state = directory.path().join("data/state.db");
+    let before = layout(&state);
+    let node = start(directory.path(), &host, &[]);
+    run(async {
+        assert_contents(&host, LEVEL_4, 0).await;
+        let refused = admin(&host).await.query_drop(OF_LEVEL_5).await;
+        assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
+        for sql in OF_MCP {
+            let refused = admin(&host).await.query_drop(sql).await;
+            let refusal = refused.expect_err(sql).to_string();
+            assert!(refusal.contains("upgrade finalize"), "{sql}: {refusal}");
+        }
+        for (table, module, row) in PROTECTED_AT_LEVEL_5 {
+            let mut conn = admin(&host).await;
+            done(&mut conn, &["BEGIN", &format!("INSERT INTO {table} {row}")]).await;
+            let refused = conn.query_drop(format!("LOAD {module} TO RUNTIME")).await;
+            let refusal = refused.expect_err(row).to_string();
+            assert!(refusal.contains("older nodes would ignore it"), "{refusal}");
+        }
+        let of_mcp = "SELECT count(*) FROM (SELECT 1 FROM stats_mcp_query_rules UNION SELECT 1 FROM mcp_user_tokens)";
+        assert_eq!(one(&mut admin(&host).await, of_mcp).await, "0");
+        assert_eq!(layout(&state), before, "one can go back");
+    });
+    drop(node);
+
+    let _node = start(directory.path(), &host, &[NEXT]);
+    run(async {
+        eventually("the upgrade", PATIENCE, async || {
+            ctl(&host, &["upgrade", "finalize"]).status.success()
+        })
+        .await;
+        assert_ne!(layout(&state), before);
+        // The upgrade is a revision of its own.
+        assert_contents(&host, LEVEL_4, 1).await;
+
+        let mut conn = admin(&host).await;
+        let rules = "SELECT group_concat(comment) FROM runtime_mysql_query_rules";
+        assert_eq!(one(&mut conn, rules).await, "second");
+        done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
+        assert_eq!(one(&mut conn, rules).await, "first");
+        done(&mut conn, &[OF_LEVEL_5]).await;
+        done(&mut conn, &OF_MCP).await;
+    });
+}
+
+#[test]
+fn the_snapshot_of_level_4_restores_a_lost_state() {
+    let (directory, host) = (unpack(4), format!("{}.1", own_net()));
+    // Reading its layout has merged the write-ahead log into this file.
+    std::fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
+    let _node = start(directory.path(), &host, &[]);
+    run(assert_contents(&host, LEVEL_4, 0));
+}
+
+/// Compares answers with those of the build that wrote the directory. Each paragraph of `answers` is
+/// a query and its rows. The history begins with `later_revisions` that `answers` cannot have.
+async fn assert_contents(host: &str, answers: &str, later_revisions: usize) {
+    let mut conn = admin(host).await;
+    done(
+        &mut conn,
+        &["/* linearizable */ SELECT 1 FROM mysql_servers"],
+    )
+    .await;
+    for paragraph in answers.split("\n\n") {
+        let (sql, expected) = paragraph.split_once('\n').expect("a query and rows");
+        let rows = text(&mut conn, sql).await;
+        let is_history = sql.starts_with("SHOW CONFIG HISTORY");
+        let kept = &rows[if is_history { later_revisions } else { 0 }..];
+        let rows: Vec<_> = kept.iter().map(|row| row.join("|")).collect();
+        assert_eq!(rows, expected.lines().collect::<Vec<_>>(), "{sql}");
+    }
+}
+
+#[test]
+fn a_data_directory_of_levels_1_to_3_starts_and_goes_on_with_all_it_had() {
+    (1..=3).for_each(start_and_upgrade);
+}
+
+fn start_and_upgrade(level: u32) {
+    let (directory, host) = (unpack(level), format!("{}.1", own_net()));
+    let state = directory.path().join("data/state.db");
+    let before = layout(&state);
+    let _node = start(directory.path(), &host, &[]);
+    run(async {
+        let mut conn = admin(&host).await;
+        for (sql, expected) in [
+            (
+                "SELECT group_concat(hostname || comment) FROM mysql_servers",
+                "db1kept,db2staged",
+            ),
+            (
+                "SELECT group_concat(hostname || comment) FROM disk.mysql_servers",
+                "db1kept,db2",
+            ),
+            (
+                "SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'",
+                "db2",
+            ),
+            (
+                "SELECT group_concat(username || password) FROM mysql_users",
+                "annsecret",
+            ),
+            (
+                "SELECT group_concat(rule_id || match_digest) FROM mysql_query_rules",
+                "1^SELECT,3y",
+            ),
+            ("SELECT @@mysql-max_connections", "777"),
+            (
+                "SELECT @@mysql-server_version",
+                if level < 3 { "8.0.11" } else { "" },
+            ),
+            ("SELECT hostname FROM runtime_pgsql_servers", "pg1"),
+        ] {
+            assert_eq!(one(&mut conn, sql).await, expected, "{sql}");
+        }
+        eventually("a leader", PATIENCE, async || {
+            one(&mut conn, "SELECT role FROM stats_cluster_nodes").await == "leader"
+        })
+        .await;
+        done(
+            &mut conn,
+            &[
+                "REPLACE INTO mysql_query_rules (rule_id, match_digest) VALUES (9, 'z')",
+                "LOAD ALL TO RUNTIME",
+            ],
+        )
+        .await;
+        assert_eq!(
+            one(
+                &mut conn,
+                "SELECT rule_id FROM runtime_mysql_query_rules ORDER BY 1 DESC"
+            )
+            .await,
+            "1"
+        );
+        assert_eq!(
+            one(
+                &mut conn,
+                "SELECT group_concat(rule_id) FROM disk.mysql_query_rules"
+            )
+            .await,
+            "1"
+        );
+        done(
+            &mut conn,
+            &[
+                "REPLACE INTO pgsql_replication_hostgroups VALUES (30, 40, 'read_only', '')",
+                "LOAD ALL TO RUNTIME",
+            ],
+        )
+        .await;
+        let holder = "SELECT count(holder) FROM failover_locks WHERE writer_hostgroup = 30";
+        let news = [
+            (3, holder),
+            (3, "DELETE FROM failover_domains"),
+            (3, "LOAD FAILOVER TO RUNTIME"),
+            (4, "LOAD SCHEDULER TO RUNTIME"),
+        ];
+        for (_, sql) in news.into_iter().filter(|(since, _)| level < *since) {
+            let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
+            assert!(refusal.contains("upgrade finalize"), "{refusal}");
+        }
+        for verb in [&["demote", "1"][..], &["rotate-peer-key"]] {
+            assert_eq!(
+                said(&ctl(&host, verb)).contains("need feature level 4"),
+                level < 4,
+                "{verb:?}"
+            );
+        }
+        assert_eq!(layout(&state), before, "one can go back");
+
+        assert!(
+            said(&ctl(&host, &["upgrade", "status"])).starts_with(&format!(
+                "the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings"
+            ))
+        );
+        let finalized = ctl(&host, &["upgrade", "finalize"]);
+        assert!(
+            finalized.status.success()
+                && said(&finalized).starts_with(&format!(
+                    "the cluster has feature level {} since index ",
+                    newest_level()
+                )),
+            "{finalized:?}"
+        );
+        assert_eq!(
+            one(&mut conn, "SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'").await,
+            "db2staged"
+        );
+        for table in [
+            "global_variables",
+            "runtime_global_variables",
+            "disk.global_variables",
+        ] {
+            let sql = format!(
+                "SELECT quote(variable_value) FROM {table} WHERE variable_name = 'mysql-server_version'"
+            );
+            assert_eq!(
+                one(&mut conn, &sql).await,
+                "''",
+                "the old default follows the servers now: {table}"
+            );
+        }
+        assert_eq!(
+            one(&mut conn, "SELECT variable_value = version() FROM global_variables WHERE variable_name = 'admin-version'").await,
+            "1"
+        );
+        eventually("the member's row", PATIENCE, async || {
+            one(&mut conn, "SELECT port FROM proxysql_servers").await == "6032"
+        })
+        .await;
+        eventually("a lock for the pair", PATIENCE, async || {
+            one(&mut conn, holder).await == "1"
+        })
+        .await;
+    });
+}
