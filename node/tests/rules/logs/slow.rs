@@ -86,11 +86,21 @@ async fn a_full_pool_is_the_queue(lab: &Lab, holder: &mut Client) {
 
 async fn a_client_that_does_not_read_is_named(lab: &Lab, client: &mut Client) {
     let rows = ["SELECT repeat('x', 1000000) AS large"; 24].join(" UNION ALL ");
-    let mut sent = counter(lab, "Queries_frontends_bytes_sent").await;
-    let before = sent;
+    let producing = lab.pick(
+        "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'SELECT repeat%' \
+         AND state NOT IN ('Writing to net', 'Sending to client')",
+        "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT repeat%' \
+         AND state = 'active' AND wait_event IS DISTINCT FROM 'ClientWrite'",
+    );
+    let bytes_sent = async || counter(lab, "Queries_frontends_bytes_sent").await;
+    let at_start = bytes_sent().await;
+    // On a busy machine the count also stands still while the server or the worker waits for a core.
     let is_stuck = async || {
-        let now = counter(lab, "Queries_frontends_bytes_sent").await;
-        std::mem::replace(&mut sent, now) == now && now > before + 100_000
+        let sent = bytes_sent().await;
+        let server_waits = lab.root(producing) == "0";
+        // Each worker has had a turn when this is answered.
+        lab.admin(NODE, "SELECT 1 FROM stats_{p}_processlist").await;
+        server_waits && sent > at_start + 100_000 && bytes_sent().await == sent
     };
     let stuck = eventually("the sockets to be full", is_stuck);
     match client {
