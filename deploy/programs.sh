@@ -53,8 +53,9 @@ conda_forge() {
     [ "$(cat "$prefix/installed" 2>/dev/null)" = "$*" ] && return
     say "installing $* from conda-forge"
     rm -rf "$prefix"
-    micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$@" >/dev/null ||
-        die "micromamba cannot install $*"
+    # One at a time: all share a cache of packages.
+    fetch_from conda-forge "$*" flock /var/lock/quorumsql-conda \
+        micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$@" >/dev/null
     echo "$*" >"$prefix/installed"
 }
 
@@ -73,8 +74,8 @@ cargo_program() {
     elif [ ! -x "$programs/bin/$1" ]; then
         say "building $1 $2"
         # cargo-nextest and cargo-deny spend their time waiting; an optimised build gains nothing.
-        env -u CARGO_TARGET_DIR cargo install --quiet --locked --debug --root "$programs" \
-            "$1" --version "$2" || die "cargo install $1 failed"
+        fetch_from crates.io "$1" env -u CARGO_TARGET_DIR -u RUSTC_WORKSPACE_WRAPPER \
+            cargo install --quiet --locked --debug --root "$programs" "$1" --version "$2"
     fi
 }
 
@@ -113,8 +114,8 @@ install_pgvector() {
     say "building pgvector"
     local root=$newer_servers/mariadb source=$newer_servers/pgvector
     sed -n 's/^deb /deb-src /p' "$root/etc/apt/sources.list" >"$root/etc/apt/sources.list.d/source.list"
-    chroot "$root" sh -c 'cd /tmp && apt-get -qq update && apt-get -qq source --download-only pgvector' ||
-        die "Debian 13 has no source of pgvector"
+    fetch_from Debian "the source of pgvector" \
+        chroot "$root" sh -c 'cd /tmp && apt-get -qq update && apt-get -qq source --download-only pgvector'
     mkdir -p "$source"
     tar -xf "$root"/tmp/pgvector_*.orig.tar.* -C "$source" --strip-components=1 || die "cannot unpack pgvector"
     make -s -C "$source" install with_llvm=no PG_CONFIG=/usr/lib/postgresql/15/bin/pg_config ||
@@ -129,7 +130,7 @@ install_newer_mariadb() {
     rm -rf "$newer_servers/mariadb"
     debootstrap --variant=minbase --include=mariadb-server-core,mariadb-client-core trixie \
         "$newer_servers/mariadb" >"$newer_servers/debootstrap.log" 2>&1 ||
-        die "debootstrap failed: $(tail -1 "$newer_servers/debootstrap.log")"
+        cannot_get Debian "MariaDB 11.8 ($(tail -1 "$newer_servers/debootstrap.log"))"
     touch "$newer_servers/mariadb/installed"
 }
 
@@ -141,8 +142,7 @@ install_patroni() {
     [ -x "$QUORUMSQL_PATRONI/bin/patroni" ] && return
     say "installing Patroni 4.1.5"
     /usr/bin/python3 -m venv "$QUORUMSQL_PATRONI" || die "python3 -m venv failed"
-    "$QUORUMSQL_PATRONI/bin/pip" -q install 'patroni[etcd3,psycopg3]==4.1.5' 'psycopg[binary]==3.3.9' ||
-        die "pip failed"
+    pip_install "$QUORUMSQL_PATRONI/bin/python" 'patroni[etcd3,psycopg3]==4.1.5' 'psycopg[binary]==3.3.9'
 }
 
 # shellcheck source=deploy/programs/observe.sh
@@ -152,36 +152,37 @@ install_patroni() {
 install_django() {
     "$QUORUMSQL_PYTHON" -c 'import django' 2>/dev/null && return
     say "installing Django 5.2.20"
-    "$QUORUMSQL_PYTHON" -m pip -q install --no-compile django==5.2.20 || die "pip failed"
+    pip_install "$QUORUMSQL_PYTHON" --no-compile django==5.2.20
 }
 
 # The official MCP SDKs for Python, beside the other clients, and for TypeScript.
 install_mcp_sdks() {
     if ! "$QUORUMSQL_PYTHON" -c 'import importlib.metadata as m; m.version("mcp")' 2>/dev/null; then
         say "installing the MCP SDK for Python"
-        "$QUORUMSQL_PYTHON" -m pip -q install --no-compile mcp==2.4.1 || die "pip failed"
+        pip_install "$QUORUMSQL_PYTHON" --no-compile mcp==2.4.1
     fi
-    local source=node/tests/ai/sdk own=$QUORUMSQL_MCP/sdk
-    [ -d "$own/node_modules" ] && cmp -s "$source/package-lock.json" "$own/package-lock.json" && return
-    say "installing the MCP SDK for TypeScript"
-    mkdir -p "$own"
-    cp "$source"/package*.json "$own/" || die "cannot write to $own"
-    (cd "$own" && npm ci --silent --no-audit --no-fund --ignore-scripts) || die "npm failed"
+    npm_install "the MCP SDK for TypeScript" node/tests/ai/sdk "$QUORUMSQL_MCP/sdk" --ignore-scripts
 }
 
 # The embedding model all-MiniLM-L6-v2, and what runs it as an endpoint.
 install_embedding_model() {
-    [ -e "$QUORUMSQL_MODEL/tokenizer.json" ] &&
-        "$QUORUMSQL_PYTHON" -c 'import onnxruntime, tokenizers' 2>/dev/null && return
-    say "installing ONNX Runtime and the model Xenova/all-MiniLM-L6-v2"
-    "$QUORUMSQL_PYTHON" -m pip -q install \
-        onnxruntime==1.32.0 tokenizers==0.23.3 numpy==2.4.6 huggingface_hub==2.8.0 || die "pip failed"
+    local model=Xenova/all-MiniLM-L6-v2
+    if ! "$QUORUMSQL_PYTHON" -c 'import onnxruntime, tokenizers' 2>/dev/null; then
+        say "installing ONNX Runtime"
+        pip_install "$QUORUMSQL_PYTHON" \
+            onnxruntime==1.32.0 tokenizers==0.23.3 numpy==2.4.6 huggingface_hub==2.8.0
+    fi
+    [ -e "$QUORUMSQL_MODEL/model.onnx" ] && [ -e "$QUORUMSQL_MODEL/tokenizer.json" ] && return
+    say "downloading the model $model"
     mkdir -p "$QUORUMSQL_MODEL"
-    "$QUORUMSQL_PYTHON" - "$QUORUMSQL_MODEL" <<'PYTHON' || die "cannot download the model"
+    fetch_from "Hugging Face" "the model $model" "$QUORUMSQL_PYTHON" - "$model" "$QUORUMSQL_MODEL" <<'PYTHON'
 import shutil, sys
 from huggingface_hub import hf_hub_download
-for name in ("onnx/model.onnx", "tokenizer.json"):
-    shutil.copy(hf_hub_download("Xenova/all-MiniLM-L6-v2", name), sys.argv[1])
+try:
+    for name in ("onnx/model.onnx", "tokenizer.json"):
+        shutil.copy(hf_hub_download(sys.argv[1], name), sys.argv[2])
+except Exception as error:
+    sys.exit(str(error))
 PYTHON
 }
 
@@ -191,21 +192,14 @@ install_mcp_conformance() {
     conda_forge mcp/nodejs nodejs=22
     [ -x "$QUORUMSQL_MCP/conformance/node_modules/.bin/conformance" ] && return
     say "installing the conformance suite of MCP"
-    npm install --prefix "$QUORUMSQL_MCP/conformance" --silent --no-audit --no-fund --ignore-scripts \
-        @modelcontextprotocol/conformance@0.1.16 || die "npm failed"
+    fetch_from npm "the conformance suite of MCP" npm install --prefix "$QUORUMSQL_MCP/conformance" \
+        --loglevel=error --no-audit --no-fund --ignore-scripts @modelcontextprotocol/conformance@0.1.16
 }
 
 # The applications of node/tests/corpus/applications/long.rs.
 install_long_applications() {
-    dpkg -s mediawiki php-pgsql >/dev/null 2>&1 ||
-        apt_install --no-install-recommends mediawiki php-cli php-intl php-mysql php-pgsql
-    local source=node/tests/corpus/applications/graphile own=$programs/graphile
-    [ -d "$QUORUMSQL_GRAPHILE_MODULES" ] &&
-        cmp -s "$source/package-lock.json" "$own/package-lock.json" && return
-    say "installing graphile-worker"
-    mkdir -p "$own"
-    cp "$source"/package*.json "$own/" || die "cannot write to $own"
-    (cd "$own" && npm ci --silent --no-audit --no-fund) || die "npm failed"
+    packages --no-install-recommends mediawiki php-cli php-intl php-mysql php-pgsql
+    npm_install graphile-worker node/tests/corpus/applications/graphile "$programs/graphile"
 }
 
 # shellcheck source=deploy/programs/browser.sh
@@ -218,54 +212,24 @@ install_linters() {
         conda_program ruff "$ruff"
         return
     fi
-    packages shellcheck python3 python3-venv
+    packages shellcheck
     [ -x "$programs/bin/ruff" ] && return
     say "installing ruff $ruff"
-    python3 -m venv "$programs/ruff" || die "python3 -m venv failed"
-    "$programs/ruff/bin/pip" -q install "ruff==$ruff" || die "pip failed"
+    pip_install "$programs/ruff/bin/python" "ruff==$ruff"
     mkdir -p "$programs/bin"
     ln -sfn ../ruff/bin/ruff "$programs/bin/ruff"
 }
 
 # Installs Debian packages, or upgrades them if they are there. An old client would hide what the
 # tests find on a machine that is up to date.
-newest_packages() {
-    apt-get update -qq || die "apt-get update failed"
+newest_packages() { with_apt install_or_upgrade "$@"; }
+
+install_or_upgrade() {
+    apt_update
     local plan
-    plan=$(apt-get install --simulate "$@") || die "apt-get cannot install $*"
+    plan=$(apt-get install --simulate "$@") || cannot_get Debian "$*"
     if grep -q '^Inst ' <<<"$plan"; then apt_install "$@"; fi
 }
 
-install_test_programs() {
-    # The versioned packages are named too: an upgrade of `postgresql-client` leaves psql as it is.
-    newest_packages mariadb-server mariadb-client galera-4 \
-        postgresql-15 postgresql-client postgresql-client-15 libpq5 \
-        haproxy sysbench curl ca-certificates iproute2 util-linux rsync lsof nftables \
-        libfaketime openssl gdb libdbd-mariadb-perl pgbouncer prometheus-pgbouncer-exporter
-    install_nextest
-    install_package_judges
-    install_mysql9
-    install_newer_psql
-    install_newer_mariadb
-    install_newer_mariadb_plugins
-    install_pgvector
-    install_grpcurl
-    toxiproxy
-    python_clients
-    install_django
-    install_observers
-    ansible_modules
-    dolphie
-    go_clients
-    node_clients
-    java_clients
-    install_mysql_drivers
-    install_mcp_sdks
-    install_browser
-    install_embedding_model
-    if [ -n "${QUORUMSQL_LONG:-}" ]; then
-        install_patroni
-        install_long_applications
-        install_mcp_conformance
-    fi
-}
+# shellcheck source=deploy/programs/tiers.sh
+. deploy/programs/tiers.sh

@@ -18,7 +18,9 @@ const LIMIT: Duration = Duration::from_secs(1200);
 const SLED: &str = "LOG_STORE=sled HEARTBEAT=400ms ELECTION_MIN=600ms ELECTION_MAX=1200ms";
 const SQLITE: &str = "LOG_STORE=sqlite HEARTBEAT=1s ELECTION_MIN=1500ms ELECTION_MAX=3s";
 
-const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer reset silence one-way flapping database-links client-links kill \
+/// The scenario of the first tier: toxiproxy resets the links between the nodes.
+const ALONE: &str = "reset";
+const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer silence one-way flapping database-links client-links kill \
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
 const ON_FIVE_NODES: &str = "split bridge kill-majority";
 
@@ -110,12 +112,17 @@ fn figure(report: &str, scenario: &str, column: &str) -> u64 {
 }
 
 #[test]
+fn all_invariants_hold_while_links_are_reset() {
+    let [report, _] = Run::start(SLED, ALONE).finish(0);
+    assert!(figure(&report, ALONE, "elections") > 0, "{report}");
+}
+
+#[test]
 fn all_invariants_hold_on_three_nodes() {
     let [report, page] = Run::start(SLED, ON_THREE_NODES).finish(0);
     // The faults do reach the nodes.
     for scenario in [
         "kill-all",
-        "reset",
         "one-way",
         "kill",
         "restart",
@@ -155,6 +162,7 @@ fn every_scenario_is_tested_and_documented() {
         ON_THREE_NODES
             .split(' ')
             .chain(ON_FIVE_NODES.split(' '))
+            .chain([ALONE])
             .collect()
     );
     for scenario in scenarios {

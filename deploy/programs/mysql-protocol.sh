@@ -12,6 +12,7 @@ install_mysql_drivers() {
     packages php-cli php-mysql
     [ -e "$QUORUMSQL_MARIADB_JDBC" ] && return
     say "installing MariaDB Connector/J $mariadb_jdbc_version"
-    mvn -q -B dependency:copy "-Dartifact=org.mariadb.jdbc:mariadb-java-client:$mariadb_jdbc_version" \
-        "-DoutputDirectory=${QUORUMSQL_MARIADB_JDBC%/*}" || die "mvn failed"
+    fetch_from "Maven Central" "MariaDB Connector/J" mvn -q -B dependency:copy \
+        "-Dartifact=org.mariadb.jdbc:mariadb-java-client:$mariadb_jdbc_version" \
+        "-DoutputDirectory=${QUORUMSQL_MARIADB_JDBC%/*}"
 }

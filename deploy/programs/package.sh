@@ -9,13 +9,13 @@ go_program() {
     say "building $1 $3"
     local module
     module=$(mktemp -d)
-    (cd "$module" && go mod init program && go get "$2@$3" && go build -o "$programs/bin/$1" "$2") ||
-        die "$1 does not build"
+    (cd "$module" && go mod init program && fetch_from Go "$1" go get "$2@$3" &&
+        go build -o "$programs/bin/$1" "$2") || die "$1 does not build"
     rm -r "$module"
 }
 
 install_package_judges() {
-    dpkg -s lintian systemd procps >/dev/null 2>&1 || apt_install --no-install-recommends lintian systemd procps
+    packages --no-install-recommends lintian systemd procps
     local helm=4.2.0 compose=5.5.1
     if has_micromamba; then
         conda_program docker-compose "$compose"

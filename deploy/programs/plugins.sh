@@ -11,5 +11,5 @@ install_newer_mariadb_plugins() {
         apt-get -qq update
         apt-get -qq -o APT::Sandbox::User=root download mariadb-server
         dpkg-deb --fsys-tarfile ./*.deb | tar -xC / --wildcards "*/auth_parsec.so" "*/auth_ed25519.so"
-        rm -r "$PWD"' || die "cannot install the login plugins of MariaDB 11.8"
+        rm -r "$PWD"' || cannot_get Debian "the login plugins of MariaDB 11.8"
 }

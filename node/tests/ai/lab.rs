@@ -68,11 +68,15 @@ pub(crate) struct Answer {
 }
 
 impl Lab {
-    pub(crate) fn start() -> Self {
-        Self::start_on(MariaDb::start(1, &[]), Postgres::start(&[]))
+    pub(crate) fn start(environment: &[(&str, &str)]) -> Self {
+        Self::start_on(MariaDb::start(1, &[]), Postgres::start(&[]), environment)
     }
 
-    pub(crate) fn start_on(mariadb: MariaDb, postgres: Postgres) -> Self {
+    pub(crate) fn start_on(
+        mariadb: MariaDb,
+        postgres: Postgres,
+        environment: &[(&str, &str)],
+    ) -> Self {
         let orders = (2..=1000).map(|id| {
             format!(
                 ", ({id}, {}, 1, {id}, 'drop table', '2026-02-03')",
@@ -100,7 +104,7 @@ impl Lab {
             .enable_all()
             .build();
         let mut lab = Self {
-            demo: Demo::start(NODES.len(), &servers),
+            demo: Demo::start_with(NODES.len(), &servers, environment),
             mariadb,
             postgres,
             ann: String::new(),

@@ -15,10 +15,12 @@ mod server;
 mod sql;
 
 use lab::Lab;
+use quorumsql_harness::cluster::PATIENT;
 
 type Part = (&'static str, fn(&mut Lab));
 
-const PARTS: &[Part] = &[
+/// These need no server but MariaDB and PostgreSQL, and no SDK.
+const BASIC_PARTS: &[Part] = &[
     ("targets", node::targets::check),
     ("tokens", node::tokens::check),
     ("audit", node::audit::check),
@@ -27,6 +29,10 @@ const PARTS: &[Part] = &[
     ("input", server::input::check),
     ("calls", server::calls::check),
     ("proxy_tools", server::proxy_tools::check),
+];
+
+const FURTHER_PARTS: &[Part] = &[
+    ("sql_mysql_9", sql::check_mysql_9),
     ("sdks", server::sdks::check),
     ("conformance", server::conformance::check),
     // It restarts nodes, and switches MCP off.
@@ -39,7 +45,12 @@ const PARTS: &[Part] = &[
 
 #[test]
 fn agents_query_through_three_nodes() {
-    run_parts(PARTS, Lab::start);
+    run_parts(BASIC_PARTS, || Lab::start(&PATIENT));
+}
+
+#[test]
+fn agents_use_sdks_and_mysql_9_and_outlast_faults() {
+    run_parts(FURTHER_PARTS, || Lab::start(&[]));
 }
 
 fn run_parts(parts: &[Part], start: fn() -> Lab) {

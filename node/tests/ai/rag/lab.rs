@@ -21,7 +21,7 @@ const CONFIGURATION: &str = "BEGIN; \
     SET genai-rag_enabled = true; SET genai-rag_timeout_ms = 30000; \
     LOAD MCP PROFILES TO RUNTIME; LOAD MCP USERS TO RUNTIME; LOAD GENAI VARIABLES TO RUNTIME; COMMIT";
 
-pub(super) fn start() -> Lab {
+pub(super) fn start(environment: &[(&str, &str)]) -> Lab {
     let log = [
         "--log-bin=binlog",
         "--binlog-format=ROW",
@@ -30,6 +30,7 @@ pub(super) fn start() -> Lab {
     let lab = Lab::start_on(
         MariaDb::start_newer(1, &log),
         Postgres::start_with_pgvector(&[]),
+        environment,
     );
     lab.on_mariadb(
         "CREATE USER indexer@'%' IDENTIFIED BY 'indexer'; GRANT SELECT ON demo.* TO indexer@'%'; \

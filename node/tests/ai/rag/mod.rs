@@ -15,11 +15,17 @@ mod sink;
 mod tools;
 mod watch;
 
+use quorumsql_harness::cluster::PATIENT;
+
 use crate::{Part, run_parts};
 
-const PARTS: &[Part] = &[
+const BASIC_PARTS: &[Part] = &[
     ("rag_module", module::check),
     ("rag_tools", tools::check),
+    ("rag_control", control::check),
+];
+
+const FURTHER_PARTS: &[Part] = &[
     ("rag_binlog", binlog::check),
     ("rag_sink", sink::check),
     ("rag_distance", distance::check),
@@ -27,7 +33,6 @@ const PARTS: &[Part] = &[
     #[cfg(feature = "local-model")]
     ("rag_models", ingest::models::check),
     ("rag_changes", ingest::changes::check),
-    ("rag_control", control::check),
     #[cfg(feature = "local-model")]
     ("rag_demo", control::demo),
     ("rag_faults", faults::check),
@@ -37,5 +42,10 @@ const PARTS: &[Part] = &[
 
 #[test]
 fn rows_are_found_through_three_nodes() {
-    run_parts(PARTS, lab::start);
+    run_parts(BASIC_PARTS, || lab::start(&PATIENT));
+}
+
+#[test]
+fn indexes_follow_changes_and_outlast_faults() {
+    run_parts(FURTHER_PARTS, || lab::start(&[]));
 }

@@ -14,7 +14,9 @@ use crate::lab::Lab;
 /// Runs a program to its end, and gives its output.
 fn output_of(command: &mut Command, input: &str) -> String {
     let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = pipes.spawn().expect("deploy/test installs the program");
+    let mut child = pipes
+        .spawn()
+        .expect("deploy/test --full installs the program");
     let mut stdin = child.stdin.take().expect("a pipe");
     stdin
         .write_all(input.as_bytes())

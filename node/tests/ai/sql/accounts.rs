@@ -6,15 +6,17 @@ use serde_json::json;
 use super::Servers;
 use crate::lab::PATIENCE;
 
-pub(super) fn check(servers: &Servers<'_>) {
+/// On MariaDB (`my`) or MySQL 9 (`my9`).
+pub(super) fn check_roles(servers: &Servers<'_>, target: &str) {
     let by_role = "CREATE ROLE writers; GRANT DELETE ON shop.sales TO writers; \
         CREATE USER sly@'%' IDENTIFIED BY 'sly'; GRANT SELECT ON demo.* TO sly@'%'; \
         GRANT writers TO sly@'%'; SET DEFAULT ROLE writers";
-    servers.root("my", &format!("{by_role} FOR sly@'%'"));
-    servers.root("my9", &format!("{by_role} TO sly@'%'"));
-    for target in ["my", "my9"] {
-        assert_writes(servers, target, "DELETE on `shop`.`sales`");
-    }
+    let keyword = if target == "my" { "FOR" } else { "TO" };
+    servers.root(target, &format!("{by_role} {keyword} sly@'%'"));
+    assert_writes(servers, target, "DELETE on `shop`.`sales`");
+}
+
+pub(super) fn check_postgres(servers: &Servers<'_>) {
     servers.root(
         "pg",
         "CREATE ROLE writers; GRANT UPDATE (city) ON shop.sales TO writers; \
@@ -28,8 +30,10 @@ pub(super) fn check(servers: &Servers<'_>) {
     assert_writes(servers, "pg", "membership in pg_signal_backend");
     servers.root("pg", "REVOKE pg_signal_backend FROM sly");
     await_service(servers, "sly");
+}
 
-    // An account that is created late is found by the next call, without a LOAD.
+/// An account that is created late is found by the next call, without a LOAD.
+pub(super) fn check_late_account(servers: &Servers<'_>) {
     servers.add_target("late", "my", "late", "comment = ''");
     let error = servers.lab.sql(1, "late", "SELECT 1").unwrap_err();
     assert!(

@@ -15,8 +15,6 @@ use serde_json::{Value, json};
 
 use crate::lab::Lab;
 
-const TARGETS: [&str; 3] = ["my", "my9", "pg"];
-
 /// For all three servers. `[` and `]` enclose a quoted name.
 const SHOP: &str = "\
     CREATE TABLE buyers (id INT PRIMARY KEY, name VARCHAR(40) NOT NULL UNIQUE); \
@@ -32,71 +30,86 @@ const SHOP: &str = "\
         SELECT i, i % 3 + 1, CASE WHEN i <= 700 THEN 'Oslo' WHEN i <= 900 THEN 'Lima' END, \
         CASE WHEN i = 1 THEN DATE '2026-01-02' ELSE DATE '2026-02-03' END FROM n";
 
-/// The lab with the third server.
+/// The lab, and MySQL 9 if that is under test.
 struct Servers<'a> {
     lab: &'a Lab,
-    mysql9: Mysql9,
+    mysql9: Option<Mysql9>,
 }
 
 pub(crate) fn check(lab: &mut Lab) {
-    let servers = Servers::start(lab);
-    for target in TARGETS {
-        println!("target {target}");
-        schemas::check(&servers, target);
-        values::check(&servers, target);
-        read_only::check(&servers, target);
-        limits::check(&servers, target);
-        connections::check(&servers, target);
+    let servers = Servers { lab, mysql9: None };
+    for target in ["my", "pg"] {
+        servers.check_tools(target);
     }
-    accounts::check(&servers);
-    servers.stop();
+    accounts::check_roles(&servers, "my");
+    accounts::check_postgres(&servers);
+    accounts::check_late_account(&servers);
+    servers.remove_targets();
+    servers.root("my", "DROP DATABASE shop");
+    servers.root("pg", "DROP SCHEMA shop CASCADE");
     embedded::check(lab);
 }
 
-impl<'a> Servers<'a> {
-    fn start(lab: &'a Lab) -> Self {
-        let mysql9 = Mysql9::start(9, &[]);
-        let servers = Self { lab, mysql9 };
-        let tables = SHOP.replace(['[', ']'], "`");
-        servers.root(
-            "my9",
-            "CREATE USER agent@'%' IDENTIFIED BY 'agent'; GRANT SELECT ON demo.* TO agent@'%'",
-        );
-        for target in ["my", "my9"] {
-            let sql = format!(
-                "SET NAMES utf8mb4; CREATE DATABASE shop CHARACTER SET utf8mb4; USE shop; {tables}; \
-                 ALTER TABLE buyers COMMENT 'who buys'; ANALYZE TABLE sales; \
-                 GRANT SELECT, SHOW VIEW ON shop.* TO agent@'%'"
-            );
-            servers.root(target, &sql);
-        }
-        let sql = format!(
-            "CREATE SCHEMA shop; SET search_path = shop; {}; COMMENT ON TABLE buyers IS 'who buys'; \
-             ANALYZE sales; GRANT USAGE ON SCHEMA shop TO agent; \
-             GRANT SELECT ON ALL TABLES IN SCHEMA shop TO agent",
-            SHOP.replace(['[', ']'], "\"")
-        );
-        servers.root("pg", &sql);
-        let sql = format!(
-            "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (90, '127.0.0.1', {}); \
-             LOAD MYSQL SERVERS TO RUNTIME",
-            servers.mysql9.port
-        );
-        lab.admin(1, &sql);
-        servers.add_target("my9", "my9", "agent", "comment = ''");
-        servers
+pub(crate) fn check_mysql_9(lab: &mut Lab) {
+    let mysql9 = Mysql9::start(9, &[]);
+    let _quiet = mysql9
+        .root("CREATE USER agent@'%' IDENTIFIED BY 'agent'; GRANT SELECT ON demo.* TO agent@'%'");
+    let sql = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (90, '127.0.0.1', {}); \
+         LOAD MYSQL SERVERS TO RUNTIME",
+        mysql9.port
+    );
+    lab.admin(1, &sql);
+    let mysql9 = Some(mysql9);
+    let servers = Servers { lab, mysql9 };
+    servers.add_target("my9", "my9", "agent", "comment = ''");
+    servers.check_tools("my9");
+    accounts::check_roles(&servers, "my9");
+    servers.remove_targets();
+    lab.admin(
+        1,
+        "DELETE FROM mysql_servers WHERE hostgroup_id = 90; LOAD MYSQL SERVERS TO RUNTIME",
+    );
+}
+
+impl Servers<'_> {
+    fn check_tools(&self, target: &str) {
+        println!("target {target}");
+        self.create_shop(target);
+        schemas::check(self, target);
+        values::check(self, target);
+        read_only::check(self, target);
+        limits::check(self, target);
+        connections::check(self, target);
     }
 
-    fn stop(self) {
+    fn create_shop(&self, target: &str) {
+        let sql = if target == "pg" {
+            format!(
+                "CREATE SCHEMA shop; SET search_path = shop; {}; COMMENT ON TABLE buyers IS 'who buys'; \
+                 ANALYZE sales; GRANT USAGE ON SCHEMA shop TO agent; \
+                 GRANT SELECT ON ALL TABLES IN SCHEMA shop TO agent",
+                SHOP.replace(['[', ']'], "\"")
+            )
+        } else {
+            format!(
+                "SET NAMES utf8mb4; CREATE DATABASE shop CHARACTER SET utf8mb4; USE shop; {}; \
+                 ALTER TABLE buyers COMMENT 'who buys'; ANALYZE TABLE sales; \
+                 GRANT SELECT, SHOW VIEW ON shop.* TO agent@'%'",
+                SHOP.replace(['[', ']'], "`")
+            )
+        };
+        self.root(target, &sql);
+    }
+
+    /// Removes the targets and accounts that the lab did not have.
+    fn remove_targets(&self) {
         self.lab.admin(
             1,
             "DELETE FROM mcp_target_profiles WHERE target_id NOT IN ('my', 'pg'); \
              DELETE FROM mcp_auth_profiles WHERE auth_profile_id <> 'agent'; \
-             LOAD MCP PROFILES TO RUNTIME WAIT ALL; \
-             DELETE FROM mysql_servers WHERE hostgroup_id = 90; LOAD MYSQL SERVERS TO RUNTIME",
+             LOAD MCP PROFILES TO RUNTIME WAIT ALL",
         );
-        self.root("my", "DROP DATABASE shop");
-        self.root("pg", "DROP SCHEMA shop CASCADE");
     }
 
     /// Adds or replaces the target `id` on the server of `like`. `account` is also the password.
@@ -118,7 +131,7 @@ impl<'a> Servers<'a> {
     fn root(&self, target: &str, sql: &str) -> String {
         let printed = match target {
             "my" => self.lab.mariadb.root(sql),
-            "my9" => self.mysql9.root(sql),
+            "my9" => self.mysql9.as_ref().unwrap().root(sql),
             _ => self.lab.postgres.root("demo", sql),
         };
         printed.trim().to_owned()
