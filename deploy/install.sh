@@ -54,8 +54,8 @@ rust() {
     if [ "${minor:-0}" -lt 90 ]; then
         packages curl ca-certificates
         say "installing Rust: curl https://sh.rustup.rs | sh -s -- -y --profile default"
-        curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile default
-        command -v rustup >/dev/null || die "cannot get Rust from rustup.rs. Install Rust 1.90 or newer, with clippy and rustfmt."
+        curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile default ||
+            die "cannot get Rust from rustup.rs. Install Rust 1.90 or newer, with clippy and rustfmt."
     fi
     packages build-essential
 }
