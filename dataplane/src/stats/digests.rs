@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Counter;
 use super::histogram::{Histogram, Percentiles};
+use super::seqlock::SeqLock;
 use crate::ids::HostgroupId;
 use crate::intern::HashedMap;
 use crate::origin::Origin;
@@ -92,6 +93,8 @@ pub(crate) struct DigestEntry {
     /// The workload class of its latest executions, by its position in [`Class::ALL`].
     pub(crate) workload: Counter,
     first_tick: u64,
+    /// Guards the counters below, so that a row never shows half an execution.
+    lock: SeqLock,
     last_tick: Counter,
     /// Executions, their microseconds, rows affected and sent.
     sums: [Counter; 4],
@@ -116,6 +119,7 @@ impl DigestEntry {
             command: Counter::default(),
             workload: Counter::default(),
             first_tick: tick,
+            lock: SeqLock::default(),
             last_tick,
             sums: Default::default(),
             min: Counter::default(),
@@ -167,12 +171,14 @@ impl DigestEntry {
     /// Counts one execution. Only the owning worker may call it.
     #[inline]
     pub(crate) fn record(&self, tick: u64, micros: u64, rows: RowCounts) {
-        self.add(tick, [1, micros, rows.affected, rows.sent], micros, micros);
-        self.histogram.add(micros);
+        self.lock.write(|| {
+            self.add(tick, [1, micros, rows.affected, rows.sent], micros, micros);
+            self.histogram.add(micros);
+        });
     }
 
-    /// Takes over what `other` counted.
-    fn fold(&self, other: &Self) {
+    /// Takes over what `other` counted. `&mut` proves that no reader has this entry yet.
+    fn fold(&mut self, other: &Self) {
         self.add(
             other.last_tick.get(),
             other.sums.each_ref().map(Counter::get),
@@ -198,6 +204,10 @@ impl DigestEntry {
 
     /// As a row; `tick` is its worker's time now.
     fn row(&self, tick: u64) -> DigestRow {
+        self.lock.read(|| self.unlocked_row(tick))
+    }
+
+    fn unlocked_row(&self, tick: u64) -> DigestRow {
         let ago = |then: u64| {
             (TICK * u32::try_from(tick.saturating_sub(then)).unwrap_or(u32::MAX)).as_secs()
         };
@@ -324,13 +334,16 @@ impl Digests {
             digest: 0,
             text: OTHER,
         };
-        let other = self
-            .find(key.hash(), &key)
-            .cloned()
-            .unwrap_or_else(|_| Arc::new(DigestEntry::new(&key, tick)));
+        // Always a new entry: a reader that holds the old one also holds the entries that are
+        // folded now, and would count their executions twice.
+        let mut other = DigestEntry::new(&key, tick);
+        if let Ok(old) = self.find(key.hash(), &key) {
+            other = DigestEntry::new(&key, old.first_tick);
+            other.fold(old);
+        }
         let mut all: Vec<_> = std::mem::take(&mut self.entries)
             .into_values()
-            .filter(|entry| !Arc::ptr_eq(entry, &other))
+            .filter(|entry| entry.key() != key)
             .collect();
         all.sort_unstable_by_key(|entry| {
             std::cmp::Reverse((entry.sums[0].get(), entry.last_tick.get()))
@@ -340,7 +353,7 @@ impl Digests {
             folded.retired.store(true, Ordering::Relaxed);
             other.fold(&folded);
         }
-        self.refill(all.iter().chain([&other]));
+        self.refill(all.iter().chain([&Arc::new(other)]));
     }
 
     fn refill<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<DigestEntry>>) {
@@ -533,6 +546,40 @@ mod tests {
             10,
             "what runs often stays"
         );
+    }
+
+    #[test]
+    fn a_reader_sees_only_whole_executions() {
+        let entry = DigestEntry::new(&key(7, b"SELECT ?"), 0);
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| {
+                (1..=300_000).for_each(|micros| entry.record(0, micros, rows_of(0, 1)));
+            });
+            while !worker.is_finished() {
+                let row = entry.row(0);
+                assert_eq!(row.sum_time, row.count * (row.count + 1) / 2);
+                assert_eq!(
+                    [row.max_time, row.rows_sent, row.percentiles.count()],
+                    [row.count; 3]
+                );
+            }
+        });
+    }
+
+    #[test]
+    fn an_eviction_during_a_read_counts_nothing_twice() {
+        let mut digests = Digests {
+            max_entries: 10,
+            ..Digests::new(1)
+        };
+        for digest in 0..30 {
+            let listed = digests.list();
+            digests
+                .entry(&key(digest, b"SELECT ?"), digest)
+                .record(digest, 1, rows_of(0, 0));
+            let rows = merge(&[(listed, 100)]);
+            assert_eq!(rows.iter().map(|row| row.count).sum::<u64>(), digest);
+        }
     }
 
     #[test]

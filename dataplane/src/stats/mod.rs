@@ -7,6 +7,7 @@ pub(crate) mod errors;
 mod histogram;
 pub mod inventory;
 pub(crate) mod recent;
+mod seqlock;
 mod settings;
 
 pub use cells::{Counter, ProtocolCells, RowCells, SessionStats, WorkerCells};
