@@ -12,6 +12,7 @@ mod read;
 mod store;
 #[cfg(test)]
 mod tests;
+mod timeout;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ pub(crate) use key::CacheKey;
 pub(crate) use read::{CacheStep, CachedRead};
 pub use store::CacheStats;
 pub(crate) use store::{CachedResult, QueryCache};
+pub(crate) use timeout::{Timeout, TimeoutKind};
 
 use crate::config::HostgroupId;
 
@@ -60,8 +62,21 @@ pub(crate) struct CachePolicy {
     pub(crate) patience: Duration,
     /// When the session wrote last: a result must have been asked for after that.
     pub(crate) wrote: u64,
+    /// The hostgroup of all the session's writes. A result from there needs no position.
+    pub(crate) wrote_in: Option<HostgroupId>,
     /// A result must have all that the writer had committed at this time.
     pub(crate) since: u64,
     /// The variables, with what the rules overrule.
     pub(crate) settings: CacheSettings,
+}
+
+impl CachePolicy {
+    /// The time up to which a result from `hostgroup` must be known to have the writer's commits.
+    fn needed_of(&self, hostgroup: HostgroupId) -> u64 {
+        if self.wrote_in == Some(hostgroup) {
+            0
+        } else {
+            self.since
+        }
+    }
 }

@@ -8,8 +8,9 @@ use quorumsql_io::ticker::micros;
 use tokio::sync::watch;
 
 use super::store::{Claim, Found, Outcome, micros_of};
-use super::{CacheKey, CachePolicy, CachedResult};
+use super::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use crate::config::{HostgroupId, Protocol, ProtocolConfig};
+use crate::consistency;
 use crate::pool::ServerRow;
 use crate::worker::WorkerContext;
 
@@ -24,6 +25,12 @@ pub(crate) struct CachedRead {
     policy: CachePolicy,
     /// Until when it waits for equal statements.
     deadline: u64,
+    /// The time of the first lookup.
+    began: u64,
+    has_waited: bool,
+    node_timeout: Option<Timeout>,
+    /// The server's limit, as the session has set it or an equal statement has met it.
+    server_timeout: Option<Timeout>,
     state: State,
 }
 
@@ -36,6 +43,9 @@ enum State {
         claim: Claim,
         /// Its server had all that the writer had committed at this time.
         applied: u64,
+        hostgroup: HostgroupId,
+        /// When it was sent.
+        sent: u64,
         bytes: Vec<u8>,
     },
     /// It runs on a server, and nothing is stored.
@@ -51,21 +61,35 @@ pub(crate) enum CacheStep {
     Wait,
     /// It runs the statement.
     Run,
+    /// It runs the statement for the milliseconds that a wait has left of its time.
+    RunFor(u32),
+    /// It answers with the error of this limit, which the wait has used up.
+    TimedOut(TimeoutKind),
 }
 
 impl CachedRead {
-    pub(crate) fn new(protocol: Protocol, key: CacheKey, policy: CachePolicy) -> Self {
+    pub(crate) fn new(
+        protocol: Protocol,
+        key: CacheKey,
+        policy: CachePolicy,
+        server_timeout: Option<Timeout>,
+    ) -> Self {
         Self {
             protocol,
             key,
             policy,
             deadline: 0,
+            began: 0,
+            has_waited: false,
+            node_timeout: None,
+            server_timeout,
             state: State::New,
         }
     }
 
-    /// Looks for the result. Once it has said `Run`, it always does.
-    pub(crate) fn step(&mut self, ctx: &WorkerContext) -> CacheStep {
+    /// Looks for the result. `limit` is the node's for the statement. Once the statement is to run,
+    /// every later step says `Run`.
+    pub(crate) fn step(&mut self, ctx: &WorkerContext, limit: Duration) -> CacheStep {
         let (stats, now) = (ctx.stats(self.protocol), micros());
         let hit = |result: Arc<CachedResult>| {
             stats.cache_hits.add(1);
@@ -76,6 +100,7 @@ impl CachedRead {
             State::Recording { .. } | State::Private => return CacheStep::Run,
             State::New => {
                 stats.cache_gets.add(1);
+                (self.began, self.node_timeout) = (now, Timeout::new(TimeoutKind::Node, limit));
                 self.deadline = now.saturating_add(micros_of(self.policy.patience));
             }
             State::Waiting(flight) => {
@@ -85,30 +110,57 @@ impl CachedRead {
                         stats.cache_shared.add(1);
                         return hit(result);
                     }
+                    Some(Outcome::Abandoned(timeout)) => {
+                        self.server_timeout = self.server_timeout.or(timeout)
+                    }
                     // Waiting again would let all run one after another.
                     Some(_) => self.deadline = now,
                     None => {}
                 }
             }
         }
+        let left = self.time_left(now);
+        if left == Some(Duration::ZERO) {
+            stats.cache_misses.add(1);
+            return CacheStep::TimedOut(self.timeout_kind());
+        }
         let cache = &ctx.shared().caches[self.protocol.index()];
         match cache.find(&self.key, &self.policy, now < self.deadline, now) {
             Found::Result(result) => hit(result),
             Found::Flight(flight) => {
-                self.state = State::Waiting(flight);
+                (self.state, self.has_waited) = (State::Waiting(flight), true);
                 CacheStep::Wait
             }
             Found::Nothing(claim) => {
                 stats.cache_misses.add(1);
-                let (applied, bytes) = (0, Vec::new());
                 self.state = State::Recording {
                     claim,
-                    applied,
-                    bytes,
+                    applied: 0,
+                    hostgroup: self.policy.hostgroup,
+                    sent: now,
+                    bytes: Vec::new(),
                 };
-                CacheStep::Run
+                let millis = left.and_then(|left| u32::try_from(left.as_millis() + 1).ok());
+                millis.map_or(CacheStep::Run, CacheStep::RunFor)
             }
         }
+    }
+
+    /// The shorter of the two limits, if the statement has waited.
+    fn timeout(&self) -> Option<Timeout> {
+        let both = self.node_timeout.into_iter().chain(self.server_timeout);
+        both.min().filter(|_| self.has_waited)
+    }
+
+    fn time_left(&self, now: u64) -> Option<Duration> {
+        let waited = Duration::from_micros(now - self.began);
+        Some(self.timeout()?.limit.saturating_sub(waited))
+    }
+
+    /// The limit for which the session's timer runs.
+    pub(crate) fn timeout_kind(&self) -> TimeoutKind {
+        self.timeout()
+            .map_or(TimeoutKind::Node, |timeout| timeout.kind)
     }
 
     /// Others may wait for its answer, so a client that does not read must not hold it up.
@@ -116,38 +168,61 @@ impl CachedRead {
         matches!(self.state, State::Recording { .. })
     }
 
-    /// If it waits for an equal statement: the end of that, or of the patience.
+    /// If it waits for an equal statement: the end of that, of the patience, or of its time.
     pub(crate) fn wait(&self, ctx: &WorkerContext) -> Option<impl Future<Output = ()> + use<>> {
         let State::Waiting(flight) = &self.state else {
             return None;
         };
         let (mut flight, ticker) = (flight.clone(), ctx.ticker().clone());
-        let left = Duration::from_micros(self.deadline.saturating_sub(micros()).max(1));
+        let now = micros();
+        let patience = Duration::from_micros(self.deadline.saturating_sub(now));
+        let left = self
+            .time_left(now)
+            .map_or(patience, |left| left.min(patience));
+        // To the ticker, zero means no limit.
+        let left = left.max(Duration::from_micros(1));
         Some(async move {
             let _is_late = ticker.guard(left, pin!(flight.changed())).await;
         })
     }
 
-    /// The statement is sent, perhaps not for the first time, to this server of `hostgroup`.
-    pub(crate) fn on_sent(
-        &mut self,
-        side: &ProtocolConfig,
-        hostgroup: HostgroupId,
-        row: &ServerRow,
-    ) {
+    /// The statement is sent to this server, perhaps not for the first time.
+    pub(crate) fn on_sent(&mut self, ctx: &WorkerContext, side: &ProtocolConfig, row: &ServerRow) {
         if let State::Recording {
             claim,
             applied,
+            hostgroup,
+            sent,
             bytes,
         } = &mut self.state
         {
-            let is_reader = side.writer_of(hostgroup) != hostgroup;
-            *applied = if is_reader {
-                row.progress.applied().min(claim.asked)
-            } else {
-                claim.asked
-            };
+            (*hostgroup, *sent) = (row.hostgroup(), micros());
+            let needed = self.policy.needed_of(*hostgroup);
+            *applied =
+                consistency::proven_time(ctx, (self.protocol, side), row, needed).min(claim.asked);
             bytes.clear();
+        }
+    }
+
+    /// The statement is being cancelled. Its answer is not shared even if it looks whole, as that
+    /// of MySQL's `SLEEP()` does.
+    pub(crate) fn abandon(&mut self) {
+        self.end_recording(Outcome::Abandoned(self.server_timeout));
+    }
+
+    /// The server has ended the statement at its time limit. That may be a default of the account
+    /// or the server, which the waiters learn only so.
+    pub(crate) fn on_server_timeout(&mut self, kind: TimeoutKind) {
+        self.server_timeout = self
+            .server_timeout
+            .or(Timeout::new(kind, self.time_on_server()));
+        self.abandon();
+    }
+
+    fn time_on_server(&self) -> Duration {
+        match self.state {
+            State::Recording { sent, .. } => Duration::from_micros(micros() - sent),
+            _ => Duration::ZERO,
         }
     }
 
@@ -161,7 +236,7 @@ impl CachedRead {
             bytes.extend_from_slice(more);
         } else {
             ctx.stats(self.protocol).cache_too_large.add(1);
-            self.keep_private();
+            self.end_recording(Outcome::Private);
         }
     }
 
@@ -171,10 +246,19 @@ impl CachedRead {
         ctx: &WorkerContext,
         check: impl FnOnce(&mut [u8], &CachePolicy) -> Option<u64>,
     ) {
+        // A time limit ends some of MySQL's functions without an error.
+        if self
+            .server_timeout
+            .is_some_and(|timeout| self.time_on_server() >= timeout.limit)
+        {
+            return self.abandon();
+        }
         let State::Recording {
             claim,
             applied,
             mut bytes,
+            hostgroup,
+            ..
         } = std::mem::replace(&mut self.state, State::Private)
         else {
             return;
@@ -188,6 +272,7 @@ impl CachedRead {
         let result = CachedResult {
             bytes: bytes.into(),
             rows,
+            hostgroup,
             key: self.key.bytes().into(),
             asked: claim.asked,
             applied,
@@ -201,9 +286,15 @@ impl CachedRead {
         }
     }
 
-    fn keep_private(&mut self) {
+    fn end_recording(&mut self, outcome: Outcome) {
         if let State::Recording { claim, .. } = std::mem::replace(&mut self.state, State::Private) {
-            claim.tell(Outcome::Private);
+            claim.tell(outcome);
         }
+    }
+}
+
+impl Drop for CachedRead {
+    fn drop(&mut self) {
+        self.abandon();
     }
 }

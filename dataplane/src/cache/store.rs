@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{CacheKey, CachePolicy};
+use super::{CacheKey, CachePolicy, Timeout};
+use crate::config::HostgroupId;
 use crate::intern::HashedMap;
 
 const SHARDS: usize = 64;
@@ -27,6 +28,8 @@ pub(crate) struct CachedResult {
     pub(crate) bytes: Box<[u8]>,
     pub(crate) rows: u64,
     pub(super) key: Box<[u8]>,
+    /// Where its statement ran.
+    pub(super) hostgroup: HostgroupId,
     /// When its statement began.
     pub(super) asked: u64,
     /// Its server had all that the writer had committed at this time.
@@ -42,7 +45,7 @@ impl CachedResult {
 
     /// Whether it has the writes that a session must see.
     pub(super) fn suits(&self, policy: &CachePolicy) -> bool {
-        self.asked > policy.wrote && self.applied >= policy.since
+        self.asked > policy.wrote && self.applied >= policy.needed_of(self.hostgroup)
     }
 
     /// Whether it has lived for `percent` of its ttl, or of the shorter one of `policy`.
@@ -56,12 +59,15 @@ pub(super) fn micros_of(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How a statement has ended for which others wait. Without one, its client has left.
+/// How a statement has ended for which others wait.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     Result(Arc<CachedResult>),
     /// Its answer cannot be shared, and neither will theirs.
     Private,
+    /// Cancelled, timed out or left by its client: one waiter takes over. Equal statements have
+    /// the same time limit on the server, which is passed on if it is known.
+    Abandoned(Option<Timeout>),
 }
 
 /// A statement that is on a server, for which equal ones may wait.

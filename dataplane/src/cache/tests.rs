@@ -12,6 +12,7 @@ fn policy() -> CachePolicy {
         ttl: Duration::from_secs(10),
         patience: Duration::MAX,
         wrote: 0,
+        wrote_in: None,
         since: 0,
         settings: CacheSettings::default(),
     }
@@ -33,6 +34,7 @@ fn store(claim: Claim, name: u32, length: usize, limit: usize) -> bool {
     let result = CachedResult {
         bytes: vec![0; length].into(),
         rows: 1,
+        hostgroup: HostgroupId(1),
         key: CacheKey::of(name).bytes().into(),
         asked: claim.asked,
         applied: claim.asked - SECOND,

@@ -1,15 +1,19 @@
 //! The servers whose positions are watched, and the signals between workers and the watcher.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use quorumsql_io::ticker::micros;
 use tokio::sync::{Notify, watch};
 
-use super::Progress;
-use crate::config::{HostgroupId, Protocol, RuntimeState, Server, ServerStatus};
+use super::survey::{self, Survey};
+use super::{Progress, followers};
+use crate::config::{HostgroupId, Protocol, ReplicationPair, RuntimeState, Server, ServerStatus};
 use crate::pool::{ServerRow, ServerRows};
-use crate::probe::{ProbeAccount, ProbedServer};
+use crate::probe::{Identity, ProbeAccount, ProbedServer};
 
 /// How soon the writer's position is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,6 +30,19 @@ pub(crate) struct Domains {
     pub(super) all: ArcSwap<Vec<Arc<Domain>>>,
     /// Told when `all` has a new one.
     pub(super) changed: Notify,
+    inputs: Mutex<Inputs>,
+    /// By protocol: told when identities are needed.
+    survey_demands: [Notify; 2],
+    /// By protocol: the time from which a statement may demand the next survey.
+    survey_due: [AtomicU64; 2],
+}
+
+/// All that the domains are derived from.
+#[derive(Debug, Default)]
+struct Inputs {
+    state: RuntimeState,
+    /// By protocol.
+    surveys: [Survey; 2],
 }
 
 /// One writer hostgroup, for as long as the same servers are in service in it and as its readers.
@@ -48,6 +65,8 @@ pub(super) struct Domain {
 pub(super) struct Members {
     pub(super) protocol: Protocol,
     pub(super) hostgroup: HostgroupId,
+    /// The hostgroups outside the pairs that serve its reads.
+    followers: BTreeSet<HostgroupId>,
     pub(super) writers: Vec<ProbedServer>,
     /// With the hostgroups of their rows; not the only writer, which lacks nothing.
     pub(super) readers: Vec<(HostgroupId, ProbedServer)>,
@@ -58,15 +77,48 @@ impl Domains {
     /// Brings the domains, and what is known of their readers, to `state`. Call it before that is
     /// published, so that no position of a former writer vouches for a write to the next.
     pub(crate) fn follow(&self, state: &RuntimeState, rows: &ServerRows) {
+        let mut inputs = self.inputs.lock();
+        inputs.state = state.clone();
+        self.derive(&inputs, rows);
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let is_new =
+                |server: &Server| !inputs.surveys[protocol.index()].contains_key(&server.address);
+            let moves = followers::moves(state.config.side(protocol));
+            if moves
+                .iter()
+                .any(|(_, to)| online(state, protocol, *to).any(is_new))
+            {
+                self.survey_demands[protocol.index()].notify_one();
+            }
+        }
+    }
+
+    /// Takes over the servers' identities.
+    pub(super) fn learn(&self, protocol: Protocol, survey: Survey, rows: &ServerRows) {
+        let mut inputs = self.inputs.lock();
+        inputs.surveys[protocol.index()] = survey;
+        self.derive(&inputs, rows);
+    }
+
+    fn derive(&self, inputs: &Inputs, rows: &ServerRows) {
         let before = self.all.load_full();
         let mut all: Vec<Arc<Domain>> = Vec::new();
         let mut writers_rows = Vec::new();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            for pair in &state.config.side(protocol).pairs {
-                if all.iter().any(|domain| domain.is(protocol, pair.writer)) {
-                    continue;
-                }
-                let domain = Domain::new(state, rows, protocol, pair.writer, &mut writers_rows);
+            let followers = inputs.followers(protocol, rows);
+            inputs.mark_sole_writers(protocol, rows, &followers);
+            let pairs = inputs.state.config.side(protocol).pairs.iter();
+            let writers: BTreeSet<_> = pairs
+                .map(|pair| pair.writer)
+                .chain(followers.values().copied())
+                .collect();
+            for writer in writers {
+                let own = followers
+                    .keys()
+                    .copied()
+                    .filter(|id| followers[id] == writer)
+                    .collect();
+                let domain = Domain::new(inputs, rows, protocol, (writer, own), &mut writers_rows);
                 let known = before.iter().find(|known| known.members == domain.members);
                 let known = known.filter(|known| ids(&known.rows).eq(ids(&domain.rows)));
                 all.push(known.map_or_else(|| Arc::new(domain), Arc::clone));
@@ -77,20 +129,47 @@ impl Domains {
                 former.is_over.send_replace(true);
             }
         }
-        let mut watched: Vec<u64> = all.iter().flat_map(|domain| ids(&domain.rows)).collect();
+        // A row's progress holds only for the writer hostgroup against which it was measured.
+        let measured: BTreeSet<_> = rows_with_writers(&before).collect();
+        let watched = rows_with_writers(&all).filter(|row| measured.contains(row));
+        let mut watched: Vec<u64> = watched.map(|(row, _)| row).collect();
         watched.sort_unstable();
         rows.for_each(|row| {
-            let applied = &row.progress.applied;
             if writers_rows.contains(&row.id) {
-                applied.store(Progress::WRITER, Ordering::Release);
+                row.progress.set(Progress::WRITER);
             } else if row.progress.has(Progress::WRITER) || watched.binary_search(&row.id).is_err()
             {
                 // A server that was out of service may come back with older data.
-                applied.store(0, Ordering::Release);
+                row.progress.set(0);
             }
         });
         self.all.store(Arc::new(all));
         self.changed.notify_one();
+    }
+
+    /// Whether the positions of `pair.reader`, a hostgroup outside the pairs, are compared with
+    /// those of `pair.writer`.
+    pub(crate) fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
+        let has_both = |domain: &Arc<Domain>| {
+            domain.is(protocol, pair.writer) && domain.members.followers.contains(&pair.reader)
+        };
+        self.demand_survey(protocol, false);
+        self.all.load().iter().any(has_both)
+    }
+
+    /// Has the servers' identities renewed if they are old, or if a row `is_new`.
+    pub(super) fn demand_survey(&self, protocol: Protocol, is_new: bool) {
+        let (due, now) = (&self.survey_due[protocol.index()], micros());
+        if is_new || now >= due.load(Ordering::Relaxed) {
+            due.store(now + survey::INTERVAL, Ordering::Relaxed);
+            self.survey_demands[protocol.index()].notify_one();
+        }
+    }
+
+    /// Waits for such a demand, and returns the newest state.
+    pub(super) async fn survey_demanded(&self, protocol: Protocol) -> RuntimeState {
+        self.survey_demands[protocol.index()].notified().await;
+        self.inputs.lock().state.clone()
     }
 
     pub(super) fn find(&self, protocol: Protocol, writer: HostgroupId) -> Option<Arc<Domain>> {
@@ -112,35 +191,99 @@ impl Domains {
     }
 }
 
+impl Inputs {
+    fn identity(&self, server: &ProbedServer) -> Option<&Identity> {
+        self.surveys[server.protocol.index()]
+            .get(&server.address)?
+            .identity
+            .as_ref()
+    }
+
+    fn is_same(&self, one: &ProbedServer, other: &ProbedServer) -> bool {
+        let both = self.identity(one).zip(self.identity(other));
+        one.address == other.address
+            || both.is_some_and(|(one, other)| one.machine == other.machine)
+    }
+
+    /// The writer hostgroup of each follower.
+    fn followers(
+        &self,
+        protocol: Protocol,
+        rows: &ServerRows,
+    ) -> BTreeMap<HostgroupId, HostgroupId> {
+        let all = self.state.placement.servers(protocol).iter();
+        let online = all.filter(|server| server.status == ServerStatus::Online);
+        let mut servers = followers::Hostgroups::new();
+        for server in online.clone() {
+            let identity = self.identity(&ProbedServer::of(protocol, server));
+            servers.entry(server.hostgroup).or_default().push(identity);
+        }
+        let cached = online.filter(|server| {
+            rows.row(protocol, server)
+                .progress
+                .fills_cache
+                .load(Ordering::Relaxed)
+        });
+        followers::writers(
+            self.state.config.side(protocol),
+            &servers,
+            cached.map(|server| server.hostgroup),
+        )
+    }
+
+    /// Notes which rows cannot lag. That expires, because a primary may be made a replica.
+    fn mark_sole_writers(
+        &self,
+        protocol: Protocol,
+        rows: &ServerRows,
+        followers: &BTreeMap<HostgroupId, HostgroupId>,
+    ) {
+        for server in self.state.placement.servers(protocol) {
+            let until = self.surveys[protocol.index()]
+                .get(&server.address)
+                .filter(|last| last.identity.as_ref().is_some_and(Identity::is_sole_writer))
+                .filter(|_| !followers.contains_key(&server.hostgroup))
+                .map_or(0, |last| last.time + 3 * survey::INTERVAL);
+            let row = rows.row(protocol, server);
+            row.progress
+                .sole_writer_until
+                .store(until, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Domain {
     /// Adds to `writers_rows` the rows that its only writer has as a reader.
     fn new(
-        state: &RuntimeState,
+        inputs: &Inputs,
         rows: &ServerRows,
         protocol: Protocol,
-        hostgroup: HostgroupId,
+        (hostgroup, followers): (HostgroupId, BTreeSet<HostgroupId>),
         writers_rows: &mut Vec<u64>,
     ) -> Self {
-        let side = state.config.side(protocol);
-        let probed = |server: &Server| ProbedServer {
-            protocol,
-            address: server.address.clone(),
-            tls: server.tls.clone(),
-        };
+        let (state, side) = (&inputs.state, inputs.state.config.side(protocol));
+        let probed = |server: &Server| ProbedServer::of(protocol, server);
         let writers: Vec<_> = online(state, protocol, hostgroup).map(probed).collect();
         let pairs = side.pairs.iter().filter(|pair| pair.writer == hostgroup);
         let (mut readers, mut readers_rows) = (Vec::new(), Vec::new());
-        for server in pairs.flat_map(|pair| online(state, protocol, pair.reader)) {
+        let hostgroups = pairs
+            .map(|pair| pair.reader)
+            .chain(followers.iter().copied());
+        for server in hostgroups.flat_map(|id| online(state, protocol, id)) {
             let row = rows.row(protocol, server);
-            if matches!(&writers[..], [only] if only.address == server.address) {
+            if matches!(&writers[..], [only] if inputs.is_same(only, &probed(server))) {
                 writers_rows.push(row.id);
             } else {
                 readers.push((server.hostgroup, probed(server)));
                 readers_rows.push(row);
             }
         }
+        // Sessions may have written before a follower was known.
+        let is_wanted = !followers.is_empty()
+            && side.variables.read_consistency != super::ReadConsistency::Eventual;
         Self {
             members: Members {
+                followers,
                 protocol,
                 hostgroup,
                 writers,
@@ -148,15 +291,18 @@ impl Domain {
                 account: side.monitor.clone(),
             },
             rows: readers_rows,
-            demand: AtomicU8::new(0),
+            demand: AtomicU8::new(if is_wanted { Demand::Soon as u8 } else { 0 }),
             demanded: Notify::new(),
             progress: Notify::new(),
             is_over: watch::Sender::new(false),
         }
     }
 
-    fn is(&self, protocol: Protocol, writer: HostgroupId) -> bool {
-        self.members.protocol == protocol && self.members.hostgroup == writer
+    /// Whether `hostgroup` is its writer hostgroup or a follower of that.
+    fn is(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+        let own = &self.members;
+        own.protocol == protocol
+            && (own.hostgroup == hostgroup || own.followers.contains(&hostgroup))
     }
 
     pub(super) fn has_demand(&self, least: Demand) -> bool {
@@ -182,6 +328,12 @@ impl Domain {
         }
         self.progress.notify_waiters();
     }
+}
+
+fn rows_with_writers(domains: &[Arc<Domain>]) -> impl Iterator<Item = (u64, HostgroupId)> {
+    domains
+        .iter()
+        .flat_map(|domain| ids(&domain.rows).map(|row| (row, domain.members.hostgroup)))
 }
 
 fn ids(rows: &[Arc<ServerRow>]) -> impl Iterator<Item = u64> {

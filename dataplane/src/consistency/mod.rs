@@ -11,9 +11,11 @@
 
 mod backlog;
 mod domains;
+mod followers;
 mod position;
 mod refusals;
 mod source;
+mod survey;
 mod watcher;
 
 use std::cell::Cell;
@@ -28,7 +30,7 @@ use quorumsql_io::ticker::micros;
 use crate::config::{HostgroupId, Protocol, ProtocolConfig, ReplicationPair};
 use crate::pipeline::reader::ReadRoute;
 use crate::pool::snapshot::{Candidate, Snapshot};
-use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection};
+use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection, ServerRow};
 use crate::worker::WorkerContext;
 use domains::Demand;
 pub(crate) use domains::Domains;
@@ -75,6 +77,12 @@ impl FromStr for ReadConsistency {
 pub(crate) struct Progress {
     /// It has all that the writer had committed at this time; [`Self::WRITER`] if it is the writer.
     applied: AtomicU64,
+    /// As `applied`, but only by positions, never by an assumed lag.
+    proven: AtomicU64,
+    /// Until this time the server counts as one that replicates from no other.
+    sole_writer_until: AtomicU64,
+    /// The row is outside the pairs, and has given results to the query cache.
+    fills_cache: AtomicBool,
     /// It lags so much that no read should wait for it.
     is_late: AtomicBool,
 }
@@ -82,26 +90,77 @@ pub(crate) struct Progress {
 impl Progress {
     const WRITER: u64 = u64::MAX;
 
-    /// The time up to which it has all that the writer had committed.
-    pub(crate) fn applied(&self) -> u64 {
-        self.applied.load(Ordering::Acquire)
+    fn set(&self, applied: u64) {
+        self.applied.store(applied, Ordering::Release);
+        self.proven.store(applied, Ordering::Release);
     }
 
     /// Whether it has all that the writer had committed at the time `since`.
     #[inline]
     pub(crate) fn has(&self, since: u64) -> bool {
-        self.applied() >= since
+        self.applied.load(Ordering::Acquire) >= since
     }
 }
 
-/// When a session wrote last; 0 = never.
+/// The time up to which a result that `row` gives now surely has its writer's commits. If that is
+/// before `needed`, the watcher is asked to find out more for the next result.
+pub(crate) fn proven_time(
+    ctx: &WorkerContext,
+    (protocol, side): (Protocol, &ProtocolConfig),
+    row: &ServerRow,
+    needed: u64,
+) -> u64 {
+    let (hostgroup, progress, domains) = (row.hostgroup(), &row.progress, &ctx.shared().domains);
+    if !side.is_in_domain(hostgroup) {
+        let is_new = !progress.fills_cache.swap(true, Ordering::Relaxed);
+        if is_new || needed > 0 {
+            domains.demand_survey(protocol, is_new);
+        }
+        if micros() < progress.sole_writer_until.load(Ordering::Relaxed) {
+            return Progress::WRITER;
+        }
+    } else if side.writer_of(hostgroup) == hostgroup {
+        return Progress::WRITER;
+    }
+    let proven = progress.proven.load(Ordering::Acquire);
+    if proven < needed {
+        domains.demand(protocol, side.writer_of(hostgroup), Demand::Soon);
+    }
+    proven
+}
+
+/// Whether no server of a follower is its writer, so that a read there has written nothing.
+pub(crate) fn has_only_replicas(
+    ctx: &WorkerContext,
+    protocol: Protocol,
+    pair: ReplicationPair,
+) -> bool {
+    let is_writer = |server: &Candidate| server.row.progress.has(Progress::WRITER);
+    ctx.shared().domains.is_followed(protocol, pair)
+        && !ctx
+            .candidates()
+            .of(protocol, pair.reader)
+            .iter()
+            .any(is_writer)
+}
+
+/// When and where a session has written.
 #[derive(Debug, Default)]
-pub(crate) struct LastWrite(Cell<u64>);
+pub(crate) struct LastWrite {
+    /// 0 = never.
+    time: Cell<u64>,
+    hostgroup: Cell<Option<HostgroupId>>,
+}
 
 impl LastWrite {
     /// The time, of [`micros`].
     pub(crate) fn time(&self) -> u64 {
-        self.0.get()
+        self.time.get()
+    }
+
+    /// The hostgroup of all its writes; `None` = there were several, or none.
+    pub(crate) fn hostgroup(&self) -> Option<HostgroupId> {
+        self.hostgroup.get()
     }
 
     /// A server of `hostgroup` has answered a statement that may have written. `own` is the read
@@ -114,14 +173,11 @@ impl LastWrite {
         hostgroup: HostgroupId,
         own: Option<ReadConsistency>,
     ) {
-        if !side.is_writer(hostgroup) {
-            // A server without readers has no positions, but the query cache needs the time.
-            if !side.is_in_domain(hostgroup) {
-                self.0.set(micros());
-            }
+        if !side.is_writer(hostgroup) && side.is_in_domain(hostgroup) {
             return;
         }
-        self.0.set(micros());
+        let is_only = self.time.replace(micros()) == 0 || self.hostgroup() == Some(hostgroup);
+        self.hostgroup.set(is_only.then_some(hostgroup));
         let level = own.unwrap_or(side.variables.read_consistency);
         if level == ReadConsistency::Session || side.rules.asks_for_session_consistency() {
             let domains = &ctx.shared().domains;
@@ -165,10 +221,30 @@ pub(crate) fn choose(
         }
         _ => {
             domains.demand(protocol, pair.writer, Demand::Soon);
-            count_on_writer(ctx, protocol, is_strong);
+            // A read that a follower cannot serve stays in its source, which may be a reader.
+            if ctx.config().side(protocol).is_in_domain(pair.reader) {
+                count_on_writer(ctx, protocol, is_strong);
+            }
             ReaderChoice::Writer
         }
     }
+}
+
+/// Whether a server of `pair.reader` has applied the time `since` now.
+pub(crate) fn has_caught_up(
+    ctx: &WorkerContext,
+    protocol: Protocol,
+    pair: ReplicationPair,
+    since: u64,
+) -> bool {
+    let is_ready =
+        outlook(ctx.candidates().of(protocol, pair.reader), since) == ReaderChoice::Ready(since);
+    if !is_ready {
+        ctx.shared()
+            .domains
+            .demand(protocol, pair.writer, Demand::Soon);
+    }
+    is_ready
 }
 
 /// What `readers` offer a read that must see the time `since`. The writer counts as a reader only
@@ -260,6 +336,7 @@ async fn acquire<D: Dialect>(
     };
     let mut instead = writer;
     match found {
+        None if read.since > 0 => count_on_writer(ctx, D::PROTOCOL, read.must_wait),
         None | Some(Err(AcquireError::Failed { .. })) if read.fallback.is_some() => {
             instead = read.fallback.unwrap_or(writer);
         }

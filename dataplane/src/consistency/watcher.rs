@@ -17,6 +17,8 @@ use super::backlog::{Backlog, Mark, Standing};
 use super::domains::{Demand, Domain};
 use super::position::Position;
 use super::source::{PositionSource, Role};
+use super::survey;
+use crate::config::Protocol;
 use crate::pool::{ConnectError, ServerRow};
 use crate::probe::{ProbeConnector, ProbedServer, Prober};
 use crate::worker::SharedState;
@@ -54,6 +56,13 @@ impl PositionWatcher {
 
 /// Starts the tasks of each new domain.
 async fn supervise(shared: Arc<SharedState>, connector: Rc<ProbeConnector>) {
+    for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+        driver::spawn(survey::run(
+            Arc::clone(&shared),
+            Rc::clone(&connector),
+            protocol,
+        ));
+    }
     let mut started = Arc::<Vec<Arc<Domain>>>::default();
     loop {
         let all = shared.domains.all.load_full();
@@ -193,6 +202,11 @@ impl ReaderWatch {
 
     fn publish(&self, domain: &Domain, standing: Standing) {
         let progress = &self.row.progress;
+        if !standing.is_assumed {
+            progress
+                .proven
+                .fetch_max(standing.applied, Ordering::Release);
+        }
         progress
             .applied
             .fetch_max(standing.applied, Ordering::Release);

@@ -10,6 +10,9 @@ pub(super) fn step(plan: &MirrorPlan) -> ExplainStep {
     }
     let detail = match &plan.rewritten {
         Some((sql, _)) => format!("{copy}: {}", String::from_utf8_lossy(sql)),
+        None if plan.repeats_write => {
+            format!("{copy}, unless its server is the original's or a replica")
+        }
         None => copy,
     };
     let effect = if plan.compares {

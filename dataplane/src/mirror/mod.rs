@@ -1,7 +1,7 @@
 //! Mirroring: a copy of a statement runs on another hostgroup, and its answer goes to nobody.
 //!
 //! ```text
-//! pipeline/mirror.rs ─► Capture, while the original runs ─► queue ─► connection ─► report
+//! pipeline/mirror.rs ─► Capture, while the original runs ─► queue ─► connection ─► guard ─► report
 //! ```
 //! A copy is queued when its original has been answered, so nothing of the original waits for it.
 //! Copies run on connections of their own, which never enter a pool: they take no client's place,
@@ -10,6 +10,7 @@
 
 mod answer;
 mod connections;
+mod guard;
 mod queue;
 mod report;
 
@@ -25,6 +26,7 @@ use crate::origin::Origin;
 use crate::pipeline::mirror::MirrorPlan;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::{Dialect, PoolKey};
+use crate::sharing::ClientLogin;
 use crate::worker::WorkerContext;
 
 /// Most bytes of a statement with its values. Copying a longer one would delay its session.
@@ -39,6 +41,9 @@ pub(crate) trait Request: Sized + 'static {
 
     /// Memory that it holds.
     fn bytes(&self) -> usize;
+
+    /// The client's account on the servers.
+    fn login(client: &Client<Self>) -> ClientLogin;
 
     /// Whether an idle connection of its account can get its settings.
     fn suits(&self, _server: &Backend<Self>) -> bool {
@@ -57,6 +62,22 @@ pub(crate) struct Client<R: Request> {
     pub(crate) origin: Arc<Origin>,
     pub(crate) key: PoolKey,
     pub(crate) login: Login<R>,
+    /// The server that has run the original.
+    pub(crate) server: Server,
+    /// The statement's stored code may leave settings, which no later copy must find.
+    pub(crate) leaves_state: bool,
+}
+
+/// Why a queued copy has no answer.
+enum Unanswered {
+    Skipped(String),
+    Failed(String),
+}
+
+impl From<String> for Unanswered {
+    fn from(cause: String) -> Self {
+        Self::Failed(cause)
+    }
 }
 
 /// A statement that is running, and will be copied.

@@ -9,7 +9,8 @@ use quorumsql_io::ticker::micros;
 use quorumsql_wire::sql::StatementClass;
 
 use super::connections::Connections;
-use super::{Answer, Job, Request, Tally};
+use super::guard::WriteGuard;
+use super::{Answer, Job, Request, Tally, Unanswered};
 use crate::backend::STOP_LIMIT;
 use crate::config::Protocol;
 use crate::pool::Dialect;
@@ -23,6 +24,7 @@ pub(super) struct Queue<R: Request> {
     waiting: RefCell<VecDeque<Box<Job<R>>>>,
     bytes: Cell<usize>,
     connections: Rc<Connections<R>>,
+    guard: WriteGuard,
 }
 
 /// A worker's part of a limit of the node. The parts add up to it.
@@ -58,6 +60,7 @@ impl<R: Request> Queue<R> {
                 waiting: RefCell::default(),
                 bytes: Cell::new(0),
                 connections: Rc::new(Connections::new()),
+                guard: WriteGuard::default(),
             })
         })
     }
@@ -119,13 +122,17 @@ impl<R: Request> Queue<R> {
     }
 
     /// The copy's answer, or why it has none.
-    async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, String> {
+    async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, Unanswered> {
         let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
         let spare = concurrency(ctx, protocol).saturating_sub(running(ctx, protocol));
         let mut connection = self.connections.take(ctx, job, spare).await?;
-        if let Some(refusal) = ctx.fenced(protocol, plan.hostgroup, plan.may_write) {
+        if let Err(refusal) = self.guard.check(ctx, job, &mut connection).await {
             self.connections.put(ctx, connection);
             return Err(refusal);
+        }
+        if let Some(refusal) = ctx.fenced(protocol, plan.hostgroup, plan.may_write) {
+            self.connections.put(ctx, connection);
+            return Err(refusal.into());
         }
         let limit = ctx
             .config()
@@ -137,13 +144,15 @@ impl<R: Request> Queue<R> {
         let Ok(outcome) = ctx.ticker().guard(limit, answering).await else {
             let stop = R::stop(ctx, &job.client, &connection.server, &connection.backend);
             let _closed_anyway = ctx.ticker().guard(STOP_LIMIT, Box::pin(stop)).await;
-            return Err(format!("no answer within {} ms", limit.as_millis()));
+            return Err(format!("no answer within {} ms", limit.as_millis()).into());
         };
         outcome.map_err(|error| format!("{}: {error}", connection.server.address))?;
         let answer = tally.finish();
         let facts = plan.facts_or(&job.facts);
         // A procedure or a block may have set anything, which the next copy must not find.
-        if !matches!(facts.class, StatementClass::Call | StatementClass::Other) {
+        if !matches!(facts.class, StatementClass::Call | StatementClass::Other)
+            && !job.client.leaves_state
+        {
             self.connections.put(ctx, connection);
         }
         let config = ctx.config();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Answer, Job, Request};
+use super::{Answer, Job, Request, Unanswered};
 use crate::config::HostgroupId;
 use crate::stats::ProtocolCells;
 use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
@@ -117,7 +117,7 @@ impl Report {
         &mut self,
         stats: &ProtocolCells,
         job: &Job<R>,
-        outcome: &Result<Answer, String>,
+        outcome: &Result<Answer, Unanswered>,
     ) {
         let (origin, hostgroup) = (&job.client.origin, job.plan.hostgroup);
         let key = MirrorKey {
@@ -130,22 +130,28 @@ impl Report {
             text: excerpt(&job.facts.digest_text),
             ..MirrorRow::default()
         });
-        let cause = match outcome {
+        let (verb, cause) = match outcome {
             Ok(copy) => {
                 let differs = row.add_answers(&job.original, copy);
                 stats.mirror_mismatches.add(differs.into());
                 return stats.mirror_answered.add(1);
             }
-            Err(cause) => cause,
+            Err(Unanswered::Skipped(cause)) => {
+                stats.mirror_skipped.add(1);
+                ("was skipped", cause)
+            }
+            Err(Unanswered::Failed(cause)) => {
+                stats.mirror_failed.add(1);
+                row.failed += 1;
+                ("failed", cause)
+            }
         };
         let now = unix_seconds();
-        stats.mirror_failed.add(1);
-        row.failed += 1;
         row.last_problem = Some((now, excerpt(cause.as_bytes())));
         if now.abs_diff(self.last_logged) >= LOG_INTERVAL {
             self.last_logged = now;
             tracing::warn!(
-                "a copy for mirror hostgroup {} failed: {cause}",
+                "a copy for mirror hostgroup {} {verb}: {cause}",
                 hostgroup.0
             );
         }

@@ -60,7 +60,6 @@ pub(super) fn apply(
     if let Some((_, reason)) = obstacles.into_iter().find(|(holds, _)| *holds) {
         return Some(Err(reason));
     }
-    let limit = side.query_timeout(rules.timeout, hostgroup);
     let needed = if level == ReadConsistency::Session {
         own.wrote
     } else {
@@ -69,8 +68,11 @@ pub(super) fn apply(
     Some(Ok(CachePolicy {
         hostgroup,
         ttl,
-        patience: actions.cache_timeout.map_or(limit, Duration::from_millis),
+        patience: actions
+            .cache_timeout
+            .map_or(Duration::MAX, Duration::from_millis),
         wrote: own.wrote,
+        wrote_in: own.wrote_in,
         since: needed.max(read.since),
         settings: CacheSettings {
             stores_empty_result: actions

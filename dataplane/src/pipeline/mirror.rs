@@ -31,6 +31,8 @@ pub(crate) struct MirrorPlan {
     /// `timeout` of its rules.
     pub(crate) timeout: Option<u32>,
     pub(crate) may_write: bool,
+    /// The copy may write and is unchanged, so the routing guard checks its server.
+    pub(crate) repeats_write: bool,
     /// Its answer is compared with the original's.
     pub(crate) compares: bool,
     /// Why it does not run.
@@ -82,12 +84,15 @@ pub(super) fn apply(
         rewritten,
         timeout: own.timeout.or(route.rules.timeout),
         may_write: false,
+        repeats_write: false,
         compares: side.variables.mirror_compare,
         skipped: None,
     };
     let copied = plan.facts_or(facts);
     let (stands_alone, may_write) = (stands_alone(facts) && stands_alone(copied), writes(copied));
     plan.may_write = may_write;
+    plan.repeats_write =
+        may_write && side.variables.routing_guard != GuardMode::Off && plan.sql_or(sql) == sql;
     plan.skipped = if own.is_answer() {
         Some("a rule answers the copy")
     } else if !stands_alone {
@@ -123,7 +128,7 @@ fn guard(side: &ProtocolConfig, plan: &MirrorPlan, original: HostgroupId) -> Opt
     } else if side.writer_of(plan.hostgroup) != plan.hostgroup {
         Some("it may write, and the hostgroup is a reader")
     } else {
-        let is_twice = plan.hostgroup == side.writer_of(original) && plan.rewritten.is_none();
+        let is_twice = plan.hostgroup == side.writer_of(original) && plan.repeats_write;
         is_twice.then_some("it may write, and would run twice on the same data")
     }
 }

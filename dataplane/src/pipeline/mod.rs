@@ -202,6 +202,16 @@ pub(crate) trait Context {
         since: u64,
     ) -> ReaderChoice;
 
+    /// Whether the positions of `pair.reader`, a hostgroup outside the pairs, are followed.
+    fn is_followed(&self, _protocol: Protocol, _pair: ReplicationPair) -> bool {
+        true
+    }
+
+    /// Whether a server of `pair.reader` has what the writer had committed at the time `since`.
+    fn has_caught_up(&self, _protocol: Protocol, _pair: ReplicationPair, _since: u64) -> bool {
+        true
+    }
+
     /// Observes what came of a `cache_ttl`.
     fn on_cache(&self, _decision: &cache::CacheDecision) {}
 

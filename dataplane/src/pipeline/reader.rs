@@ -11,6 +11,9 @@ use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, Rep
 use crate::consistency::ReaderChoice;
 use crate::rules::{Multiplex, RuleActions};
 
+/// Why a read stays away from replicas that may lag.
+pub(super) const MUST_SEE_WRITES: &str = "a read that must see earlier writes";
+
 /// What the step asks about a session.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReaderFacts {
@@ -22,6 +25,8 @@ pub(crate) struct ReaderFacts {
     pub(crate) consistency: Option<ReadConsistency>,
     /// When it wrote last; 0 = never.
     pub(crate) wrote: u64,
+    /// The hostgroup of all its writes, if they had only one.
+    pub(crate) wrote_in: Option<HostgroupId>,
 }
 
 /// What the step has decided beside the hostgroup.
@@ -33,7 +38,9 @@ pub(crate) struct ReadRoute {
     pub(crate) fallback: Option<HostgroupId>,
     /// The reader must have what the writer had committed at this time; 0 = any reader will do.
     pub(crate) since: u64,
-    /// No reader is known to have that yet.
+    /// The value of `since` if a limit diverts the statement.
+    pub(crate) since_if_diverted: u64,
+    /// No reader is known to have `since` yet.
     pub(crate) must_wait: bool,
     /// If the reader refuses the statement, it runs on the writer.
     pub(crate) may_rerun: bool,
@@ -42,6 +49,14 @@ pub(crate) struct ReadRoute {
 }
 
 impl ReadRoute {
+    /// The route of the statement once it has moved to the writer.
+    pub(crate) fn on_writer(self) -> Self {
+        Self {
+            since_if_diverted: self.since_if_diverted,
+            ..Self::default()
+        }
+    }
+
     /// The hostgroup where the statement runs if its reader refuses it.
     pub(crate) fn after_refusal(self) -> Option<HostgroupId> {
         self.writer.filter(|_| self.may_rerun)
@@ -122,6 +137,7 @@ pub(super) fn apply(
         writer: Some(pair.writer),
         fallback: None,
         since,
+        since_if_diverted: 0,
         must_wait: choice == ReaderChoice::Awaited(since),
         may_rerun,
         may_write: false,
@@ -129,7 +145,7 @@ pub(super) fn apply(
 }
 
 /// Why a statement cannot be moved to `pair.reader`, a hostgroup of replicas that no rule has
-/// chosen; `None` = it can. Only the positions of a configured pair's readers are known.
+/// chosen; `None` = it can. Whether they are current enough is for [`choose_follower`].
 pub(super) fn keeps_from(
     context: &impl Context,
     side: &ProtocolConfig,
@@ -152,18 +168,67 @@ pub(super) fn keeps_from(
     if refusals.has_statement(origin, facts.digest) {
         return Some("a read that a reader has refused");
     }
-    let level = input.rules.read_consistency.or(own.consistency);
-    let level = level.unwrap_or(side.variables.read_consistency);
     let actions = input.rules.actions.as_deref();
     let has_gtid = actions.is_some_and(|actions| actions.gtid_from_hostgroup.is_some());
-    let must_be_current = has_gtid
-        || level != ReadConsistency::Eventual && needed_time(level, actions, own.wrote) > 0;
-    if must_be_current && !input.pairs.contains(&pair) {
-        return Some("a read that must see earlier writes");
+    if has_gtid && !side.pairs.contains(&pair) {
+        return Some(MUST_SEE_WRITES);
     }
     let is_serializable = own.is_serializable || refusals.has_account(origin);
     (input.needs_writer())
         .or_else(|| needs_writer(input, pair, is_serializable, own.keeps_connection))
+}
+
+/// The consistency of a read, and the time up to which a replica must have the writer's commits.
+fn requirement(
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RouteInput<'_>,
+) -> (ReadConsistency, u64) {
+    let own = session.reader_facts();
+    let level = input.rules.read_consistency.or(own.consistency);
+    match level.unwrap_or(side.variables.read_consistency) {
+        level @ ReadConsistency::Eventual => (level, 0),
+        level => (
+            level,
+            needed_time(level, input.rules.actions.as_deref(), own.wrote),
+        ),
+    }
+}
+
+/// Whether `pair.reader`, the destination of a workload route, has what a read must see. For the
+/// readers of a configured pair, [`apply`] decides that afterwards.
+pub(super) fn choose_follower(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RouteInput<'_>,
+    pair: ReplicationPair,
+) -> ReaderChoice {
+    let (protocol, (level, since)) = (session.protocol(), requirement(side, session, input));
+    if since == 0 || pair.reader == pair.writer || side.pairs.contains(&pair) {
+        ReaderChoice::Ready(0)
+    } else if context.is_followed(protocol, pair) {
+        context.choose_reader(protocol, pair, level, since)
+    } else {
+        ReaderChoice::Writer
+    }
+}
+
+/// The time that a diverted read must see; `None` = one of the `targets` has not come so far.
+pub(super) fn since_if_diverted(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RouteInput<'_>,
+    mut targets: impl Iterator<Item = ReplicationPair>,
+) -> Option<u64> {
+    let (protocol, (_, since)) = (session.protocol(), requirement(side, session, input));
+    let is_followed = |pair| side.pairs.contains(&pair) || context.is_followed(protocol, pair);
+    let is_current = |pair: ReplicationPair| {
+        pair.reader == pair.writer
+            || is_followed(pair) && context.has_caught_up(protocol, pair, since)
+    };
+    (since == 0 || targets.all(is_current)).then_some(since)
 }
 
 /// The time up to which a reader must have the writer's commits; 0 = any reader will do.

@@ -8,6 +8,7 @@ use super::route::{Route, RouteError, RouteInput};
 use super::scan::KnownStatement;
 use super::{Context, SessionFacts};
 use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
+use crate::consistency::ReaderChoice;
 use crate::rules::{RuleActions, RuleOutcome};
 use crate::workload::{self, Class, Fallback, Ticket, WorkloadConfig};
 
@@ -53,18 +54,26 @@ pub(super) fn apply(
     };
     let source = input.wanted();
     let writer = side.writer_of(source);
-    let stays = |reader| {
-        let pair = ReplicationPair { writer, reader };
-        reader::keeps_from(context, side, session, input, facts, pair)
-    };
+    let pair = |reader| ReplicationPair { writer, reader };
+    let stays = |reader| reader::keeps_from(context, side, session, input, facts, pair(reader));
     let is_its = |row: &&workload::Route| row.class == class && row.source == source;
     let mut taken = None;
     if let Some(&row) = config.routes.iter().find(is_its) {
-        let result = match stays(row.destination) {
+        let mut result = match stays(row.destination) {
             Some(reason) => RouteResult::Stays(reason),
             None if context.has_server(session.protocol(), row.destination) => RouteResult::Taken,
             None => RouteResult::NoServer,
         };
+        let mut choice = ReaderChoice::Ready(0);
+        if matches!(
+            (result, row.fallback),
+            (RouteResult::Taken, _) | (RouteResult::NoServer, Fallback::Wait)
+        ) {
+            choice = reader::choose_follower(context, side, session, input, pair(row.destination));
+        }
+        if choice == ReaderChoice::Writer {
+            result = RouteResult::Stays(reader::MUST_SEE_WRITES);
+        }
         context.on_workload_route(row, result);
         match (result, row.fallback) {
             (RouteResult::Stays(_), _) | (RouteResult::NoServer, Fallback::Source) => {}
@@ -75,28 +84,43 @@ pub(super) fn apply(
             }
             (RouteResult::Taken, _) | (RouteResult::NoServer, Fallback::Wait) => {
                 reader::move_to(to, input, row.destination);
-                taken = Some(row);
+                taken = Some((row, choice));
             }
         }
     }
     let mut read = reader::apply(context, side, session, input, facts, to);
-    if let Some(row) = taken.filter(|row| row.destination == to.hostgroup) {
-        if read.writer.is_none() {
-            read = on_replica(side, writer);
+    if let Some((row, choice)) = taken.filter(|(row, _)| row.destination == to.hostgroup) {
+        if read.writer.is_none()
+            && let ReaderChoice::Ready(since) | ReaderChoice::Awaited(since) = choice
+        {
+            read = on_replica(side, writer, since);
+            read.must_wait = choice == ReaderChoice::Awaited(since);
+            // The connection in hand may be to a replica that lags.
+            to.on_held &= since == 0;
         }
-        read.fallback = (row.fallback == Fallback::Source && read.since == 0).then_some(source);
+        // The source may be a reader that lacks what the read must see.
+        let fallback = if read.since == 0 { source } else { writer };
+        read.fallback = (row.fallback == Fallback::Source).then_some(fallback);
     }
     let mut ticket = Ticket::new(config, class, input.class, facts);
     if let Some(ticket) = ticket.as_mut().filter(|_| config.diverts(class)) {
         // No hostgroup is this one: nothing is known of where the statement would go.
-        ticket.may_divert = stays(HostgroupId(u32::MAX)).is_none();
+        let may_move = stays(HostgroupId(u32::MAX)).is_none();
+        let targets = config.divert_targets(class, to.hostgroup).map(pair);
+        if may_move
+            && let Some(since) = reader::since_if_diverted(context, side, session, input, targets)
+        {
+            (ticket.may_divert, read.since_if_diverted) = (true, since);
+        }
     }
     (read, ticket)
 }
 
 /// The route of a read on replicas of `writer` that are not those of its pair.
-fn on_replica(side: &ProtocolConfig, writer: HostgroupId) -> ReadRoute {
+fn on_replica(side: &ProtocolConfig, writer: HostgroupId, since: u64) -> ReadRoute {
     ReadRoute {
+        since,
+        since_if_diverted: since,
         writer: Some(writer),
         may_rerun: side.variables.routing_guard != GuardMode::Off,
         ..ReadRoute::default()
@@ -106,7 +130,11 @@ fn on_replica(side: &ProtocolConfig, writer: HostgroupId) -> ReadRoute {
 impl ReadRoute {
     /// The route of a read that a limit has diverted from `hostgroup`.
     pub(crate) fn diverted(self, side: &ProtocolConfig, hostgroup: HostgroupId) -> Self {
-        on_replica(side, self.writer.unwrap_or(side.writer_of(hostgroup)))
+        on_replica(
+            side,
+            self.writer.unwrap_or(side.writer_of(hostgroup)),
+            self.since_if_diverted,
+        )
     }
 }
 

@@ -8,6 +8,7 @@
 //! whoever stops waiting ends the question, and its connection with it.
 
 mod dump;
+mod identity;
 mod mysql;
 mod pgsql;
 
@@ -27,13 +28,14 @@ use tokio::sync::mpsc;
 use crate::backend::LoginTarget;
 use crate::backend::mysql::{Mysql, Product, ServerLogin};
 use crate::backend::pgsql::Pgsql;
-use crate::config::{Protocol, ServerAddress};
+use crate::config::{Protocol, Server, ServerAddress};
 use crate::dns::AddressWatch;
 use crate::logins::Logins;
 use crate::pool::{ConnectError, Dialect as _, WorkerResources};
 use crate::tls::ServerTls;
 
 pub use dump::{Dump, DumpStart};
+pub(crate) use identity::{Identity, Replication};
 
 /// Longest answer.
 const MAX_ANSWER: usize = 1 << 20;
@@ -47,6 +49,16 @@ pub struct ProbedServer {
     pub address: ServerAddress,
     /// How the connection is protected.
     pub tls: ServerTls,
+}
+
+impl ProbedServer {
+    pub(crate) fn of(protocol: Protocol, server: &Server) -> Self {
+        Self {
+            protocol,
+            address: server.address.clone(),
+            tls: server.tls.clone(),
+        }
+    }
 }
 
 /// As whom.

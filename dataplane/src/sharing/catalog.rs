@@ -39,6 +39,7 @@ struct Traces {
     reads_settings: bool,
     reads_numbers: bool,
     names_settings: bool,
+    sets_locally: bool,
 }
 
 impl Traces {
@@ -49,6 +50,7 @@ impl Traces {
             reads_settings: code.reads_settings,
             reads_numbers: code.reads_numbers,
             names_settings: code.names_settings,
+            sets_locally: code.sets_locally,
         }
     }
 
@@ -58,6 +60,7 @@ impl Traces {
             writes: self.writes || other.writes,
             reads_settings: self.reads_settings || other.reads_settings,
             reads_numbers: self.reads_numbers || other.reads_numbers,
+            sets_locally: self.sets_locally || other.sets_locally,
             names_settings: self.names_settings || other.names_settings,
         }
     }
@@ -83,6 +86,8 @@ pub(crate) struct Catalog {
     keeps: HashMap<Box<str>, Runs>,
     /// Statements that may define a custom setting out of sight.
     names_settings: Option<Runs>,
+    /// Statements that may set a parameter for their transaction out of sight.
+    sets_locally: Option<Runs>,
     /// A plan may hold the value of a setting.
     freezes_settings: bool,
     /// A trigger or default asks for the last number of a sequence.
@@ -104,6 +109,8 @@ pub(crate) struct Judgement {
     pub(crate) calls_write: bool,
     /// It may define custom settings.
     pub(crate) names_settings: bool,
+    /// It may set a parameter for the rest of the transaction.
+    pub(crate) sets_locally: bool,
 }
 
 impl Judgement {
@@ -112,6 +119,7 @@ impl Judgement {
         Self {
             pin: self.pin.or(other.pin),
             calls_write: self.calls_write || other.calls_write,
+            sets_locally: self.sets_locally || other.sets_locally,
             names_settings: self.names_settings || other.names_settings,
         }
     }
@@ -174,6 +182,7 @@ impl Catalog {
             self.names_settings = self
                 .names_settings
                 .max(traces.names_settings.then_some(runs));
+            self.sets_locally = self.sets_locally.max(traces.sets_locally.then_some(runs));
             if traces.keeps {
                 let known = self.keeps.entry(object.schema.clone()).or_insert(runs);
                 *known = runs.max(*known);
@@ -293,6 +302,7 @@ impl Catalog {
             pin: traces.keeps.then_some(pins::ROUTINE),
             calls_write: traces.keeps || traces.writes || traces.reads_numbers,
             names_settings: traces.names_settings,
+            sets_locally: traces.sets_locally,
         }
     }
 
@@ -322,7 +332,7 @@ impl Catalog {
     /// Only routines that a text calls can leave state.
     #[inline]
     pub(super) fn has_no_hidden_code(&self) -> bool {
-        self.keeps.is_empty() && self.names_settings.is_none()
+        self.keeps.is_empty() && self.names_settings.is_none() && self.sets_locally.is_none()
     }
 
     fn judge_objects(
@@ -346,6 +356,7 @@ impl Catalog {
         Judgement {
             pin: keeps.then_some(pins::STORED_CODE).or(calls.pin),
             names_settings: calls.names_settings || self.names_settings >= needed,
+            sets_locally: calls.sets_locally || self.sets_locally >= needed,
             ..calls
         }
     }

@@ -77,6 +77,14 @@ impl Context for WorkerContext {
         self.resources.has_server(protocol, hostgroup)
     }
 
+    fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
+        self.shared.domains.is_followed(protocol, pair)
+    }
+
+    fn has_caught_up(&self, protocol: Protocol, pair: ReplicationPair, since: u64) -> bool {
+        consistency::has_caught_up(self, protocol, pair, since)
+    }
+
     #[inline]
     fn choose_reader(
         &self,

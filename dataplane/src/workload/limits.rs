@@ -30,6 +30,24 @@ impl WorkloadConfig {
         limits.any(|limit| diverts(limit) && limit.has_class(class))
     }
 
+    /// The hostgroups to which limits may divert a read of `class` from `hostgroup`.
+    pub(crate) fn divert_targets(
+        &self,
+        class: Class,
+        hostgroup: HostgroupId,
+    ) -> impl Iterator<Item = HostgroupId> {
+        let applies = move |limit: &&Limit| {
+            limit.has_class(class) && limit.hostgroup.is_none_or(|own| own == hostgroup)
+        };
+        self.limits
+            .iter()
+            .filter(applies)
+            .filter_map(|limit| match limit.over_action {
+                OverAction::Divert(target) => Some(target),
+                _ => None,
+            })
+    }
+
     /// What is the same for all statements of an origin.
     pub(crate) fn account(&self, origin: &Origin) -> Account {
         let tenant = self.tenant_of(origin);

@@ -1,7 +1,9 @@
 //! The query cache. `dataplane/tests/marker` has random users, settings and a replica that lags.
 
-use crate::client::{Client, FORMS, Form};
-use crate::lab::{Lab, eventually};
+use tokio::task::JoinHandle;
+
+use crate::client::{Client, Error, FORMS, Form, Rows};
+use crate::lab::{Lab, Server, eventually};
 
 const READ: &str = "SELECT v FROM cached WHERE id = 1";
 const RULE: &str = "match_digest = '^SELECT .* FROM cached', cache_ttl = 3600000";
@@ -18,6 +20,7 @@ pub(crate) async fn check(lab: &Lab) {
     results_last_until_a_flush_or_an_own_write(lab).await;
     what_is_not_a_plain_read_is_not_cached(lab).await;
     equal_statements_run_once(lab).await;
+    a_wait_counts_toward_the_timeout(lab).await;
     results_are_bounded_in_size_and_time(lab).await;
 }
 
@@ -155,22 +158,14 @@ async fn equal_statements_run_once(lab: &Lab) {
     lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
     let (newest, mut blocker) = (change(lab).await, direct(lab).await);
     let mut clients = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..6 {
         clients.push(lab.client(1).await);
     }
     let lock = lab.pick("LOCK TABLES cached WRITE", "BEGIN; LOCK TABLE cached");
     blocker.query(lock).await.unwrap();
-    let (lookups, misses) = (
-        figure(lab, "count_GET").await,
-        figure(lab, "count_GET_missed").await,
-    );
-    let mut readers = Vec::new();
-    for (mut client, count) in clients.into_iter().zip(1..) {
-        readers.push(tokio::spawn(async move { client.query(READ).await }));
-        eventually("its lookup", async || {
-            figure(lab, "count_GET").await == lookups + count
-        })
-        .await;
+    let (misses, mut readers) = (figure(lab, "count_GET_missed").await, Vec::new());
+    for client in clients {
+        readers.push(look_up(lab, client).await);
     }
     assert_eq!(figure(lab, "count_GET_missed").await, misses + 1);
 
@@ -183,6 +178,45 @@ async fn equal_statements_run_once(lab: &Lab) {
         figure(lab, "count_GET_missed").await == misses + 2
     })
     .await;
+    // A cancel through the node, and one on the server.
+    let on_server = lab.pick(
+        "SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT v FROM cached%'",
+        "SELECT pid FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT v FROM cached%'",
+    );
+    let mut observer = direct(lab).await;
+    for (is_direct, runs) in [(false, 3), (true, 4)] {
+        eventually("one statement on the server", async || {
+            lab.admin(1, first).await.len() == 1
+                && observer.query(on_server).await.unwrap().len() == 1
+        })
+        .await;
+        let (mut killer, id) = if is_direct {
+            (
+                direct(lab).await,
+                observer.values(Form::Text, on_server).await,
+            )
+        } else {
+            (
+                lab.client(1).await,
+                lab.admin(1, first).await.concat().concat(),
+            )
+        };
+        let cancel = lab.pick(
+            format!("KILL QUERY {id}"),
+            format!("SELECT pg_cancel_backend({id})"),
+        );
+        killer.query(&cancel).await.unwrap();
+        let (cancelled, _, others) = futures::future::select_all(readers).await;
+        assert_eq!(
+            cancelled.unwrap().unwrap_err().code,
+            lab.pick("1317", "57014")
+        );
+        readers = others;
+        eventually("one successor", async || {
+            figure(lab, "count_GET_missed").await == misses + runs
+        })
+        .await;
+    }
     blocker
         .query(lab.pick("UNLOCK TABLES", "COMMIT"))
         .await
@@ -190,7 +224,56 @@ async fn equal_statements_run_once(lab: &Lab) {
     for reader in readers {
         assert_eq!(reader.await.unwrap().unwrap(), [[newest.clone()]]);
     }
-    assert_eq!(figure(lab, "count_GET_missed").await, misses + 2);
+    assert_eq!(figure(lab, "count_GET_missed").await, misses + 4);
+}
+
+/// Sends the read in the background, and waits until the node has looked it up.
+async fn look_up(lab: &Lab, mut client: Client) -> JoinHandle<Result<Rows, Error>> {
+    let lookups = figure(lab, "count_GET").await;
+    let reader = tokio::spawn(async move { client.query(READ).await });
+    eventually("its lookup", async || {
+        figure(lab, "count_GET").await > lookups
+    })
+    .await;
+    reader
+}
+
+/// The first statement waits for a server that never comes, so only their own limit ends the others.
+async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
+    let (setting, code, text) = match lab.server {
+        Server::MariaDb(_) => ("SET max_statement_time = 0.3", "1969", "max_statement_time"),
+        Server::Mysql9(_) => ("SET max_execution_time = 300", "3024", "execution time"),
+        Server::Postgres(_) => (
+            "SET statement_timeout = '300ms'",
+            "57014",
+            "statement timeout",
+        ),
+    };
+    for (timeout, code, text) in [
+        (0, code, text),
+        (50, lab.pick("1907", "57014"), "query_timeout"),
+    ] {
+        lab.rules(&[&format!(
+            "{RULE}, destination_hostgroup = 77, timeout = {timeout}"
+        )])
+        .await;
+        let (mut first, mut second) = (lab.client(1).await, lab.client(1).await);
+        for client in [&mut first, &mut second] {
+            client.query(setting).await.unwrap();
+        }
+        let filler = look_up(lab, first).await;
+        let error = second.query(READ).await.unwrap_err();
+        assert!(
+            error.code == code && error.message.contains(text),
+            "{error:?}"
+        );
+        let waiting = "SELECT SessionID FROM stats_{p}_processlist WHERE hostgroup = 77";
+        for id in lab.admin(1, waiting).await.concat() {
+            lab.admin(1, &format!("KILL CONNECTION {id}")).await;
+        }
+        filler.await.unwrap().unwrap_err();
+    }
+    lab.rules(&[RULE]).await;
 }
 
 async fn results_are_bounded_in_size_and_time(lab: &Lab) {

@@ -1,10 +1,15 @@
 //! Mirroring: what is copied and where, the comparison of answers, and copies that never end.
 
+use quorumsql_harness::servers::MariaDb;
+
 use crate::client::{Client, FORMS, Form};
-use crate::lab::{HOME, Lab, OTHER, eventually};
+use crate::lab::{HOME, Lab, OTHER, Server, eventually};
+use crate::relay::SlowRelay;
 
 /// A hostgroup without servers.
 const EMPTY: u32 = 77;
+/// A hostgroup for one server after another.
+const TARGET: u32 = 78;
 
 pub(crate) async fn check(lab: &Lab) {
     lab.rules(&[]).await;
@@ -21,7 +26,9 @@ pub(crate) async fn check(lab: &Lab) {
     }
     statements_are_copied_with_their_values(lab).await;
     what_needs_its_session_or_would_write_twice_is_skipped(lab).await;
+    a_write_is_copied_only_to_a_server_with_data_of_its_own(lab).await;
     lab.set("mirror_compare", "true").await;
+    a_copy_has_every_setting_or_is_skipped(lab).await;
     answers_are_compared(lab).await;
     copies_have_the_settings_and_connections_of_their_own(lab).await;
     lab.set("mirror_compare", "false").await;
@@ -105,11 +112,138 @@ async fn what_needs_its_session_or_would_write_twice_is_skipped(lab: &Lab) {
         }
         client = lab.client(2).await;
     }
-    // PostgreSQL's table that goes with its transaction is made, and dropped, by a copy too.
-    let answered = report(lab, &mut client, "answered").await.len() as u64;
-    assert_eq!(answered, lab.pick(0, 1));
-    assert_eq!(counter(lab, "skipped").await - skipped + answered, 11);
+    assert_eq!(
+        report(lab, &mut client, "coalesce(sum(answered), 0)").await,
+        ["0"]
+    );
+    assert_eq!(counter(lab, "skipped").await - skipped, 11);
     assert_eq!(lab.root("SELECT sum(a) FROM shadow"), "18");
+}
+
+/// Sends a write in both forms with copies for the server at `port`. Returns how many of those
+/// were answered, and the last problem.
+async fn copy_writes_to(lab: &Lab, port: u16) -> String {
+    let delete = format!("DELETE FROM {{p}}_servers WHERE hostgroup_id = {TARGET}");
+    lab.add_server(TARGET, port).await;
+    let mut client = lab.client(2).await;
+    client.query("DELETE FROM copied").await.unwrap();
+    for form in FORMS {
+        client.values(form, "INSERT INTO copied VALUES (100)").await;
+    }
+    let outcome = report(lab, &mut client, "answered, last_problem").await;
+    assert_eq!(
+        client
+            .values(Form::Text, "SELECT count(*) FROM copied")
+            .await,
+        "2"
+    );
+    lab.load("SERVERS", &[&delete]).await;
+    outcome.concat()
+}
+
+async fn a_write_is_copied_only_to_a_server_with_data_of_its_own(lab: &Lab) {
+    lab.rules(&[&format!(
+        "match_digest = '^INSERT', mirror_hostgroup = {TARGET}"
+    )])
+    .await;
+    let is_skipped = async |port, reason: &str| {
+        let expected = format!("0 a write is not copied, because 127.0.0.1:{port} {reason}");
+        assert_eq!(copy_writes_to(lab, port).await, expected);
+    };
+    let alias = SlowRelay::start(lab.server.port()).await;
+    for port in [lab.server.port(), alias.port] {
+        is_skipped(port, "has the data of the original's server").await;
+    }
+    match &lab.server {
+        Server::Postgres(primary) => {
+            let clone = primary.standby();
+            is_skipped(clone.port, "is a replica").await;
+            clone.promote();
+            let _quiet = clone.root("demo", "DELETE FROM copied");
+            copy_writes_to(lab, clone.port).await;
+            assert_eq!(
+                clone.root("demo", "SELECT sum(a) FROM copied").trim(),
+                "200"
+            );
+            let subscribe = format!(
+                "CREATE SUBSCRIPTION s CONNECTION 'host=127.0.0.1 port={}' PUBLICATION p \
+                 WITH (connect = false)",
+                primary.port
+            );
+            let _quiet = clone.root("demo", &subscribe);
+            is_skipped(clone.port, "is a replica").await;
+        }
+        Server::MariaDb(primary) => {
+            // A restored backup has the `server_id` of its original.
+            let clone = MariaDb::start(1, &[]);
+            let _quiet = clone.root("CREATE TABLE demo.copied (a bigint)");
+            copy_writes_to(lab, clone.port).await;
+            assert_eq!(clone.root("SELECT sum(a) FROM demo.copied").trim(), "200");
+            let follow = format!(
+                "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}",
+                primary.port
+            );
+            let _quiet = clone.root(&follow);
+            is_skipped(clone.port, "is a replica").await;
+        }
+        // A second one takes too long to start.
+        Server::Mysql9(_) => {}
+    }
+}
+
+async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
+    lab.rules(&[&format!(
+        "match_digest = 'AS tenant', mirror_hostgroup = {OTHER}"
+    )])
+    .await;
+    let routines = lab.pick(
+        "CREATE PROCEDURE enter() SET time_zone = '+03:00'",
+        "CREATE FUNCTION enter() RETURNS text RETURN set_config('app.tenant', 'c', false); \
+         CREATE FUNCTION visit() RETURNS text LANGUAGE sql \
+         AS $$SELECT set_config('timezone', 'Asia/Tokyo', true)$$",
+    );
+    lab.client(2).await.query(routines).await.unwrap();
+    let read = lab.pick(
+        "SELECT FROM_UNIXTIME(86400) AS tenant",
+        "SELECT current_setting('app.tenant', true) AS tenant, to_timestamp(0)::text",
+    );
+    // The statements before the read, and whether that is copied.
+    let cases: &[(&str, bool)] = lab.pick(
+        &[
+            ("BEGIN; SET time_zone = '+01:00'", true),
+            (
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; BEGIN",
+                false,
+            ),
+            ("CALL enter()", false),
+        ],
+        &[
+            ("BEGIN; SET app.tenant = 'a'", true),
+            ("BEGIN ISOLATION LEVEL READ COMMITTED", true),
+            ("BEGIN; SET LOCAL app.tenant = 'b'; COMMIT", true),
+            ("BEGIN; SET LOCAL app.tenant = 'b'", false),
+            ("BEGIN; SELECT set_config('app.tenant', 'b', true)", false),
+            ("BEGIN; SELECT visit()", false),
+            ("BEGIN ISOLATION LEVEL REPEATABLE READ", false),
+            ("SELECT enter()", false),
+        ],
+    );
+    for (before, is_copied) in cases {
+        for form in FORMS {
+            let mut client = lab.client(2).await;
+            for sql in before.split("; ").chain([read]) {
+                client.values(form, sql).await;
+            }
+            let found = report(lab, &mut client, "compared, errors + checksum_mismatches").await;
+            assert_eq!(
+                found,
+                Vec::from_iter(is_copied.then_some("1 0")),
+                "{form:?} {before}"
+            );
+        }
+    }
+    let drop = lab.pick("DROP PROCEDURE enter", "DROP FUNCTION enter, visit");
+    lab.client(2).await.query(drop).await.unwrap();
 }
 
 async fn answers_are_compared(lab: &Lab) {

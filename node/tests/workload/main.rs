@@ -13,6 +13,7 @@ mod breakers;
 #[path = "../rules/client.rs"]
 #[allow(dead_code, reason = "the tests of rules use the rest")]
 mod client;
+mod consistency;
 mod lab;
 mod leaks;
 mod limits;
@@ -52,6 +53,7 @@ async fn workloads_are_kept_apart_on_three_nodes() {
     }
     check!(module);
     check!(routes);
+    check!(consistency);
     check!(limits);
     check!(tenants);
     check!(adaptive);

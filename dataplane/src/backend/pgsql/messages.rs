@@ -7,6 +7,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{WireError, frame, frontend};
 
 use super::{BackendError, PgBackend, ends_connection};
+use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::settings::{Settings, encode};
 
@@ -99,6 +100,18 @@ impl PgBackend {
         }
         self.state.settings = want.clone();
         Ok(())
+    }
+
+    /// Defines those of the custom settings that the connection does not know, without a value.
+    pub(crate) async fn define(&mut self, names: &SettingNames) -> Result<(), BackendError> {
+        let unknown = names.iter().filter(|name| !self.state.names.has(name));
+        let steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let mut request = Vec::new();
+        encode(&mut request, &steps);
+        self.run(&request).await.map(drop)
     }
 
     /// Ends what a client left behind: a transaction, then every state of the session. Older servers leave the role that the connection began with

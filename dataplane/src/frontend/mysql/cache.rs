@@ -2,18 +2,33 @@
 
 use std::pin::pin;
 
+use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::{Capabilities, Status};
 use quorumsql_wire::sql::Effects;
 
 use super::execute::put_execute;
+use super::lost::TIMED_OUT;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Task};
-use crate::cache::{CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult};
+use crate::cache::{
+    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
+};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::stats::digests::RowCounts;
+
+impl PendingCommand {
+    /// The error for a command whose time is over.
+    pub(super) fn timeout_error(&self) -> (ErrorCode, &'static str) {
+        timeout_error(
+            self.cache
+                .as_deref()
+                .map_or(TimeoutKind::Node, CachedRead::timeout_kind),
+        )
+    }
+}
 
 impl MysqlSession {
     /// Whether no server connection has anything of the session's but its followed settings.
@@ -50,8 +65,8 @@ impl MysqlSession {
             &self.state.settings,
             self.capabilities.0,
         );
-        let key = match unit.command {
-            ServerCommand::Query => CacheKey::of((session, payload)),
+        let (key, sql) = match unit.command {
+            ServerCommand::Query => (CacheKey::of((session, payload)), payload),
             ServerCommand::Execute { id, types_follow } => {
                 let statement = self.state.statements.get(id)?;
                 let text = &statement.bound.text;
@@ -61,21 +76,54 @@ impl MysqlSession {
                 }
                 let mut values = Vec::with_capacity(payload.len() + statement.types.len());
                 put_execute(payload, 0, statement, types_follow, &mut values);
-                CacheKey::of((session, values, &*text.schema, &*text.sql))
+                (
+                    CacheKey::of((session, values, &*text.schema, &*text.sql)),
+                    &*text.sql,
+                )
             }
             _ => return None,
         };
-        Some(Box::new(CachedRead::new(Protocol::Mysql, key, policy)))
+        let timeout = self.server_timeout(sql);
+        Some(Box::new(CachedRead::new(
+            Protocol::Mysql,
+            key,
+            policy,
+            timeout,
+        )))
+    }
+
+    /// The time limit that the session has set, unless the statement may have one of its own.
+    fn server_timeout(&self, sql: &[u8]) -> Option<Timeout> {
+        let settings = [
+            ("max_execution_time", TimeoutKind::Mysql),
+            ("max_statement_time", TimeoutKind::Mariadb),
+        ];
+        settings.into_iter().find_map(|(name, kind)| {
+            let timeout = Timeout::parse(kind, self.state.settings.variables.get(name)?)?;
+            let is_name = |word: &[u8]| word.eq_ignore_ascii_case(name.as_bytes());
+            (!sql.windows(name.len()).any(is_name)).then_some(timeout)
+        })
     }
 
     /// Answers a judged command from the cache, or sends it on its way.
     #[inline(never)]
     pub(super) fn run_cached(&mut self, mut unit: PendingCommand) -> Next {
         unit.cache.take_if(|_| unit.pin.is_some());
-        match unit.cache.as_mut().map(|read| read.step(&self.ctx)) {
+        let limit = unit.time_limit();
+        match unit.cache.as_mut().map(|read| read.step(&self.ctx, limit)) {
             Some(CacheStep::Hit(result)) => self.send_cached(&unit, &result),
             Some(CacheStep::Wait) => self.begin(Task::AwaitResult(unit)),
             Some(CacheStep::Run) | None => self.dispatch(unit),
+            Some(CacheStep::RunFor(millis)) => {
+                unit.timeout = Some(millis);
+                self.dispatch(unit)
+            }
+            Some(CacheStep::TimedOut(kind)) => {
+                let (code, text) = timeout_error(kind);
+                self.fail(unit, |client, sequence| {
+                    client.send_error(sequence, code, text)
+                })
+            }
         }
     }
 
@@ -118,6 +166,19 @@ impl MysqlSession {
     /// The answer is settled. It is stored if it is one result set that has changed nothing.
     #[inline(never)]
     pub(super) fn store_result(&self, read: &mut CachedRead, answer: &ServerResponse) {
+        let is = |known: ErrorCode| {
+            answer
+                .error
+                .as_ref()
+                .is_some_and(|error| error.code == known.code)
+        };
+        if is(error_code::INTERRUPTED) {
+            return read.abandon();
+        } else if is(error_code::MAX_EXECUTION_TIME) {
+            return read.on_server_timeout(TimeoutKind::Mysql);
+        } else if is(error_code::MAX_STATEMENT_TIME) {
+            return read.on_server_timeout(TimeoutKind::Mariadb);
+        }
         read.finish(&self.ctx, |bytes, policy| {
             let has_changed = |status: Status| status.contains(Status::SESSION_STATE_CHANGED);
             let is_plain = self.has_no_state()
@@ -129,6 +190,20 @@ impl MysqlSession {
                     && clear_warnings(bytes, self.capabilities).is_some();
             answer.last_rows.filter(|_| is_plain && has_no_warnings)
         });
+    }
+}
+
+fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
+    match kind {
+        TimeoutKind::Mysql => (
+            error_code::MAX_EXECUTION_TIME,
+            "Query execution was interrupted, maximum statement execution time exceeded",
+        ),
+        TimeoutKind::Mariadb => (
+            error_code::MAX_STATEMENT_TIME,
+            "Query execution was interrupted (max_statement_time exceeded)",
+        ),
+        TimeoutKind::Node | TimeoutKind::Pgsql => (error_code::QUERY_TIMEOUT, TIMED_OUT),
     }
 }
 

@@ -213,7 +213,7 @@ impl MysqlSession {
             }
             LossCause::TimedOut => {
                 self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
-                Some((error_code::QUERY_TIMEOUT, TIMED_OUT))
+                Some(unit.timeout_error())
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {

@@ -20,6 +20,7 @@ use crate::config::{Protocol, Server};
 use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
 use crate::pipeline::mirror::MirrorPlan;
 use crate::pool::Dialect as _;
+use crate::sharing::ClientLogin;
 use crate::stats::digests::RowCounts;
 use crate::worker::WorkerContext;
 
@@ -68,7 +69,11 @@ impl MysqlSession {
             _ => return,
         };
         // Without the session's temporary table, the copy would mean the real one of that name.
+        // Stored code may have set any variable.
         let cannot = state.affinity.state
+            || state.affinity.hidden.is_some()
+            || !self.parked.is_empty()
+            || state.affinity.next_transaction
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
             || payload.len() > MAX_STATEMENT;
@@ -86,7 +91,12 @@ impl MysqlSession {
 
     /// The client has its answer: the copy may run.
     #[cold]
-    pub(super) fn end_mirror(&self, unit: &mut PendingCommand, answer: &ServerResponse) {
+    pub(super) fn end_mirror(
+        &self,
+        unit: &mut PendingCommand,
+        server: Server,
+        answer: &ServerResponse,
+    ) {
         let Some(Mirrored { mut capture, .. }) = unit.mirrored.take().map(|boxed| *boxed) else {
             return;
         };
@@ -96,6 +106,8 @@ impl MysqlSession {
             origin: Arc::clone(&self.state.origin),
             key: self.key.clone(),
             login: self.server_login.clone(),
+            server,
+            leaves_state: unit.pin.is_some(),
         };
         capture.submit(&self.ctx, client, copy);
     }
@@ -140,6 +152,10 @@ impl Request for MysqlCopy {
 
     fn bytes(&self) -> usize {
         self.command.len() + self.prepare.as_ref().map_or(0, Vec::len)
+    }
+
+    fn login(client: &Client<Self>) -> ClientLogin {
+        ClientLogin::Mysql(client.key.parts().user.clone(), client.login.clone())
     }
 
     fn suits(&self, server: &Backend) -> bool {

@@ -6,15 +6,16 @@ use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Task};
 use crate::backend::mysql::Mysql;
-use crate::config::{HostgroupId, Protocol};
+use crate::config::{HostgroupId, Protocol, ReplicationPair};
+use crate::consistency;
 use crate::frontend::drive::Next;
-use crate::pipeline::reader::{ReadRoute, ReaderFacts};
+use crate::pipeline::reader::ReaderFacts;
 use crate::pool::PooledConnection;
 
 impl PendingCommand {
     /// It goes to `writer` after all.
     pub(super) fn move_to_writer(&mut self, writer: HostgroupId) {
-        (self.hostgroup, self.read) = (writer, ReadRoute::default());
+        (self.hostgroup, self.read) = (writer, self.read.on_writer());
     }
 
     /// A reader has refused it, so it may write whatever its text says.
@@ -41,6 +42,7 @@ impl MysqlSession {
             keeps_connection: opens_cursor(command, request),
             consistency: self.default_hostgroup.read_consistency(),
             wrote: self.last_write.time(),
+            wrote_in: self.last_write.hostgroup(),
         }
     }
 
@@ -82,6 +84,20 @@ impl MysqlSession {
             affinity.has_written &= !sent.ends_transaction();
             affinity.has_written |= unit.facts.writes || sent.class == StatementClass::Call;
             affinity.has_written &= affinity.transaction;
+        }
+        // A routed read that calls a function must not keep the next one from its route.
+        let (is_routed, reader) = (
+            !unit.config.mysql.is_in_domain(unit.hostgroup),
+            unit.hostgroup,
+        );
+        if let Some(writer) = unit.read.writer.filter(|_| is_routed)
+            && consistency::has_only_replicas(
+                &self.ctx,
+                Protocol::Mysql,
+                ReplicationPair { writer, reader },
+            )
+        {
+            return;
         }
         let side = (Protocol::Mysql, &*unit.config.mysql);
         let own = self.default_hostgroup.read_consistency();

@@ -126,6 +126,9 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
+        if let Some(read) = &mut running.unit.cache {
+            read.abandon();
+        }
         if running.unit.may_commit(&self.state)
             && running.commit.get_or_insert_default().is_waiting()
         {

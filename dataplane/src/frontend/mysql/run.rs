@@ -485,7 +485,7 @@ impl MysqlSession {
             });
         }
         if let Some(read) = &mut unit.cache {
-            read.on_sent(&unit.config.mysql, server.hostgroup(), server.row());
+            read.on_sent(&self.ctx, &unit.config.mysql, server.row());
         }
         self.session.log.with(|trace| trace.sent_to(server.row()));
         if let Some(mirrored) = &mut unit.mirrored {

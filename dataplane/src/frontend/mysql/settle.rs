@@ -79,7 +79,7 @@ impl MysqlSession {
             ..
         } = &mut *running;
         if unit.mirrored.is_some() {
-            self.end_mirror(unit, scanner.answer());
+            self.end_mirror(unit, server.server(), scanner.answer());
         }
         let changed = server.state.on_answer(scanner.answer());
         self.log_answer(scanner.answer());

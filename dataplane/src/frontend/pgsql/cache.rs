@@ -7,21 +7,28 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
+use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::Effects;
 
+use super::deadline::{CANCELLED, QUERY_TIMEOUT};
 use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
 use super::run::Unit;
 use super::{PgsqlSession, Phase};
-use crate::cache::{CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult};
+use crate::cache::{
+    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
+};
 use crate::config::Protocol;
 use crate::frontend::drive::BACKLOG;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
+
+const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 
 /// A unit that may be answered from the cache.
 #[derive(Debug)]
@@ -31,6 +38,18 @@ pub(super) struct CachedUnit {
     /// Bytes of its messages.
     length: usize,
     unnamed: Unnamed,
+}
+
+impl CachedUnit {
+    /// The server has failed the unit. Only the text tells a cancel from a timeout; a translated
+    /// one counts as any other error.
+    pub(super) fn on_error(&mut self, fields: &ErrorFields) {
+        match &*fields.message {
+            CANCELLED => self.read.abandon(),
+            STATEMENT_TIMEOUT => self.read.on_server_timeout(TimeoutKind::Pgsql),
+            _ => {}
+        }
+    }
 }
 
 /// What a unit does to the client's unnamed statement.
@@ -153,7 +172,9 @@ impl PgsqlSession {
                 &state.made_names,
             );
             let key = CacheKey::of((policy.hostgroup, session, unit));
-            CachedRead::new(Protocol::Pgsql, key, policy)
+            let timeout = state.settings.get("statement_timeout");
+            let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
+            CachedRead::new(Protocol::Pgsql, key, policy, timeout)
         })
     }
 
@@ -164,6 +185,7 @@ impl PgsqlSession {
         &mut self,
         config: &Snapshot,
         mut unit: Unit,
+        header: Header,
     ) -> ControlFlow<MessageStep, Unit> {
         // The catalog has taken the effect from calls of functions that cannot write.
         let may_write = unit.effects.contains(Effects::CALLS_UNKNOWN);
@@ -172,7 +194,8 @@ impl PgsqlSession {
         let Some(cached) = &mut unit.cache else {
             return Continue(unit);
         };
-        match cached.read.step(&self.ctx) {
+        let limit = config.pgsql.query_timeout(unit.timeout, unit.hostgroup);
+        match cached.read.step(&self.ctx, limit) {
             CacheStep::Hit(result) => {
                 Break(self.send_cached(config, cached, unit.workload, &result))
             }
@@ -181,7 +204,24 @@ impl PgsqlSession {
                 Break(MessageStep::Dialogue)
             }
             CacheStep::Run => Continue(unit),
+            CacheStep::RunFor(millis) => {
+                unit.timeout = Some(millis);
+                Continue(unit)
+            }
+            CacheStep::TimedOut(kind) => {
+                let fields = ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(kind));
+                Break(self.refuse(&fields, header))
+            }
         }
+    }
+
+    /// The error text for the unit in flight when its time is over.
+    pub(super) fn timeout_text(&self) -> &'static str {
+        let cached = self
+            .server
+            .as_ref()
+            .and_then(|server| server.unit.cache.as_ref());
+        timeout_text(cached.map_or(TimeoutKind::Node, |cached| cached.read.timeout_kind()))
     }
 
     fn send_cached(
@@ -233,6 +273,14 @@ impl PgsqlSession {
             cached.read.finish(&self.ctx, check);
             server.unit.cache = None;
         }
+    }
+}
+
+fn timeout_text(kind: TimeoutKind) -> &'static str {
+    if kind == TimeoutKind::Node {
+        QUERY_TIMEOUT
+    } else {
+        STATEMENT_TIMEOUT
     }
 }
 

@@ -16,7 +16,7 @@ use crate::worker::session::Signal;
 /// (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
 /// What a client reads whose statement took too long.
-const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";
+pub(super) const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";
 /// What a client reads that has cancelled its statement.
 pub(super) const CANCELLED: &str = "canceling statement due to user request";
 
@@ -80,7 +80,7 @@ impl PgsqlSession {
             Deadline::Query => {
                 self.deadline = Deadline::Cancel;
                 self.guard.timer.arm(CANCEL_LIMIT);
-                return self.cancel_statement(QUERY_TIMEOUT);
+                return self.cancel_statement(self.timeout_text());
             }
             Deadline::Cancel => {
                 return self.lose("the server did not answer a cancel request".into());

@@ -190,6 +190,9 @@ impl PgsqlSession {
             return Ok(());
         };
         server.end_replay();
+        if let Some(cached) = &mut server.unit.cache {
+            cached.read.abandon();
+        }
         let may_commit = server.may_commit();
         let cancellation = server.cancellation.get_or_insert_default();
         if cancellation.commit.is_waiting() {

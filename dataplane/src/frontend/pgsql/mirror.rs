@@ -11,6 +11,7 @@ use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Bind};
 use quorumsql_wire::pgsql::scanner::MessagePart;
+use quorumsql_wire::sql::Effects;
 
 use super::settle::rows_of;
 use super::{AttachedServer, PgsqlSession};
@@ -18,13 +19,19 @@ use crate::backend::pgsql::{BackendError, PgBackend, Pgsql, ends_connection, sen
 use crate::config::{Protocol, Server};
 use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
 use crate::pipeline::scan::KnownStatement;
+use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::settings::Settings;
+use crate::sharing::{ClientLogin, Judgement};
 use crate::worker::WorkerContext;
 
 /// The copy of a statement.
 struct PgsqlCopy {
     settings: Settings,
+    /// The custom settings that the session has defined: without a value they are empty, not NULL.
+    defined: SettingNames,
+    /// The custom settings that the connection may know afterwards.
+    names: SettingNames,
     /// A Query, or a batch with its Sync.
     messages: Vec<u8>,
 }
@@ -34,7 +41,23 @@ impl AttachedServer {
     /// A copy that lacks a temporary table would mean the real one of that name.
     fn has_own_state(&self) -> bool {
         let pins = [Pin::Temporary, Pin::Set, Pin::Unread];
-        pins.into_iter().any(|pin| self.pins.has(pin)) || !self.transaction.local.is_empty()
+        pins.into_iter().any(|pin| self.pins.has(pin))
+            || self.pins.outlive_reset()
+            || !self.transaction.local.is_empty()
+    }
+
+    /// Notes whether a text that is sent now sets the transaction's mode, or runs code that sets
+    /// something for the transaction. Without a `judgement` every function may.
+    #[inline]
+    pub(super) fn note_local_settings(
+        &mut self,
+        text: &KnownStatement,
+        judgement: Option<Judgement>,
+    ) {
+        let calls = text.effects.contains(Effects::CALLS_UNKNOWN);
+        self.transaction.has_local_settings |= judgement.map_or(calls, |code| code.sets_locally)
+            || text.effects.contains(Effects::TRANSACTION_SETTING)
+            || text.begins() && raises_isolation(text);
     }
 
     /// The start of a message of the server, or with `None` more of it.
@@ -64,7 +87,10 @@ impl PgsqlSession {
         let plan = server.unit.mirror.clone()?;
         // A table that is dropped at COMMIT pins nothing.
         let may_have_table = server.transaction.has_ddl;
-        let cannot = !is_whole || may_have_table || server.conn.status == TransactionStatus::Failed;
+        let cannot = !is_whole
+            || may_have_table
+            || server.transaction.has_local_settings
+            || server.conn.status == TransactionStatus::Failed;
         server.has_mirrored = true;
         Capture::begin(&self.ctx, Protocol::Pgsql, plan, facts, cannot)
     }
@@ -109,24 +135,39 @@ impl PgsqlSession {
     /// before it in its batch have done to the session.
     #[cold]
     pub(super) fn end_mirror(&self, mut capture: Capture) {
-        if self
+        let Some(server) = self
             .server
-            .as_deref()
-            .is_none_or(AttachedServer::has_own_state)
-        {
+            .as_ref()
+            .filter(|server| !server.has_own_state())
+        else {
             return self.ctx.stats(Protocol::Pgsql).mirror_skipped.add(1);
-        }
+        };
         let copy = PgsqlCopy {
             settings: self.state.settings.clone(),
+            defined: self.state.made_names.clone(),
+            names: self.identity.login.names.clone(),
             messages: std::mem::take(&mut capture.messages),
         };
         let client = Client {
             origin: Arc::clone(&self.identity.origin),
             key: self.identity.key.clone(),
             login: self.identity.login.clone(),
+            server: server.conn.server(),
+            leaves_state: self
+                .judge_text(&self.config(), server.conn.hostgroup(), &capture.facts)
+                .pin
+                .is_some(),
         };
         capture.submit(&self.ctx, client, copy);
     }
+}
+
+/// Whether a BEGIN asks for more than READ COMMITTED, which Npgsql names in every BEGIN.
+fn raises_isolation(begin: &KnownStatement) -> bool {
+    let mut words = begin.digest_text.split(|byte| !byte.is_ascii_alphabetic());
+    words.any(|word| {
+        word.eq_ignore_ascii_case(b"serializable") || word.eq_ignore_ascii_case(b"repeatable")
+    })
 }
 
 fn note_message(tally: &mut Tally, message: u8, body: &[u8]) {
@@ -155,8 +196,15 @@ impl Request for PgsqlCopy {
         self.messages.capacity()
     }
 
+    fn login(client: &Client<Self>) -> ClientLogin {
+        ClientLogin::Pgsql(
+            client.key.parts().user.clone(),
+            client.login.password.clone(),
+        )
+    }
+
     async fn run(&self, server: &mut Box<PgBackend>, tally: &mut Tally) -> Result<(), String> {
-        let outcome = match server.align(&self.settings).await {
+        let outcome = match self.align(server).await {
             Ok(()) => read_answer(server, &self.messages, tally).await,
             refused => refused,
         };
@@ -173,6 +221,17 @@ impl Request for PgsqlCopy {
         if let Some(key) = on.state.key.clone() {
             let _sent_or_failed = send_cancel(ctx, key, std::future::ready(true)).await;
         }
+    }
+}
+
+impl PgsqlCopy {
+    async fn align(&self, server: &mut PgBackend) -> Result<(), BackendError> {
+        let defined = server.define(&self.defined).await;
+        self.names
+            .iter()
+            .for_each(|name| server.state.names.add(name));
+        defined?;
+        server.align(&self.settings).await
     }
 }
 

@@ -295,6 +295,8 @@ struct TransactionChanges {
     sets_date_style: bool,
     /// Parameters that have values for this transaction only.
     local: Vec<String>,
+    /// Any setting may have a value for this transaction only: also a custom one, or by a function.
+    has_local_settings: bool,
     /// It has made or changed functions, which nobody else sees yet.
     has_new_functions: bool,
     /// It may have changed stored code.

@@ -11,7 +11,7 @@ use super::run::Unit;
 use super::{Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
 use crate::fence::UNSEEN_WRITES;
-use crate::pipeline::reader::{ReadRoute, ReaderFacts};
+use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::{Action, Run};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::StatementText;
@@ -76,7 +76,7 @@ impl Unit {
 
     /// It goes to `writer` after all.
     pub(super) fn move_to_writer(&mut self, writer: HostgroupId) {
-        (self.hostgroup, self.read) = (writer, ReadRoute::default());
+        (self.hostgroup, self.read) = (writer, self.read.on_writer());
     }
 
     fn assume_write(&mut self) {
@@ -101,6 +101,7 @@ impl PgsqlSession {
             keeps_connection: false,
             consistency: self.identity.default_hostgroup.read_consistency(),
             wrote: self.last_write.time(),
+            wrote_in: self.last_write.hostgroup(),
         }
     }
 

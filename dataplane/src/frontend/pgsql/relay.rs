@@ -280,6 +280,9 @@ impl PgsqlSession {
             let cells = self.ctx.class_cells(Protocol::Pgsql, class, hostgroup);
             cells.errors.add(1);
         }
+        if let Some(cached) = &mut server.unit.cache {
+            cached.on_error(&fields);
+        }
         let is_whole = server.conn.scanner.pending() == 0;
         server.is_doubtful = true;
         // Its plans are about what is gone.

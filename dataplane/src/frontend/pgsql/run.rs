@@ -176,7 +176,7 @@ impl PgsqlSession {
             return Break(MessageStep::Dialogue);
         }
         if unit.cache.is_some() {
-            unit = self.run_cached(config, unit)?;
+            unit = self.run_cached(config, unit, header)?;
         }
         if unit.ticket.is_some() {
             unit = self.admit(config, unit, header)?;
@@ -278,7 +278,7 @@ impl PgsqlSession {
         if let Some(cached) = &mut unit.cache {
             cached
                 .read
-                .on_sent(&config.pgsql, server.conn.hostgroup(), server.conn.row());
+                .on_sent(&self.ctx, &config.pgsql, server.conn.row());
         }
         server.conn.cells().queries.add(1);
         server.conn.traffic().queries.add(1);

@@ -51,10 +51,14 @@ impl PgsqlSession {
             return OnSuccess::Nothing;
         };
         server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        let is_judged = server.unit.is_verified && !is_vouched;
+        server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
             return OnSuccess::Nothing;
         }
         let changes = bound.as_deref().unwrap_or(&text.changes);
+        let is_local = |change: &SessionChange| matches!(change, SessionChange::Local(_));
+        server.transaction.has_local_settings |= changes.iter().any(is_local);
         // Also by failing or being rolled back.
         server.conn.state.has_other_literals |= changes.iter().any(changes_literals);
         for names in [&mut self.identity.login.names, &mut server.conn.state.names] {

@@ -77,6 +77,7 @@ impl PgsqlSession {
                 pin: Some(pins::ROUTINE),
                 calls_write: true,
                 names_settings: false,
+                sets_locally: false,
             };
         }
         view.judge_calls("", facts)

@@ -78,6 +78,10 @@ codes! {
     MALFORMED_PACKET = 1835 b"HY000";
     /// `ER_QUERY_TIMEOUT` as ProxySQL sends it.
     QUERY_TIMEOUT = 1907 b"70100";
+    /// MariaDB's `ER_STATEMENT_TIMEOUT`.
+    MAX_STATEMENT_TIME = 1969 b"70100";
+    /// MySQL's `ER_QUERY_TIMEOUT`.
+    MAX_EXECUTION_TIME = 3024 b"HY000";
     /// `CR_SERVER_LOST`, sent by a proxy when a server connection broke under a statement.
     SERVER_LOST = 2013 b"HY000";
     /// No server connection in time.

@@ -15,6 +15,8 @@ pub struct Code {
     pub reads_numbers: bool,
     /// PostgreSQL: it sets a custom setting for a while. The connection never forgets the name.
     pub names_settings: bool,
+    /// PostgreSQL: it sets a parameter for the rest of the transaction.
+    pub sets_locally: bool,
     /// Routines that it may call, in lower case. MySQL: `name` or `schema.name`.
     pub calls: Vec<Box<str>>,
     /// MySQL: names before a dot, in lower case. Those of schemas are among them.

@@ -108,6 +108,7 @@ fn call(here: Cursor<'_, '_>, name: &str, is_dynamic: bool, code: &mut Code) {
     if is_dynamic && here.is(-1, b'%') && !is_insert_target(here) {
         code.keep("calls a function whose name it is given");
     } else if name == "set_config" && is_local(here) {
+        code.sets_locally = true;
         code.names_settings |= !matches!(here.get(2), Word::String(name) if !name.contains(&b'.'));
     } else {
         note_pgsql_call(name, code);
@@ -144,7 +145,10 @@ fn keyword(here: Cursor<'_, '_>, is_dynamic: bool, code: &mut Code) {
         "insert" | "update" | "delete" | "merge" => code.writes = true,
         "share" if matches!(before, "for" | "key") => code.writes = true,
         "current_user" | "current_role" | "current_schema" | "user" => code.reads_settings = true,
-        "set" if begins && next == "local" => code.names_settings |= here.is(3, b'.'),
+        "set" if begins && next == "local" => {
+            code.sets_locally = true;
+            code.names_settings |= here.is(3, b'.');
+        }
         "set" if matches!(next, "constraints" | "transaction") => {}
         "set" | "reset" | "discard" if begins => code.keep(SETS),
         "listen" if begins => code.keep("listens"),

@@ -1,0 +1,80 @@
+//! The task that asks servers for their identities, while reads go to hostgroups outside the pairs.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_io::ticker::micros;
+use tokio::time::timeout;
+
+use crate::config::{Protocol, RuntimeState, ServerAddress, ServerStatus};
+use crate::pool::ConnectError;
+use crate::probe::{Identity, ProbeConnector, ProbedServer};
+use crate::worker::SharedState;
+
+/// Time for one server's answer, with the login.
+const LIMIT: Duration = Duration::from_secs(3);
+/// Least time between two questions to a server, in microseconds.
+pub(super) const INTERVAL: u64 = 10_000_000;
+
+/// The last answer of a server.
+#[derive(Clone, Debug)]
+pub(super) struct Surveyed {
+    pub(super) time: u64,
+    /// `None` = it gave none.
+    pub(super) identity: Option<Identity>,
+}
+
+pub(super) type Survey = HashMap<ServerAddress, Surveyed>;
+
+pub(super) async fn run(
+    shared: Arc<SharedState>,
+    connector: Rc<ProbeConnector>,
+    protocol: Protocol,
+) {
+    let mut survey = Survey::new();
+    loop {
+        let state = shared.domains.survey_demanded(protocol).await;
+        let Some(account) = &state.config.side(protocol).monitor else {
+            continue;
+        };
+        let servers = servers(&state, protocol);
+        survey.retain(|address, _| servers.contains_key(address));
+        for (address, server) in servers {
+            let (last, time) = (survey.get(&address), micros());
+            if last.is_some_and(|last| time - last.time < INTERVAL) {
+                continue;
+            }
+            let asking = async { connector.connect(&server, account).await?.identify().await };
+            let answer = timeout(LIMIT, Box::pin(asking)).await;
+            let answer = answer.unwrap_or(Err(ConnectError::Timeout));
+            if let Err(error) = &answer
+                && last.is_none_or(|last| last.identity.is_some())
+            {
+                tracing::warn!(
+                    "read consistency: cannot tell whether {} is a replica: {error}",
+                    server.address
+                );
+            }
+            survey.insert(
+                address,
+                Surveyed {
+                    time,
+                    identity: answer.ok(),
+                },
+            );
+        }
+        shared.domains.learn(protocol, survey.clone(), &shared.rows);
+    }
+}
+
+/// The online servers but for the pairs' readers, whose writer is configured.
+fn servers(state: &RuntimeState, protocol: Protocol) -> HashMap<ServerAddress, ProbedServer> {
+    let side = state.config.side(protocol);
+    let all = state.placement.servers(protocol).iter();
+    all.filter(|server| server.status == ServerStatus::Online)
+        .filter(|server| side.writer_of(server.hostgroup) == server.hostgroup)
+        .map(|server| (server.address.clone(), ProbedServer::of(protocol, server)))
+        .collect()
+}

@@ -1,0 +1,180 @@
+//! The identity of a server, under whatever name and hostgroup: its machine, and whose writes it gets.
+
+use super::{ProbeConnection, QueryRows};
+use crate::config::Protocol;
+use crate::pool::ConnectError;
+
+/// SHOW leaves out the variables that a product lacks, and needs no privilege.
+const MYSQL_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('hostname', 'port', \
+    'datadir', 'server_id', 'server_uuid', 'read_only', 'innodb_read_only', 'gtid_slave_pos', \
+    'group_replication_group_name')";
+const MYSQL_STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
+    ('wsrep_cluster_state_uuid', 'Slaves_running')";
+/// Standbys and restored backups share the system identifier, so the start time tells machines apart.
+const PGSQL: &str = "SELECT extract(epoch FROM pg_catalog.pg_postmaster_start_time()) AS started, \
+    pg_catalog.pg_is_in_recovery() AS in_recovery";
+const PGSQL_SUBSCRIBERS: &str = "SELECT DISTINCT datname FROM pg_catalog.pg_subscription \
+    JOIN pg_catalog.pg_database d ON d.oid = subdbid";
+const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
+
+/// Whether a server applies another's writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Replication {
+    #[default]
+    Primary,
+    /// A PostgreSQL server in recovery, on which no statement can write.
+    Standby,
+    /// A MySQL server with a replication channel, running or not.
+    Replica,
+    /// The account may not read the replica status.
+    Unknown,
+}
+
+/// A server's own account of itself.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Identity {
+    /// Equal only for the same server.
+    pub(crate) machine: String,
+    /// The Galera cluster or replication group.
+    pub(crate) cluster: Option<String>,
+    pub(crate) replication: Replication,
+    pub(crate) is_read_only: bool,
+    /// The id by which replicas know this server: system identifier, `server_uuid` or `server_id`.
+    pub(crate) id: Option<String>,
+    /// The ids of the servers that a replica follows, also through other replicas.
+    pub(crate) sources: Vec<String>,
+    /// PostgreSQL's databases with a subscription.
+    pub(crate) subscribers: Vec<String>,
+}
+
+impl Identity {
+    /// Whether both are one server, or members of one cluster.
+    pub(crate) fn is_peer_of(&self, other: &Self) -> bool {
+        self.machine == other.machine || self.cluster.is_some() && self.cluster == other.cluster
+    }
+
+    pub(crate) fn is_replica_of(&self, other: &Self) -> bool {
+        let mut ids = other.id.iter().chain(&other.cluster);
+        ids.any(|id| self.sources.contains(id))
+    }
+
+    /// Whether all its data are written on the server itself, so that no read there lags.
+    pub(crate) fn is_sole_writer(&self) -> bool {
+        self.replication == Replication::Primary
+            && self.cluster.is_none()
+            && self.subscribers.is_empty()
+    }
+}
+
+impl ProbeConnection {
+    /// Asks the server for its identity.
+    pub(crate) async fn identify(&mut self) -> Result<Identity, ConnectError> {
+        match self.protocol {
+            Protocol::Mysql => self.identify_mysql().await,
+            Protocol::Pgsql => self.identify_pgsql().await,
+        }
+    }
+
+    async fn identify_pgsql(&mut self) -> Result<Identity, ConnectError> {
+        let state = self.query(PGSQL).await?;
+        let subscribers = self.query(PGSQL_SUBSCRIBERS).await?;
+        let system = self.query_if_allowed(PGSQL_SYSTEM).await?;
+        let id = system.and_then(|rows| column(&rows, "system_identifier").next().cloned());
+        let mut identity = Identity {
+            machine: column(&state, "started").cloned().collect(),
+            id,
+            subscribers: column(&subscribers, "datname").cloned().collect(),
+            ..Identity::default()
+        };
+        if column(&state, "in_recovery").any(|flag| flag == "t") {
+            (identity.replication, identity.is_read_only) = (Replication::Standby, true);
+            identity.sources.extend(identity.id.clone());
+        }
+        Ok(identity)
+    }
+
+    async fn identify_mysql(&mut self) -> Result<Identity, ConnectError> {
+        let mut values = self.query(MYSQL_VARIABLES).await?;
+        values.rows.extend(self.query(MYSQL_STATUS).await?.rows);
+        let statements: &[&str] = if self.is_mariadb {
+            &["SHOW ALL SLAVES STATUS"]
+        } else {
+            &["SHOW REPLICA STATUS", "SHOW SLAVE STATUS"]
+        };
+        for sql in statements {
+            if let Some(channels) = self.query_if_allowed(sql).await? {
+                return Ok(mysql_identity(&values, Some(&channels)));
+            }
+        }
+        Ok(mysql_identity(&values, None))
+    }
+
+    /// `None` = the server refuses the statement.
+    async fn query_if_allowed(&mut self, sql: &str) -> Result<Option<QueryRows>, ConnectError> {
+        match self.query(sql).await {
+            Err(ConnectError::Server { .. }) => Ok(None),
+            answer => answer.map(Some),
+        }
+    }
+}
+
+/// Reads a server's variables and status `values`, and its replica status if the account sees that.
+fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity {
+    let value = |name: &str| {
+        values.rows.iter().find_map(|row| match &row[..] {
+            [Some(known), Some(value)] if known == name && !value.is_empty() => Some(&**value),
+            _ => None,
+        })
+    };
+    let is_read_only = value("read_only") != Some("OFF");
+    let applied = value("gtid_slave_pos");
+    let replication = match (channels, value("Slaves_running")) {
+        // Aurora's replicas share the writer's storage, and have no channel.
+        _ if value("innodb_read_only") == Some("ON") => Replication::Replica,
+        (Some(channels), _) if channels.rows.is_empty() => Replication::Primary,
+        (None, Some("0")) if applied.is_none() && !is_read_only => Replication::Primary,
+        (None, None | Some("0")) => Replication::Unknown,
+        _ => Replication::Replica,
+    };
+    let mut sources = Vec::new();
+    if replication != Replication::Primary {
+        // A GTID names the server that has run the transaction first.
+        let gtids = applied.into_iter().flat_map(|list| list.split(','));
+        sources.extend(gtids.filter_map(|gtid| gtid.split('-').nth(1)));
+        for name in [
+            "Master_Server_Id",
+            "Master_UUID",
+            "Source_UUID",
+            "Retrieved_Gtid_Set",
+        ] {
+            let lists = channels.into_iter().flat_map(|rows| column(rows, name));
+            let sets = lists.flat_map(|list| list.split(','));
+            sources.extend(sets.filter_map(|set| set.trim().split(':').next()));
+        }
+    }
+    // Restored backups may share both ids, and containers their host name.
+    let machine = ["hostname", "port", "datadir", "server_id", "server_uuid"];
+    let cluster = value("wsrep_cluster_state_uuid").or(value("group_replication_group_name"));
+    Identity {
+        machine: machine
+            .map(|name| value(name).unwrap_or_default())
+            .join(" "),
+        cluster: cluster.map(String::from),
+        replication,
+        is_read_only,
+        id: value("server_uuid")
+            .or(value("server_id"))
+            .map(String::from),
+        sources: sources.into_iter().map(String::from).collect(),
+        subscribers: Vec::new(),
+    }
+}
+
+/// The values of a column, without NULLs.
+fn column<'a>(answer: &'a QueryRows, name: &str) -> impl Iterator<Item = &'a String> + use<'a> {
+    let index = answer.columns.iter().position(|known| known == name);
+    answer
+        .rows
+        .iter()
+        .filter_map(move |row| row.get(index?)?.as_ref())
+}

@@ -1,0 +1,117 @@
+//! A session sees its own writes on replicas outside the pair, and in what the cache has of them.
+
+use crate::client::{Client, FORMS, Form};
+use crate::lab::{Lab, Role, VECTOR, WRITER, await_values, eventually};
+
+const BALANCE: &str = "SELECT balance FROM accounts WHERE id = 10";
+const ANALYTIC: &str =
+    r#"match_digest = '^SELECT balance', attributes = '{"workload_class": "analytic"}'"#;
+
+pub(crate) async fn check(lab: &Lab<'_>) {
+    a_rule_caches_nothing_that_hides_a_write(lab).await;
+    a_route_is_taken_once_its_replica_has_the_write(lab).await;
+    a_read_is_diverted_once_the_replica_has_the_write(lab).await;
+    lab.root(
+        Role::Primary,
+        "UPDATE accounts SET balance = 100 WHERE id = 10",
+    );
+}
+
+/// Stops the replica, and returns a session that has set the balance since.
+async fn write_ahead(lab: &Lab<'_>, balance: u32) -> Client {
+    lab.root(
+        Role::Replica,
+        lab.pick("STOP SLAVE SQL_THREAD", "SELECT pg_wal_replay_pause()"),
+    );
+    if lab.protocol() == "pgsql" {
+        let state = "SELECT pg_get_wal_replay_pause_state()";
+        await_values(&mut lab.direct(Role::Replica).await, state, "paused").await;
+    }
+    let mut client = lab.client(1).await;
+    client
+        .query(&format!(
+            "UPDATE accounts SET balance = {balance} WHERE id = 10"
+        ))
+        .await
+        .unwrap();
+    client
+}
+
+async fn catch_up(lab: &Lab<'_>, balance: &str) {
+    lab.root(
+        Role::Replica,
+        lab.pick("START SLAVE SQL_THREAD", "SELECT pg_wal_replay_resume()"),
+    );
+    await_values(&mut lab.direct(Role::Replica).await, BALANCE, balance).await;
+}
+
+/// Reads the balance and the server's port.
+fn balance_and_port(lab: &Lab<'_>) -> String {
+    BALANCE.replace(
+        " FROM",
+        lab.pick(", @@port FROM", ", inet_server_port() FROM"),
+    )
+}
+
+async fn a_rule_caches_nothing_that_hides_a_write(lab: &Lab<'_>) {
+    lab.rules(&[&format!(
+        "{ANALYTIC}, destination_hostgroup = {VECTOR}, cache_ttl = 3600000"
+    )])
+    .await;
+    let mut writer = write_ahead(lab, 1).await;
+    assert_ne!(lab.client(1).await.values(Form::Text, BALANCE).await, "1");
+    catch_up(lab, "1").await;
+    let hits = "SELECT Variable_Value FROM stats_{p}_global WHERE Variable_Name = 'Query_Cache_count_GET_OK'";
+    let before = lab.admin(1, hits).await;
+    eventually("a hit for the session that has written", async || {
+        assert_eq!(writer.values(Form::Text, BALANCE).await, "1");
+        lab.admin(1, hits).await != before
+    })
+    .await;
+}
+
+async fn a_route_is_taken_once_its_replica_has_the_write(lab: &Lab<'_>) {
+    let route = format!(
+        "routes (protocol, class, source_hostgroup, destination_hostgroup) \
+         VALUES ('{{p}}', 'analytic', {WRITER}, {VECTOR})"
+    );
+    lab.workload(&[&route]).await;
+    lab.rules(&[
+        ANALYTIC,
+        "match_digest = 'balance FROM', cache_ttl = 3600000",
+    ])
+    .await;
+    let (mut writer, mut other) = (write_ahead(lab, 2).await, lab.client(1).await);
+    for form in FORMS {
+        assert_eq!(other.values(form, BALANCE).await, "1");
+        assert_eq!(writer.values(form, BALANCE).await, "2");
+    }
+    catch_up(lab, "2").await;
+    let on_replica = format!("2,{}", lab.port(Role::Replica));
+    await_values(&mut writer, &balance_and_port(lab), &on_replica).await;
+}
+
+async fn a_read_is_diverted_once_the_replica_has_the_write(lab: &Lab<'_>) {
+    let limit = format!(
+        "limits (protocol, class, hostgroup, max_concurrency, queue_timeout_ms, over_action, \
+         divert_hostgroup) VALUES ('{{p}}', 'analytic', {WRITER}, 1, 20, 'divert', {VECTOR})"
+    );
+    lab.workload(&[&limit]).await;
+    let (mut writer, lock) = (write_ahead(lab, 3).await, lab.lock("turns").await);
+    let running = lab
+        .send(1, "demo", "SELECT balance, who FROM accounts, turns")
+        .await;
+    lab.await_on_server("SELECT balance, who", 1).await;
+    assert_eq!(writer.query(BALANCE).await.unwrap_err().code, lab.limited());
+    catch_up(lab, "3").await;
+    let on_replica = Ok(vec![vec![
+        "3".to_owned(),
+        lab.port(Role::Replica).to_string(),
+    ]]);
+    eventually("a diverted read", async || {
+        writer.query(&balance_and_port(lab)).await == on_replica
+    })
+    .await;
+    drop(lock);
+    running.await.unwrap().unwrap();
+}
