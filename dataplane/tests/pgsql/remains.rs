@@ -2,7 +2,7 @@
 
 use quorumsql_harness::servers::Postgres;
 
-use crate::support::{Setup, config_at, connect, in_front_of_server, one, told, until};
+use crate::support::{Plane, Setup, config_at, connect, in_front_of_server, one, told, until};
 
 #[tokio::test]
 async fn a_sequence_is_read_where_it_was_used_last() {
@@ -67,6 +67,39 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
             .await
             .map_err(|error| told(&error).0);
         assert_eq!(last, Err("55000".into()), "{texts:?}");
+    }
+    transactions_do_not_notice_the_numbers_of_others(&plane).await;
+}
+
+async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
+    for (sql, expected) in [
+        ("SELECT nextval('t_id_seq')", Err("25P02")),
+        ("ROLLBACK TO a; SELECT nextval('t_id_seq')", Ok(())),
+        ("ROLLBACK TO a; SELECT lastval()", Err("55000")),
+        (
+            "ROLLBACK AND CHAIN; SAVEPOINT a; SELECT lastval()",
+            Err("55000"),
+        ),
+    ] {
+        let (client, other) = (plane.client().await, plane.client().await);
+        other
+            .batch_execute("INSERT INTO t DEFAULT VALUES")
+            .await
+            .unwrap();
+        for step in [
+            "BEGIN",
+            "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
+            "SAVEPOINT a",
+        ] {
+            client.batch_execute(step).await.unwrap();
+        }
+        client.batch_execute("SELECT 1/0").await.unwrap_err();
+        let outcome = client
+            .batch_execute(sql)
+            .await
+            .map_err(|error| told(&error).0);
+        assert_eq!(outcome, expected.map_err(String::from), "{sql}");
+        client.batch_execute("ROLLBACK TO a; COMMIT").await.unwrap();
     }
 }
 

@@ -4,6 +4,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{self, Target};
@@ -106,8 +107,10 @@ impl PgsqlSession {
         let is_unknown = [Pin::Set, Pin::Hidden, Pin::Unread]
             .into_iter()
             .any(|pin| server.pins.has(pin));
-        let want = if is_plain || is_unknown || statement.text.scanned.class == StatementClass::Set
-        {
+        // The server refuses the Parse, as it would have refused the client's message.
+        let will_fail = server.conn.status == TransactionStatus::Failed && !server.unit.has_bound;
+        let is_set = statement.text.scanned.class == StatementClass::Set;
+        let want = if is_plain || is_unknown || will_fail || is_set {
             &have
         } else {
             &parsed.settings
@@ -167,6 +170,9 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
+        if server.conn.status == TransactionStatus::Failed {
+            return;
+        }
         let old = server.conn.state.prepared.take_old();
         if !old.is_empty() {
             self.send_internal_command(OnSuccess::Nothing, |out| {

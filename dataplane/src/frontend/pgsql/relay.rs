@@ -10,6 +10,7 @@ use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
+use super::deadline::CANCELLED;
 use super::failover::ends_ack_wait;
 use super::log::log_failure;
 use super::reader::{Refusal, RunOnWriter, describes_sequence};
@@ -141,6 +142,9 @@ impl PgsqlSession {
         }
         match message {
             tag::NOTICE if ends_ack_wait(body) => return Err(server.unacknowledged()),
+            tag::NOTICE if server.conn.due.is_own_next() => {
+                return on_warning(body).map(|_| Some(Vec::new()));
+            }
             tag::NOTICE if server.repeats_on(RepeatOn::Loss) => return on_warning(body),
             tag::NOTICE => return Ok(server.hold_kill(body, raw).map(|()| Vec::new())),
             tag::NOTIFICATION => return Ok(self.with_sender(raw)),
@@ -196,11 +200,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return Ok(None);
         };
-        let is_hidden = server
-            .conn
-            .due
-            .head()
-            .is_some_and(|head| head.audience == Audience::Proxy);
+        let is_hidden = server.conn.due.is_own_next();
         if let Some(done) = server.conn.due.take(message)? {
             let ends_unit = message == tag::READY && done.expects != Expects::OwnCommands;
             if ends_unit && server.conn.status == TransactionStatus::Idle {
@@ -294,7 +294,7 @@ impl PgsqlSession {
         let prepared = &mut server.conn.state.prepared;
         let replacement = match (failed.audience, cancelled) {
             (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
-            (_, Some(cancelled)) => {
+            (_, Some(cancelled)) if cancelled.reason != CANCELLED => {
                 Some(ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason).to_bytes())
             }
             _ => renamed(raw, |number| {

@@ -1,12 +1,12 @@
 //! Sequence state (`currval`, `lastval`), which a server connection keeps of whoever made it: a session sees its latest there, or none.
 //!
 //! Each unit that may take a number leaves a stamp, with the connection and with the session. They are equal only where the session's latest state is.
-//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. Where a
-//! trigger can look at it out of sight, that is done when the transaction begins.
+//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. A
+//! transaction begins on such a connection, too. Within it, our statement would take its snapshot too early, or be refused once it has failed.
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
-use quorumsql_wire::sql::{Effects, StatementClass};
+use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::PgsqlSession;
 use super::run::Unit;
@@ -47,6 +47,17 @@ impl Sequences {
     }
 }
 
+impl Unit {
+    /// An empty transaction does not count: the client before may still ask for its number.
+    fn opens_transaction(&self) -> bool {
+        let only_ends = matches!(
+            self.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        );
+        self.begins && (!only_ends || self.effects.contains(Effects::CHAIN))
+    }
+}
+
 impl PgsqlSession {
     /// A unit begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
     pub(super) fn begin_sequences(&mut self, config: &Snapshot, unit: &Unit) {
@@ -71,29 +82,14 @@ impl PgsqlSession {
                 | StatementClass::Set
                 | StatementClass::Empty
         );
-        if is_read && !unit.effects.intersects(LOOKS) {
+        let uses_sequences = unit.effects.intersects(LOOKS)
+            || !is_read && !matches!(unit.class, StatementClass::Transaction(_));
+        if !uses_sequences && !unit.opens_transaction() {
             return;
         }
-        if server.conn.state.sequences != 0
-            && !self.state.sequences.are_at(server.conn.state.sequences)
-        {
-            // The other client may still ask for its number. Within a transaction, a statement of ours would fail or come too early for some.
-            let can_wait = match server.conn.status {
-                _ if unit.effects.intersects(LOOKS) => false,
-                TransactionStatus::Idle => {
-                    matches!(unit.class, StatementClass::Transaction(_))
-                        && unit.is_verified
-                        && !unit.may_read_numbers
-                }
-                TransactionStatus::Failed => true,
-                TransactionStatus::InTransaction => {
-                    matches!(
-                        unit.class,
-                        StatementClass::Transaction(_) | StatementClass::Ddl
-                    ) || unit.effects.contains(Effects::TRANSACTION_SETTING)
-                }
-            };
-            if can_wait {
+        let stamp = server.conn.state.sequences;
+        if stamp != 0 && !self.state.sequences.are_at(stamp) {
+            if server.conn.status == TransactionStatus::Failed {
                 return;
             }
             server.conn.state.sequences = 0;
@@ -105,7 +101,7 @@ impl PgsqlSession {
         let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
         self.state.sequences.are_read |= reads;
         // What asks for a number may take one, too, by a column's default.
-        if matches!(unit.class, StatementClass::Transaction(_)) {
+        if !uses_sequences {
             return;
         }
         self.state.sequences.latest += 1;

@@ -261,6 +261,13 @@ impl PendingResponses {
         self.due.front()
     }
 
+    /// Whether the next response answers a message of the proxy's own.
+    #[inline]
+    pub(crate) fn is_own_next(&self) -> bool {
+        self.head()
+            .is_some_and(|head| head.audience == Audience::Proxy)
+    }
+
     /// Rows may come next, and the client reads them.
     pub(crate) fn relays_rows(&self) -> bool {
         self.head().is_some_and(|head| {
