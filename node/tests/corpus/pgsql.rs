@@ -1,12 +1,13 @@
 //! Drivers of the PostgreSQL protocol.
 
 use std::path::Path;
+use std::process::Command;
 
 use quorumsql_harness::servers::Postgres;
 
 use crate::driver::{self, Driver, Ends, here};
 use crate::node::{Node, Target};
-use crate::programs::{command_line, go, java, node_js, python};
+use crate::programs::{command_line, go, java, node_js, python, script};
 use crate::rust::{self, pgsql_bytes, pgsql_library};
 
 fn drivers() -> Vec<Driver> {
@@ -63,6 +64,16 @@ fn drivers() -> Vec<Driver> {
     ]
 }
 
+fn imitated_errors(target: &Target) -> String {
+    let [python, file] = script("pgsql_errors.py");
+    let output = Command::new(python)
+        .args([&file, &target.host, &target.port.to_string()])
+        .output()
+        .expect("Python starts");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8_lossy(&output.stdout).into()
+}
+
 #[test]
 fn every_driver_sees_postgresql_through_a_node_as_it_is() {
     let server = Postgres::start(&[]);
@@ -73,5 +84,9 @@ fn every_driver_sees_postgresql_through_a_node_as_it_is() {
         direct: Target::server(server.port),
         through: node.target(),
     };
+    assert_eq!(
+        imitated_errors(&ends.through),
+        imitated_errors(&ends.direct)
+    );
     driver::compare(&drivers(), include_str!("cases/pgsql.json"), &ends);
 }

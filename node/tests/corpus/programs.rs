@@ -9,7 +9,8 @@ pub(crate) fn python(file: &str) -> Program {
     Program::Process(script(file).to_vec())
 }
 
-fn script(file: &str) -> [String; 2] {
+/// The command line of a file of `drivers/python`.
+pub(crate) fn script(file: &str) -> [String; 2] {
     [
         variable("QUORUMSQL_PYTHON"),
         directory("python").join(file).display().to_string(),

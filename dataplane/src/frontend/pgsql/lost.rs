@@ -219,10 +219,8 @@ impl PgsqlSession {
                     return Break(MessageStep::Hold);
                 };
                 let was_told = std::mem::replace(&mut lost.is_told, true);
-                // PostgreSQL's words in a failed transaction.
-                let text = "current transaction is aborted, commands ignored until end of transaction block";
                 let fields = if was_told {
-                    ErrorFields::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text)
+                    ErrorFields::failed_transaction()
                 } else {
                     (*lost.error).clone()
                 };

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_io::Chunk;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::pgsql::{backend, sqlstate};
@@ -345,6 +345,11 @@ impl PgsqlSession {
     /// that transaction.
     #[cold]
     pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> MessageStep {
+        // A server reports a failed transaction before it looks at what the statement does.
+        let has_failed = self.status() == backend::TransactionStatus::Failed && !self.is_in_batch();
+        if has_failed && fields.routine == Routine::ReadOnly {
+            return self.refuse(&ErrorFields::failed_transaction(), header);
+        }
         self.log_refusal(fields, header);
         let ends_unit = matches!(header.tag, b'Q' | b'F');
         let must_fail = |server: &AttachedServer| {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
 
 use super::relay::Replacement;
@@ -296,8 +295,7 @@ impl PgsqlSession {
         match conn.due.head_mut().map(|head| &mut head.on_success) {
             Some(&mut OnSuccess::Compare { key, rows }) if is_of_rows && rows != shape(body) => {
                 conn.state.prepared.retire(key);
-                let text = "cached plan must not change result type";
-                self.fail_front(&ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text));
+                self.fail_front(&ErrorFields::stale_plan());
             }
             Some(OnSuccess::Describe { types, .. }) if !is_of_rows => {
                 *types = body.get(2..).unwrap_or_default().into()

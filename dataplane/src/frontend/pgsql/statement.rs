@@ -267,8 +267,7 @@ fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
             } else {
                 facts.verb()
             };
-            let text = format!("cannot execute {verb} in a read-only transaction");
-            let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text);
+            let fields = ErrorFields::read_only_transaction(&verb);
             return fields.detail("the transaction has begun on a server that is for reading");
         }
     };

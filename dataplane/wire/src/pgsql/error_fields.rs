@@ -2,6 +2,7 @@
 
 use super::frame::{encode, put_text};
 use super::reader::{Reader, WireError};
+use super::sqlstate;
 
 /// How bad it is; spelled in fields `S` and `V`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,29 +43,84 @@ impl Severity {
     }
 }
 
-/// Field `R`, by which a program tells apart errors that share a SQLSTATE.
+/// Field `R`, by which a program tells apart errors that share a SQLSTATE. An error that imitates
+/// PostgreSQL's names PostgreSQL's routine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Routine {
-    /// Any error that needs no such mark, and every error of a server.
+    /// Any error that needs no such mark.
     General,
     /// A workload limit or breaker has refused the statement.
     Workload,
+    /// A prepared statement has other columns now. asyncpg, pgjdbc and Rails prepare it again.
+    StalePlan,
+    /// No prepared statement has the name. postgres.js prepares it again.
+    UnknownStatement,
+    /// A prepared statement has the name already.
+    DuplicateStatement,
+    /// A write in a read-only transaction.
+    ReadOnly,
+    /// A statement in a failed transaction.
+    FailedTransaction,
+    /// A cancel request, a timeout or an operator has ended the statement or the session.
+    Interrupt,
+    /// A wrong password.
+    Password,
+    /// A database that does not exist.
+    UnknownDatabase,
 }
 
 impl Routine {
-    const fn as_str(self) -> &'static str {
+    const MARKED: [Self; 9] = [
+        Self::Workload,
+        Self::StalePlan,
+        Self::UnknownStatement,
+        Self::DuplicateStatement,
+        Self::ReadOnly,
+        Self::FailedTransaction,
+        Self::Interrupt,
+        Self::Password,
+        Self::UnknownDatabase,
+    ];
+
+    /// The routine's name, and its file in PostgreSQL's source (field `F`).
+    const fn source(self) -> (&'static str, Option<&'static str>) {
         match self {
-            Self::General => "quorumsql",
-            Self::Workload => "quorumsql_workload",
+            Self::General => ("quorumsql", None),
+            Self::Workload => ("quorumsql_workload", None),
+            Self::StalePlan => ("RevalidateCachedQuery", Some("plancache.c")),
+            Self::UnknownStatement => ("FetchPreparedStatement", Some("prepare.c")),
+            Self::DuplicateStatement => ("StorePreparedStatement", Some("prepare.c")),
+            Self::ReadOnly => ("PreventCommandIfReadOnly", Some("utility.c")),
+            Self::FailedTransaction => ("exec_simple_query", Some("postgres.c")),
+            Self::Interrupt => ("ProcessInterrupts", Some("postgres.c")),
+            Self::Password => ("auth_failed", Some("auth.c")),
+            Self::UnknownDatabase => ("InitPostgres", Some("postinit.c")),
+        }
+    }
+
+    /// The routine in which PostgreSQL usually raises `code`, if the code has only one meaning.
+    fn of_code(code: &str) -> Self {
+        match code {
+            sqlstate::INVALID_SQL_STATEMENT_NAME => Self::UnknownStatement,
+            sqlstate::DUPLICATE_PREPARED_STATEMENT => Self::DuplicateStatement,
+            sqlstate::IN_FAILED_SQL_TRANSACTION => Self::FailedTransaction,
+            sqlstate::QUERY_CANCELED
+            | sqlstate::ADMIN_SHUTDOWN
+            | sqlstate::IDLE_SESSION_TIMEOUT
+            | sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT
+            | sqlstate::TRANSACTION_TIMEOUT => Self::Interrupt,
+            sqlstate::INVALID_PASSWORD => Self::Password,
+            sqlstate::INVALID_CATALOG_NAME => Self::UnknownDatabase,
+            _ => Self::General,
         }
     }
 
     fn parse(name: &[u8]) -> Self {
-        if name == Self::Workload.as_str().as_bytes() {
-            Self::Workload
-        } else {
-            Self::General
-        }
+        let is_named = |routine: &Self| routine.source().0.as_bytes() == name;
+        Self::MARKED
+            .into_iter()
+            .find(is_named)
+            .unwrap_or(Self::General)
     }
 }
 
@@ -96,7 +152,7 @@ impl ErrorFields {
             detail: None,
             hint: None,
             position: None,
-            routine: Routine::General,
+            routine: Routine::of_code(code),
         }
     }
 
@@ -122,6 +178,28 @@ impl ErrorFields {
     #[must_use]
     pub fn notice(code: &str, message: impl Into<String>) -> Self {
         Self::new(Severity::Notice, code, message)
+    }
+
+    /// PostgreSQL's error for a prepared statement whose columns have changed.
+    #[must_use]
+    pub fn stale_plan() -> Self {
+        let text = "cached plan must not change result type";
+        Self::error(sqlstate::FEATURE_NOT_SUPPORTED, text).routine(Routine::StalePlan)
+    }
+
+    /// PostgreSQL's error for a statement in a failed transaction.
+    #[must_use]
+    pub fn failed_transaction() -> Self {
+        let text =
+            "current transaction is aborted, commands ignored until end of transaction block";
+        Self::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text)
+    }
+
+    /// PostgreSQL's error for a write in a read-only transaction.
+    #[must_use]
+    pub fn read_only_transaction(verb: &str) -> Self {
+        let text = format!("cannot execute {verb} in a read-only transaction");
+        Self::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text).routine(Routine::ReadOnly)
     }
 
     /// With field `D`.
@@ -214,7 +292,11 @@ impl ErrorFields {
             if let Some(position) = self.position {
                 field(b'P', &position.to_string());
             }
-            field(b'R', self.routine.as_str());
+            let (routine, file) = self.routine.source();
+            if let Some(file) = file {
+                field(b'F', file);
+            }
+            field(b'R', routine);
             out.push(0);
         });
     }
@@ -236,12 +318,12 @@ mod tests {
     #[test]
     fn bytes_of_an_error() {
         let mut out = Vec::new();
-        ErrorFields::fatal("28P01", "no")
+        ErrorFields::fatal("28000", "no")
             .hint("try")
             .encode(&mut out);
         assert_eq!(
             out,
-            b"E\0\0\0\x2eSFATAL\0VFATAL\0C28P01\0Mno\0Htry\0Rquorumsql\0\0"
+            b"E\0\0\0\x2eSFATAL\0VFATAL\0C28000\0Mno\0Htry\0Rquorumsql\0\0"
         );
     }
 
