@@ -78,6 +78,14 @@ impl<'a> Lexer<'a> {
             b'\'' | b'"' => Token::String(self.quoted(self.backslash)),
             b'`' => Token::Quoted(self.quoted(false)),
             b'@' => self.variable(),
+            // `\N` is NULL, and the next word may touch it.
+            b'\\'
+                if self.peek(1) == Some(b'N')
+                    && self.peek(2).is_some_and(|next| bytes::is(next, WORD)) =>
+            {
+                self.at += 2;
+                Token::Symbol(byte)
+            }
             _ if bytes::is(byte, DIGIT) => self.number(),
             _ if bytes::is(byte, WORD | HIGH) => {
                 let word = self.word();
@@ -173,17 +181,20 @@ impl<'a> Lexer<'a> {
     }
 
     /// A number, or an identifier that begins with a digit. A number with a fraction or an exponent ends with it, whatever follows: behind
-    /// `1.0FOR` comes FOR, while `1FOR` is a name.
+    /// `1.0FOR`, `1.FOR` and `1.e1FOR` comes FOR, while `1FOR` is a name.
     fn number(&mut self) -> Token<'a> {
         let start = self.at;
         let is_fraction = start > 0 && self.text[start - 1] == b'.';
         self.at = bytes::skip(self.text, start, DIGIT);
-        let has_fraction =
-            self.peek(0) == Some(b'.') && self.peek(1).is_none_or(|byte| bytes::is(byte, DIGIT));
-        if has_fraction && !is_fraction {
+        // A fraction needs no digits. Two dots are a range of MariaDB's FOR loop.
+        let has_fraction = !is_fraction && self.peek(0) == Some(b'.') && self.peek(1) != Some(b'.');
+        if has_fraction {
             self.at = bytes::skip(self.text, self.at + 1, DIGIT);
         }
         let has_exponent = self.exponent();
+        // Some servers refuse `1.e` without an exponent, and others skip it.
+        self.ambiguous |=
+            has_fraction && !has_exponent && matches!(self.peek(0), Some(b'e' | b'E'));
         if !has_exponent && !has_fraction && !is_fraction {
             self.word();
         }

@@ -66,6 +66,16 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_keyword_may_touch_the_value_before_it() {
+        let mut scan = crate::sql::StatementFacts::new();
+        for value in ["1.e1", "1.E+1", "1.e-1", "1.", "1.0", ".1e1", "1e1", "\\N"] {
+            let sql = format!("SELECT a FROM t WHERE a = {value}FOR UPDATE");
+            scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut scan);
+            assert_eq!(scan.class, crate::sql::StatementClass::LockingRead, "{sql}");
+        }
+    }
+
     /// The digest of a list that is cut does not depend on how often its buffer filled up.
     #[test]
     fn long_lists_fold_as_they_come() {
