@@ -3,8 +3,9 @@
 
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::worker::find::Found;
 use quorumsql_dataplane::worker::kill::{KillAuthority, KillOutcome, KillRequest};
-use quorumsql_proto::peer as pb;
+use quorumsql_proto::peer::{self as pb, kill_request::Authority};
 use quorumsql_raft::Consensus;
 
 /// Connects the ways there and back.
@@ -38,24 +39,40 @@ fn connect_sessions(consensus: &Consensus, dataplane: &DataPlane) {
             }
         })
     }));
-    let sessions = dataplane.clone();
-    consensus.kill_by(Box::new(move |request| {
-        let sessions = sessions.clone();
+    let peers = consensus.clone();
+    dataplane.find_elsewhere_by(Box::new(move |session, user, limit| {
+        let (peers, authority) = (peers.clone(), Some(Authority::FindForUser(user)));
         Box::pin(async move {
-            let Some(request) = from_peer(request) else {
-                return pb::KillOutcome::NoSession;
+            let answers = peers.find_sessions(pb::KillRequest { session, authority }, limit);
+            let found = |answer: pb::KillAnswer| Found {
+                sessions: answer.sessions,
+                has_other_user: answer.has_other_user,
             };
-            match sessions.kill(request).await {
-                KillOutcome::Killed => pb::KillOutcome::Killed,
-                KillOutcome::Denied => pb::KillOutcome::Denied,
-                KillOutcome::NoSession => pb::KillOutcome::NoSession,
-            }
+            answers.await.into_iter().map(found).collect()
         })
+    }));
+    let dataplane = dataplane.clone();
+    consensus.kill_by(Box::new(move |request| {
+        Box::pin(answer(dataplane.clone(), request))
     }));
 }
 
+async fn answer(dataplane: DataPlane, request: pb::KillRequest) -> pb::KillAnswer {
+    let mut answer = pb::KillAnswer::default();
+    if let Some(Authority::FindForUser(user)) = &request.authority {
+        let found = dataplane.find_sessions(request.session, user.clone()).await;
+        (answer.sessions, answer.has_other_user) = (found.sessions, found.has_other_user);
+    } else if let Some(request) = from_peer(request) {
+        answer.set_outcome(match dataplane.kill(request).await {
+            KillOutcome::Killed => pb::KillOutcome::Killed,
+            KillOutcome::Denied => pb::KillOutcome::Denied,
+            KillOutcome::NoSession => pb::KillOutcome::NoSession,
+        });
+    }
+    answer
+}
+
 fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
-    use pb::kill_request::Authority;
     let authority = match authority {
         KillAuthority::CancelKey(key) => Authority::CancelKey(key.into()),
         KillAuthority::User {
@@ -68,6 +85,15 @@ fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
             name,
             query_only,
         } => Authority::PgsqlUser(pb::KillByUser { name, query_only }),
+        KillAuthority::Holder {
+            name,
+            query_only,
+            server_id,
+        } => Authority::Holder(pb::KillHolder {
+            name,
+            query_only,
+            server_id,
+        }),
     };
     pb::KillRequest {
         session,
@@ -75,9 +101,8 @@ fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
     }
 }
 
-/// `None` = by an authority of a later build.
+/// `None` = the request ends nothing, or has an authority of a later build.
 fn from_peer(pb::KillRequest { session, authority }: pb::KillRequest) -> Option<KillRequest> {
-    use pb::kill_request::Authority;
     let authority = match authority? {
         Authority::CancelKey(key) => KillAuthority::CancelKey(key.into()),
         Authority::User(pb::KillByUser { name, query_only }) => KillAuthority::User {
@@ -90,6 +115,16 @@ fn from_peer(pb::KillRequest { session, authority }: pb::KillRequest) -> Option<
             name,
             query_only,
         },
+        Authority::Holder(pb::KillHolder {
+            name,
+            query_only,
+            server_id,
+        }) => KillAuthority::Holder {
+            name,
+            query_only,
+            server_id,
+        },
+        Authority::FindForUser(_) => return None,
     };
     Some(KillRequest { session, authority })
 }

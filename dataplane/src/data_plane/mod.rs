@@ -31,6 +31,7 @@ use crate::private::{PrivateListener, Target};
 use crate::probe::Prober;
 use crate::stats::Stats;
 use crate::vector::VectorIndex;
+use crate::worker::find::{Found, RemoteFind};
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
@@ -298,6 +299,16 @@ impl DataPlane {
     /// Carries out a request that another node has passed on. It goes no further: a session that is not here does not exist.
     pub async fn kill(&self, request: KillRequest) -> KillOutcome {
         self.plane.shared.kill_here(request).await
+    }
+
+    /// Gives the data plane its way to search other nodes for the id in a KILL. The first call counts.
+    pub fn find_elsewhere_by(&self, remote: RemoteFind) {
+        let _ = self.plane.shared.other_nodes.find.set(remote);
+    }
+
+    /// The sessions of this node that `id` names in a KILL of the MySQL user `user`.
+    pub async fn find_sessions(&self, id: u32, user: String) -> Found {
+        self.plane.shared.find_here(id, user).await
     }
 
     /// Gives the data plane its way to the pools of other nodes, for `DROP DATABASE` and the like. The first call counts.

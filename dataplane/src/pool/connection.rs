@@ -228,6 +228,11 @@ impl<D: Dialect> PooledConnection<D> {
         self.holder.set(self.row().id);
     }
 
+    /// Whether the connection serves no other session, because its hostgroup has no multiplexing.
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.inner().is_reserved
+    }
+
     /// For how long its session has had it.
     pub(crate) fn held_for(&self) -> Duration {
         self.pool.worker.ticker().since(self.inner().last_used)

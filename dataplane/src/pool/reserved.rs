@@ -57,6 +57,17 @@ impl<D: Dialect> Pool<D> {
             .any(|(session, _)| *session == Rc::as_ptr(holder))
     }
 
+    /// The server's id of the connection to `hostgroup` that waits here for the session of `holder`.
+    pub(crate) fn reserved_id(
+        &self,
+        holder: &Rc<Cell<u64>>,
+        hostgroup: impl FnOnce() -> HostgroupId,
+    ) -> Option<u32> {
+        let reserved = Some(self.reserved.borrow()).filter(|all| !all.is_empty())?;
+        let (_, own) = reserved.get(&(Rc::as_ptr(holder), hostgroup()))?;
+        D::id_on_server(&own.backend)
+    }
+
     /// Closes those of one session.
     pub(crate) fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
         for (_, (_, own)) in self

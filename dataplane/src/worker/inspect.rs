@@ -17,6 +17,28 @@ pub(crate) trait Inspect {
 
     /// Adds its prepared statements, and those of the connection that it holds.
     fn add_prepared(&self, handles: &mut PreparedHandles);
+
+    /// MySQL: the ids of the server connections that the session holds.
+    fn server_ids(&self) -> ServerIds {
+        ServerIds::default()
+    }
+}
+
+/// The ids that MySQL servers have given to a session's connections.
+#[derive(Clone, Default)]
+pub(crate) struct ServerIds {
+    /// The connection that the session keeps between statements. Its id is the session's in
+    /// `CONNECTION_ID()` and `SHOW PROCESSLIST`.
+    pub(crate) kept: Option<u32>,
+    /// The connection in use, perhaps for one statement only.
+    pub(crate) in_hand: Option<u32>,
+    pub(crate) parked: Vec<u32>,
+}
+
+impl ServerIds {
+    pub(super) fn contains(&self, id: u32) -> bool {
+        [self.kept, self.in_hand].contains(&Some(id)) || self.parked.contains(&id)
+    }
 }
 
 /// The way from a worker's entry to the session itself.
@@ -29,6 +51,7 @@ pub(crate) struct SessionView {
     pub(crate) tunnel: OnceCell<Weak<RefCell<dyn Inspect>>>,
     /// A dialogue has the session to itself; this is how it was when the last one began.
     pub(crate) before_dialogue: Cell<SessionSummary>,
+    pub(crate) ids_before_dialogue: RefCell<ServerIds>,
 }
 
 impl SessionView {
@@ -36,6 +59,11 @@ impl SessionView {
     pub(crate) fn inspect<T>(&self, look: impl FnOnce(&dyn Inspect) -> T) -> Option<T> {
         let shown = self.tunnel.get().or(self.session.get())?;
         Some(look(&*shown.upgrade()?.try_borrow().ok()?))
+    }
+
+    pub(crate) fn server_ids(&self) -> ServerIds {
+        self.inspect(|session| session.server_ids())
+            .unwrap_or_else(|| self.ids_before_dialogue.borrow().clone())
     }
 
     pub(crate) fn summary(&self) -> SessionSummary {

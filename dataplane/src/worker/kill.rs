@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use quorumsql_wire::pgsql::password;
 use tokio::sync::Semaphore;
 
+use super::find::RemoteFind;
 use super::runtime::SharedState;
 use super::session::{SessionEntry, Signal};
 use super::sessions::slot_of;
@@ -39,6 +40,15 @@ pub enum KillAuthority {
         /// Only the running statement is to end.
         query_only: bool,
     },
+    /// Being the same MySQL user, while the session holds a certain server connection.
+    Holder {
+        /// The user's name.
+        name: String,
+        /// Only the running statement is to end.
+        query_only: bool,
+        /// The id of the connection on its server.
+        server_id: u32,
+    },
 }
 
 /// What became of a request.
@@ -59,13 +69,18 @@ pub type RemoteKill =
 /// The way to the sessions of other nodes.
 pub(crate) struct OtherNodes {
     pub(crate) kill: OnceLock<RemoteKill>,
+    pub(crate) find: OnceLock<RemoteFind>,
     places: Semaphore,
+    /// Apart from `places`, so that searches at a silent node leave room for requests to the others.
+    pub(super) searches: Semaphore,
 }
 
 impl Default for OtherNodes {
     fn default() -> Self {
         Self {
             kill: OnceLock::new(),
+            find: OnceLock::new(),
+            searches: Semaphore::new(MAX_REMOTE),
             places: Semaphore::new(MAX_REMOTE),
         }
     }
@@ -100,6 +115,13 @@ impl SharedState {
 
 impl SessionEntry {
     pub(super) fn kill(&self, authority: &KillAuthority) -> KillOutcome {
+        let signal = |query_only| {
+            if query_only {
+                Signal::KillQuery
+            } else {
+                Signal::Kill
+            }
+        };
         let (is_entitled, signal) = match (authority, self.protocol()) {
             (KillAuthority::CancelKey(key), Protocol::Pgsql) => (
                 self.cancel_key
@@ -114,14 +136,17 @@ impl SessionEntry {
                     query_only,
                 },
                 own,
-            ) if *protocol == own => (
-                self.is_of(name),
-                if *query_only {
-                    Signal::KillQuery
-                } else {
-                    Signal::Kill
+            ) if *protocol == own => (self.is_of(name), signal(*query_only)),
+            (
+                KillAuthority::Holder {
+                    name,
+                    query_only,
+                    server_id,
                 },
-            ),
+                Protocol::Mysql,
+            ) if self.view.server_ids().contains(*server_id) => {
+                (self.is_of(name), signal(*query_only))
+            }
             _ => return KillOutcome::NoSession,
         };
         if !is_entitled {
@@ -137,6 +162,9 @@ impl std::fmt::Debug for KillAuthority {
         match self {
             Self::CancelKey(_) => f.write_str("CancelKey"),
             Self::User {
+                name, query_only, ..
+            }
+            | Self::Holder {
                 name, query_only, ..
             } => f
                 .debug_struct("User")

@@ -13,6 +13,7 @@
 //! ```
 
 mod accept;
+pub mod find;
 pub(crate) mod inspect;
 pub mod kill;
 mod placement;

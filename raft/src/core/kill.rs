@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use quorumsql_proto::peer as pb;
 
 use super::Core;
@@ -12,9 +12,30 @@ const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Carries out what other members pass on.
 pub type KillHandler =
-    Box<dyn Fn(pb::KillRequest) -> BoxFuture<'static, pb::KillOutcome> + Send + Sync>;
+    Box<dyn Fn(pb::KillRequest) -> BoxFuture<'static, pb::KillAnswer> + Send + Sync>;
 
 impl Core {
+    /// Passes a request on to all other members, and returns the answers that come within `limit`.
+    pub(crate) async fn find_sessions(
+        &self,
+        request: &pb::KillRequest,
+        limit: Duration,
+    ) -> Vec<pb::KillAnswer> {
+        let members = self.status().members;
+        let calls = members
+            .iter()
+            .filter(|member| member.node_id != self.identity.node_id)
+            .map(|member| async move {
+                let mut peer = self
+                    .peers
+                    .internal(member.node_id, &member.raft_addr)
+                    .ok()?;
+                let answer = tokio::time::timeout(limit, peer.kill(request.clone())).await;
+                Some(answer.ok()?.ok()?.into_inner())
+            });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
     /// Passes a request on to the member in `slot`. A build that does not know it answers so, which is as good as no session.
     pub(crate) async fn kill_at(&self, slot: u8, request: pb::KillRequest) -> pb::KillOutcome {
         let members = self.status().members;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_proto::peer::{BatchAnswer, BatchCall, KillOutcome, KillRequest};
+use quorumsql_proto::peer::{BatchAnswer, BatchCall, KillAnswer, KillOutcome, KillRequest};
 
 use crate::{
     core::{self, KillHandler, VacateHandler},
@@ -105,6 +105,17 @@ impl Consensus {
             .handle
             .spawn(async move { core.kill_at(slot, request).await });
         answer.await.unwrap_or(KillOutcome::NoSession)
+    }
+
+    /// Asks all other members which sessions an id names. Leaves out members that do not answer within `limit`.
+    pub async fn find_sessions(
+        &self,
+        request: KillRequest,
+        limit: std::time::Duration,
+    ) -> Vec<KillAnswer> {
+        let core = self.inner.core.clone();
+        let search = async move { core.find_sessions(&request, limit).await };
+        self.inner.handle.spawn(search).await.unwrap_or_default()
     }
 
     /// Says who carries out such requests here. The first call counts.

@@ -327,8 +327,7 @@ impl Internal for Service {
             .killer
             .get()
             .ok_or_else(|| Status::unavailable("no sessions yet"))?;
-        let outcome = killer(request.into_inner()).await.into();
-        Ok(Response::new(pb::KillAnswer { outcome }))
+        Ok(Response::new(killer(request.into_inner()).await))
     }
 
     async fn failover(

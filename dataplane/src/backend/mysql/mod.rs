@@ -219,6 +219,10 @@ impl Dialect for Mysql {
         &mut backend.link
     }
 
+    fn id_on_server(backend: &Backend) -> Option<u32> {
+        Some(backend.state.thread_id)
+    }
+
     fn into_parts(backend: Backend) -> (Link, BackendState) {
         (backend.link, backend.state)
     }

@@ -7,7 +7,7 @@ use crate::pool::PooledConnection;
 use crate::stats::inventory::{
     ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
 };
-use crate::worker::inspect::Inspect;
+use crate::worker::inspect::{Inspect, ServerIds};
 
 impl MysqlSession {
     fn connection(&self) -> Option<&PooledConnection<Mysql>> {
@@ -44,6 +44,10 @@ impl Inspect for MysqlSession {
             is_pinned: affinity.beyond_transaction(),
             statements,
         }
+    }
+
+    fn server_ids(&self) -> ServerIds {
+        self.ids_on_servers()
     }
 
     fn describe(&self, row: &mut SessionRow) {

@@ -17,7 +17,7 @@ use crate::config::{Protocol, Server};
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect, PooledConnection};
-use crate::worker::kill::{KillAuthority, KillOutcome, KillRequest};
+use crate::worker::kill::KillOutcome;
 
 /// MariaDB's `ER_CONNECTION_KILLED`, which it also says when it shuts down.
 pub(super) const CONNECTION_KILLED: u16 = 1927;
@@ -40,23 +40,17 @@ impl MysqlSession {
         sequence: u8,
         rest: Option<Request>,
     ) -> Next {
-        let authority = KillAuthority::User {
-            protocol: Protocol::Mysql,
-            name: self.identity.user.name.clone(),
-            query_only,
+        let (shared, user) = (self.ctx.shared(), &self.identity.user.name);
+        let (session, outcome) = match Box::pin(shared.kill_by_id(id, user, query_only)).await {
+            Ok(done) => done,
+            Err(ambiguous) => {
+                return self.send_error(sequence, error_code::NOT_SUPPORTED, ambiguous.to_string());
+            }
         };
-        match self
-            .ctx
-            .shared()
-            .kill(KillRequest {
-                session: id,
-                authority,
-            })
-            .await
-        {
+        match outcome {
             KillOutcome::Killed => match rest {
                 None => self.send_ok(sequence, ""),
-                Some(_) if id == self.session.id() => self.send_error(
+                Some(_) if session == self.session.id() => self.send_error(
                     sequence,
                     error_code::INTERRUPTED,
                     "Query execution was interrupted",

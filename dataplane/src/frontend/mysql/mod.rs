@@ -20,9 +20,11 @@ mod execute;
 mod failover;
 mod fast_forward;
 mod greeting;
+mod ids;
 mod inspect;
 mod internal;
 mod kill;
+mod locks;
 mod log;
 mod login;
 mod lost;
@@ -289,6 +291,10 @@ impl MysqlSession {
     #[cold]
     fn begin(&mut self, task: Task) -> Next {
         self.phase = Phase::Dialogue(Box::new(task));
+        self.session
+            .view
+            .ids_before_dialogue
+            .replace(self.ids_on_servers());
         Next::Dialogue
     }
 

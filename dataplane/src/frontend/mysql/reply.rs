@@ -191,7 +191,13 @@ impl MysqlSession {
             MysqlCommand::Version(_) => self.local_version().is_some(),
             MysqlCommand::EndTransaction => !self.state.affinity.hard(),
             // The connection in hand knows of the last statement.
-            MysqlCommand::Select(SessionValue::RowCount, _) => self.held.is_none(),
+            MysqlCommand::Select(SessionValue::RowCount, _) => {
+                self.held.is_none() || self.state.affinity.has_lost_row_count
+            }
+            // A transaction that has no connection yet takes one, so that its id stays the same.
+            MysqlCommand::Select(SessionValue::ConnectionId, _) => {
+                self.held.is_some() || !self.state.affinity.transaction
+            }
             MysqlCommand::Select(SessionValue::FoundRows, _) => {
                 let server_knows = self.held.is_some() && self.state.affinity.has_selected;
                 !server_knows && self.state.found_rows.is_some()
@@ -224,7 +230,7 @@ impl MysqlSession {
             Some(MysqlCommand::Select(value, name)) => {
                 let (column, value) = match value {
                     // KILL takes it.
-                    SessionValue::ConnectionId => (number(name), self.session.id().to_string()),
+                    SessionValue::ConnectionId => (number(name), self.connection_id().to_string()),
                     SessionValue::FoundRows => (
                         number(name),
                         self.state.found_rows.unwrap_or_default().to_string(),

@@ -196,7 +196,7 @@ impl MysqlSession {
             self.session.set_origin(&self.state.origin);
             self.audit(AuditEvent::InitDb);
         }
-        if self.may_have_unlocked(&running.unit) && running.server.state.kills.is_empty() {
+        if self.must_ask_for_locks(&running.unit) && running.server.state.kills.is_empty() {
             return self.begin(Task::AskForLocks(running.server));
         }
         self.keep_or_release(running.server)
@@ -335,8 +335,11 @@ impl MysqlSession {
         if affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);
         }
-        if affinity.state || affinity.locks {
+        if affinity.state {
             self.follow_names(server, unit, failed, is_unknown);
+        }
+        if self.state.affinity.locks {
+            self.follow_locks(server, unit);
         }
     }
 

@@ -25,7 +25,7 @@ const NOT_CALLED: [u16; 4] = [1064, 1305, 1370, 1630];
 /// A connection that stored code may have left state on, while the session's statements go to
 /// servers of another domain.
 pub(super) struct Parked {
-    server: PooledConnection<Mysql>,
+    pub(super) server: PooledConnection<Mysql>,
     affinity: ConnectionAffinity,
 }
 

@@ -69,7 +69,14 @@ fn process(
         .into_owned()
     });
     Some([
-        Some(entry.id().to_string()),
+        Some(
+            entry
+                .view
+                .server_ids()
+                .kept
+                .unwrap_or(entry.id())
+                .to_string(),
+        ),
         Some(user.to_owned()),
         Some(origin.client_addr.to_string()),
         Some(origin.schema.to_string()).filter(|schema| !schema.is_empty()),

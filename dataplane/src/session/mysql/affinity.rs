@@ -1,7 +1,8 @@
 //! Why a session keeps its server connection between statements.
 
 use quorumsql_wire::sql::{
-    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, TableName, Transaction,
+    Effects, MysqlCommand, MysqlSet, SessionValue, StatementClass, StatementFacts, TableName,
+    Transaction,
 };
 
 use crate::fence::UNSEEN_WRITES;
@@ -47,6 +48,8 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) found_rows: bool,
     /// `FOUND_ROWS()` of the connection in hand is the session's, not that of the client before. No reason to keep it.
     pub(crate) has_selected: bool,
+    /// `ROW_COUNT()` of the connection in hand is that of a query of the proxy's own.
+    pub(crate) has_lost_row_count: bool,
     /// Statements for which an insert id keeps the connection.
     pub(crate) insert_id: u32,
     /// A procedure or function has run, whose counts the next statement may ask for.
@@ -60,8 +63,11 @@ pub(crate) struct ConnectionAffinity {
 /// The locks and temporary tables of a session, as far as texts have named them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct NamedState {
+    /// The names of the locks, as SQL expressions.
     pub(crate) locks: Vec<Box<str>>,
     pub(crate) has_other_locks: bool,
+    /// A statement has tried to take or release a lock since the server was asked last.
+    pub(crate) has_unchecked_locks: bool,
     /// Each with its schema.
     pub(crate) tables: Vec<TableName>,
     /// `state` stands for more than these tables.
@@ -148,6 +154,11 @@ impl StatementTraits {
         let is_followed = match facts.command.as_deref() {
             Some(MysqlCommand::Set(set)) => {
                 *set != MysqlSet::Untracked || effects.contains(Effects::TRANSACTION_SETTING)
+            }
+            // A server gets it only in a transaction, and the id is valid no longer than that.
+            Some(MysqlCommand::Select(SessionValue::ConnectionId, _)) => {
+                effects = effects.without(Effects::CONNECTION_ID);
+                true
             }
             _ => class != StatementClass::Set,
         };
@@ -313,7 +324,7 @@ impl ConnectionAffinity {
     pub(crate) fn before(&mut self, sent: &StatementTraits) {
         self.routine &= self.concerns(sent);
         self.warnings &= sent.effects.contains(Effects::SHOW_WARNINGS);
-        self.found_rows = false;
+        (self.found_rows, self.has_lost_row_count) = (false, false);
         self.insert_id = self.insert_id.saturating_sub(1);
     }
 
@@ -369,6 +380,10 @@ impl ConnectionAffinity {
             || self.tables && !gives_up(Effects::UNLOCK_TABLES);
         self.locks =
             effects.contains(Effects::LOCK) || self.locks && !gives_up(Effects::RELEASE_LOCKS);
+        if !self.locks && gives_up(Effects::RELEASE_LOCKS) {
+            self.named.locks.clear();
+            self.named.has_other_locks = false;
+        }
         self.found_rows = effects.contains(Effects::CALC_FOUND_ROWS);
     }
 }

@@ -2,7 +2,7 @@
 //! the last one is gone.
 
 use super::lexer::Lexer;
-use crate::sql::code::{Cursor, Word};
+use crate::sql::ScanOptions;
 use crate::sql::token::Token;
 
 /// Tokens of a text that are looked at.
@@ -20,29 +20,92 @@ pub enum TemporaryTables {
     Drop(Vec<TableName>),
 }
 
-/// The names that a text gives to GET_LOCK; `None` = one is no plain literal.
+/// Bytes of the expression that names a lock.
+const MAX_LOCK_NAME: usize = 1024;
+
+/// Words that give the same value again while the session keeps its settings and its schema.
+const REPEATABLE: [&str; 16] = [
+    "_binary",
+    "_utf8mb4",
+    "concat",
+    "concat_ws",
+    "crc32",
+    "database",
+    "hex",
+    "left",
+    "lower",
+    "md5",
+    "right",
+    "sha1",
+    "sha2",
+    "substr",
+    "substring",
+    "upper",
+];
+
+/// The first argument of each GET_LOCK in a text, as an expression that can be evaluated again.
+/// `parameter` gives the literal for a `?` by its index. `None` = an argument may not have the same
+/// value twice.
 #[must_use]
-pub fn lock_names(sql: &[u8]) -> Option<Vec<Box<str>>> {
-    // Without these, all modes read the text alike.
-    if sql.contains(&b'\\') || sql.contains(&b'"') || sql.len() > MAX_TOKENS {
-        return None;
+pub fn lock_names(
+    sql: &[u8],
+    options: &ScanOptions,
+    parameter: impl Fn(usize) -> Option<String>,
+) -> Option<Vec<Box<str>>> {
+    let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
+    let (mut names, mut indexes) = (Vec::new(), 0..);
+    for _ in 0..MAX_TOKENS {
+        match lexer.next() {
+            Token::End => return (!lexer.is_ambiguous() && !names.is_empty()).then_some(names),
+            Token::Symbol(b'?') => indexes.start += 1,
+            Token::Word(_, word) | Token::Quoted(word)
+                if word.eq_ignore_ascii_case(b"get_lock") =>
+            {
+                names.push(first_argument(sql, &mut lexer, || {
+                    parameter(indexes.next()?)
+                })?);
+            }
+            _ => {}
+        }
     }
-    let mut lexer = Lexer::new(sql, false, false);
-    let words = Word::all(|| lexer.next());
-    let calls = (0..words.len()).filter(|at| words[*at].name() == Some("get_lock"));
-    calls
-        .map(|at| {
-            let here = Cursor { words: &words, at };
-            let Word::String(name) = here.get(2) else {
-                return None;
-            };
-            let is_plain = name
-                .iter()
-                .all(|byte| (b' '..=b'~').contains(byte) && *byte != b'\'');
-            (is_plain && here.is(1, b'(') && here.is(3, b','))
-                .then(|| String::from_utf8_lossy(name).into())
-        })
-        .collect()
+    None
+}
+
+fn first_argument(
+    sql: &[u8],
+    lexer: &mut Lexer<'_>,
+    mut next_parameter: impl FnMut() -> Option<String>,
+) -> Option<Box<str>> {
+    (lexer.next() == Token::Symbol(b'(')).then_some(())?;
+    let (mut argument, mut depth, mut end) = (String::new(), 0_u32, lexer.span().end);
+    while argument.len() <= MAX_LOCK_NAME {
+        let (token, span) = (lexer.next(), lexer.span());
+        if std::mem::replace(&mut end, span.end) < span.start {
+            argument.push(' ');
+        }
+        let text = str::from_utf8(&sql[span]).ok()?;
+        match token {
+            Token::Symbol(b',') if depth == 0 => return Some(argument.trim().into()),
+            Token::Symbol(b'?') => {
+                argument += &next_parameter()?;
+                continue;
+            }
+            Token::Symbol(b'(') => depth += 1,
+            Token::Symbol(b')') => depth = depth.checked_sub(1)?,
+            Token::Symbol(b',') | Token::String(_) => {}
+            Token::Symbol(b'-') if sql.get(end).is_some_and(u8::is_ascii_digit) => {}
+            Token::Number(digits) if digits.iter().all(u8::is_ascii_digit) => {}
+            // Without its bracket or its string, the word is a column.
+            Token::Word(..)
+                if matches!(sql.get(end), Some(b'(' | b'\''))
+                    && REPEATABLE
+                        .iter()
+                        .any(|word| text.eq_ignore_ascii_case(word)) => {}
+            _ => return None,
+        }
+        argument += text;
+    }
+    None
 }
 
 /// Reads the start of one statement; `None` = it is neither of the two.
@@ -89,18 +152,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_plain_literals_name_a_lock() {
-        assert_eq!(
-            lock_names(b"SELECT GET_LOCK('a', 0), get_lock('B c', 1)"),
-            Some(vec!["a".into(), "B c".into()])
-        );
-        for sql in [
-            "DO GET_LOCK(?, 0)",
-            "DO GET_LOCK('a' 'b', 0)",
-            "DO GET_LOCK('it''s', 0)",
-            "DO GET_LOCK(name, 0)",
+    fn a_lock_is_named_by_what_can_be_evaluated_again() {
+        for (sql, expected) in [
+            (
+                "SELECT GET_LOCK( 'a' , 0), get_lock('B c', 1)",
+                Some("'a'|'B c'"),
+            ),
+            (
+                "DO ?, GET_LOCK(?, ?), GET_LOCK(MD5(CONCAT('?', ?)), 0)",
+                Some("1|MD5(CONCAT('?', 3))"),
+            ),
+            ("DO GET_LOCK('it''s'/* , */'\\'', 0)", Some("'it''s' '\\''")),
+            ("DO GET_LOCK(md5, 0)", None),
+            ("DO GET_LOCK(1st, 0)", None),
+            ("DO GET_LOCK(@name, 0)", None),
+            ("DO GET_LOCK('a', 0), GET_LOCK(UUID(), 0)", None),
+            ("DO GET_LOCK('a'), 0", None),
+            ("DO GET_LOCK('a", None),
         ] {
-            assert_eq!(lock_names(sql.as_bytes()), None, "{sql}");
+            let names = lock_names(sql.as_bytes(), &ScanOptions::MYSQL, |at| {
+                Some(at.to_string())
+            });
+            assert_eq!(
+                names.map(|names| names.join("|")).as_deref(),
+                expected,
+                "{sql}"
+            );
         }
     }
 

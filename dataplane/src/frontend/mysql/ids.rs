@@ -1,0 +1,48 @@
+//! The ids by which servers know a session.
+
+use super::{MysqlSession, Phase, Task};
+use crate::backend::mysql::Mysql;
+use crate::pool::PooledConnection;
+use crate::worker::inspect::ServerIds;
+
+impl MysqlSession {
+    /// The value of `SELECT CONNECTION_ID()`.
+    pub(super) fn connection_id(&self) -> u32 {
+        self.ids_on_servers().kept.unwrap_or(self.session.id())
+    }
+
+    pub(super) fn ids_on_servers(&self) -> ServerIds {
+        let in_hand = self.connection_in_hand();
+        let is_kept =
+            |server: &&PooledConnection<Mysql>| self.state.affinity.hard() || server.is_reserved();
+        let reserved = || {
+            let hostgroup = || self.default_hostgroup(&self.ctx.config());
+            self.pool.reserved_id(self.session.holder(), hostgroup)
+        };
+        let id = |server: &PooledConnection<Mysql>| server.state.thread_id;
+        ServerIds {
+            kept: in_hand.filter(is_kept).map(id).or_else(reserved),
+            in_hand: in_hand.map(id),
+            parked: self
+                .parked
+                .iter()
+                .map(|parked| id(&parked.server))
+                .collect(),
+        }
+    }
+
+    /// Leaves out a connection that the next dialogue may give to another client.
+    fn connection_in_hand(&self) -> Option<&PooledConnection<Mysql>> {
+        match &self.phase {
+            Phase::Idle => self.held.as_ref(),
+            Phase::Running(running) => Some(&running.server),
+            Phase::Dialogue(task) => match &**task {
+                Task::Ask(running, _) | Task::Upload(running, _) => Some(&running.server),
+                Task::AskForLocks(server) | Task::GiveBack(server) => Some(server),
+                Task::Run(unit, server) => server.as_ref().filter(|_| unit.on_held),
+                Task::ChangeUser(_) | Task::Replicate(_) => None,
+                _ => self.held.as_ref().filter(|_| self.state.affinity.hard()),
+            },
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The pin of GET_LOCK, which lasts only while the server says that the session has a lock.
+//!
+//! A server cannot list a connection's locks, so the session remembers their names.
+
+use quorumsql_wire::mysql::Command;
+use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
+use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
+
+use super::run::PendingCommand;
+use super::{MysqlSession, RESET_LIMIT};
+use crate::backend::mysql::{Mysql, Traces};
+use crate::frontend::drive::Next;
+use crate::pool::PooledConnection;
+
+/// Locks of a session that are followed.
+const MAX_LOCKS: usize = 64;
+/// Bytes of a parameter in a lock's name.
+const MAX_PARAMETER: usize = 256;
+
+impl MysqlSession {
+    /// A statement has run in a session that may have locks.
+    #[cold]
+    pub(super) fn follow_locks(
+        &mut self,
+        server: &mut PooledConnection<Mysql>,
+        unit: &PendingCommand,
+    ) {
+        let effects = unit.traits.effects;
+        let names = effects
+            .contains(Effects::LOCK)
+            .then(|| self.lock_names(unit));
+        let named = &mut self.state.affinity.named;
+        named.has_unchecked_locks |= effects.intersects(Effects::LOCK | Effects::MAY_UNPIN);
+        if let Some(names) = names {
+            named.has_other_locks |= names.is_none();
+            named.locks.extend(names.into_iter().flatten());
+            named.locks.sort_unstable();
+            named.locks.dedup();
+            named.has_other_locks |= named.locks.len() > MAX_LOCKS;
+            named.locks.truncate(MAX_LOCKS);
+        }
+        if !named.locks.iter().all(|name| is_plain(name)) {
+            // Under another character set, SQL mode or schema, the expression may name another lock.
+            named.has_other_locks |= effects.contains(Effects::MULTI)
+                || unit.schema().is_some()
+                || unit.changes().is_some_and(|set| {
+                    set.sql_mode || !set.variables.is_empty() || !set.computed.is_empty()
+                });
+            // The reset makes sure that no lock reaches the next client.
+            server.state.leave(Traces::OfSession);
+        }
+    }
+
+    /// The names that a query or an execution gives to GET_LOCK; `None` = not all are known.
+    fn lock_names(&self, unit: &PendingCommand) -> Option<Vec<Box<str>>> {
+        let mut options = ScanOptions::MYSQL;
+        if self.text_mode(unit.request.payload(), &mut options) != Encoding::Plain {
+            return None;
+        }
+        let Some(bound) = unit.command.statement(&self.state) else {
+            return lock_names(unit.sql()?, &options, |_| None);
+        };
+        let Ok(Command::Execute { body, .. }) = Command::decode(unit.request.payload()) else {
+            return None;
+        };
+        let (statement, settings) = (self.state.statements.get(bound.id)?, &self.state.settings);
+        let values = ExecuteBody::decode(body, statement.parameters)
+            .and_then(|body| {
+                body.decode_values(&statement.types, |at| {
+                    self.state.long_data.get(bound.id, at)
+                })
+            })
+            .ok()?;
+        let names = lock_names(&bound.text.sql, &options, |at| {
+            literal(
+                *values.get(at)?,
+                *bound.kinds.get(at)?,
+                options.backslash_escapes,
+            )
+        })?;
+        let reads_alike = *bound.text.schema == settings.schema
+            && names
+                .iter()
+                .all(|name| settings.encoding(name.as_bytes()) == Encoding::Plain);
+        let is_readable = settings.encoding(&bound.text.sql) == Encoding::Plain;
+        (is_readable && (reads_alike || names.iter().all(|name| is_plain(name)))).then_some(names)
+    }
+
+    /// Whether to ask now. The question waits for the end of a transaction, which keeps the
+    /// connection anyway, and must not replace warnings or a count that the client is about to read.
+    pub(super) fn must_ask_for_locks(&self, unit: &PendingCommand) -> bool {
+        let affinity = &self.state.affinity;
+        affinity.locks
+            && affinity.named.has_unchecked_locks
+            && !affinity.named.has_other_locks
+            && (!affinity.transaction || affinity.named.locks.len() > MAX_LOCKS / 2)
+            && !(affinity.warnings || affinity.found_rows)
+            && unit.command.runs()
+    }
+
+    /// Asks which locks the session has. A lock is released as often as it was taken, and GET_LOCK
+    /// may not have got it.
+    pub(super) async fn ask_for_locks(&mut self, mut server: PooledConnection<Mysql>) -> Next {
+        let names = self.state.affinity.named.locks.iter();
+        let columns: Vec<_> = names
+            .map(|name| format!("IS_USED_LOCK({name}) <=> CONNECTION_ID() AS held"))
+            .collect();
+        let question = format!("SELECT {} LIMIT 1", columns.join(", "));
+        let answer = Box::pin(server.select_row(&question));
+        let Ok(Ok(row)) = self.ctx.ticker().guard(RESET_LIMIT, answer).await else {
+            return self.lose_held();
+        };
+        let affinity = &mut self.state.affinity;
+        affinity.has_lost_row_count = true;
+        affinity.has_selected &= self.state.found_rows == Some(1);
+        let named = &mut affinity.named;
+        (named.has_unchecked_locks, named.has_other_locks) = (false, row.is_empty());
+        let mut held = row.into_iter();
+        named
+            .locks
+            .retain(|_| held.next().flatten().as_deref() != Some("0"));
+        affinity.locks = named.has_other_locks || !named.locks.is_empty();
+        self.keep_or_release(server)
+    }
+}
+
+/// Whether an expression is a string that means the same under all settings.
+fn is_plain(name: &str) -> bool {
+    let text = name
+        .strip_prefix('\'')
+        .and_then(|rest| rest.strip_suffix('\''));
+    text.is_some_and(|text| text.is_ascii() && !text.contains(['\'', '\\']))
+}
+
+/// A parameter as SQL; `None` = a server may turn it into another string than we would.
+fn literal(value: Value<'_>, kind: ParameterKind, backslash_escapes: bool) -> Option<String> {
+    match (value, kind) {
+        (Value::Int(number), _) => Some(number.to_string()),
+        (Value::UInt(number), _) => Some(number.to_string()),
+        (
+            Value::Bytes(bytes),
+            ParameterKind::Text | ParameterKind::BigNumber | ParameterKind::Binary,
+        ) if bytes.len() <= MAX_PARAMETER => {
+            let mut text = str::from_utf8(bytes).ok()?.replace('\'', "''");
+            if backslash_escapes {
+                text = text.replace('\\', "\\\\");
+            }
+            let charset = if kind == ParameterKind::Binary {
+                "_binary"
+            } else {
+                ""
+            };
+            Some(format!("{charset}'{text}'"))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,123 @@
+//! Finds the session that the id in a MySQL client's KILL names.
+//!
+//! The id is a session's own, or that of a server connection that a session holds. Servers count
+//! independently of each other and of the nodes, so all nodes are asked before anything is ended.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::WorkerContext;
+use super::kill::{KillAuthority, KillOutcome, KillRequest};
+use super::runtime::SharedState;
+use super::sessions::slot_of;
+use crate::config::Protocol;
+
+/// Longest wait for the other nodes.
+const SEARCH_LIMIT: Duration = Duration::from_secs(2);
+/// The limit for an id that may be a session's own. Drivers cancel statements by such ids, and a
+/// silent node must not delay them for long.
+const SHORT_SEARCH_LIMIT: Duration = Duration::from_millis(250);
+
+/// The sessions that an id names.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Found {
+    /// The own ids of those that belong to the user who asks.
+    pub sessions: Vec<u32>,
+    /// The id names a session of another user.
+    pub has_other_user: bool,
+}
+
+/// Asks all other nodes about an id and a user. Returns the answers that come within the limit.
+pub type RemoteFind = Box<
+    dyn Fn(u32, String, Duration) -> Pin<Box<dyn Future<Output = Vec<Found>> + Send>> + Send + Sync,
+>;
+
+#[derive(Debug, thiserror::Error)]
+#[error("Thread id {id} is ambiguous, and nothing was killed: it names the sessions {sessions:?}")]
+pub(crate) struct AmbiguousId {
+    id: u32,
+    sessions: Vec<u32>,
+}
+
+impl Found {
+    fn add(&mut self, other: Self) {
+        self.sessions.extend(other.sessions);
+        self.has_other_user |= other.has_other_user;
+    }
+}
+
+impl SharedState {
+    /// Carries out a KILL of a MySQL client. Returns the own id of the session that was meant.
+    pub(crate) async fn kill_by_id(
+        &self,
+        id: u32,
+        user: &str,
+        query_only: bool,
+    ) -> Result<(u32, KillOutcome), AmbiguousId> {
+        let Found {
+            sessions,
+            has_other_user,
+        } = self.find(id, user).await;
+        let session = match sessions[..] {
+            [] if has_other_user => return Ok((id, KillOutcome::Denied)),
+            // The session's node may be slow, or of a build that cannot search.
+            [] => id,
+            [session] => session,
+            _ => return Err(AmbiguousId { id, sessions }),
+        };
+        let name = user.to_owned();
+        let authority = if session == id {
+            KillAuthority::User {
+                protocol: Protocol::Mysql,
+                name,
+                query_only,
+            }
+        } else {
+            KillAuthority::Holder {
+                name,
+                query_only,
+                server_id: id,
+            }
+        };
+        Ok((session, self.kill(KillRequest { session, authority }).await))
+    }
+
+    async fn find(&self, id: u32, user: &str) -> Found {
+        let mut found = self.find_here(id, user.into()).await;
+        let Some(find) = self.other_nodes.find.get() else {
+            return found;
+        };
+        let limit = if slot_of(id) == 0 {
+            SEARCH_LIMIT
+        } else {
+            SHORT_SEARCH_LIMIT
+        };
+        let _place = self.other_nodes.searches.acquire().await;
+        for answer in find(id, user.into(), limit).await {
+            found.add(answer);
+        }
+        found
+    }
+
+    /// The sessions of this node that `id` names.
+    pub(crate) async fn find_here(&self, id: u32, user: String) -> Found {
+        let search = move |ctx: &Rc<WorkerContext>| {
+            let mut found = Found::default();
+            ctx.sessions().each(Protocol::Mysql, |entry| {
+                let is_named = entry.id() == id || entry.view.server_ids().contains(id);
+                if is_named && entry.is_of(&user) {
+                    found.sessions.push(entry.id());
+                } else {
+                    found.has_other_user |= is_named;
+                }
+            });
+            found
+        };
+        let (mut answers, mut found) = (self.ask(search).await, Found::default());
+        while let Some(answer) = answers.recv().await {
+            found.add(answer);
+        }
+        found
+    }
+}
