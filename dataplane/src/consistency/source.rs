@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::position::Position;
 use crate::config::Protocol;
-use crate::pool::{ConnectError, Fault};
+use crate::pool::{ConnectError, DatabaseUse, Fault, Gate};
 use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 
 /// Time for a question, with its login.
@@ -55,6 +55,7 @@ enum Kind {
 /// One server in one role, with a connection that is opened when it is needed.
 pub(super) struct PositionSource {
     connector: Rc<ProbeConnector>,
+    gate: Arc<Gate>,
     pub(super) server: ProbedServer,
     account: Option<Arc<ProbeAccount>>,
     role: Role,
@@ -66,12 +67,14 @@ pub(super) struct PositionSource {
 impl PositionSource {
     pub(super) fn new(
         connector: Rc<ProbeConnector>,
+        gate: Arc<Gate>,
         server: ProbedServer,
         account: Option<Arc<ProbeAccount>>,
         role: Role,
     ) -> Self {
         Self {
             connector,
+            gate,
             server,
             account,
             role,
@@ -85,10 +88,30 @@ impl PositionSource {
         self.open = None;
     }
 
+    /// Waits until a pause wants the open connection closed.
+    pub(super) async fn must_close(&self) {
+        match self.account.as_ref().filter(|_| self.is_open()) {
+            Some(account) => self.gate.pause_begun(&account.database).await,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
     /// The position now. An error may pass; what does not is [`Position::Absent`].
     pub(super) async fn ask(&mut self) -> Result<Position, ConnectError> {
         if micros() < self.absent_until {
             return Ok(Position::Absent);
+        }
+        let used = self
+            .account
+            .as_ref()
+            .map(|account| self.gate.enter(&account.database));
+        if used.as_ref().is_some_and(DatabaseUse::is_paused) {
+            self.close();
+            return Err(std::io::Error::other("the monitor's database is paused").into());
         }
         let asked = timeout(LIMIT, self.ask_on_any_connection()).await;
         let position = match asked.unwrap_or(Err(ConnectError::Timeout)) {
@@ -120,6 +143,7 @@ impl PositionSource {
         let disabled = || ConnectError::Unusable("the monitor is disabled".into());
         let account = self.account.as_ref().ok_or_else(disabled)?;
         let mut connection = self.connector.connect(&self.server, account).await?;
+        connection.uses.push(self.gate.enter(&account.database));
         self.commits = LastCommits::default();
         if self.server.protocol == Protocol::Pgsql {
             return Ok((connection, Kind::Pgsql));

@@ -68,7 +68,7 @@ async fn supervise(shared: Arc<SharedState>, connector: Rc<ProbeConnector>) {
         let all = shared.domains.all.load_full();
         for domain in all.iter() {
             if !started.iter().any(|known| Arc::ptr_eq(known, domain)) {
-                start_tasks(domain, &connector);
+                start_tasks(domain, &connector, &shared);
             }
         }
         started = all;
@@ -76,14 +76,15 @@ async fn supervise(shared: Arc<SharedState>, connector: Rc<ProbeConnector>) {
     }
 }
 
-fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>) {
+fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, shared: &SharedState) {
     let members = &domain.members;
     if members.writers.is_empty() || members.readers.is_empty() {
         return domain.give_up_waiting();
     }
     let source = |server: &ProbedServer, role| {
         let (connector, account) = (Rc::clone(connector), members.account.clone());
-        PositionSource::new(connector, server.clone(), account, role)
+        let gate = Arc::clone(shared.rows.gate(server.protocol));
+        PositionSource::new(connector, gate, server.clone(), account, role)
     };
     let mut readers = Vec::new();
     for ((_, server), row) in members.readers.iter().zip(&domain.rows) {
@@ -121,12 +122,7 @@ async fn watch_writers(
 ) {
     let mut log = FailureLog::default();
     loop {
-        while timeout(IDLE_TIME, domain.demanded(Demand::Soon))
-            .await
-            .is_err()
-        {
-            writers.iter_mut().for_each(PositionSource::close);
-        }
+        idle_until(&mut writers, domain.demanded(Demand::Soon)).await;
         domain.take_demand();
         let time = micros();
         let Some(positions) = ask_all(&mut writers, &mut log).await else {
@@ -147,6 +143,20 @@ async fn watch_writers(
     }
 }
 
+/// Waits for `demand`. Meanwhile, a pause or a long wait closes the connections.
+async fn idle_until<T>(sources: &mut [PositionSource], demand: impl Future<Output = T>) -> T {
+    let mut demand = std::pin::pin!(demand);
+    if let Some(open) = sources.iter().find(|source| source.is_open()) {
+        tokio::select! {
+            biased;
+            _ = timeout(IDLE_TIME, open.must_close()) => {}
+            demanded = &mut demand => return demanded,
+        }
+        sources.iter_mut().for_each(PositionSource::close);
+    }
+    demand.await
+}
+
 async fn ask_all(writers: &mut [PositionSource], log: &mut FailureLog) -> Option<Rc<[Position]>> {
     let mut positions = Vec::with_capacity(writers.len());
     for writer in writers {
@@ -163,9 +173,7 @@ async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: 
     let (mut log, mut was_assumed) = (FailureLog::default(), false);
     loop {
         while reader.backlog.borrow().is_empty() {
-            if timeout(IDLE_TIME, reader.marked.notified()).await.is_err() {
-                source.close();
-            }
+            idle_until(std::slice::from_mut(&mut source), reader.marked.notified()).await;
         }
         if reader.must_ask(&position, answered) {
             match source.ask().await {
@@ -187,7 +195,8 @@ async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: 
         was_assumed = standing.is_assumed;
         if !reader.backlog.borrow().is_empty() {
             let pause = Duration::from_micros(reader.backlog.borrow().pause(micros()));
-            let _is_marked = timeout(pause, reader.marked.notified()).await;
+            let marked = timeout(pause, reader.marked.notified());
+            let _is_marked = idle_until(std::slice::from_mut(&mut source), marked).await;
         }
     }
 }

@@ -6,13 +6,25 @@ use crate::pool::{OpenConnection, Paused, TrafficReport};
 
 impl DataPlane {
     /// The pauses in force. No connection to these databases is used that
-    /// [`Self::open_connections`] does not list afterwards.
+    /// [`Self::connections_to`] does not count afterwards.
     #[must_use]
     pub fn paused(&self) -> Paused {
         self.plane.shared.rows.gate(Pgsql).paused()
     }
 
-    /// The connections of the pools: idle, in use, or being opened.
+    /// Counts the connections to `database` (`None` = to any) that PAUSE waits for: those of the
+    /// pools, and then all others.
+    #[must_use]
+    pub fn connections_to(&self, database: Option<&str>) -> usize {
+        let rows = &self.plane.shared.rows;
+        // The pools come first: a session with a connection may still start a catalog reader.
+        match rows.ledger(Pgsql).count(database) {
+            0 => rows.gate(Pgsql).uses(database),
+            pooled => pooled,
+        }
+    }
+
+    /// The connections of the pools: idle, in use, being opened or being closed.
     #[must_use]
     pub fn open_connections(&self) -> Vec<OpenConnection> {
         let rows = &self.plane.shared.rows;

@@ -8,9 +8,11 @@ use std::time::Duration;
 use quorumsql_io::{IdleCheck, driver};
 
 use super::{Backend, Job, Request};
-use crate::config::{HostgroupId, Server};
+use crate::config::{HostgroupId, Protocol, Server};
 use crate::pool::pick::pick;
-use crate::pool::{ConnectError, Dialect, LastWord, PoolKey, ServerRow};
+use crate::pool::{
+    ConnectError, DatabaseUse, Dialect, LastWord, PoolKey, ServerRow, close_and_wait,
+};
 use crate::worker::WorkerContext;
 
 /// How long a connection stays open without a copy.
@@ -23,6 +25,7 @@ pub(super) struct Connection<R: Request> {
     pub(super) server: Arc<Server>,
     pub(super) row: Arc<ServerRow>,
     key: PoolKey,
+    used: DatabaseUse,
     /// That of the pools when it was opened: what empties them retires it, too.
     epoch: u64,
     /// Ticks.
@@ -126,8 +129,13 @@ impl<R: Request> Connections<R> {
         let ticker = ctx.ticker();
         while !self.idle.borrow().is_empty() {
             ticker.next_tick().await;
-            let is_recent = |idle: &Connection<R>| ticker.since(idle.last_used) < IDLE_LIMIT;
-            self.idle.borrow_mut().retain(is_recent);
+            let is_over = |idle: &mut Connection<R>| {
+                ticker.since(idle.last_used) >= IDLE_LIMIT || idle.used.is_paused()
+            };
+            self.idle
+                .borrow_mut()
+                .extract_if(.., is_over)
+                .for_each(Connection::close);
         }
         self.is_swept.set(false);
     }
@@ -169,6 +177,7 @@ async fn open<R: Request>(
         backend,
         server,
         row,
+        used: ctx.rows.gate(protocol).enter(key.client().1),
         key,
         epoch,
         born: now,
@@ -177,6 +186,19 @@ async fn open<R: Request>(
 }
 
 impl<R: Request> Connection<R> {
+    /// Closes the connection. PAUSE waits for a copy that still runs on it.
+    pub(super) fn close(mut self) {
+        if R::Dialect::PROTOCOL == Protocol::Pgsql {
+            let row = Arc::clone(&self.row);
+            R::Dialect::link(&mut self.backend).send_bytes(R::Dialect::goodbye());
+            close_and_wait(
+                self,
+                |own| R::Dialect::link(&mut own.backend),
+                move || !row.is_cut(),
+            );
+        }
+    }
+
     fn is_made_for(&self, server: &Server) -> bool {
         let own = &self.server;
         (own.hostgroup, &own.address) == (server.hostgroup, &server.address)

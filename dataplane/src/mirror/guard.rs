@@ -154,7 +154,7 @@ async fn identify<R: Request>(
     let server = ProbedServer::of(R::Dialect::PROTOCOL, server);
     let (user, password, proof) = match R::login(&job.client) {
         ClientLogin::Mysql(user, proof) => (user, String::new(), Some(proof)),
-        ClientLogin::Pgsql(user, password) => (user, password, None),
+        ClientLogin::Pgsql { user, password, .. } => (user, password, None),
     };
     let database = job.client.key.parts().database.clone();
     let account = ProbeAccount {

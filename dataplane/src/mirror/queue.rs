@@ -124,6 +124,10 @@ impl<R: Request> Queue<R> {
     /// The copy's answer, or why it has none.
     async fn run(&self, ctx: &Rc<WorkerContext>, job: &Job<R>) -> Result<Answer, Unanswered> {
         let (protocol, plan) = (R::Dialect::PROTOCOL, &job.plan);
+        let used = ctx.rows.gate(protocol).enter(job.client.key.client().1);
+        if used.is_paused() {
+            return Err(Unanswered::Skipped("the database is paused".into()));
+        }
         let spare = concurrency(ctx, protocol).saturating_sub(running(ctx, protocol));
         let mut connection = self.connections.take(ctx, job, spare).await?;
         if let Err(refusal) = self.guard.check(ctx, job, &mut connection).await {
@@ -144,6 +148,7 @@ impl<R: Request> Queue<R> {
         let Ok(outcome) = ctx.ticker().guard(limit, answering).await else {
             let stop = R::stop(ctx, &job.client, &connection.server, &connection.backend);
             let _closed_anyway = ctx.ticker().guard(STOP_LIMIT, Box::pin(stop)).await;
+            connection.close();
             return Err(format!("no answer within {} ms", limit.as_millis()).into());
         };
         outcome.map_err(|error| format!("{}: {error}", connection.server.address))?;
@@ -154,6 +159,8 @@ impl<R: Request> Queue<R> {
             && !job.client.leaves_state
         {
             self.connections.put(ctx, connection);
+        } else {
+            connection.close();
         }
         let config = ctx.config();
         if config.side(protocol).times_statements() {

@@ -15,8 +15,8 @@ use super::key::PoolKey;
 use super::ledger::{Registration, TrafficCells};
 use super::row::ServerRow;
 use super::slots::Slot;
-use super::{Dialect, Pool};
-use crate::config::{ConnectionSetup, HostgroupId, Server, ServerAddress};
+use super::{Dialect, Pool, close_and_wait};
+use crate::config::{ConnectionSetup, HostgroupId, Protocol, Server, ServerAddress};
 use crate::dns::AddressWatch;
 use crate::stats::RowCells;
 use crate::tls::ServerTls;
@@ -128,6 +128,22 @@ impl<D: Dialect> ServerConnection<D> {
     #[cold]
     pub(super) fn close(mut self) -> Slot {
         D::link(&mut self.backend).send_bytes(D::goodbye());
+        self.end(|| false)
+    }
+
+    /// Closes a connection on which a statement may still run.
+    #[cold]
+    fn abandon(self) {
+        let row = Arc::clone(&self.slot);
+        drop(self.end(move || !row.is_cut()));
+    }
+
+    /// The connection stays in the ledger until its server has ended it.
+    fn end(self, may_run: impl Fn() -> bool + 'static) -> Slot {
+        if D::PROTOCOL == Protocol::Pgsql {
+            let (link, _) = D::into_parts(self.backend);
+            close_and_wait((link, self.record), |(link, _)| link, may_run);
+        }
         self.slot
     }
 }
@@ -298,7 +314,8 @@ impl<D: Dialect> PooledConnection<D> {
         counter.add(1);
         match verdict {
             Err(reason) => {
-                tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}")
+                tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}");
+                connection.abandon();
             }
             Ok(()) if connection.is_reserved => pool.reserve(&self.holder, connection),
             Ok(()) if pool.is_unwanted(&connection, now) => drop(connection.close()),
@@ -346,7 +363,8 @@ impl<D: Dialect> DerefMut for PooledConnection<D> {
 
 impl<D: Dialect> Drop for PooledConnection<D> {
     fn drop(&mut self) {
-        if self.take().is_some() {
+        if let Some(connection) = self.take() {
+            connection.abandon();
             self.pool.worker.stats(D::PROTOCOL).discarded.add(1);
         }
     }

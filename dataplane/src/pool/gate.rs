@@ -2,13 +2,16 @@
 //! retired. Databases have the names that clients use.
 //!
 //! Neither costs a statement anything. A pause retires the database's connections, so its clients
-//! find no idle one and meet the pause where they would open another.
+//! find no idle one and meet the pause where they would open another. Whatever keeps a connection
+//! outside the pools holds a [`DatabaseUse`].
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// Databases whose last retirement is remembered. One more retires all connections.
 const MAX_RETIRED: usize = 1024;
@@ -36,6 +39,42 @@ pub(crate) struct Gate {
     /// Counts retirements. A connection remembers the count at which it was dialled.
     epoch: AtomicU64,
     state: Mutex<State>,
+    /// Told of each PAUSE and RESUME.
+    changed: Notify,
+}
+
+/// A use of a database outside the pools. PAUSE returns only when it is dropped, so its holder
+/// asks [`Self::is_paused`] before connecting, and closes its connection once that holds.
+#[derive(Debug)]
+pub(crate) struct DatabaseUse {
+    gate: Arc<Gate>,
+    database: String,
+}
+
+impl DatabaseUse {
+    pub(crate) fn database(&self) -> &str {
+        &self.database
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.gate.is_paused(&self.database)
+    }
+}
+
+impl Clone for DatabaseUse {
+    fn clone(&self) -> Self {
+        self.gate.enter(&self.database)
+    }
+}
+
+impl Drop for DatabaseUse {
+    fn drop(&mut self) {
+        let uses = &mut self.gate.state.lock().uses;
+        match uses.get_mut(&self.database) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(uses.remove(&self.database)),
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +83,8 @@ struct State {
     /// The epoch that the last retirement of all connections began.
     all_retired: u64,
     retired: HashMap<String, u64>,
+    /// The number of [`DatabaseUse`]s by database.
+    uses: HashMap<String, usize>,
 }
 
 impl Gate {
@@ -59,6 +100,43 @@ impl Gate {
         self.state.lock().paused.covers(database)
     }
 
+    /// Waits until `database` is paused.
+    pub(crate) async fn pause_begun(&self, database: &str) {
+        self.wait_until(|| self.is_paused(database)).await;
+    }
+
+    /// Waits until `database` is not paused.
+    pub(crate) async fn resumed(&self, database: &str) {
+        self.wait_until(|| !self.is_paused(database)).await;
+    }
+
+    async fn wait_until(&self, condition: impl Fn() -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if condition() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    pub(crate) fn enter(self: &Arc<Self>, database: &str) -> DatabaseUse {
+        *self.state.lock().uses.entry(database.into()).or_default() += 1;
+        DatabaseUse {
+            gate: Arc::clone(self),
+            database: database.into(),
+        }
+    }
+
+    /// Counts the uses of `database` (`None` = of any).
+    pub(crate) fn uses(&self, database: Option<&str>) -> usize {
+        let uses = &self.state.lock().uses;
+        match database {
+            Some(name) => uses.get(name).copied().unwrap_or(0),
+            None => uses.values().sum(),
+        }
+    }
+
     /// Puts the pauses of a configuration in force.
     pub(super) fn follow(&self, paused: &Paused) {
         let state = &mut *self.state.lock();
@@ -67,6 +145,7 @@ impl Gate {
         }
         tracing::warn!(all = paused.all, databases = ?paused.databases, "PAUSE or RESUME: the paused databases have changed");
         let before = std::mem::replace(&mut state.paused, paused.clone());
+        self.changed.notify_waiters();
         if paused.all && !before.all {
             self.retire_in(state, None);
         }

@@ -181,6 +181,13 @@ impl Ledger {
         records.iter().map(describe).collect()
     }
 
+    /// Counts the connections to `database` (`None` = to any).
+    pub(crate) fn count(&self, database: Option<&str>) -> usize {
+        let is_meant =
+            |open: &&Arc<Record>| database.is_none_or(|name| open.key.client().1 == name);
+        self.0.lock().open.values().filter(is_meant).count()
+    }
+
     pub(crate) fn traffic(&self) -> TrafficReport {
         let books = self.0.lock();
         let (began, earlier) = &books.periods[0];

@@ -25,6 +25,7 @@
 
 mod acquire;
 pub(crate) mod choice;
+mod closing;
 mod connection;
 mod error;
 mod failover;
@@ -58,11 +59,13 @@ use std::rc::Rc;
 use quorumsql_io::{Chunk, Link};
 
 pub use acquire::ConnectionRequest;
+pub(crate) use closing::close_and_wait;
 pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub use failover::Avoid;
 pub(crate) use failover::ROLLED_BACK;
 pub use gate::Paused;
+pub(crate) use gate::{DatabaseUse, Gate};
 pub(crate) use idle::Sweep;
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};

@@ -33,6 +33,10 @@ impl<D: Dialect> Pool<D> {
             .rows
             .ledger(D::PROTOCOL)
             .register(key, server, epoch);
+        // A pause that begins after this check finds the record. Callers tell no error during a pause.
+        if self.is_paused(key) {
+            return Err(ConnectError::Timeout);
+        }
         let attempt = pin!(D::connect(&self.worker, server, key, login));
         let outcome = self
             .worker

@@ -51,7 +51,7 @@ pub struct ServerRows {
     /// How many drains have ended.
     drained: AtomicU64,
     /// By protocol.
-    gates: [Gate; 2],
+    gates: [Arc<Gate>; 2],
     ledgers: [Arc<Ledger>; 2],
     pub(super) throttle: Mutex<Throttle>,
     /// `[node] zone`.
@@ -120,7 +120,7 @@ impl ServerRows {
         self.gate(protocol).retire(None);
     }
 
-    pub(crate) fn gate(&self, protocol: Protocol) -> &Gate {
+    pub(crate) fn gate(&self, protocol: Protocol) -> &Arc<Gate> {
         &self.gates[protocol.index()]
     }
 

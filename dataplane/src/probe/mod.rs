@@ -31,7 +31,7 @@ use crate::backend::pgsql::Pgsql;
 use crate::config::{Protocol, Server, ServerAddress};
 use crate::dns::AddressWatch;
 use crate::logins::Logins;
-use crate::pool::{ConnectError, Dialect as _, WorkerResources};
+use crate::pool::{ConnectError, DatabaseUse, Dialect as _, WorkerResources, close_and_wait};
 use crate::tls::ServerTls;
 
 pub use dump::{Dump, DumpStart};
@@ -107,6 +107,8 @@ pub struct ProbeConnection {
     is_mariadb: bool,
     /// `None` = the server has no host name.
     address: Option<(IpAddr, AddressWatch)>,
+    /// The databases whose PAUSE waits for the end of this connection.
+    pub(crate) uses: Vec<DatabaseUse>,
 }
 
 impl Prober {
@@ -207,6 +209,7 @@ impl ProbeConnector {
             address: link.peer_addr().ip().zip(watch),
             protocol: server.protocol,
             link: Some(link),
+            uses: Vec::new(),
             id,
             is_mariadb,
         })
@@ -307,11 +310,20 @@ impl ProbeConnection {
 impl Drop for ProbeConnection {
     /// Servers count and log connections that end without a goodbye.
     fn drop(&mut self) {
-        let Some(link) = &mut self.link else { return };
+        let Some(mut link) = self.link.take() else {
+            return;
+        };
         link.send_bytes(match self.protocol {
             Protocol::Mysql => Mysql::goodbye(),
             Protocol::Pgsql => Pgsql::goodbye(),
         });
+        if self.protocol == Protocol::Pgsql && !self.uses.is_empty() {
+            close_and_wait(
+                (link, std::mem::take(&mut self.uses)),
+                |(link, _)| link,
+                || false,
+            );
+        }
     }
 }
 

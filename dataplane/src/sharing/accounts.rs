@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::database::Database;
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, Server};
-use crate::pool::{ConnectError, Fault};
+use crate::pool::{ConnectError, DatabaseUse, Fault};
 use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer};
 use crate::worker::WorkerContext;
 
@@ -19,8 +19,22 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(crate) enum ClientLogin {
     Mysql(String, ServerLogin),
-    /// User, and password as stored.
-    Pgsql(String, String),
+    Pgsql {
+        user: String,
+        /// As stored.
+        password: String,
+        /// The client's name for the database, by which it is paused.
+        database: String,
+    },
+}
+
+impl ClientLogin {
+    pub(super) fn database(&self) -> &str {
+        match self {
+            Self::Mysql(..) => "",
+            Self::Pgsql { database, .. } => database,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,12 +68,18 @@ struct Account {
 pub(super) struct Accounts<'a> {
     pub(super) ctx: &'a WorkerContext,
     database: &'a Database,
+    used: &'a DatabaseUse,
     pub(super) server: ProbedServer,
     both: [Account; 2],
 }
 
 impl<'a> Accounts<'a> {
-    pub(super) fn new(ctx: &'a WorkerContext, database: &'a Database, server: &Server) -> Self {
+    pub(super) fn new(
+        ctx: &'a WorkerContext,
+        database: &'a Database,
+        used: &'a DatabaseUse,
+        server: &Server,
+    ) -> Self {
         let server = ProbedServer {
             protocol: database.key.protocol,
             address: server.address.clone(),
@@ -68,6 +88,7 @@ impl<'a> Accounts<'a> {
         Self {
             ctx,
             database,
+            used,
             server,
             both: Default::default(),
         }
@@ -139,7 +160,7 @@ impl<'a> Accounts<'a> {
         let client = self.database.state.lock().client.clone();
         let (login, proof) = match (who, &side.monitor, client) {
             (Who::Monitor, Some(monitor), _) => (account(&monitor.user, &monitor.password), None),
-            (Who::Client, _, Some(ClientLogin::Pgsql(user, password))) => {
+            (Who::Client, _, Some(ClientLogin::Pgsql { user, password, .. })) => {
                 (account(&user, &password), None)
             }
             (Who::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
@@ -165,7 +186,10 @@ impl<'a> Accounts<'a> {
             .guard(side.variables.connect_timeout_server, attempt)
             .await;
         match outcome.unwrap_or(Err(ConnectError::Timeout)) {
-            Ok(connection) => Ok(set_up(key.protocol, connection).await),
+            Ok(mut connection) => {
+                connection.uses.push(self.used.clone());
+                Ok(set_up(key.protocol, connection).await)
+            }
             Err(error) if error.fault() == Fault::Client => {
                 let text = format!("{} cannot log in: {error}", login.user);
                 known.refused = Some((

@@ -13,6 +13,7 @@ use super::changes::Changes;
 use super::database::{Database, Key, MAX_READERS, State};
 use super::{mysql, pgsql};
 use crate::config::{Protocol, Server, ServerStatus};
+use crate::pool::DatabaseUse;
 use crate::worker::WorkerContext;
 
 /// Ticks between two questions (two seconds).
@@ -44,7 +45,21 @@ pub(super) struct Memory {
 }
 
 /// Starts the reader of `database` on this worker. Statements wait for its first answer.
-pub(super) fn start(ctx: &Rc<WorkerContext>, database: &Arc<Database>, state: &mut State) {
+///
+/// The reader ends with a PAUSE of `client_name`. A client that has another name for the database
+/// then starts the next one.
+pub(super) fn start(
+    ctx: &Rc<WorkerContext>,
+    database: &Arc<Database>,
+    state: &mut State,
+    client_name: &str,
+) {
+    let used = ctx.rows.gate(database.key.protocol).enter(client_name);
+    if is_drained(ctx, &used) {
+        state.done = state.wanted;
+        state.has_gone_without = true;
+        return;
+    }
     let Ok(place) = Arc::clone(&ctx.shared().databases.readers).try_acquire_owned() else {
         state.problem = Some(format!("more than {MAX_READERS} databases are in use"));
         (state.done, state.has_gone_without) = (state.wanted, true);
@@ -54,12 +69,22 @@ pub(super) fn start(ctx: &Rc<WorkerContext>, database: &Arc<Database>, state: &m
     database.ask(state);
     let (ctx, database) = (Rc::clone(ctx), Arc::clone(database));
     driver::spawn(async move {
-        Box::pin(read_while_needed(&ctx, &database)).await;
+        Box::pin(read_while_needed(&ctx, &database, &used)).await;
         drop(place);
     });
 }
 
-async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>) {
+/// Whether the database is paused, and no transaction is left that could need its catalog.
+fn is_drained(ctx: &WorkerContext, used: &DatabaseUse) -> bool {
+    used.is_paused()
+        && ctx
+            .rows
+            .ledger(Protocol::Pgsql)
+            .count(Some(used.database()))
+            == 0
+}
+
+async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>, used: &DatabaseUse) {
     let mut reading: Option<(Accounts<'_>, Memory)> = None;
     loop {
         let (wanted, is_asked) = {
@@ -73,7 +98,10 @@ async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>) {
                     accounts.server.address != server.address || accounts.server.tls != server.tls
                 });
                 let (accounts, memory) = reading.get_or_insert_with(|| {
-                    (Accounts::new(ctx, database, &server), Memory::default())
+                    (
+                        Accounts::new(ctx, database, used, &server),
+                        Memory::default(),
+                    )
                 });
                 attempt(&database.key, accounts, memory, is_asked).await
             }
@@ -85,11 +113,8 @@ async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>) {
         let is_connected = reading
             .as_ref()
             .is_some_and(|(accounts, _)| accounts.is_connected());
-        if !pause(ctx, database, |used| {
-            used.elapsed() < UNUSED && (is_connected || used > began)
-        })
-        .await
-        {
+        let is_needed = |last: Instant| last.elapsed() < UNUSED && (is_connected || last > began);
+        if !pause(ctx, database, used, is_needed).await {
             return;
         }
     }
@@ -99,6 +124,7 @@ async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>) {
 async fn pause(
     ctx: &WorkerContext,
     database: &Database,
+    used: &DatabaseUse,
     is_needed: impl Fn(Instant) -> bool,
 ) -> bool {
     let until = ctx.ticker().now() + PAUSE;
@@ -109,7 +135,9 @@ async fn pause(
             if state.wanted > state.done {
                 return true;
             }
-            if std::mem::take(&mut state.must_stop) || is_due && !state.used.is_some_and(&is_needed)
+            if std::mem::take(&mut state.must_stop)
+                || is_drained(ctx, used)
+                || is_due && !state.used.is_some_and(&is_needed)
             {
                 state.has_reader = false;
                 database.epoch.fetch_add(1, Ordering::Release);
@@ -119,7 +147,15 @@ async fn pause(
                 return true;
             }
         }
+        let paused = async {
+            ctx.rows
+                .gate(database.key.protocol)
+                .pause_begun(used.database())
+                .await;
+            ctx.ticker().next_tick().await;
+        };
         tokio::select! {
+            () = paused => {}
             () = database.wake.notified() => {}
             () = ctx.ticker().reaches(until) => {}
         }

@@ -132,8 +132,14 @@ impl View {
         ctx: &Rc<WorkerContext>,
         client: impl FnOnce() -> ClientLogin,
     ) -> bool {
+        self.is_checked(ctx) || self.check(ctx, client())
+    }
+
+    /// Whether the catalog has been found current in this tick.
+    #[inline]
+    pub(crate) fn is_checked(&self, ctx: &WorkerContext) -> bool {
         let epoch = self.database.borrow().epoch.load(Ordering::Acquire);
-        self.checked.get() == (ctx.ticker().now(), epoch) || self.check(ctx, client())
+        self.checked.get() == (ctx.ticker().now(), epoch)
     }
 
     /// Once a tick: tells the reader that it is needed, or starts it.
@@ -143,10 +149,10 @@ impl View {
         {
             let mut state = database.state.lock();
             state.used = Some(Instant::now());
-            state.client.get_or_insert(client);
             if !state.has_reader {
-                reader::start(ctx, &database, &mut state);
+                reader::start(ctx, &database, &mut state, client.database());
             }
+            state.client.get_or_insert(client);
         }
         self.database.replace(database);
         self.take_over(ctx)

@@ -9,6 +9,7 @@ mod commands;
 mod import;
 mod lab;
 mod lists;
+mod pause;
 mod pools;
 
 /// The parts build on each other.
@@ -21,6 +22,7 @@ async fn pgbouncers_users_feel_at_home() {
     commands::others_are_refused_by_name(lab);
     commands::reconnect_replaces_the_connections_of_one_database(lab).await;
     commands::pause_waits_for_transactions_and_clients_wait_for_resume(lab).await;
+    pause::nothing_is_left_in_a_paused_database(lab).await;
     commands::a_node_that_was_down_joins_the_pause(lab).await;
     pools::minimum_and_reserve_hold_after_reload(lab).await;
     import::aliases_forced_users_and_lookups_work(lab).await;

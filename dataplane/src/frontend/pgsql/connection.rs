@@ -109,6 +109,9 @@ impl PgsqlSession {
                 let delay = Duration::from_millis(std::mem::take(&mut unit.delay).into());
                 return self.wait_for(driver::sleep(delay)).await;
             }
+            if std::mem::take(&mut unit.awaits_resume) {
+                return Box::pin(self.await_resume_for_catalog()).await;
+            }
             if let Some(view) = unit.catalog.clone() {
                 return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
             }

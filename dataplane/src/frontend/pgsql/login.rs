@@ -260,6 +260,7 @@ async fn dialogue(
     }
     // The reader of the catalog also notices what has changed of the account.
     if let Some(view) = identity.view(ctx, &ctx.config(), hostgroup)
+        && !identity.is_paused(ctx)
         && !identity.has_catalog(ctx, &view)
     {
         view.ready(ctx).await;

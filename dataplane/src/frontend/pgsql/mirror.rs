@@ -197,10 +197,11 @@ impl Request for PgsqlCopy {
     }
 
     fn login(client: &Client<Self>) -> ClientLogin {
-        ClientLogin::Pgsql(
-            client.key.parts().user.clone(),
-            client.login.password.clone(),
-        )
+        ClientLogin::Pgsql {
+            user: client.key.parts().user.clone(),
+            password: client.login.password.clone(),
+            database: client.key.client().1.into(),
+        }
     }
 
     async fn run(&self, server: &mut Box<PgBackend>, tally: &mut Tally) -> Result<(), String> {

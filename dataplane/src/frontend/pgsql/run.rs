@@ -64,6 +64,8 @@ pub(super) struct Unit {
     pub(super) texts: Vec<Rc<KnownStatement>>,
     /// The catalog that it waits for, or has waited for.
     pub(super) catalog: Option<Rc<View>>,
+    /// Its catalog cannot be read during a pause.
+    pub(super) awaits_resume: bool,
     pub(super) is_judged: bool,
     /// By which stored code pins the session.
     pub(super) pin: Option<Pin>,

@@ -7,8 +7,9 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::run::Unit;
-use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
+use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession};
 use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
+use crate::logs;
 use crate::rules::Multiplex;
 use crate::session::pgsql::names::UNKNOWN_NAMES;
 use crate::session::pgsql::pins::Pin;
@@ -37,9 +38,18 @@ impl PgsqlIdentity {
 
     #[inline]
     pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(ctx, || {
-            ClientLogin::Pgsql(self.key.parts().user.clone(), self.login.password.clone())
+        view.is_ready(ctx, || ClientLogin::Pgsql {
+            user: self.key.parts().user.clone(),
+            password: self.login.password.clone(),
+            database: self.key.client().1.into(),
         })
+    }
+
+    /// Whether an operator has paused the client's database.
+    pub(super) fn is_paused(&self, ctx: &WorkerContext) -> bool {
+        ctx.rows
+            .gate(Protocol::Pgsql)
+            .is_paused(self.key.client().1)
     }
 }
 
@@ -114,7 +124,14 @@ impl PgsqlSession {
         }
         match self.identity.view(&self.ctx, config, unit.hostgroup) {
             Some(view) => {
-                if unit.catalog.take().is_none() && !self.is_in_batch() {
+                let needs_check = unit.catalog.take().is_none() && !self.is_in_batch();
+                if needs_check && !view.is_checked(&self.ctx) && self.is_held_by_pause() {
+                    // The schema may change during the pause. The query cache still answers.
+                    unit.awaits_resume = unit.cache.is_none() || !view.catalog().is_read();
+                    if unit.awaits_resume {
+                        return false;
+                    }
+                } else if needs_check {
                     let calls = unit
                         .texts
                         .iter()
@@ -151,6 +168,23 @@ impl PgsqlSession {
             unit.move_to_writer(unit.read.writer.unwrap_or(writer));
         }
         true
+    }
+
+    /// Whether the session gets no connection, and so no new catalog, before RESUME.
+    #[cold]
+    fn is_held_by_pause(&self) -> bool {
+        self.server.is_none()
+            && self.parked.is_empty()
+            && self.identity.is_paused(&self.ctx)
+            && !self.identity.pool.has_reserved(self.guard.holder())
+    }
+
+    /// The unit at the front is judged after RESUME.
+    pub(super) async fn await_resume_for_catalog(&mut self) -> Result<(), End> {
+        self.guard.log.enter(logs::Phase::Queue);
+        let (ctx, key) = (Rc::clone(&self.ctx), self.identity.key.clone());
+        self.wait_for(ctx.rows.gate(Protocol::Pgsql).resumed(key.client().1))
+            .await
     }
 
     #[inline]

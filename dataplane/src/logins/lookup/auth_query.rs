@@ -12,8 +12,8 @@ use crate::access;
 use crate::config::{Protocol, ProtocolConfig, User};
 use crate::logins::Account;
 use crate::logins::accounts::unknown_password;
-use crate::pool::ConnectError;
 use crate::pool::snapshot::Snapshot;
+use crate::pool::{ConnectError, DatabaseUse, Gate};
 use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use crate::worker::WorkerContext;
 
@@ -63,6 +63,8 @@ pub(crate) async fn account(
         limit: side.variables.connect_timeout_server.as_millis(),
         spare: ctx.extension(|_| Rc::default()),
         ticker: ctx.ticker().clone(),
+        gate: Arc::clone(ctx.rows.gate(Protocol::Pgsql)),
+        client_database: database.into(),
     };
     let found = lookup.run(async move |connector, server| question.ask(connector, server).await);
     let found = Box::pin(found).await?;
@@ -132,6 +134,9 @@ struct Question {
     limit: u128,
     spare: Rc<Spare>,
     ticker: Ticker,
+    gate: Arc<Gate>,
+    /// The database as the client names it.
+    client_database: String,
 }
 
 impl Question {
@@ -170,7 +175,7 @@ impl Question {
             };
             match connection.query_for(query, &self.key.name).await {
                 Ok(rows) => {
-                    self.keep((server.clone(), account, connection));
+                    self.keep(server, account, connection);
                     return password(&rows, &self.key.name);
                 }
                 // The server may have ended it meanwhile.
@@ -187,13 +192,22 @@ impl Question {
         }
     }
 
-    fn keep(&self, connection: (ProbedServer, ProbeAccount, ProbeConnection)) {
+    /// Keeps the connection for a moment, except during a pause.
+    fn keep(&self, server: &ProbedServer, account: ProbeAccount, mut connection: ProbeConnection) {
+        let databases =
+            [&self.client_database, &account.database].map(|name| self.gate.enter(name));
+        if databases.iter().any(DatabaseUse::is_paused) {
+            return;
+        }
+        connection.uses = databases.into();
         let (spare, ticker, uses) = (
             Rc::clone(&self.spare),
             self.ticker.clone(),
             self.spare.uses.get() + 1,
         );
-        spare.connection.replace(Some(connection));
+        spare
+            .connection
+            .replace(Some((server.clone(), account, connection)));
         spare.uses.set(uses);
         driver::spawn(async move {
             ticker.reaches(ticker.now() + KEPT).await;

@@ -261,13 +261,15 @@ pub(super) fn stats(plane: &DataPlane) -> Vec<DatabaseStats> {
     report.databases.into_iter().map(stats).collect()
 }
 
-pub(super) fn drain(plane: &DataPlane, database: Option<&str>) -> Drain {
+pub(super) fn drain(context: &Context, database: Option<&str>) -> Drain {
+    let (plane, operator) = (&context.dataplane, context.facts.operator());
+    // The old process of a restart may have connections for as long as it runs.
+    let has_predecessor = operator.is_some_and(|node| node.runtime.has_predecessor());
     // Before the count: only then is a count of 0 final.
     let paused = plane.paused();
-    let is_meant = |open: &&OpenConnection| database.is_none_or(|name| open.database == name);
     Drain {
         is_paused: database.map_or(paused.all, |name| paused.databases.contains(name)),
-        connections: plane.open_connections().iter().filter(is_meant).count(),
+        connections: plane.connections_to(database) + usize::from(has_predecessor),
         is_known: database
             .is_none_or(|name| plane.traffic_by_database().databases.contains_key(name)),
     }

@@ -70,7 +70,7 @@ fn answer(context: &Context, request: &Request, max_bytes: usize) -> Result<Stri
             Request::Servers => json(local::Census::take(plane).await.servers(context), max_bytes),
             Request::Stats => json(local::stats(plane), max_bytes),
             Request::Drain(database) => {
-                json(vec![local::drain(plane, database.as_deref())], max_bytes)
+                json(vec![local::drain(context, database.as_deref())], max_bytes)
             }
             Request::Reconnect(None) => {
                 plane.retire_connections(Protocol::Pgsql).await;
