@@ -11,6 +11,7 @@ use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
+use super::lock_holders;
 use super::support::{
     MYSQL, PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, try_mysql, try_pgsql,
 };
@@ -27,7 +28,7 @@ fn pairs() -> impl Iterator<Item = (usize, usize)> {
     })
 }
 
-fn code(error: mysql_async::Error) -> u16 {
+pub(super) fn code(error: mysql_async::Error) -> u16 {
     match error {
         mysql_async::Error::Server(error) => error.code,
         other => panic!("{other}"),
@@ -109,6 +110,9 @@ fn a_kill_finds_its_session_on_every_node() {
                 "COM_PROCESS_KILL: {owner} by way of {other}"
             );
         }
+        lock_holders::ids_agree_and_kill_takes_them(&demo).await;
+        lock_holders::only_a_lock_keeps_the_connection(&demo).await;
+        lock_holders::an_id_of_two_servers_is_refused(&demo).await;
     });
 }
 

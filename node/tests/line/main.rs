@@ -20,6 +20,7 @@ mod guests;
 mod hostgroups;
 mod kept;
 mod kill;
+mod lock_holders;
 mod lone_node;
 mod members;
 mod overrides;
