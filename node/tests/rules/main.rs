@@ -20,6 +20,7 @@ mod relay;
 mod replicas;
 mod rewrite;
 mod switches;
+mod together;
 mod traffic;
 
 use lab::{Lab, Server};
