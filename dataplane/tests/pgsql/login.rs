@@ -1,7 +1,9 @@
 //! Who is let in, and how it reads when one is not.
 
+use quorumsql_dataplane::config::RuntimeState;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::scram::Verifier;
+use tokio_postgres::NoTls;
 
 use crate::support::{Setup, connect, in_front_of_server, one, told};
 
@@ -124,10 +126,35 @@ async fn parameters_of_start_up_hold_on_shared_connections() {
 
 #[tokio::test]
 async fn clients_are_let_in_while_no_server_answers() {
-    let mut server = Postgres::start(&[]);
+    const ZONE: Option<&str> = Some("Asia/Kolkata");
+    let mut server = Postgres::start(&["timezone=Asia/Kolkata"]);
     server.process.kill();
-    let plane = Setup::writer(&server, 5).start();
-    let client = plane.client().await;
+    let plane = Setup::writer(&server, 1).start_on(1);
+    let (client, mut connection) = plane.config().connect(NoTls).await.unwrap();
     server.restart();
-    assert_eq!(one(&client, "SELECT 7").await, "7");
+    tokio::select! {
+        answer = one(&client, "SELECT 7") => assert_eq!(answer, "7"),
+        end = &mut connection => panic!("{end:?}"),
+    }
+    assert_eq!(
+        connection.parameter("TimeZone"),
+        ZONE,
+        "the guess is corrected"
+    );
+
+    // A full pool after a LOAD.
+    let holder = plane.client().await;
+    holder.batch_execute("BEGIN; SELECT 1").await.unwrap();
+    let mut config = (*plane.plane.config()).clone();
+    config.index += 1;
+    plane.plane.swap(RuntimeState {
+        config: config.into(),
+        placement: plane.plane.placement(),
+    });
+    let (_client, connection) = plane.config().connect(NoTls).await.unwrap();
+    assert_eq!(
+        connection.parameter("TimeZone"),
+        ZONE,
+        "an earlier login is the best guess"
+    );
 }

@@ -149,6 +149,11 @@ impl ConnectionState {
         std::str::from_utf8(value).ok()
     }
 
+    /// The names and last values of all reported parameters.
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.report.iter().map(|(name, value)| (&**name, &**value))
+    }
+
     /// The ParameterStatus messages of a welcome.
     pub(crate) fn welcome(&self, out: &mut Vec<u8>) {
         self.report

@@ -247,6 +247,7 @@ async fn dialogue(
             .fixed_if(target.is_some()),
         start,
         has_legacy_strings: false,
+        is_welcome_guessed: false,
         tunnel,
         sharing: Lookup::new(user.sharing),
         _places: places,
@@ -267,7 +268,8 @@ async fn dialogue(
     }
     identity.login.born = ctx.logins.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
-    welcome(link, session, ctx, &identity, hostgroup, &mut out).await?;
+    identity.is_welcome_guessed =
+        welcome(link, session, ctx, &identity, hostgroup, &mut out).await?;
     const LEGACY: &[u8] = b"standard_conforming_strings\0off\0";
     identity.has_legacy_strings = out.windows(LEGACY.len()).any(|part| part == LEGACY);
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);

@@ -177,6 +177,8 @@ struct PgsqlIdentity {
     start: Settings,
     /// `standard_conforming_strings` is off by the settings of its role or database.
     has_legacy_strings: bool,
+    /// The login had no server to ask for its parameters, and none has corrected them yet.
+    is_welcome_guessed: bool,
     /// It gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
     sharing: Lookup,

@@ -268,6 +268,9 @@ impl PgsqlSession {
 
     /// Hands the unit to its server: its messages are forwarded from now on.
     fn send_to_server(&mut self, config: &Snapshot, mut unit: Unit) {
+        if self.identity.is_welcome_guessed {
+            self.correct_welcome();
+        }
         self.begin_stored_code(&unit);
         self.close_old_statements();
         self.begin_sequences(config, &unit);

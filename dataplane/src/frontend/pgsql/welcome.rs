@@ -10,8 +10,8 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::login::Refused;
-use super::worker::variables;
-use super::{PgsqlIdentity, shutdown};
+use super::worker::{Welcome, variables};
+use super::{PgsqlIdentity, PgsqlSession, shutdown};
 use crate::backend::pgsql::BackendError;
 use crate::config::{HostgroupId, Protocol};
 use crate::pool::{AcquireError, ConnectionRequest};
@@ -21,7 +21,8 @@ use crate::worker::session::{Interruption, NoConnection, SessionGuard};
 /// Longest wait for a server at login: after it the client is let in without one.
 const PROBE_LIMIT: Duration = Duration::from_secs(2);
 
-/// Appends the ParameterStatus messages: from memory, from a server of the user's hostgroup, or, if none can be had, made up.
+/// Appends the ParameterStatus messages, from memory or from a server of the user's hostgroup.
+/// Returns true if no server can be had, and the messages are a guess.
 pub(super) async fn welcome(
     link: &mut Link,
     session: &SessionGuard,
@@ -29,7 +30,7 @@ pub(super) async fn welcome(
     identity: &PgsqlIdentity,
     hostgroup: HostgroupId,
     out: &mut Vec<u8>,
-) -> Result<(), Refused> {
+) -> Result<bool, Refused> {
     let (
         config,
         PgsqlIdentity {
@@ -44,17 +45,17 @@ pub(super) async fn welcome(
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
         return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
     }
+    let version = (config.index, login.born);
     let known_by = (
-        config.index,
         hostgroup,
         key.parts().user.clone(),
         key.parts().database.clone(),
         start.clone(),
-        login.born,
     );
-    if let Some(known) = worker.welcomes.borrow().get(&known_by) {
-        out.extend_from_slice(known);
-        return Ok(());
+    let last = worker.welcomes.borrow().get(&known_by).cloned();
+    if let Some(current) = last.as_ref().filter(|last| last.version == version) {
+        out.extend_from_slice(&current.messages);
+        return Ok(false);
     }
     let probe = async {
         loop {
@@ -83,8 +84,9 @@ pub(super) async fn welcome(
             server.state.welcome(&mut messages);
             server.release();
             out.extend_from_slice(&messages);
-            worker.keep_welcome(known_by, &messages);
-            return Ok(());
+            let messages = messages.into();
+            worker.keep_welcome(known_by, Welcome { version, messages });
+            return Ok(false);
         }
         // The server's refusal of a parameter, or of the login, is the client's to read.
         Ok(Ok((_, Err(BackendError::Server(fields))))) => *fields,
@@ -101,8 +103,11 @@ pub(super) async fn welcome(
                 ?failed,
                 "client is let in without a server"
             );
-            made_up_welcome(ctx, identity, out);
-            return Ok(());
+            match last {
+                Some(last) => out.extend_from_slice(&last.messages),
+                None => made_up_welcome(ctx, identity, out),
+            }
+            return Ok(true);
         }
     };
     Err(ErrorFields {
@@ -140,5 +145,31 @@ fn made_up_welcome(ctx: &WorkerContext, identity: &PgsqlIdentity, out: &mut Vec<
             .get(&name.to_ascii_lowercase())
             .unwrap_or(otherwise);
         backend::parameter_status(out, name.as_bytes(), value.as_bytes());
+    }
+}
+
+impl PgsqlSession {
+    /// Reports the parameters that the login has guessed, once a connection has the session's
+    /// settings. Drivers convert times and escape strings by these parameters.
+    #[cold]
+    pub(super) fn correct_welcome(&mut self) {
+        let Some(state) = self.server.as_ref().map(|server| &server.conn.state) else {
+            return;
+        };
+        if state.settings != self.state.settings {
+            return;
+        }
+        self.identity.is_welcome_guessed = false;
+        self.identity.has_legacy_strings =
+            state.reported("standard_conforming_strings") == Some("off");
+        let mut corrections = Vec::new();
+        // The server may be a reader, whose role is not the session's.
+        for (name, value) in state
+            .reports()
+            .filter(|(name, _)| *name != b"in_hot_standby")
+        {
+            backend::parameter_status(&mut corrections, name, value);
+        }
+        self.write_to_client(&corrections);
     }
 }

@@ -24,17 +24,24 @@ const WELCOME_LIMIT: usize = 1_000;
 /// A user's name, password and additional password.
 type StoredAccount = (String, String, Option<String>);
 
-/// What a welcome depends on: the configuration, the hostgroup of its server, user, database and settings, and how often what new sessions begin with
-/// had changed.
-type WelcomeKey = (u64, HostgroupId, String, String, Settings, u64);
+/// Whom a welcome is for: hostgroup, user, database and start-up settings.
+type WelcomeKey = (HostgroupId, String, String, Settings);
+
+/// The ParameterStatus messages that a server has sent.
+#[derive(Clone)]
+pub(super) struct Welcome {
+    /// The configuration's index, and how often the defaults of new sessions had changed. An
+    /// outdated welcome is used only while no server can be asked.
+    pub(super) version: (u64, u64),
+    pub(super) messages: Rc<[u8]>,
+}
 
 /// Caches of one worker.
 #[derive(Default)]
 pub(super) struct PgWorker {
     /// What is derived from stored passwords.
     secrets: RefCell<HashMap<StoredAccount, Arc<Secrets>>>,
-    /// The ParameterStatus messages that servers have sent.
-    pub(super) welcomes: RefCell<HashMap<WelcomeKey, Rc<[u8]>>>,
+    pub(super) welcomes: RefCell<HashMap<WelcomeKey, Welcome>>,
 
     /// Parameters that clients want.
     pub(super) parameters: RefCell<Interner<Parameters>>,
@@ -73,12 +80,12 @@ impl PgWorker {
     }
 
     /// Keeps a welcome.
-    pub(super) fn keep_welcome(&self, key: WelcomeKey, messages: &[u8]) {
+    pub(super) fn keep_welcome(&self, key: WelcomeKey, welcome: Welcome) {
         let mut welcomes = self.welcomes.borrow_mut();
         if welcomes.len() >= WELCOME_LIMIT {
             welcomes.clear();
         }
-        welcomes.insert(key, messages.into());
+        welcomes.insert(key, welcome);
     }
 }
 
