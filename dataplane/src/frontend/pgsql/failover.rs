@@ -154,7 +154,7 @@ impl PgsqlSession {
         }
         self.lost
             .iter_mut()
-            .for_each(|lost| *lost.error = fields.clone());
+            .for_each(|lost| lost.error = fields.clone());
         // The message is read again, now as one of a lost transaction.
         Break(MessageStep::Pass(Passing::default()))
     }

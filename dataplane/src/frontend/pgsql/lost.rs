@@ -25,7 +25,7 @@ use crate::session::pgsql::pending::Unfinished;
 #[derive(Debug)]
 pub(super) struct LostTransaction {
     /// What the client reads first of it; frameworks begin it anew.
-    pub(super) error: Box<ErrorFields>,
+    pub(super) error: ErrorFields,
     /// The client has been told.
     is_told: bool,
 }
@@ -116,9 +116,11 @@ impl PgsqlSession {
         if in_transaction && !self.ctx.config().pgsql.variables.outlives_transaction {
             return Err(failed_context(&fields));
         }
-        self.lost = in_transaction.then(|| LostTransaction {
-            error: Box::new(fields.clone()),
-            is_told: unfinished.is_some(),
+        self.lost = in_transaction.then(|| {
+            Box::new(LostTransaction {
+                error: fields.clone(),
+                is_told: unfinished.is_some(),
+            })
         });
         match unfinished {
             Some(Unfinished::Query)
@@ -222,7 +224,7 @@ impl PgsqlSession {
                 let fields = if was_told {
                     ErrorFields::failed_transaction()
                 } else {
-                    (*lost.error).clone()
+                    lost.error.clone()
                 };
                 Break(self.refuse(&fields, header))
             }

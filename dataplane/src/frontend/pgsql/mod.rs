@@ -144,7 +144,7 @@ struct PgsqlSession {
     server: Option<Box<AttachedServer>>,
     /// Connections that stored code may have left state on, while statements go to other domains.
     parked: Vec<AttachedServer>,
-    lost: Option<LostTransaction>,
+    lost: Option<Box<LostTransaction>>,
     deadline: Deadline,
     last_write: LastWrite,
 }
