@@ -5,6 +5,8 @@ use tokio::task::JoinHandle;
 use crate::client::{Client, Error, FORMS, Form, Rows};
 use crate::lab::{Lab, Server, eventually};
 
+/// A hostgroup with room for one connection.
+const SINGLE: u32 = 51;
 const READ: &str = "SELECT v FROM cached WHERE id = 1";
 const RULE: &str = "match_digest = '^SELECT .* FROM cached', cache_ttl = 3600000";
 
@@ -238,7 +240,7 @@ async fn look_up(lab: &Lab, mut client: Client) -> JoinHandle<Result<Rows, Error
     reader
 }
 
-/// The first statement waits for a server that never comes, so only their own limit ends the others.
+/// The first statement waits at a full pool, so only their own limit ends the others.
 async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
     let (setting, code, text) = match lab.server {
         Server::MariaDb(_) => ("SET max_statement_time = 0.3", "1969", "max_statement_time"),
@@ -249,17 +251,29 @@ async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
             "statement timeout",
         ),
     };
+    let server = format!(
+        "INSERT INTO {{p}}_servers (hostgroup_id, hostname, port, max_connections) \
+         VALUES ({SINGLE}, '127.0.0.1', {}, 1)",
+        lab.server.port()
+    );
+    lab.load("SERVERS", &[&server]).await;
     for (timeout, code, text) in [
         (0, code, text),
         (50, lab.pick("1907", "57014"), "query_timeout"),
     ] {
-        lab.rules(&[&format!(
-            "{RULE}, destination_hostgroup = 77, timeout = {timeout}"
-        )])
+        lab.rules(&[
+            &format!("{RULE}, timeout = {timeout}"),
+            &format!("destination_hostgroup = {SINGLE}"),
+        ])
         .await;
+        lab.admin(1, "PROXYSQL FLUSH QUERY CACHE").await;
         let (mut first, mut second) = (lab.client(1).await, lab.client(1).await);
         for client in [&mut first, &mut second] {
             client.query(setting).await.unwrap();
+        }
+        let mut holder = lab.client(1).await;
+        for sql in ["BEGIN", "SELECT 1"] {
+            holder.query(sql).await.unwrap();
         }
         let filler = look_up(lab, first).await;
         let error = second.query(READ).await.unwrap_err();
@@ -267,13 +281,12 @@ async fn a_wait_counts_toward_the_timeout(lab: &Lab) {
             error.code == code && error.message.contains(text),
             "{error:?}"
         );
-        let waiting = "SELECT SessionID FROM stats_{p}_processlist WHERE hostgroup = 77";
-        for id in lab.admin(1, waiting).await.concat() {
-            lab.admin(1, &format!("KILL CONNECTION {id}")).await;
-        }
-        filler.await.unwrap().unwrap_err();
+        holder.query("COMMIT").await.unwrap();
+        let _rows_or_timeout = filler.await.unwrap();
     }
     lab.rules(&[RULE]).await;
+    let delete = format!("DELETE FROM {{p}}_servers WHERE hostgroup_id = {SINGLE}");
+    lab.load("SERVERS", &[&delete]).await;
 }
 
 async fn results_are_bounded_in_size_and_time(lab: &Lab) {

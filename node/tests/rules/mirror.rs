@@ -231,9 +231,11 @@ async fn a_copy_has_every_setting_or_is_skipped(lab: &Lab) {
     for (before, is_copied) in cases {
         for form in FORMS {
             let mut client = lab.client(2).await;
-            for sql in before.split("; ").chain([read]) {
-                client.values(form, sql).await;
+            for sql in before.split("; ") {
+                // MySQL cannot prepare BEGIN.
+                client.values(lab.pick(Form::Text, form), sql).await;
             }
+            client.values(form, read).await;
             let found = report(lab, &mut client, "compared, errors + checksum_mismatches").await;
             assert_eq!(
                 found,
