@@ -78,6 +78,10 @@ pub(super) async fn only_a_lock_keeps_the_connection(demo: &Demo) {
         holder.exec_drop(&release, (&value,)).await.expect(&release);
         assert!(!is_pinned(&mut holder).await, "{name} {value:?}");
     }
+    execute(&mut holder, &["DO GET_LOCK('job', 0)"]).await;
+    execute(&mut other, &["SELECT GET_LOCK('job', 0), 1/0"]).await;
+    assert_eq!(text(&mut other, "SHOW WARNINGS").await.len(), 1);
+    assert!(!is_pinned(&mut other).await);
 }
 
 pub(super) async fn an_id_of_two_servers_is_refused(demo: &Demo) {

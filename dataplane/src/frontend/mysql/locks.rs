@@ -2,13 +2,15 @@
 //!
 //! A server cannot list a connection's locks, so the session remembers their names.
 
+use quorumsql_io::TICK;
 use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
 
+use super::relay::RunningCommand;
 use super::run::PendingCommand;
-use super::{MysqlSession, RESET_LIMIT};
-use crate::backend::mysql::{Mysql, Traces};
+use super::{MysqlSession, RESET_LIMIT, Task};
+use crate::backend::mysql::{Mysql, Product, Traces};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 
@@ -86,16 +88,40 @@ impl MysqlSession {
         (is_readable && (reads_alike || names.iter().all(|name| is_plain(name)))).then_some(names)
     }
 
-    /// Whether to ask now. The question waits for the end of a transaction, which keeps the
-    /// connection anyway, and must not replace warnings or a count that the client is about to read.
-    pub(super) fn must_ask_for_locks(&self, unit: &PendingCommand) -> bool {
+    /// Whether the server can tell if the pin is over. The question waits for the end of a
+    /// transaction, which keeps the connection anyway.
+    pub(super) fn has_unchecked_locks(&self) -> bool {
         let affinity = &self.state.affinity;
         affinity.locks
             && affinity.named.has_unchecked_locks
             && !affinity.named.has_other_locks
             && (!affinity.transaction || affinity.named.locks.len() > MAX_LOCKS / 2)
-            && !(affinity.warnings || affinity.found_rows)
-            && unit.command.runs()
+    }
+
+    /// Whether to ask right behind a command. The question must not replace warnings or a count that
+    /// the client is about to read. MariaDB keeps its warnings, since the question names no table.
+    pub(super) fn must_ask_for_locks(&self, running: &RunningCommand) -> bool {
+        let (affinity, server) = (&self.state.affinity, &running.server.state);
+        self.has_unchecked_locks()
+            && !affinity.found_rows
+            && (!affinity.warnings || server.product == Product::Mariadb)
+            && running.unit.command.runs()
+            && server.kills.is_empty()
+    }
+
+    /// An idle client has as long to read its warnings as it would have without GET_LOCK.
+    pub(super) fn ask_for_locks_when_due(&mut self) -> Next {
+        let is_due = self.ctx.ticker().now() >= self.kept_until;
+        let may_yield = !self.state.affinity.found_rows;
+        if let Some(held) = self
+            .held
+            .take_if(|held| is_due || may_yield && held.is_wanted())
+        {
+            self.state.affinity.drop_soft();
+            return self.begin(Task::AskForLocks(held));
+        }
+        self.session.timer.arm(TICK);
+        Next::Wait
     }
 
     /// Asks which locks the session has. A lock is released as often as it was taken, and GET_LOCK

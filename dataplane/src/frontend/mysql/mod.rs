@@ -356,7 +356,7 @@ impl MysqlSession {
         let affinity = &self.state.affinity;
         if affinity.transaction {
             variables.max_transaction_idle_time
-        } else if self.held.is_some() && !affinity.hard() {
+        } else if self.held.is_some() && (!affinity.hard() || self.has_unchecked_locks()) {
             TICK
         } else {
             let limit = variables.wait_timeout;
@@ -370,6 +370,9 @@ impl MysqlSession {
     /// Nothing came in time: a soft hold ends, or the session does.
     #[cold]
     fn on_idle_expired(&mut self) -> Next {
+        if self.has_unchecked_locks() && !self.state.affinity.transaction {
+            return self.ask_for_locks_when_due();
+        }
         if !self.state.affinity.hard()
             && let Some(held) = &self.held
         {

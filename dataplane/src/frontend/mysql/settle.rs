@@ -196,7 +196,7 @@ impl MysqlSession {
             self.session.set_origin(&self.state.origin);
             self.audit(AuditEvent::InitDb);
         }
-        if self.must_ask_for_locks(&running.unit) && running.server.state.kills.is_empty() {
+        if self.must_ask_for_locks(&running) {
             return self.begin(Task::AskForLocks(running.server));
         }
         self.keep_or_release(running.server)
