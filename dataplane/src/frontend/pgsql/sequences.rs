@@ -48,13 +48,11 @@ impl Sequences {
 }
 
 impl Unit {
-    /// An empty transaction does not count: the client before may still ask for its number.
-    fn opens_transaction(&self) -> bool {
-        let only_ends = matches!(
-            self.class,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
-        );
-        self.begins && (!only_ends || self.effects.contains(Effects::CHAIN))
+    /// Whether the unit is a lone COMMIT or ROLLBACK. A transaction of nothing else leaves the
+    /// sequence state alone: the client before may still ask for its number.
+    pub(super) fn only_ends_transaction(&self) -> bool {
+        let ends = [Transaction::Commit, Transaction::Rollback].map(StatementClass::Transaction);
+        ends.contains(&self.class) && !self.effects.contains(Effects::CHAIN)
     }
 }
 
@@ -84,7 +82,7 @@ impl PgsqlSession {
         );
         let uses_sequences = unit.effects.intersects(LOOKS)
             || !is_read && !matches!(unit.class, StatementClass::Transaction(_));
-        if !uses_sequences && !unit.opens_transaction() {
+        if !uses_sequences && (!unit.begins || unit.only_ends_transaction()) {
             return;
         }
         let stamp = server.conn.state.sequences;
