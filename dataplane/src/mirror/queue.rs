@@ -118,7 +118,7 @@ impl<R: Request> Queue<R> {
     fn ticket(ctx: &WorkerContext, job: &Job<R>) -> Option<Box<Ticket>> {
         let (config, facts) = (ctx.config(), job.plan.facts_or(&job.facts));
         let rows = config.side(R::Dialect::PROTOCOL).workload.as_ref()?;
-        Ticket::new(rows, Class::Mirror, facts.class, facts)
+        Ticket::new(rows, Class::Mirror, facts)
     }
 
     /// The copy's answer, or why it has none.

@@ -67,8 +67,7 @@ fn decide<S: SessionFacts>(
             destination,
             read: ReadRoute::default(),
             class,
-            ticket: (side.workload.as_ref())
-                .and_then(|rows| Ticket::new(rows, class, input.class, facts)),
+            ticket: (side.workload.as_ref()).and_then(|rows| Ticket::new(rows, class, facts)),
             mirror: None,
             multiplex: None,
             timeout: of_rules.timeout,

@@ -102,7 +102,7 @@ pub(super) fn apply(
         let fallback = if read.since == 0 { source } else { writer };
         read.fallback = (row.fallback == Fallback::Source).then_some(fallback);
     }
-    let mut ticket = Ticket::new(config, class, input.class, facts);
+    let mut ticket = Ticket::new(config, class, facts);
     if let Some(ticket) = ticket.as_mut().filter(|_| config.diverts(class)) {
         // No hostgroup is this one: nothing is known of where the statement would go.
         let may_move = stays(HostgroupId(u32::MAX)).is_none();

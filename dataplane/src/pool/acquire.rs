@@ -74,6 +74,17 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
+    /// Whether a server of `hostgroup` has an idle connection on any worker, or room for a new one.
+    pub(crate) fn has_spare(&self, hostgroup: HostgroupId) -> bool {
+        let has_spare = |candidate: &Candidate| {
+            let row = &candidate.row;
+            candidate.takes_work()
+                && (row.slots.held() < row.slots.max() || row.idle_connections() > 0)
+        };
+        let candidates = self.worker.candidates();
+        candidates.of(D::PROTOCOL, hostgroup).iter().any(has_spare)
+    }
+
     /// A connection for a statement. Ready at once if an idle one is there; otherwise opens one or waits, for
     /// `connect_timeout_server_max` in all; the session counts what fails. Dropping the future gives up its place in a queue, its slot or the half-open connection.
     pub async fn acquire(

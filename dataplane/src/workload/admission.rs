@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
-use quorumsql_wire::sql::{StatementClass, StatementFacts, Transaction};
+use quorumsql_wire::sql::{
+    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction,
+};
 
 use super::gate::{Grant, Outcome, Queued};
 use super::limits::{Account, Criteria, Policy};
@@ -55,10 +57,24 @@ pub(crate) struct Ticket {
     searches: bool,
     /// It is a read that any replica can answer.
     pub(crate) may_divert: bool,
-    /// It is a BEGIN of a class that may be shed. The slot is its transaction's, since none of the
-    /// statements that follow can be made to wait.
-    pub(crate) is_for_transaction: bool,
+    span: Span,
+    /// It has given a slot back to wait for a connection.
+    has_withdrawn: bool,
+    /// When the first wait for a slot after that times out. All later ones do so then, too.
+    deadline: Option<u64>,
     state: State,
+}
+
+/// How long a slot is kept.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Span {
+    Statement,
+    /// From the prepare with which a transaction opens to the end of that statement's first
+    /// execution, which cannot be made to wait.
+    Execution,
+    /// The BEGIN is of a class that may be shed, and none of the later statements can be made to
+    /// wait.
+    Transaction,
 }
 
 #[derive(Debug)]
@@ -91,7 +107,7 @@ impl fmt::Debug for Access {
 #[derive(Debug)]
 struct Slot {
     access: Access,
-    /// `None` only while it is dropped.
+    /// `None` only while it is given back.
     grant: Option<Grant>,
 }
 
@@ -138,39 +154,116 @@ impl Drop for Wait {
     }
 }
 
+/// Whether a statement is work for a server. Settings are none, and a session must be able to end
+/// what it has begun.
+fn needs_room(facts: &StatementFacts) -> bool {
+    let is_setting = matches!(
+        facts.command.as_deref(),
+        Some(MysqlCommand::Set(MysqlSet::Settings(_)))
+    );
+    // A subquery or a call, but not the `CONCAT(@@sql_mode, …)` with which drivers log in.
+    let computes = || {
+        facts.effects.contains(Effects::CALLS_UNKNOWN)
+            || (facts.names_table || !is_setting) && facts.digest_text.contains(&b'(')
+    };
+    facts.workload != Class::Oltp
+        || match facts.class {
+            StatementClass::Empty | StatementClass::Use | StatementClass::Kill => false,
+            StatementClass::Transaction(kind) => matches!(kind, Transaction::Begin { .. }),
+            StatementClass::Set => computes(),
+            StatementClass::Neutral => computes() || ["FETCH", "MOVE"].contains(&&*facts.verb()),
+            _ => true,
+        }
+}
+
 impl Ticket {
-    /// `None` = the statement needs no admission. `kind` is its own, or that of its batch.
+    /// `None` = the statement needs no admission.
     pub(crate) fn new(
         config: &WorkloadConfig,
         class: Class,
-        kind: StatementClass,
         facts: &StatementFacts,
     ) -> Option<Box<Self>> {
-        use StatementClass::{Empty, Kill, Neutral, Set, Use};
-        let begins = matches!(kind, StatementClass::Transaction(Transaction::Begin { .. }));
-        // These cost a server nothing, and a session must be able to end what it has begun.
-        let is_free = matches!(kind, Empty | Neutral | Set | Use | Kill)
-            || matches!(kind, StatementClass::Transaction(_)) && !begins;
-        let is_free = is_free && facts.workload == Class::Oltp;
-        (!is_free && config.concerns(class)).then(|| {
+        (config.concerns(class) && needs_room(facts)).then(|| {
+            let only_begins = facts.begins() && facts.statements == 1;
             Box::new(Self {
                 class,
                 digest: facts.digest,
                 searches: facts.workload == Class::Vector || class == Class::Vector,
                 may_divert: false,
-                is_for_transaction: begins && class.may_be_shed(),
+                span: if only_begins && class.may_be_shed() {
+                    Span::Transaction
+                } else {
+                    Span::Statement
+                },
+                has_withdrawn: false,
+                deadline: None,
                 state: State::New,
             })
         })
+    }
+
+    /// The ticket with which a transaction's first statement waits for its BEGIN, too. It either
+    /// `runs` or is only prepared.
+    #[inline(never)]
+    pub(crate) fn of_first_statement(
+        begin: Option<&Self>,
+        own: Option<Box<Self>>,
+        runs: bool,
+    ) -> Option<Box<Self>> {
+        let Some(mut own) = own else {
+            let state = State::New;
+            return begin.map(|begin| Box::new(Self { state, ..*begin }));
+        };
+        if begin.is_some_and(|begin| begin.covers(own.class)) {
+            own.span = Span::Transaction;
+        } else if !runs {
+            own.span = Span::Execution;
+        }
+        Some(own)
     }
 
     pub(crate) fn class(&self) -> Class {
         self.class
     }
 
-    /// Whether it is a similarity search of the class of `other`, and that is none.
-    pub(crate) fn searches_unlike(&self, other: &Self) -> bool {
-        self.class == other.class && self.searches && !other.searches
+    /// Whether the open transaction keeps it when its statement is answered.
+    pub(crate) fn outlasts_statement(&self) -> bool {
+        self.span != Span::Statement
+    }
+
+    /// Whether its slot serves all of its transaction's statements of `class`.
+    pub(crate) fn covers(&self, class: Class) -> bool {
+        self.span == Span::Transaction && self.class == class
+    }
+
+    /// Takes over the slot that the transaction has `kept` since this statement was prepared.
+    pub(crate) fn take_over(&mut self, kept: &mut Option<Box<Self>>) {
+        let is_own =
+            |kept: &mut Box<Self>| kept.span == Span::Execution && kept.digest == self.digest;
+        if let Some(kept) = kept.take_if(is_own) {
+            self.state = kept.state;
+        }
+    }
+
+    /// Orders the statements of a batch: the greatest is the one that limits concern most.
+    pub(crate) fn weight(&self, config: &WorkloadConfig) -> impl Ord + use<> {
+        let is_named = (config.limits.iter()).any(|limit| limit.digest == Some(self.digest));
+        (self.class, self.searches, is_named)
+    }
+
+    /// Gives its slot back unused. The statement must [`Self::enter`] again.
+    pub(crate) fn withdraw(&mut self) {
+        if let State::Admitted(Some(mut slot)) = std::mem::replace(&mut self.state, State::New)
+            && let Some(grant) = slot.grant.take()
+        {
+            slot.access.side().gate.lock().withdraw(&grant, micros());
+            self.has_withdrawn = true;
+        }
+    }
+
+    /// Whether it has had to give up both a slot and a connection for want of the other.
+    pub(crate) fn has_queued_again(&self) -> bool {
+        self.deadline.is_some()
     }
 
     /// What limits tell it apart by.
@@ -233,10 +326,11 @@ impl Ticket {
             };
             return Entry::Refuse(self.refusal(&cells(), hostgroup, cause));
         }
-        let Some(demand) = demand.filter(|_| standing != Standing::Admitted) else {
+        let Some(mut demand) = demand.filter(|_| standing != Standing::Admitted) else {
             self.state = State::Admitted(None);
             return Entry::Run;
         };
+        demand.is_counted = self.has_withdrawn;
         let outcome = (side.gate.lock()).arrive(demand, standing, self.may_divert, micros());
         let access = Access {
             ctx: Rc::clone(ctx),
@@ -258,7 +352,10 @@ impl Ticket {
                 cells.diverted.add(1);
                 Entry::Divert(other)
             }
-            Outcome::Wait(queued) => {
+            Outcome::Wait(mut queued) => {
+                if self.has_withdrawn {
+                    queued.deadline = *self.deadline.get_or_insert(queued.deadline);
+                }
                 let cells = cells();
                 cells.queued.add(1);
                 self.state = State::Waiting(Wait {

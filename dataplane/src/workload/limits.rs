@@ -10,6 +10,11 @@ use crate::config::{HostgroupId, Server, ServerStatus};
 use crate::origin::Origin;
 
 impl WorkloadConfig {
+    /// Whether any statement may have to pass the gate.
+    pub(crate) fn has_limits(&self) -> bool {
+        !(self.limits.is_empty() && self.tenants.is_empty() && self.breakers.is_empty())
+    }
+
     /// Whether any statement of this class may have to pass the gate.
     pub(crate) fn concerns(&self, class: Class) -> bool {
         !self.tenants.is_empty()
@@ -179,6 +184,8 @@ pub(super) struct Demand {
     pub(super) tenant: Option<MeterId>,
     /// All meters that must have room. It waits in the queue of the first that has none.
     pub(super) meters: Vec<MeterId>,
+    /// Its tenant has counted it at an earlier admission, which it has withdrawn.
+    pub(super) is_counted: bool,
 }
 
 impl Policy {
@@ -202,6 +209,7 @@ impl Policy {
             hostgroup,
             tenant,
             meters,
+            is_counted: false,
         })
     }
 }

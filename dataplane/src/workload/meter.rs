@@ -149,12 +149,24 @@ impl Meter {
         if let Some(adaptive) = &mut self.adaptive {
             adaptive.sample.times.record(micros);
             adaptive.sample.sum_micros += micros;
-            if adaptive.counted.remove(&number).is_none() {
-                adaptive.sample.long -= 1;
-                return;
-            }
         }
-        self.running -= 1;
+        self.remove(number);
+    }
+
+    /// Statement `number` has not run after all, so its token comes back, too.
+    pub(super) fn withdraw(&mut self, number: u64) {
+        self.debt = (self.debt - TOKEN).max(0);
+        self.remove(number);
+    }
+
+    fn remove(&mut self, number: u64) {
+        if let Some(adaptive) = &mut self.adaptive
+            && adaptive.counted.remove(&number).is_none()
+        {
+            adaptive.sample.long -= 1;
+        } else {
+            self.running -= 1;
+        }
     }
 
     /// What it lacks.

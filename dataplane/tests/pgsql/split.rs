@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, ReadConsistency, User, Variables};
+use quorumsql_dataplane::config::{HostgroupId, Protocol, ReadConsistency, User, Variables};
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_dataplane::stats::SessionStats;
@@ -28,6 +28,8 @@ const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING bri
     CREATE ROLE strong LOGIN SUPERUSER PASSWORD 'x'; CREATE ROLE loose LOGIN SUPERUSER PASSWORD 'x';
     ALTER ROLE careful SET default_transaction_isolation = serializable;
     ALTER ROLE viewer SET default_transaction_read_only = on; GRANT ALL ON t TO viewer";
+/// The standby again, outside the pair.
+const SHARD: HostgroupId = HostgroupId(30);
 const PORT: &str = "SELECT inet_server_port()";
 
 struct Pair {
@@ -125,17 +127,27 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
             multiplex: Some(Multiplex::Pin),
             ..rule(2, "AS pinned")
         })
+        .rule(RuleRow {
+            timeout: Some(1000),
+            ..rule(5, "AS limited")
+        })
+        .rule(RuleRow {
+            destination_hostgroup: Some(SHARD),
+            ..rule(6, "AS sharded")
+        })
         .rule(rule(3, "^BEGIN"))
         .rule(RuleRow {
             multiplex: Some(Multiplex::AssumeStateless),
             ..rule(4, "^START")
         });
     setup.users.push(analyst);
+    setup.servers.push((SHARD, pair.standby.port, 5));
     let plane = setup.start();
     questions_go_to_the_primary(&pair, &plane).await;
     refused_reads_run_on_the_primary(&plane).await;
     serializable_sessions_read(&pair, &plane).await;
     a_batch_is_routed_by_all_its_statements(&pair, &plane).await;
+    each_statement_of_a_batch_has_its_rule(&pair, &plane).await;
     a_transaction_ties_nobody_to_the_standby(&pair, &plane).await;
     a_read_only_role_is_refused_by_its_server(&plane).await;
     a_database_that_the_standby_lacks_is_read_on_the_primary(&pair, &plane).await;
@@ -235,20 +247,58 @@ async fn a_batch_is_routed_by_all_its_statements(pair: &Pair, plane: &Plane) {
         ("SELECT * FROM next_ticket", &pair.primary),
         ("SELECT a + 1 FROM cache", &pair.primary),
     ] {
-        let mut raw = Raw::login(plane).await;
-        raw.send(|out| {
-            for sql in [PORT, second] {
-                frontend::parse(out, b"", sql.as_bytes(), b"");
-                frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-                frontend::execute(out, b"", 0);
-            }
-            frontend::sync(out);
-        })
-        .await;
+        let mut raw = send_batch(plane, [PORT, second]).await;
         assert_eq!(raw.tags_until(b'2').await, "12", "{second}");
         let (_, row) = raw.next().await.unwrap();
         assert_eq!(row[6..], *server.port.to_string().as_bytes(), "{second}");
         assert_eq!(raw.tags().await, "C12DCZI", "{second}");
+    }
+}
+
+async fn send_batch(plane: &Plane, batch: [&str; 2]) -> Raw {
+    let mut raw = Raw::login(plane).await;
+    raw.send(|out| {
+        for sql in batch {
+            frontend::parse(out, b"", sql.as_bytes(), b"");
+            frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
+            frontend::execute(out, b"", 0);
+        }
+        frontend::sync(out);
+    })
+    .await;
+    raw
+}
+
+async fn each_statement_of_a_batch_has_its_rule(pair: &Pair, plane: &Plane) {
+    const ENDLESS: &str = "SELECT pg_sleep(600) AS limited";
+    let timed = [
+        (["BEGIN", ENDLESS], "12C12EZE"),
+        (["SELECT 1", ENDLESS], "12DC12EZI"),
+        (
+            ["SELECT 1 AS limited", "SELECT pg_sleep(1.5)"],
+            "12DC12DCZI",
+        ),
+    ];
+    let mut sent = Vec::new();
+    for (batch, _) in timed {
+        sent.push(send_batch(plane, batch).await);
+    }
+    for (mut raw, (batch, tags)) in sent.into_iter().zip(timed) {
+        assert_eq!(raw.tags().await, tags, "{batch:?}");
+    }
+    let sharded = "SELECT inet_server_port() AS sharded";
+    let write = "INSERT INTO t VALUES (2) RETURNING inet_server_port()";
+    for (batch, server) in [
+        (["START TRANSACTION READ ONLY", PORT], &pair.standby),
+        (["BEGIN READ ONLY", PORT], &pair.primary),
+        (["SET work_mem = '8MB'", sharded], &pair.standby),
+        ([sharded, write], &pair.primary),
+    ] {
+        let mut raw = send_batch(plane, batch).await;
+        raw.tags_until(b'C').await;
+        raw.tags_until(b'2').await;
+        let (_, row) = raw.next().await.unwrap();
+        assert_eq!(row[6..], *server.port.to_string().as_bytes(), "{batch:?}");
     }
 }
 

@@ -3,8 +3,8 @@
 use crate::client::{FORMS, Form};
 use crate::lab::{Lab, NODES, Role, VECTOR, WRITER};
 
-const SEARCH: &str = "SELECT id FROM items";
-const LIMIT: &str = "SELECT running, queued FROM stats_workload_limits";
+pub(crate) const SEARCH: &str = "SELECT id FROM items";
+pub(crate) const LIMIT: &str = "SELECT running, queued FROM stats_workload_limits";
 
 pub(crate) async fn check(lab: &Lab<'_>) {
     statements_wait_without_a_connection(lab).await;
@@ -15,7 +15,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
 }
 
 /// One row for class `vector`, with these further columns.
-async fn limit(lab: &Lab<'_>, columns: &str, values: &str) {
+pub(crate) async fn limit(lab: &Lab<'_>, columns: &str, values: &str) {
     let row = format!("limits (protocol, class, {columns}) VALUES ('{{p}}', 'vector', {values})");
     lab.workload(&[&row]).await;
 }
@@ -61,6 +61,7 @@ async fn statements_wait_without_a_connection(lab: &Lab<'_>) {
     );
 
     client.query("BEGIN").await.unwrap();
+    client.query("SELECT 1 FROM accounts").await.unwrap();
     let sql = lab.nearest();
     sent.push(tokio::spawn(async move { client.query(sql).await }));
     lab.await_on_server(SEARCH, 3).await;

@@ -14,12 +14,15 @@ mod breakers;
 #[allow(dead_code, reason = "the tests of rules use the rest")]
 mod client;
 mod consistency;
+mod drivers;
 mod lab;
 mod leaks;
 mod limits;
 mod module;
 mod routes;
 mod tenants;
+mod transactions;
+mod waits;
 
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
@@ -59,5 +62,7 @@ async fn workloads_are_kept_apart_on_three_nodes() {
     check!(adaptive);
     check!(breakers);
     check!(leaks);
+    check!(transactions);
+    check!(waits);
     assert!(failed.is_empty(), "failed: {failed:?}");
 }

@@ -23,7 +23,11 @@ impl MysqlSession {
         let ties = &self.state.affinity;
         let has_locks = ties.needs_commit || ties.locks || ties.tables || !ties.cursors.is_empty();
         let asks = unit.on_held && unit.traits.effects.intersects(ASKS);
-        if self.transaction_slot.as_ref().map(|slot| slot.class()) == Some(unit.workload) {
+        if self
+            .transaction_slot
+            .as_ref()
+            .is_some_and(|slot| slot.covers(unit.workload))
+        {
             Standing::Admitted
         } else if ties.transaction || has_locks || asks {
             Standing::Holding
@@ -35,14 +39,26 @@ impl MysqlSession {
     /// Shows a command's ticket, and sends it on its way if that is admitted.
     #[inline(never)]
     pub(super) fn admit(&mut self, mut unit: PendingCommand) -> Next {
-        let standing = self.standing(&unit);
-        let Some(ticket) = unit.ticket.as_mut().filter(|_| unit.command.runs()) else {
+        let entry = self.enter(&mut unit);
+        self.on_entry(unit, entry)
+    }
+
+    /// Asks the limits for a place, unless the command has one or needs none.
+    pub(super) fn enter(&mut self, unit: &mut PendingCommand) -> Entry {
+        let standing = self.standing(unit);
+        let needs_place = unit.command.runs() || self.state.begin.is_some();
+        let Some(ticket) = unit.ticket.as_mut().filter(|_| needs_place) else {
             unit.ticket = None;
-            return self.dispatch_admitted(unit);
+            return Entry::Run;
         };
+        ticket.take_over(&mut self.transaction_slot);
         ticket.may_divert &= unit.pin.is_none() && !self.state.affinity.hard();
         let gate = (&self.ctx, Protocol::Mysql);
-        match ticket.enter(gate, &self.state.origin, unit.hostgroup, standing) {
+        ticket.enter(gate, &self.state.origin, unit.hostgroup, standing)
+    }
+
+    pub(super) fn on_entry(&mut self, mut unit: PendingCommand, entry: Entry) -> Next {
+        match entry {
             Entry::Run => self.dispatch_admitted(unit),
             Entry::Divert(hostgroup) => {
                 unit.read = unit.read.diverted(&unit.config.mysql, unit.hostgroup);

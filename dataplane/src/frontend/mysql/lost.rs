@@ -75,7 +75,7 @@ impl MysqlSession {
         self.state.note_counts(None, None);
         self.end_unit(&unit, RowCounts::default());
         let next = tell(self, unit.request.sequence);
-        if unit.must_succeed(&self.state.affinity) {
+        if unit.must_succeed(&self.state.affinity) && self.state.begin.is_none() {
             Next::End
         } else {
             next

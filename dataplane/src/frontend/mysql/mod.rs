@@ -11,6 +11,7 @@
 
 mod accounts;
 mod admission;
+mod begin;
 mod binlog;
 mod cache;
 mod commands;
@@ -199,7 +200,7 @@ impl Session for MysqlSession {
     type Dialect = Mysql;
 
     fn needs(&mut self) -> Needs<'_, Mysql> {
-        let may_drain = !self.state.affinity.transaction;
+        let may_drain = !self.state.is_in_transaction();
         let reads_ahead =
             matches!(&self.phase, Phase::Running(running) if running.unit.is_recorded());
         let (input, server) = match &mut self.phase {
@@ -354,10 +355,11 @@ impl MysqlSession {
         let config = self.ctx.config();
         let variables = &config.side(Protocol::Mysql).variables;
         let affinity = &self.state.affinity;
-        if affinity.transaction {
-            variables.max_transaction_idle_time
-        } else if self.held.is_some() && (!affinity.hard() || self.has_unchecked_locks()) {
+        let may_give_back = !affinity.hard() || !affinity.transaction && self.has_unchecked_locks();
+        if self.held.is_some() && may_give_back {
             TICK
+        } else if self.state.is_in_transaction() {
+            variables.max_transaction_idle_time
         } else {
             let limit = variables.wait_timeout;
             self.state
@@ -389,7 +391,7 @@ impl MysqlSession {
             self.session.timer.arm(TICK);
             return Next::Wait;
         }
-        let cause = if self.state.affinity.transaction {
+        let cause = if self.state.is_in_transaction() {
             "of (possible) transaction idle"
         } else {
             "inactive"

@@ -80,8 +80,8 @@ impl MysqlSession {
             Vec::new()
         };
         // The slot is free before the client can send its next statement by another session.
-        if running.unit.ticket.is_some() && is_done && spare.is_empty() {
-            let for_transaction = (running.unit.ticket.take()).filter(|it| it.is_for_transaction);
+        if running.unit.ticket.is_some() && is_done {
+            let for_transaction = (running.unit.ticket.take()).filter(|it| it.outlasts_statement());
             self.transaction_slot = self.transaction_slot.take().or(for_transaction);
         }
         if spare.is_empty() && !chunk.is_empty() {

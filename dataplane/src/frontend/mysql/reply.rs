@@ -54,7 +54,7 @@ impl MysqlSession {
         let mut status =
             Status(state.modes.0 & (Status::NO_BACKSLASH_ESCAPES.0 | Status::ANSI_QUOTES.0));
         // A driver that hears of no transaction may leave out the COMMIT that would tell it of the loss.
-        let is_open = state.affinity.transaction || state.transaction_lost.is_some();
+        let is_open = state.is_in_transaction() || state.transaction_lost.is_some();
         for (_, bit) in [
             (state.settings.autocommit, Status::AUTOCOMMIT),
             (is_open, Status::IN_TRANS),
@@ -185,7 +185,9 @@ impl MysqlSession {
             return false;
         }
         match command {
-            MysqlCommand::Set(MysqlSet::Settings(changes)) => !changes.asks && self.held.is_none(),
+            MysqlCommand::Set(MysqlSet::Settings(changes)) => {
+                !changes.asks && self.held.is_none() && self.state.begin.is_none()
+            }
             MysqlCommand::Use(schema) => self.is_locked_out(schema),
             MysqlCommand::Set(_) => false,
             MysqlCommand::Version(_) => self.local_version().is_some(),
@@ -195,9 +197,7 @@ impl MysqlSession {
                 self.held.is_none() || self.state.affinity.has_lost_row_count
             }
             // A transaction that has no connection yet takes one, so that its id stays the same.
-            MysqlCommand::Select(SessionValue::ConnectionId, _) => {
-                self.held.is_some() || !self.state.affinity.transaction
-            }
+            MysqlCommand::Select(SessionValue::ConnectionId, _) => self.state.begin.is_none(),
             MysqlCommand::Select(SessionValue::FoundRows, _) => {
                 let server_knows = self.held.is_some() && self.state.affinity.has_selected;
                 !server_knows && self.state.found_rows.is_some()
@@ -276,8 +276,11 @@ impl MysqlSession {
                 self.state.apply(changes);
                 self.send_ok(sequence, "")
             }
-            // COMMIT or ROLLBACK without a transaction.
-            _ => self.send_ok(sequence, ""),
+            // COMMIT or ROLLBACK where no server has a transaction.
+            _ => {
+                self.state.begin = None;
+                self.send_ok(sequence, "")
+            }
         };
         self.state.note_counts(Some(0), None);
         next

@@ -60,11 +60,12 @@ impl MysqlSession {
     /// Runs a command that has just been planned, behind its delay.
     #[inline]
     pub(super) fn run_planned(&mut self, mut unit: PendingCommand) -> Next {
+        let begin_delay = self.follow_begin(&mut unit);
         if unit.needs_new_connection() && !self.state.affinity.hard() {
             unit.on_held = false;
         }
         let variables = unit.config.variables(Protocol::Mysql);
-        let delay = attempts::delay(unit.actions.as_deref(), variables);
+        let delay = attempts::delay(unit.actions.as_deref(), variables).saturating_add(begin_delay);
         if delay > 0 && unit.command.runs() {
             return self.begin(Task::Delay(unit, delay));
         }

@@ -23,6 +23,7 @@ use crate::cache::CachedRead;
 use crate::config::{HostgroupId, Protocol};
 use crate::consistency;
 use crate::frontend::drive::Next;
+use crate::frontend::waits;
 use crate::logs;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
@@ -33,7 +34,7 @@ use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
-use crate::workload::{Class, Ticket};
+use crate::workload::{Class, Entry, Ticket};
 
 /// What the client hears whose statement asks for counts that no connection of its has any more.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
@@ -257,6 +258,7 @@ impl MysqlSession {
     /// Whether a connection lacks nothing for a command.
     fn is_ready(&self, server: &Backend, unit: &PendingCommand) -> bool {
         server.state.settings == self.state.settings
+            && self.state.begin.is_none()
             && unit
                 .command
                 .statement(&self.state)
@@ -301,7 +303,9 @@ impl MysqlSession {
             unit.facts.command.as_deref(),
             Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
         );
-        let will_keep = unit.traits.multiplex == Some(Multiplex::Pin) || self.is_fast_forward();
+        let will_keep = unit.traits.multiplex == Some(Multiplex::Pin)
+            || self.is_fast_forward()
+            || self.state.begin.is_some();
         if is_setting && at_hand.is_none() && !will_keep {
             unit.hostgroup = self
                 .ctx
@@ -315,7 +319,7 @@ impl MysqlSession {
         let mut server = loop {
             let mut server = match at_hand.take() {
                 Some(server) => server,
-                None => match self.acquire(&unit, unfit.take()).await {
+                None => match self.acquire(&mut unit, unfit.take()).await {
                     Ok(server) => server,
                     Err(reason) => return self.on_no_connection(unit, reason),
                 },
@@ -325,6 +329,14 @@ impl MysqlSession {
                 unit.move_to_writer(server.hostgroup());
             } else if unit.read.fallback == Some(server.hostgroup()) {
                 (unit.hostgroup, unit.read.fallback) = (server.hostgroup(), None);
+            }
+            // It may have given up its place while it waited.
+            match self.enter(&mut unit) {
+                Entry::Run => {}
+                entry => {
+                    server.release();
+                    return self.on_entry(unit, entry);
+                }
             }
             // Behind a wait at a full pool it has most often just served a client like this one.
             let is_plain = !unit.on_held && !unit.may_need_index();
@@ -338,7 +350,11 @@ impl MysqlSession {
             }
             unfit = Some(server);
         };
-        match Box::pin(self.align(&mut server, &unit)).await {
+        let aligned = Box::pin(self.align(&mut server, &unit)).await;
+        if matches!(aligned, Ok(Ok(()))) {
+            self.on_begun(&mut unit);
+        }
+        match aligned {
             Ok(Ok(())) if unit.may_need_index() => Box::pin(self.send_nearest(server, unit)).await,
             Ok(Ok(())) => self.send_to_server(server, unit),
             // A new schema or table may not have arrived on a reader yet.
@@ -360,7 +376,7 @@ impl MysqlSession {
     /// A connection of the pool, perhaps in place of an `unfit` one.
     async fn acquire(
         &mut self,
-        unit: &PendingCommand,
+        unit: &mut PendingCommand,
         unfit: Option<PooledConnection<Mysql>>,
     ) -> Result<PooledConnection<Mysql>, NoConnection> {
         let request = pool::ConnectionRequest {
@@ -374,16 +390,22 @@ impl MysqlSession {
         };
         let (pool, config) = (&self.pool, &unit.config);
         let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == unit.hostgroup);
-        let acquired = pin!(async {
+        let is_new = unit.needs_new_connection();
+        let acquire = pin!(async {
             match unfit {
                 None => {
-                    let is_new = unit.needs_new_connection();
                     consistency::acquire_for(&self.ctx, pool, config, request, unit.read, is_new)
                         .await
                 }
                 Some(unfit) => Box::pin(pool.acquire_instead(config, request, unfit)).await,
             }
         });
+        let has_spare = || pool.has_spare(unit.hostgroup);
+        let acquired = pin!(waits::for_connection(
+            unit.ticket.as_deref_mut(),
+            has_spare,
+            acquire
+        ));
         Ok(self.session.watch(&mut self.link, acquired).await??)
     }
 
@@ -433,10 +455,15 @@ impl MysqlSession {
                 server.state.leave(Traces::OfStatement);
                 server.state.has_insert_id = true;
             }
-            match statement.filter(|statement| !server.state.prepared.has(statement)) {
-                Some(statement) => prepare_again(server, settings, &statement.text).await,
-                None => Ok(()),
+            if let Some(statement) = statement.filter(|it| !server.state.prepared.has(it)) {
+                prepare_again(server, settings, &statement.text).await?;
             }
+            // Last, so that no refusal leaves a transaction open.
+            if let Some(begin) = &self.state.begin {
+                server.cells().queries.add(1);
+                server.run(&begin.sql).await?.map_err(AlignError::Refused)?;
+            }
+            Ok(())
         });
         let (ticker, limit) = (self.ctx.ticker(), unit.time_limit());
         let mut is_stopped = false;

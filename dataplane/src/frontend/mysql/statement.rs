@@ -15,6 +15,7 @@ use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, upload};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
+use crate::frontend::begin::DeferredBegin;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::Ending;
 use crate::origin::Origin;
@@ -103,7 +104,7 @@ impl MysqlSession {
         self.session
             .activity
             .replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
-        let run = match action {
+        let mut run = match action {
             Action::Run(run)
                 if !facts.effects.intersects(RESTRICTED)
                     || may_be_sent(&facts, &command, &config) =>
@@ -125,6 +126,14 @@ impl MysqlSession {
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
                 self.count_kind(&facts, false);
             }
+        }
+        if DeferredBegin::is_wanted(&config.mysql, facts.class)
+            && matches!(command, ServerCommand::Query)
+            && self.defer_begin(&config.mysql, (&request.payload()[1..], &facts), &mut run)
+        {
+            self.state.note_counts(Some(0), None);
+            self.count_answered(&config, &facts, started);
+            return self.send_ok(request.sequence, "");
         }
         let mut unit = PendingCommand {
             command,
@@ -313,7 +322,7 @@ impl MysqlSession {
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
         let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
-        self.run(PendingCommand {
+        let mut unit = PendingCommand {
             command,
             request,
             facts,
@@ -332,7 +341,9 @@ impl MysqlSession {
             ticket: None,
             mirrored: None,
             cache: None,
-        })
+        };
+        self.follow_begin(&mut unit);
+        self.run(unit)
     }
 
     /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
@@ -471,17 +482,23 @@ impl SessionFacts for Sender<'_> {
                 && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
                 || must_stay()
         });
-        RouteInput {
-            held: held.map(|held| HeldConnection {
-                hostgroup: held.hostgroup(),
-                affinity,
-            }),
+        let held = held.map(|held| HeldConnection {
+            hostgroup: held.hostgroup(),
+            affinity,
+        });
+        let begin = session.state.begin.as_deref();
+        let mut input = RouteInput {
+            held: begin.map(DeferredBegin::as_held).or(held),
             writes: facts.writes || *set == MysqlSet::Global,
             set_is_tracked: *set != MysqlSet::Untracked,
             read_opens_transaction: !session.state.settings.autocommit,
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
+        };
+        if input.read_opens_transaction {
+            session.route_as_read_only(side, &mut input);
         }
+        input
     }
 }
 

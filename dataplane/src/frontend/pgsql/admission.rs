@@ -7,8 +7,9 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
-use super::lost::failed_context;
+use super::lost::{LostTransaction, failed_context};
 use super::messages::MessageStep;
 use super::run::Unit;
 use super::{AttachedServer, End, PgsqlSession, Phase};
@@ -18,23 +19,28 @@ use crate::pipeline::workload::class;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::StatementText;
-use crate::workload::{Entry, Refusal, Standing, Ticket};
+use crate::workload::{Class, Entry, Refusal, Standing, Ticket};
 
 impl AttachedServer {
     /// The unit is answered: its slot is free, unless it is that of the transaction it has begun.
     #[inline]
     pub(super) fn end_admission(&mut self) {
         if let Some(ticket) = self.unit.ticket.take()
-            && ticket.is_for_transaction
+            && ticket.outlasts_statement()
             && self.conn.status != TransactionStatus::Idle
         {
             self.transaction.slot.get_or_insert(ticket);
         }
     }
 
-    fn standing(&self, unit: &Unit) -> Standing {
+    fn standing(&self, class: Class) -> Standing {
         let is_open = self.conn.status != TransactionStatus::Idle || self.conn.due.awaits_sync();
-        if self.transaction.slot.as_ref().map(|slot| slot.class()) == Some(unit.workload) {
+        if self
+            .transaction
+            .slot
+            .as_ref()
+            .is_some_and(|slot| slot.covers(class))
+        {
             Standing::Admitted
         } else if is_open || self.pins.has(Pin::Lock) {
             Standing::Holding
@@ -57,19 +63,65 @@ impl PgsqlSession {
             return;
         };
         let of_user = self.identity.default_hostgroup.workload_class();
-        for text in others {
+        let of_begin = unit.ticket.take_if(|_| unit.begins);
+        let tickets = others.iter().rev().filter_map(|text| {
             let class = class(of_user, &text.scanned, &self.preview_rules(config, text));
-            let ticket = Ticket::new(rows, class, unit.class, &text.scanned);
-            let is_lower = |ticket: &Ticket| {
-                let own = unit.ticket.as_ref();
-                own.is_none_or(|own| own.class().outranks(class) || ticket.searches_unlike(own))
-            };
-            if ticket.as_deref().is_some_and(is_lower) {
-                unit.ticket = ticket;
-            }
-        }
+            Ticket::new(rows, class, &text.scanned)
+        });
+        let heaviest = (tickets.chain(unit.ticket.take())).max_by_key(|ticket| ticket.weight(rows));
+        unit.ticket = Ticket::of_first_statement(of_begin.as_deref(), heaviest, true);
         if let Some(ticket) = &mut unit.ticket {
             ticket.may_divert = false;
+        }
+    }
+
+    /// A statement joins a batch that its server has begun. Like a later statement of a
+    /// transaction, it counts and does not wait.
+    #[inline(never)]
+    pub(super) fn admit_late(
+        &mut self,
+        config: &Snapshot,
+        mut ticket: Box<Ticket>,
+    ) -> Result<(), ErrorFields> {
+        let (Some(server), Some(rows)) = (&mut self.server, &config.pgsql.workload) else {
+            return Ok(());
+        };
+        let is_covered = |own: &Ticket| own.weight(rows) >= ticket.weight(rows);
+        let standing = server.standing(ticket.class());
+        if server.unit.ticket.as_deref().is_some_and(is_covered) || standing == Standing::Free {
+            return Ok(());
+        }
+        let (gate, hostgroup) = ((&self.ctx, Protocol::Pgsql), server.conn.hostgroup());
+        if let Entry::Refuse(refusal) =
+            ticket.enter(gate, &self.identity.origin, hostgroup, standing)
+        {
+            return Err(error_of(&refusal));
+        }
+        server.unit.ticket = Some(ticket);
+        Ok(())
+    }
+
+    /// The ticket of a unit without a text: a FunctionCall, or a statement that only the server knows.
+    pub(super) fn unknown_ticket(&self, config: &Snapshot) -> Option<Box<Ticket>> {
+        let rows = config.pgsql.workload.as_ref()?;
+        let class = self.identity.default_hostgroup.workload_class();
+        let facts = StatementFacts {
+            class: StatementClass::Other,
+            ..StatementFacts::new()
+        };
+        Ticket::new(rows, class.unwrap_or_default(), &facts)
+    }
+
+    /// Leaves a transaction failed whose BEGIN is refused together with its first statement, as
+    /// pgjdbc sends them. Its session goes on, and nothing runs before the ROLLBACK.
+    pub(super) fn fail_transaction(&mut self, unit: &Unit, error: &ErrorFields) {
+        let has_statement = !matches!(unit.class, StatementClass::Transaction(_));
+        if unit.begins
+            && has_statement
+            && !self.is_in_batch()
+            && self.status() == TransactionStatus::Idle
+        {
+            self.lost = Some(LostTransaction::refused(error));
         }
     }
 
@@ -83,11 +135,19 @@ impl PgsqlSession {
     ) -> ControlFlow<MessageStep, Unit> {
         // A session that keeps its connection would otherwise wait for its own last unit.
         self.release_config();
-        let standing =
-            (self.server.as_ref()).map_or(Standing::Free, |server| server.standing(&unit));
         let Some(ticket) = &mut unit.ticket else {
             return Continue(unit);
         };
+        if self.is_held_by_pause() {
+            ticket.withdraw();
+            unit.awaits_resume = true;
+            self.phase = Phase::Waiting(Box::new(unit));
+            return Break(MessageStep::Dialogue);
+        }
+        let standing = self.server.as_mut().map_or(Standing::Free, |server| {
+            ticket.take_over(&mut server.transaction.slot);
+            server.standing(ticket.class())
+        });
         ticket.may_divert &= unit.pin.is_none() && self.server.is_none();
         let gate = (&self.ctx, Protocol::Pgsql);
         match ticket.enter(gate, &self.identity.origin, unit.hostgroup, standing) {
@@ -98,14 +158,24 @@ impl PgsqlSession {
                 self.admit(config, unit, header)
             }
             Entry::Wait => {
+                // It may come from a wait for the pool.
+                self.keep_or_release();
                 self.phase = Phase::Waiting(Box::new(unit));
                 Break(MessageStep::Dialogue)
             }
-            // What is sent behind a BEGIN or SET must not run without it.
-            Entry::Refuse(refusal) if unit.sets_context && standing == Standing::Free => {
-                Break(MessageStep::End(failed_context(&error_of(&refusal))))
+            Entry::Refuse(refusal) => {
+                let error = error_of(&refusal);
+                self.fail_transaction(&unit, &error);
+                // What is sent behind a BEGIN or SET must not run without it.
+                let is_idle = self.status() == TransactionStatus::Idle;
+                Break(
+                    if unit.sets_context && standing == Standing::Free && is_idle {
+                        MessageStep::End(failed_context(&error))
+                    } else {
+                        self.refuse(&error, header)
+                    },
+                )
             }
-            Entry::Refuse(refusal) => Break(self.refuse(&error_of(&refusal), header)),
         }
     }
 

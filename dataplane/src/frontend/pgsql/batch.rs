@@ -10,6 +10,8 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
+use super::batch_route::opens_read_only;
+use super::begin::tag_of;
 use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_message};
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
@@ -17,6 +19,7 @@ use super::reply::{LocalBatch, empty_tag};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
+use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::{Action, attempts, rewrite};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
@@ -28,6 +31,8 @@ struct BatchFacts {
     /// The statements that it names, each once: most often there is one.
     first: Option<Rc<StatementText>>,
     others: Vec<Rc<StatementText>>,
+    /// It names a statement that only the server knows, or goes on behind what has come.
+    has_unknown: bool,
 }
 
 impl PgsqlSession {
@@ -94,6 +99,7 @@ impl PgsqlSession {
             mut unit,
             first,
             others,
+            has_unknown,
         } = self.look_ahead(config, input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else {
@@ -102,7 +108,14 @@ impl PgsqlSession {
                 ..self.unknown_unit(config)
             });
         };
-        let (sent_as, runs) = (SentAs::Batch(unit.class, unit.effects), !unit.only_prepares);
+        let is_read_only = !has_unknown && opens_read_only(&first, &others);
+        let sent_as = if is_read_only {
+            unit.class = StatementClass::Read;
+            SentAs::Batch(first.scanned.class, first.scanned.effects)
+        } else {
+            SentAs::Batch(unit.class, unit.effects)
+        };
+        let runs = !unit.only_prepares;
         if runs {
             self.state.flags.next = 0;
         }
@@ -118,10 +131,23 @@ impl PgsqlSession {
                 text: first,
                 tag,
                 notice,
+                begin: None,
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
         let mut run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
+        if DeferredBegin::is_wanted(&config.pgsql, unit.class)
+            && runs
+            && let Some(begin) = self.deferred_begin(config, (&first.sql, &first.scanned), &mut run)
+        {
+            self.phase = Phase::Local(Box::new(LocalBatch {
+                text: first,
+                tag: tag_of(&begin).into(),
+                notice: None,
+                begin: Some(begin),
+            }));
+            return Break(MessageStep::Pass(Passing::default()));
+        }
         unit.follow(&mut run, &first.scanned);
         unit.mirror = run.mirror;
         unit.begins = first.scanned.begins();
@@ -132,7 +158,7 @@ impl PgsqlSession {
         (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
         if runs {
             unit.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
-        } else {
+        } else if self.begin.is_none() {
             unit.ticket = None;
         }
         unit.actions = run.actions;
@@ -143,7 +169,9 @@ impl PgsqlSession {
                 unit.cache = self.cached_batch(**policy, &first, input);
             }
         } else {
-            self.route_by_all(config, &mut unit, &others);
+            if !is_read_only {
+                self.route_by_all(config, &mut unit, &first, &others);
+            }
             if runs {
                 self.delay_by_all(config, &mut unit, &others);
                 self.admit_by_all(config, &mut unit, &others);
@@ -202,7 +230,7 @@ impl PgsqlSession {
                 // Another is the server's, which may do anything, or nobody's.
                 match in_batch.or_else(|| Some(&self.prepared_statement(name)?.text)) {
                     Some(text) => facts.add(text),
-                    None => facts.unit.class = StatementClass::Other,
+                    None => facts.add_unknown(),
                 }
             }
             at += header.map_or(0, Header::size);
@@ -210,7 +238,7 @@ impl PgsqlSession {
                 break;
             }
         }
-        facts.unit.class = facts.unit.class.join(StatementClass::Other);
+        facts.add_unknown();
         Continue(facts)
     }
 
@@ -292,6 +320,10 @@ impl BatchFacts {
             };
         }
         self
+    }
+
+    fn add_unknown(&mut self) {
+        (self.unit.class, self.has_unknown) = (StatementClass::Other, true);
     }
 
     fn add(&mut self, text: &Rc<StatementText>) {

@@ -20,6 +20,7 @@ use super::{
 use crate::backend::pgsql::{PgBackend, Pgsql};
 use crate::config::Protocol;
 use crate::consistency;
+use crate::frontend::waits;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
@@ -110,7 +111,7 @@ impl PgsqlSession {
                 return self.wait_for(driver::sleep(delay)).await;
             }
             if std::mem::take(&mut unit.awaits_resume) {
-                return Box::pin(self.await_resume_for_catalog()).await;
+                return Box::pin(self.await_resume()).await;
             }
             if let Some(view) = unit.catalog.clone() {
                 return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
@@ -132,28 +133,33 @@ impl PgsqlSession {
             }
             return Ok(());
         }
-        let Some(unit) = self.phase.waiting() else {
+        let (config, has_said_goodbye) = (self.config(), self.has_said_goodbye());
+        let Phase::Waiting(unit) = &mut self.phase else {
             return Ok(());
         };
-        let config = self.config();
         let (pool, request) = (
             &self.identity.pool,
             self.identity.request(&self.guard, unit),
         );
-        let is_new = unit.needs_new_connection();
-        let acquire =
-            consistency::acquire_for(&self.ctx, pool, &config, request, unit.read, is_new);
-        // What stands before a Terminate is run though the client may be gone.
-        let acquired = if self.has_said_goodbye() {
-            Ok(acquire.await)
-        } else {
-            self.guard.watch(&mut self.link, pin!(acquire)).await
+        let (is_new, effects) = (unit.needs_new_connection(), unit.effects);
+        let acquired = {
+            let acquire = pin!(consistency::acquire_for(
+                &self.ctx, pool, &config, request, unit.read, is_new
+            ));
+            let has_spare = || pool.has_spare(unit.hostgroup);
+            let acquire = waits::for_connection(unit.ticket.as_deref_mut(), has_spare, acquire);
+            // What stands before a Terminate is run though the client may be gone.
+            if has_said_goodbye {
+                Ok(acquire.await)
+            } else {
+                self.guard.watch(&mut self.link, pin!(acquire)).await
+            }
         };
         match acquired
             .map_err(NoConnection::from)
             .and_then(|conn| Ok(conn?))
         {
-            Ok(conn) => self.attach(conn, unit.effects),
+            Ok(conn) => self.attach(conn, effects),
             Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
             Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => {
                 return Err(End::Fatal(shutdown()));
@@ -187,12 +193,14 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        if self
-            .phase
-            .take_waiting()
-            .is_some_and(|unit| unit.sets_context)
-            && self.status() == TransactionStatus::Idle
+        let unit = self.phase.take_waiting();
+        if let Some(unit) = unit
+            .as_ref()
+            .filter(|_| fields.code == sqlstate::QUERY_CANCELED)
         {
+            self.fail_transaction(unit, fields);
+        }
+        if unit.is_some_and(|unit| unit.sets_context) && self.status() == TransactionStatus::Idle {
             self.phase = Phase::Ending(Box::new(fields.clone()));
             return;
         }

@@ -4,17 +4,20 @@ use std::time::Duration;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::pgsql::{frontend, sqlstate};
 
 use super::{End, PgsqlSession, shutdown};
 use crate::config::Protocol;
 use crate::frontend::commit::CANCEL_LIMIT;
+use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
 
 /// Time for which a sequence's state keeps a connection
 /// (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
+/// A time limit of this length, the default, is not worth a packet for each statement of a batch.
+const WHOLE_BATCH_LIMIT: Duration = Duration::from_secs(24 * 3600);
 /// What a client reads whose statement took too long.
 pub(super) const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";
 /// What a client reads that has cancelled its statement.
@@ -38,7 +41,32 @@ pub(super) enum Deadline {
     Sequence,
 }
 
+impl Deadline {
+    /// A statement of a batch has ended, so the time of the next one begins.
+    pub(super) fn end_statement(&mut self) {
+        if *self == Self::Query {
+            *self = Self::New;
+        }
+    }
+}
+
 impl PgsqlSession {
+    /// The next statement of a batch is about to be sent. A server keeps its answers until the
+    /// Sync, so where a time limit depends on it, it is asked to tell the end of the one before.
+    #[inline]
+    pub(super) fn separate_statements(&mut self, config: &Snapshot) {
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let Some(before) = server.unit.last_limit.take() else {
+            return;
+        };
+        let next = (config.pgsql).query_timeout(server.unit.timeout, server.conn.hostgroup());
+        if before != next || next < WHOLE_BATCH_LIMIT {
+            self.write_to_server(frontend::flush);
+        }
+    }
+
     /// Runs the session's timer for what the session is waiting for.
     pub(super) fn arm(&mut self) {
         let deadline = match &self.server {
@@ -54,6 +82,7 @@ impl PgsqlSession {
             Some(server) if server.pins.has(Pin::Sequence) && !server.pins.hold_state() => {
                 Deadline::Sequence
             }
+            _ if self.begin.is_some() => Deadline::Transaction,
             _ => Deadline::Idle,
         };
         if deadline == self.deadline {
@@ -62,9 +91,9 @@ impl PgsqlSession {
         let config = self.config();
         let variables = config.variables(Protocol::Pgsql);
         let limit = match (deadline, &self.server) {
-            (Deadline::Query, Some(server)) => config
-                .pgsql
-                .query_timeout(server.unit.timeout, server.conn.hostgroup()),
+            (Deadline::Query, Some(server)) => server.conn.due.limit().unwrap_or_else(|| {
+                (config.pgsql).query_timeout(server.unit.timeout, server.conn.hostgroup())
+            }),
             (Deadline::Transaction, _) => variables.max_transaction_idle_time,
             (Deadline::Sequence, _) => SEQUENCE_LIMIT,
             _ => variables.wait_timeout,

@@ -255,6 +255,7 @@ impl PgsqlSession {
             text,
             changes,
             multiplex: server.unit.multiplex,
+            timeout: server.unit.timeout,
             workload: server.unit.workload,
             logged,
             mirrored: Cell::default(),
@@ -266,6 +267,7 @@ impl PgsqlSession {
             text,
             changes,
             multiplex,
+            timeout,
             workload,
             logged,
             mirrored,
@@ -279,16 +281,22 @@ impl PgsqlSession {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
         let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
-        let (mirrored, workload) = (mirrored.take(), *workload);
+        let (mirrored, workload, timeout) = (mirrored.take(), *workload, *timeout);
         let is_logged = self.log_execute(logged.as_deref());
         let config = self.config();
+        self.separate_statements(&config);
         let on_success = self.text_effects(&config, &text.scanned, changes, multiplex);
         let Some(server) = &mut self.server else {
             return;
         };
         let timer = server.timer(&config, &text.scanned, workload);
+        // A BEGIN takes no time, so the limit of the statement behind it runs at once.
+        let limit = (!text.scanned.begins())
+            .then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
+        server.unit.last_limit = limit;
         server.conn.due.push(PendingResponse {
             timer,
+            limit,
             on_success,
             is_logged,
             mirrored,
@@ -329,6 +337,7 @@ impl PgsqlSession {
             return Ok(());
         };
         if server.unit.evaluated == text.id {
+            self.separate_statements(config);
             return Ok(());
         }
         server.unit.evaluated = text.id;
@@ -346,14 +355,24 @@ impl PgsqlSession {
             multiplex,
             mirror,
             class,
+            timeout,
+            ticket,
             ..
         } = run_or_error(action, facts)?;
+        if let Some(ticket) = ticket.filter(|_| runs) {
+            self.admit_late(config, ticket)?;
+        }
         if let Some(server) = &mut self.server {
+            if server.conn.due.limit().is_none() {
+                self.deadline.end_statement();
+            }
+            server.unit.timeout = timeout;
             server.unit.multiplex = multiplex;
             server.unit.mirror = mirror;
             server.unit.workload = class;
             server.pins.follow_rule(multiplex);
         }
+        self.separate_statements(config);
         Ok(())
     }
 }

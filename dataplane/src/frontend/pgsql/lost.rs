@@ -21,13 +21,26 @@ use crate::fence::UNSEEN_WRITES;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::Unfinished;
 
-/// A transaction that is gone with its server.
+/// A failed transaction that no server has.
 #[derive(Debug)]
 pub(super) struct LostTransaction {
     /// What the client reads first of it; frameworks begin it anew.
     pub(super) error: ErrorFields,
     /// The client has been told.
     is_told: bool,
+    /// No server has had it. COMMIT then rolls it back, as behind any other error.
+    is_refused: bool,
+}
+
+impl LostTransaction {
+    /// A transaction whose first statement has failed here, with this error.
+    pub(super) fn refused(error: &ErrorFields) -> Box<Self> {
+        Box::new(Self {
+            error: error.clone(),
+            is_told: true,
+            is_refused: true,
+        })
+    }
 }
 
 impl Unit {
@@ -86,7 +99,8 @@ impl PgsqlSession {
         }
         let unfinished = server.conn.due.unfinished();
         let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback);
-        let in_transaction = server.conn.status != TransactionStatus::Idle;
+        let in_transaction = server.conn.status != TransactionStatus::Idle
+            || self.begin.take_if(|_| server.unit.begins).is_some();
         if may_commit && unfinished.is_some() {
             return Err(outcome_unknown(cause));
         }
@@ -116,12 +130,13 @@ impl PgsqlSession {
         if in_transaction && !self.ctx.config().pgsql.variables.outlives_transaction {
             return Err(failed_context(&fields));
         }
-        self.lost = in_transaction.then(|| {
-            Box::new(LostTransaction {
+        if in_transaction {
+            self.lost = Some(Box::new(LostTransaction {
                 error: fields.clone(),
                 is_told: unfinished.is_some(),
-            })
-        });
+                is_refused: false,
+            }));
+        }
         match unfinished {
             Some(Unfinished::Query)
                 if rolls_back && !server.unit.effects.contains(Effects::CHAIN) =>
@@ -192,7 +207,14 @@ impl PgsqlSession {
             self.lost = None;
             return self.on_query(config, header, input);
         }
-        match facts.map(|facts| facts.class) {
+        let is_refused = self.lost.as_ref().is_some_and(|lost| lost.is_refused);
+        let class = facts.map(|facts| match facts.class {
+            StatementClass::Transaction(Transaction::Commit) if is_refused => {
+                StatementClass::Transaction(Transaction::Rollback)
+            }
+            class => class,
+        });
+        match class {
             Some(StatementClass::Transaction(Transaction::Rollback))
                 if !begins_another && header.tag == b'Q' =>
             {
@@ -206,6 +228,7 @@ impl PgsqlSession {
                         text,
                         tag,
                         notice: None,
+                        begin: None,
                     }))
                 });
                 self.on_local_message(config, header, input)

@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::pgsql::{backend, sqlstate};
 
-use super::lost::failed_context;
+use super::lost::{LostTransaction, failed_context};
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
@@ -354,6 +354,7 @@ impl PgsqlSession {
         let ends_unit = matches!(header.tag, b'Q' | b'F');
         let must_fail = |server: &AttachedServer| {
             server.conn.due.awaits_sync()
+                || server.conn.due.is_beginning()
                 || server.conn.status == backend::TransactionStatus::InTransaction
         };
         if self.server.as_deref().is_some_and(must_fail) {
@@ -372,6 +373,9 @@ impl PgsqlSession {
                 ..PendingResponse::new(expects)
             });
         } else {
+            if self.begin.take().is_some() {
+                self.lost = Some(LostTransaction::refused(fields));
+            }
             self.write_error(fields, ends_unit);
             if !ends_unit {
                 self.phase = Phase::SkipToSync;

@@ -163,7 +163,7 @@ impl PgsqlSession {
 }
 
 /// Whether a BEGIN asks for more than READ COMMITTED, which Npgsql names in every BEGIN.
-fn raises_isolation(begin: &KnownStatement) -> bool {
+pub(super) fn raises_isolation(begin: &KnownStatement) -> bool {
     let mut words = begin.digest_text.split(|byte| !byte.is_ascii_alphabetic());
     words.any(|word| {
         word.eq_ignore_ascii_case(b"serializable") || word.eq_ignore_ascii_case(b"repeatable")

@@ -10,6 +10,8 @@
 
 mod admission;
 mod batch;
+mod batch_route;
+mod begin;
 mod cache;
 mod connection;
 mod deadline;
@@ -53,6 +55,7 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
+use super::begin::DeferredBegin;
 use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::backend::pgsql::{Login, Pgsql};
@@ -143,7 +146,9 @@ struct PgsqlSession {
     /// In a box, so that an idle client does not pay for it.
     server: Option<Box<AttachedServer>>,
     /// Connections that stored code may have left state on, while statements go to other domains.
-    parked: Vec<AttachedServer>,
+    parked: Box<[AttachedServer]>,
+    /// The BEGIN of a transaction that no server has opened yet.
+    begin: Option<Box<DeferredBegin>>,
     lost: Option<Box<LostTransaction>>,
     deadline: Deadline,
     last_write: LastWrite,
@@ -317,6 +322,7 @@ struct Portal {
     changes: Option<Vec<SessionChange>>,
     /// What a rule says of its statement.
     multiplex: Option<Multiplex>,
+    timeout: Option<u32>,
     workload: Class,
     /// Its statement as the logs get it.
     logged: Option<Box<Statement>>,
@@ -447,7 +453,9 @@ impl PgsqlSession {
         let is_idle = |server: &AttachedServer| {
             server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle
         };
-        self.input.bytes.is_none() && self.server.as_deref().is_none_or(is_idle)
+        self.input.bytes.is_none()
+            && self.begin.is_none()
+            && self.server.as_deref().is_none_or(is_idle)
     }
 
     /// The last that the client has sent is Terminate.
@@ -462,6 +470,7 @@ impl PgsqlSession {
     fn status(&self) -> TransactionStatus {
         match &self.server {
             _ if self.lost.is_some() => TransactionStatus::Failed,
+            _ if self.begin.is_some() => TransactionStatus::InTransaction,
             Some(server) => server.conn.status,
             None => TransactionStatus::Idle,
         }

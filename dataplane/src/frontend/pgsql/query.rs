@@ -13,6 +13,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::PgsqlSession;
+use super::begin::tag_of;
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
@@ -20,6 +21,7 @@ use super::reply::{LocalAnswer, empty_tag, reserved_name_error};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
 use crate::config::Protocol;
+use crate::frontend::begin::DeferredBegin;
 use crate::logs::EventKind;
 use crate::pipeline::firewall::judge_command;
 use crate::pipeline::{Action, Plan, Text, attempts};
@@ -122,6 +124,14 @@ impl PgsqlSession {
                 self.or_refuse(run, header)?
             }
         };
+        if DeferredBegin::is_wanted(&config.pgsql, facts.class) {
+            let text = (rewritten.as_deref().unwrap_or(sql), &facts);
+            if let Some(begin) = self.deferred_begin(config, text, &mut run) {
+                let tag = tag_of(self.begin.insert(begin));
+                self.guard.transaction_began.set(self.ctx.ticker().now());
+                return Break(self.answer_here(config, &facts, None, tag, header));
+            }
+        }
         let mut unit = Unit {
             only_sets: only_sets(&facts),
             class: facts.class,

@@ -1,7 +1,4 @@
-//! A session and the readers: batches of several statements, what a reader refuses, and the
-//! session's own writes.
-
-use std::rc::Rc;
+//! A session and the readers: what a reader refuses, and the session's own writes.
 
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -11,10 +8,8 @@ use super::run::Unit;
 use super::{Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
 use crate::fence::UNSEEN_WRITES;
+use crate::pipeline::Run;
 use crate::pipeline::reader::ReaderFacts;
-use crate::pipeline::{Action, Run};
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::prepared::StatementText;
 
 /// The unit in flight is taken back, and runs on the writer.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +74,7 @@ impl Unit {
         (self.hostgroup, self.read) = (writer, self.read.on_writer());
     }
 
-    fn assume_write(&mut self) {
+    pub(super) fn assume_write(&mut self) {
         (self.class, self.repeat_on, self.cache) = (StatementClass::Other, None, None);
     }
 }
@@ -102,34 +97,6 @@ impl PgsqlSession {
             consistency: self.identity.default_hostgroup.read_consistency(),
             wrote: self.last_write.time(),
             wrote_in: self.last_write.hostgroup(),
-        }
-    }
-
-    /// Keeps a batch on a reader only if each of its `others` may run there, too.
-    #[inline(never)]
-    pub(super) fn route_by_all(
-        &self,
-        config: &Snapshot,
-        unit: &mut Unit,
-        others: &[Rc<StatementText>],
-    ) {
-        for text in others {
-            let Some(writer) = unit.read.writer else {
-                return;
-            };
-            // What is refused or answered by a rule meets that when its turn comes.
-            let Action::Run(run) = self.preview(config, text) else {
-                continue;
-            };
-            if run.destination.hostgroup == writer {
-                unit.move_to_writer(writer);
-            } else {
-                unit.read.since = unit.read.since.max(run.read.since);
-                unit.read.must_wait |= run.read.must_wait;
-            }
-            if run.read.may_write {
-                unit.assume_write();
-            }
         }
     }
 

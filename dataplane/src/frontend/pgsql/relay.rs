@@ -369,6 +369,7 @@ impl PgsqlSession {
                 server.end_reading();
                 server.pins.add(Pin::Set);
             }
+            OnSuccess::Begin if self.phase.waiting().is_some() => self.fail_front(&fields),
             OnSuccess::Unpin => {}
             // What was sent behind it must not run without it.
             _ => {

@@ -14,6 +14,7 @@ use quorumsql_wire::sql::{Effects, SessionChange};
 use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::{AttachedServer, PgsqlSession, Phase};
 use crate::config::Protocol;
+use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::StatementTimer;
@@ -46,6 +47,8 @@ pub(super) struct LocalBatch {
     pub(super) tag: String,
     /// What the client reads before it.
     pub(super) notice: Option<ErrorFields>,
+    /// The transaction that its execution begins.
+    pub(super) begin: Option<Box<DeferredBegin>>,
 }
 
 impl PgsqlSession {
@@ -61,7 +64,9 @@ impl PgsqlSession {
         let Phase::Local(batch) = &self.phase else {
             return Break(MessageStep::Hold);
         };
-        let LocalBatch { text, tag, notice } = &**batch;
+        let LocalBatch {
+            text, tag, notice, ..
+        } = &**batch;
         let is_another = match &message {
             FrontendMessage::Parse(parse) => parse.sql != text.written().unwrap_or(&text.sql),
             FrontendMessage::Bind(bind) => self
@@ -94,6 +99,12 @@ impl PgsqlSession {
                 backend::command_complete(&mut out, tag);
                 self.count_answered(config, &text.scanned);
                 self.lost = None;
+                if let Phase::Local(batch) = &mut self.phase
+                    && let Some(begin) = batch.begin.take()
+                {
+                    self.begin = Some(begin);
+                    self.guard.transaction_began.set(self.ctx.ticker().now());
+                }
             }
             FrontendMessage::Close(target, name) => {
                 return Break(self.answer_close(target, name, header));
@@ -120,7 +131,7 @@ impl PgsqlSession {
 
     /// What a Query does that needs no server, because all that it is about is in the session.
     pub(super) fn local_result(&self, facts: &KnownStatement) -> Option<LocalResult> {
-        let is_free = self.server.is_none();
+        let is_free = self.server.is_none() && self.begin.is_none();
         if facts.statements != 1 || self.status() == TransactionStatus::Failed {
             return (facts.statements == 0 && is_free).then_some(LocalResult::Empty);
         }

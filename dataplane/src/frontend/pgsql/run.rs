@@ -3,8 +3,10 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 
 use quorumsql_wire::sql::{Effects, StatementClass};
@@ -88,9 +90,11 @@ pub(super) struct Unit {
     pub(super) avoid: Option<Avoid>,
     /// It is a write to a fence, or its transaction has had one.
     pub(super) writes: bool,
-    /// `timeout` of the rules of its first statement.
+    /// `timeout` of the rules of its latest statement.
     pub(super) timeout: Option<u32>,
-    /// The other columns of those rules.
+    /// The time limit of the last Execute, until the next statement is sent.
+    pub(super) last_limit: Option<Duration>,
+    /// The other columns of the rules of its first statement.
     pub(super) actions: Option<Box<RuleActions>>,
     /// Milliseconds that it has yet to wait.
     pub(super) delay: u32,
@@ -146,6 +150,7 @@ impl PgsqlSession {
         Unit {
             hostgroup: config.pgsql.writer_of(self.default_hostgroup(config)),
             class: StatementClass::Other,
+            ticket: self.unknown_ticket(config),
             ..Unit::default()
         }
     }
@@ -167,7 +172,10 @@ impl PgsqlSession {
     ) -> ControlFlow<MessageStep> {
         let mut unit = match self.phase.take_waiting() {
             Some(unit) => *unit,
-            None => decide(self)?,
+            None => {
+                let unit = decide(self)?;
+                self.follow_begin(unit)
+            }
         };
         unit.config = Some(Rc::clone(config));
         if unit.terminated.is_some()
@@ -184,6 +192,9 @@ impl PgsqlSession {
             unit = self.admit(config, unit, header)?;
         }
         self.pass_fence(&mut unit, header)?;
+        if self.would_read_foreign_numbers(&unit) {
+            return Break(self.refuse(&ErrorFields::failed_transaction(), header));
+        }
         if let Some(server) = self
             .server
             .as_mut()
@@ -209,11 +220,14 @@ impl PgsqlSession {
             .as_mut()
             .is_some_and(|server| server.conn.is_spared());
         if is_usable {
-            if self.is_ready(&unit) {
+            if !self.is_ready(&unit) {
+                self.align();
+            } else if self.begin.is_some() {
+                self.send_begin(config, &unit);
+            } else {
                 self.send_to_server(config, unit);
                 return Continue(());
             }
-            self.align();
         }
         self.phase = Phase::Waiting(Box::new(unit));
         Break(if is_usable {
@@ -267,7 +281,7 @@ impl PgsqlSession {
     }
 
     /// Hands the unit to its server: its messages are forwarded from now on.
-    fn send_to_server(&mut self, config: &Snapshot, mut unit: Unit) {
+    pub(super) fn send_to_server(&mut self, config: &Snapshot, mut unit: Unit) {
         if self.identity.is_welcome_guessed {
             self.correct_welcome();
         }

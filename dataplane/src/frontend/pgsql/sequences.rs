@@ -1,20 +1,25 @@
 //! Sequence state (`currval`, `lastval`), which a server connection keeps of whoever made it: a session sees its latest there, or none.
 //!
 //! Each unit that may take a number leaves a stamp, with the connection and with the session. They are equal only where the session's latest state is.
-//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. A
-//! transaction begins on such a connection, too. Within it, our statement would take its snapshot too early, or be refused once it has failed.
+//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. Where a
+//! trigger can look at it out of sight, that is done when the transaction begins. A failed transaction takes no statement of ours,
+//! so it is done before a savepoint, too.
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::PgsqlSession;
+use super::mirror::raises_isolation;
 use super::run::Unit;
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
 
 use crate::session::pgsql::pins::Pin;
+
+/// The stamp of a state that several sessions have made.
+const MIXED: u64 = u64::MAX;
 
 /// What a session knows of its sequence state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -47,16 +52,20 @@ impl Sequences {
     }
 }
 
-impl Unit {
-    /// Whether the unit is a lone COMMIT or ROLLBACK. A transaction of nothing else leaves the
-    /// sequence state alone: the client before may still ask for its number.
-    pub(super) fn only_ends_transaction(&self) -> bool {
-        let ends = [Transaction::Commit, Transaction::Rollback].map(StatementClass::Transaction);
-        ends.contains(&self.class) && !self.effects.contains(Effects::CHAIN)
-    }
-}
-
 impl PgsqlSession {
+    /// Whether a unit ends a failed transaction and may then read another session's numbers.
+    #[inline]
+    pub(super) fn would_read_foreign_numbers(&self, unit: &Unit) -> bool {
+        self.server.as_ref().is_some_and(|server| {
+            let stamp = server.conn.state.sequences;
+            let reads = Effects::LAST_INSERT_ID | Effects::EXECUTE_TEXT;
+            server.conn.status == TransactionStatus::Failed
+                && stamp != 0
+                && !self.state.sequences.are_at(stamp)
+                && (unit.effects.intersects(reads) || unit.pin == Some(Pin::Hidden))
+        })
+    }
+
     /// A unit begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
     pub(super) fn begin_sequences(&mut self, config: &Snapshot, unit: &Unit) {
         const LOOKS: Effects = Effects::CALLS_UNKNOWN
@@ -80,14 +89,37 @@ impl PgsqlSession {
                 | StatementClass::Set
                 | StatementClass::Empty
         );
-        let uses_sequences = unit.effects.intersects(LOOKS)
-            || !is_read && !matches!(unit.class, StatementClass::Transaction(_));
-        if !uses_sequences && (!unit.begins || unit.only_ends_transaction()) {
+        if is_read && !unit.begins && !unit.effects.intersects(LOOKS) {
             return;
         }
-        let stamp = server.conn.state.sequences;
-        if stamp != 0 && !self.state.sequences.are_at(stamp) {
-            if server.conn.status == TransactionStatus::Failed {
+        if server.conn.state.sequences != 0
+            && !self.state.sequences.are_at(server.conn.state.sequences)
+        {
+            // The other client may still ask for its number. Within a transaction, a statement of ours would fail or come too early for some.
+            let can_wait = match server.conn.status {
+                TransactionStatus::Failed => {
+                    if !matches!(unit.class, StatementClass::Transaction(_)) {
+                        server.conn.state.sequences = MIXED;
+                    }
+                    true
+                }
+                _ if unit.effects.intersects(LOOKS) => false,
+                _ if unit.class == StatementClass::Transaction(Transaction::Savepoint) => false,
+                TransactionStatus::Idle => {
+                    matches!(unit.class, StatementClass::Transaction(_))
+                        && unit.is_verified
+                        && !unit.may_read_numbers
+// Ours would take the snapshot.
+&& !unit.text.as_deref().is_some_and(|text| raises_isolation(text))
+                }
+                TransactionStatus::InTransaction => {
+                    matches!(
+                        unit.class,
+                        StatementClass::Transaction(_) | StatementClass::Ddl
+                    ) || unit.effects.contains(Effects::TRANSACTION_SETTING)
+                }
+            };
+            if can_wait {
                 return;
             }
             server.conn.state.sequences = 0;
@@ -99,7 +131,7 @@ impl PgsqlSession {
         let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
         self.state.sequences.are_read |= reads;
         // What asks for a number may take one, too, by a column's default.
-        if !uses_sequences {
+        if matches!(unit.class, StatementClass::Transaction(_)) {
             return;
         }
         self.state.sequences.latest += 1;

@@ -96,6 +96,9 @@ impl PgsqlSession {
 
     /// A response is complete, and no error.
     pub(super) fn on_success(&mut self, done: PendingResponse) {
+        if done.limit.is_some() {
+            self.deadline.end_statement();
+        }
         if done.is_logged {
             self.guard.log.with(|trace| trace.finish());
         }
@@ -154,6 +157,7 @@ impl PgsqlSession {
                 server.end_replay();
                 self.state.statements.remove(&name);
             }
+            OnSuccess::Begin => self.begin = None,
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
             OnSuccess::Run(effects) => {
                 server.pins.join(effects.pins);
@@ -404,7 +408,7 @@ impl PgsqlSession {
                     server.pins.outlive_reset() || server.conn.state.init_connect().is_some();
                 server.end_reading();
                 server.pins.discard();
-                self.parked.clear();
+                self.parked = Box::default();
                 server.conn.claim();
                 server.conn.state.forget();
                 server.conn.state.settings = self.identity.start.discarded();

@@ -171,16 +171,15 @@ impl PgsqlSession {
     }
 
     /// Whether the session gets no connection, and so no new catalog, before RESUME.
-    #[cold]
-    fn is_held_by_pause(&self) -> bool {
+    pub(super) fn is_held_by_pause(&self) -> bool {
         self.server.is_none()
             && self.parked.is_empty()
             && self.identity.is_paused(&self.ctx)
             && !self.identity.pool.has_reserved(self.guard.holder())
     }
 
-    /// The unit at the front is judged after RESUME.
-    pub(super) async fn await_resume_for_catalog(&mut self) -> Result<(), End> {
+    /// The unit at the front waits for RESUME, before it is judged or admitted.
+    pub(super) async fn await_resume(&mut self) -> Result<(), End> {
         self.guard.log.enter(logs::Phase::Queue);
         let (ctx, key) = (Rc::clone(&self.ctx), self.identity.key.clone());
         self.wait_for(ctx.rows.gate(Protocol::Pgsql).resumed(key.client().1))
@@ -229,23 +228,24 @@ impl PgsqlSession {
     /// Takes the session's own connection to the unit's domain in hand, if it has one.
     #[cold]
     fn change_domain(&mut self, side: &ProtocolConfig, unit: &mut Unit) {
+        let mut parked = std::mem::take(&mut self.parked).into_vec();
         if self.may_park(side, unit.class, unit.hostgroup) {
-            self.parked.extend(self.server.take().map(|server| *server));
+            parked.extend(self.server.take().map(|server| *server));
         }
         let is_near = |server: &AttachedServer| {
             side.writer_of(server.conn.hostgroup()) == side.writer_of(unit.hostgroup)
         };
-        if let Some(at) = self
-            .parked
+        if let Some(at) = parked
             .iter()
             .position(is_near)
             .filter(|_| self.server.is_none())
         {
-            let server = self.parked.swap_remove(at);
+            let server = parked.swap_remove(at);
             server.conn.claim();
             unit.move_to_writer(server.conn.hostgroup());
             self.server = Some(Box::new(server));
         }
+        self.parked = parked.into();
     }
 
     /// A unit begins. Routines pin when they are executed; what is not named may run while it is planned.

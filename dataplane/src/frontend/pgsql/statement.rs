@@ -12,6 +12,7 @@ use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
 use super::PgsqlSession;
 use super::reply::{LocalAnswer, has_reserved_name, reserved_name_error};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
+use crate::frontend::begin::DeferredBegin;
 use crate::origin::Origin;
 use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
@@ -218,6 +219,9 @@ impl SessionFacts for Sender<'_> {
                 Affinity::SessionState
             },
         });
+        let held = (session.begin.as_deref())
+            .map(DeferredBegin::as_held)
+            .or(held);
         let input = RouteInput::new(
             &config.pgsql,
             facts,

@@ -9,6 +9,7 @@ use quorumsql_wire::sql::SettingChanges;
 use super::affinity::ConnectionAffinity;
 use super::statements::{LongData, Statements};
 use crate::backend::mysql::settings::Settings;
+use crate::frontend::begin::DeferredBegin;
 use crate::origin::Origin;
 
 /// One client's logical state.
@@ -40,6 +41,8 @@ pub(crate) struct SessionState {
     pub(crate) long_data: LongData,
     /// Why the connection in hand is kept.
     pub(crate) affinity: ConnectionAffinity,
+    /// The BEGIN of a transaction that has had no statement yet.
+    pub(crate) begin: Option<Box<DeferredBegin>>,
     /// The open transaction was lost with its connection, which the client has not heard: the text of its error.
     pub(crate) transaction_lost: Option<Box<str>>,
 }
@@ -70,6 +73,7 @@ impl SessionState {
             statements: Statements::default(),
             long_data: LongData::default(),
             affinity: ConnectionAffinity::default(),
+            begin: None,
             transaction_lost: None,
         }
     }
@@ -96,6 +100,11 @@ impl SessionState {
             row_count,
             ..of_login
         };
+    }
+
+    /// Whether the client has an open transaction, of which a server may not know yet.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.affinity.transaction || self.begin.is_some()
     }
 
     /// `LAST_INSERT_ID()`, as far as it is known without the connection in hand.

@@ -240,7 +240,7 @@ impl Gate {
             watched.take(demand.tenant, now);
         }
         let share = self.shares.get_mut(demand.tenant);
-        share.admitted += 1;
+        share.admitted += u64::from(!demand.is_counted);
         share.wait_micros += waited;
         Grant {
             number,
@@ -258,6 +258,19 @@ impl Gate {
     /// A statement has ended.
     pub(super) fn release(&mut self, grant: Grant, now: u64) {
         self.give_back(&grant, now);
+        self.dispatch(now);
+    }
+
+    /// A statement has not run, and will ask again.
+    pub(super) fn withdraw(&mut self, grant: &Grant, now: u64) {
+        for id in &grant.demand.meters {
+            if let Some(meter) = self.meters.get_mut(id) {
+                meter.withdraw(grant.number);
+            }
+        }
+        if let Some(watched) = self.watched_by(&grant.demand) {
+            watched.give_back(grant.demand.tenant);
+        }
         self.dispatch(now);
     }
 
@@ -308,7 +321,9 @@ impl Gate {
                 .filter_map(|id| self.meters.get(id))
         };
         if now >= queued.deadline {
-            let waited = queued.deadline - lane.waiters[position].arrived;
+            let waited = queued
+                .deadline
+                .saturating_sub(lane.waiters[position].arrived);
             let what = format!("queue timeout {}ms", waited / 1000);
             // It has no room, or it would have been admitted.
             let cause = meters()

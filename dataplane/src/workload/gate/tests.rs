@@ -111,6 +111,7 @@ impl Bench {
         };
         let demand = policy.demand(&policy.config.account(&origin), statement);
         let demand = demand.unwrap_or(Demand {
+            is_counted: false,
             class,
             hostgroup,
             tenant: None,

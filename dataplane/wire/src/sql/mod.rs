@@ -131,7 +131,7 @@ pub struct StatementFacts {
     pub selects: bool,
     /// MySQL: it reads `FOUND_ROWS()` before any such statement.
     pub needs_select: bool,
-    /// MySQL: it has a FROM or TABLE, and so may read a table.
+    /// It has a FROM or TABLE, and so may read a table.
     pub names_table: bool,
     /// The routines that make it one that [`Effects::CALLS_UNKNOWN`], in lower case; MySQL's with
     /// their schema if the text names it. An empty name stands for what has none, and for those

@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use super::keyword::Keyword;
+use super::token::Token;
+
 /// What kind of work a statement is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum WorkloadClass {
@@ -76,5 +79,34 @@ impl WorkloadClass {
 impl fmt::Display for WorkloadClass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
+    }
+}
+
+/// Finds the DDL that runs its query at once: `CREATE TABLE … AS SELECT` and
+/// `CREATE MATERIALIZED VIEW`. A view or a routine only stores its query.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum TableFromQuery {
+    /// The kind of the object is still to come.
+    #[default]
+    Unknown,
+    Table,
+    Yes,
+    No,
+}
+
+impl TableFromQuery {
+    #[inline]
+    pub(super) fn on_token(&mut self, token: Token<'_>) {
+        const BEFORE_KIND: [&str; 6] = ["create", "or", "replace", "temp", "temporary", "unlogged"];
+        let Token::Word(keyword, text) = token else {
+            return;
+        };
+        let is = |word: &str| text.eq_ignore_ascii_case(word.as_bytes());
+        *self = match *self {
+            Self::Unknown if is("table") || is("materialized") => Self::Table,
+            Self::Unknown if !BEFORE_KIND.into_iter().any(is) => Self::No,
+            Self::Table if keyword == Keyword::Select => Self::Yes,
+            same => same,
+        };
     }
 }

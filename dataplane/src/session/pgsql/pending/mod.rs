@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -42,6 +43,8 @@ pub(crate) struct PendingResponse {
     pub(crate) audience: Audience,
     pub(crate) on_success: OnSuccess,
     pub(crate) timer: Option<StatementTimer>,
+    /// How long the statement of an Execute may run.
+    pub(crate) limit: Option<Duration>,
     /// It ends the oldest execution of the session's trace.
     pub(crate) is_logged: bool,
     /// What is kept of the answer, if its statement is to be copied.
@@ -103,6 +106,8 @@ pub(crate) enum OnSuccess {
     Run(Box<TextEffects>),
     /// The connection has these settings.
     Align(Settings),
+    /// The server has the transaction of a deferred BEGIN.
+    Begin,
     /// The rows are settings of the session.
     ReadSettings,
     /// What pins the session is over if there are no rows.
@@ -165,6 +170,7 @@ impl PendingResponse {
             audience: Audience::Client,
             on_success: OnSuccess::Nothing,
             timer: None,
+            limit: None,
             is_logged: false,
             mirrored: None,
         }
@@ -216,6 +222,16 @@ impl PendingResponses {
         self.due
             .iter()
             .find_map(|response| Some(&response.timer.as_ref()?.facts))
+    }
+
+    /// The time limit of the first statement of a batch that has not ended.
+    pub(crate) fn limit(&self) -> Option<Duration> {
+        self.due.iter().find_map(|response| response.limit)
+    }
+
+    /// Whether a deferred BEGIN is on its way.
+    pub(crate) fn is_beginning(&self) -> bool {
+        (self.due.iter()).any(|due| matches!(due.on_success, OnSuccess::Begin))
     }
 
     /// Gives room back that only a long pipeline needs.

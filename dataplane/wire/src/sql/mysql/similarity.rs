@@ -4,6 +4,7 @@
 //! here, and no distance.
 
 use crate::sql::token::Token;
+use crate::sql::workload::TableFromQuery;
 use crate::sql::{StatementClass, WorkloadClass};
 
 /// What a call of a function says about its statement.
@@ -77,6 +78,7 @@ pub(super) struct Similarity<'a> {
     distance: Option<DistanceCall>,
     has_other_distance: bool,
     searches: bool,
+    fills_table: TableFromQuery,
     converts: bool,
     administers: bool,
     adds_index: bool,
@@ -85,6 +87,7 @@ pub(super) struct Similarity<'a> {
 impl<'a> Similarity<'a> {
     #[inline]
     pub(super) fn on_token(&mut self, token: Token<'a>) {
+        self.fills_table.on_token(token);
         let is_in_distance = self.distance.is_some();
         if is_in_distance {
             self.on_argument(token);
@@ -150,7 +153,7 @@ impl<'a> Similarity<'a> {
     pub(super) fn class(&self, class: StatementClass) -> WorkloadClass {
         match class {
             StatementClass::Ddl if self.adds_index => WorkloadClass::VectorAdmin,
-            StatementClass::Ddl => WorkloadClass::Oltp,
+            StatementClass::Ddl if self.fills_table != TableFromQuery::Yes => WorkloadClass::Oltp,
             _ if self.administers => WorkloadClass::VectorAdmin,
             StatementClass::Write if self.searches || self.converts => WorkloadClass::VectorWrite,
             _ if self.searches => WorkloadClass::Vector,

@@ -4,6 +4,7 @@
 //! only where the statement shows a vector: by a cast, or by a literal such as `'[1,2]'` beside it.
 
 use crate::sql::token::Token;
+use crate::sql::workload::TableFromQuery;
 use crate::sql::{StatementClass, WorkloadClass};
 
 const TYPES: [&str; 3] = ["vector", "halfvec", "sparsevec"];
@@ -48,6 +49,7 @@ pub(super) struct Similarity<'a> {
     /// A type's name comes next.
     is_in_cast: bool,
     searches: bool,
+    fills_table: TableFromQuery,
     /// It has an operator that other types have, too.
     has_distance: bool,
     /// It has `<#>`, which PostGIS has for boxes.
@@ -62,6 +64,7 @@ pub(super) struct Similarity<'a> {
 impl<'a> Similarity<'a> {
     #[inline]
     pub(super) fn on_token(&mut self, token: Token<'a>) {
+        self.fills_table.on_token(token);
         let (mut name, mut symbol) = (&b""[..], 0);
         match token {
             Token::Word(_, text) | Token::Quoted(text) => {
@@ -138,7 +141,7 @@ impl<'a> Similarity<'a> {
             || self.has_product && (self.has_vector || !self.has_geometry);
         match class {
             StatementClass::Ddl if self.has_index_method => WorkloadClass::VectorAdmin,
-            StatementClass::Ddl => WorkloadClass::Oltp,
+            StatementClass::Ddl if self.fills_table != TableFromQuery::Yes => WorkloadClass::Oltp,
             StatementClass::Write if searches || self.has_vector => WorkloadClass::VectorWrite,
             _ if searches => WorkloadClass::Vector,
             _ => WorkloadClass::Oltp,

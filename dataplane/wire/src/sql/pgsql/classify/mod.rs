@@ -30,6 +30,7 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
             && statement.depth == 0
             && (statement.lead != Lead::Body || statement.body.is_over());
         if !is_over && token != Token::End {
+            scan.names_table |= matches!(token, Token::Word(Keyword::From | Keyword::Table, _));
             statement.on_token(token);
             continue;
         }

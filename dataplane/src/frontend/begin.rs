@@ -1,0 +1,171 @@
+//! A lone BEGIN under workload limits.
+//!
+//! Statements inside a transaction never wait for a limit, and many drivers send BEGIN before
+//! everything. So the session answers that BEGIN itself, and a server gets it right before the
+//! transaction's first statement, which waits like any other.
+
+use std::rc::Rc;
+
+use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, Transaction, lexemes};
+
+use crate::config::{HostgroupId, ProtocolConfig};
+use crate::pipeline::reader::ReadRoute;
+use crate::pipeline::route::{Affinity, HeldConnection};
+use crate::pipeline::scan::KnownStatement;
+use crate::pipeline::{Run, attempts};
+use crate::rules::Multiplex;
+use crate::workload::Ticket;
+
+/// Longest text that is deferred, with its comments.
+const MAX_TEXT: usize = 4096;
+
+/// A BEGIN that its client has been answered, and that no server has run yet.
+#[derive(Debug)]
+pub(crate) struct DeferredBegin {
+    pub(super) sql: Box<str>,
+    pub(super) facts: Rc<KnownStatement>,
+    /// Where the transaction runs.
+    pub(super) hostgroup: HostgroupId,
+    pub(super) on_held: bool,
+    pub(super) read: ReadRoute,
+    pub(super) multiplex: Option<Multiplex>,
+    /// Milliseconds that the first statement waits in its place.
+    pub(super) delay: u32,
+    pub(super) ticket: Option<Box<Ticket>>,
+}
+
+impl DeferredBegin {
+    /// Whether a statement is worth a call of [`Self::new`].
+    #[inline]
+    pub(super) fn is_wanted(side: &ProtocolConfig, class: StatementClass) -> bool {
+        matches!(
+            class,
+            StatementClass::Transaction(Transaction::Begin { .. })
+        ) && side.workload.as_ref().is_some_and(|rows| rows.has_limits())
+    }
+
+    /// Takes over the plan of a BEGIN; `None` = a server must answer it.
+    #[inline(never)]
+    pub(super) fn new(
+        (dialect, side): (Dialect, &ProtocolConfig),
+        (sql, facts): (&[u8], &Rc<KnownStatement>),
+        run: &mut Run,
+    ) -> Option<Box<Self>> {
+        let (sql, actions) = (str::from_utf8(sql).ok()?, run.actions.as_deref());
+        if !is_plain_begin(dialect, sql) || attempts::needs_new_connection(actions) {
+            return None;
+        }
+        Some(Box::new(Self {
+            sql: sql.into(),
+            facts: Rc::clone(facts).kept(),
+            hostgroup: run.destination.hostgroup,
+            on_held: run.destination.on_held,
+            // Nothing inside a transaction runs again on the writer.
+            read: ReadRoute {
+                may_rerun: false,
+                ..run.read
+            },
+            multiplex: run.multiplex,
+            delay: attempts::delay(actions, &side.variables),
+            ticket: run.ticket.take(),
+        }))
+    }
+
+    /// The first statement is routed as if the transaction had its connection already.
+    pub(super) fn as_held(&self) -> HeldConnection {
+        HeldConnection {
+            hostgroup: self.hostgroup,
+            affinity: Affinity::Transaction,
+        }
+    }
+}
+
+/// Whether `sql` is a well-formed BEGIN that does nothing before the next statement. MySQL's
+/// `WITH CONSISTENT SNAPSHOT` does something.
+fn is_plain_begin(dialect: Dialect, sql: &str) -> bool {
+    if sql.len() > MAX_TEXT {
+        return false;
+    }
+    let sql = sql.to_ascii_lowercase();
+    let word = |kind, span| match kind {
+        LexemeKind::Word | LexemeKind::Symbol(b',' | b';') => sql.get(span).unwrap_or_default(),
+        _ => "",
+    };
+    let words: Vec<&str> = lexemes(dialect, &sql)
+        .map(|lexeme| word(lexeme.kind, lexeme.span))
+        .collect();
+    match (dialect, words.strip_suffix(&[";"]).unwrap_or(&words)) {
+        (_, ["begin"] | ["begin", "work"] | ["start", "transaction"])
+        | (_, ["start", "transaction", "read", "only" | "write"])
+        | (Dialect::Pgsql, ["begin", "transaction"]) => true,
+        (
+            Dialect::Pgsql,
+            ["begin" | "start", "transaction", modes @ ..]
+            | ["begin", "work", modes @ ..]
+            | ["begin", modes @ ..],
+        ) => are_modes(modes),
+        _ => false,
+    }
+}
+
+/// Whether `words` are one or more of PostgreSQL's transaction modes.
+fn are_modes(mut words: &[&str]) -> bool {
+    loop {
+        let (["isolation", "level", "serializable", rest @ ..]
+        | ["isolation", "level", "repeatable", "read", rest @ ..]
+        | [
+            "isolation",
+            "level",
+            "read",
+            "committed" | "uncommitted",
+            rest @ ..,
+        ]
+        | ["read", "only" | "write", rest @ ..]
+        | ["not", "deferrable", rest @ ..]
+        | ["deferrable", rest @ ..]) = words
+        else {
+            return false;
+        };
+        if rest.is_empty() {
+            return true;
+        }
+        words = rest.strip_prefix(&[","]).unwrap_or(rest);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_begin_that_no_server_would_refuse_is_plain() {
+        for (sql, in_mysql, in_pgsql) in [
+            ("BEGIN", true, true),
+            ("/* shop */ begin work;", true, true),
+            ("START TRANSACTION READ ONLY", true, true),
+            ("BEGIN READ ONLY", false, true),
+            (
+                "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY, DEFERRABLE",
+                false,
+                true,
+            ),
+            (
+                "BEGIN TRANSACTION ISOLATION LEVEL READ COMMITTED",
+                false,
+                true,
+            ),
+            (
+                "START TRANSACTION /*!40100 WITH CONSISTENT SNAPSHOT */",
+                false,
+                true,
+            ),
+            ("BEGIN READ ONLY,", false, false),
+            ("BEGIN ISOLATION LEVEL SNAPSHOT", false, false),
+            ("BEGIN 'work'", false, false),
+            ("BEGIN; SELECT 1", false, false),
+        ] {
+            let found = [Dialect::Mysql, Dialect::Pgsql].map(|it| is_plain_begin(it, sql));
+            assert_eq!(found, [in_mysql, in_pgsql], "{sql}");
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! How a transaction begins: by a [deferred BEGIN](crate::frontend::begin), or by a read with
+//! autocommit off.
+
+use std::rc::Rc;
+
+use quorumsql_wire::sql::{ACCESS_MODE, Dialect, StatementClass, Transaction};
+
+use super::MysqlSession;
+use super::run::PendingCommand;
+use crate::config::{Protocol, ProtocolConfig};
+use crate::frontend::begin::DeferredBegin;
+use crate::pipeline::route::{Affinity, RouteInput};
+use crate::pipeline::scan::{KnownStatement, scan};
+use crate::pipeline::{Context as _, Run, rules};
+use crate::rules::Multiplex;
+use crate::session::mysql::affinity::{Failed, StatementTraits};
+use crate::worker::Preview;
+use crate::workload::Ticket;
+
+const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";
+
+impl MysqlSession {
+    /// Keeps a BEGIN for the first statement; `false` = a server must answer it.
+    #[inline(never)]
+    pub(super) fn defer_begin(
+        &mut self,
+        side: &ProtocolConfig,
+        text: (&[u8], &Rc<KnownStatement>),
+        run: &mut Run,
+    ) -> bool {
+        let ties = &self.state.affinity;
+        // A BEGIN also commits, and unlocks tables.
+        let ends_something = self.state.is_in_transaction() || ties.needs_commit || ties.tables;
+        let leaves_held = ties.hard() && !run.destination.on_held;
+        if ends_something || leaves_held || self.default_hostgroup.is_fixed() {
+            return false;
+        }
+        self.state.begin = DeferredBegin::new((Dialect::Mysql, side), text, run);
+        self.state.begin.is_some()
+    }
+
+    /// Makes `unit` the first command of a deferred transaction, if there is one. Returns the
+    /// delay of the BEGIN.
+    #[inline]
+    pub(super) fn follow_begin(&self, unit: &mut PendingCommand) -> u32 {
+        let Some(begin) = &self.state.begin else {
+            return 0;
+        };
+        (unit.hostgroup, unit.read) = (begin.hostgroup, begin.read);
+        unit.on_held = self.held.as_ref().is_some_and(|held| {
+            self.state.affinity.hard() || begin.on_held && held.is_current() && !held.is_retired()
+        });
+        let (own, runs) = (unit.ticket.take(), unit.command.runs());
+        let of_begin = (begin.ticket.as_deref()).filter(|_| !unit.traits.ends_transaction());
+        unit.ticket = Ticket::of_first_statement(of_begin, own, runs);
+        begin.delay
+    }
+
+    /// The connection of the first command has run the deferred BEGIN, if there is one.
+    pub(super) fn on_begun(&mut self, unit: &mut PendingCommand) {
+        let Some(begin) = self.state.begin.take() else {
+            return;
+        };
+        let sent = StatementTraits::new(&begin.facts, begin.multiplex);
+        let ties = &mut self.state.affinity;
+        ties.in_transaction(true);
+        ties.after(sent, Failed::No, self.state.settings.autocommit);
+        ties.writes = !sent.class.is_plain_read();
+        unit.read = Default::default();
+        self.session.transaction_began.set(self.ctx.ticker().now());
+    }
+
+    /// Routes the read that opens a transaction of a read-only session as
+    /// `START TRANSACTION READ ONLY`. Connector/J begins its read-only transactions so.
+    #[inline(never)]
+    pub(super) fn route_as_read_only(&self, side: &ProtocolConfig, input: &mut RouteInput<'_>) {
+        let mode = self.state.settings.variables.get(ACCESS_MODE);
+        if input.class != StatementClass::Read
+            || input
+                .held
+                .is_some_and(|held| held.affinity != Affinity::None)
+            || mode.is_none_or(|mode| mode != "READ ONLY")
+            || self.default_hostgroup.is_fixed()
+        {
+            return;
+        }
+        input.class = StatementClass::Transaction(Transaction::Begin { read_only: true });
+        let context = Preview(&self.ctx);
+        let facts = scan(
+            &context,
+            Protocol::Mysql,
+            side,
+            START_READ_ONLY,
+            |options| self.text_mode(START_READ_ONLY, options),
+        );
+        let start = rules::input(&self.state.origin, START_READ_ONLY, &facts);
+        let rule = context.evaluate(Protocol::Mysql, side, &start, &facts);
+        // Such a rule gives a transaction what a reader as the default hostgroup gives a user.
+        if rule.multiplex == Some(Multiplex::AssumeStateless)
+            && input.rules.multiplex != Some(Multiplex::Pin)
+        {
+            input.default_hostgroup = rule.destination.unwrap_or(input.default_hostgroup);
+        }
+    }
+}
