@@ -1,12 +1,12 @@
 //! `quorumsql-chaos run` with every scenario in its short form, and the commands of chaos/README.md.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, run, wait_for};
 use tempfile::TempDir;
 
@@ -84,8 +84,9 @@ impl Run {
             "report and logs are kept in {}",
             self.directory.keep().display()
         );
-        ["report/report.md", "report/report.html"]
-            .map(|name| fs::read_to_string(self.directory.path().join(name)).expect("a report"))
+        ["report/report.md", "report/report.html"].map(|name| {
+            own_file::read_to_string(self.directory.path().join(name)).expect("a report")
+        })
     }
 }
 

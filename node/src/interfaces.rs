@@ -11,6 +11,7 @@ use quorumsql_dataplane::config::Protocol;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
+use quorumsql_host::own_file;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 use quorumsql_runtime::Runtime;
@@ -45,7 +46,7 @@ impl Interfaces {
         ];
         Self(all.map(|(key, configured)| {
             let record = config.node.data_dir.join(format!("listen-{key}"));
-            let is_edited = fs::read_to_string(&record).is_ok_and(|last| {
+            let is_edited = own_file::read_to_string(&record).is_ok_and(|last| {
                 last.strip_suffix('\n')
                     .is_some_and(|last| last != configured)
             });

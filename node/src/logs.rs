@@ -1,6 +1,5 @@
 //! The process's part in the logs of statements and clients: their signal, and their reader.
 
-use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write as _};
 use std::path::PathBuf;
 
@@ -8,6 +7,7 @@ use anyhow::Context as _;
 use quorumsql_ctl::output::Format;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::logs::binary;
+use quorumsql_host::own_file;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Begins new files. Like the node's own log, they are an operator's to move away afterwards.
@@ -33,7 +33,7 @@ pub(crate) fn print(files: &[PathBuf], output: Format) -> anyhow::Result<()> {
     let mut out = BufWriter::new(io::stdout().lock());
     for path in files {
         let mut print_file = || {
-            let mut file = BufReader::new(File::open(path)?);
+            let mut file = BufReader::new(own_file::open(path)?);
             while let Some(event) = binary::read(&mut file)? {
                 match output {
                     Format::Text => writeln!(out, "{}", binary::describe(&event))?,

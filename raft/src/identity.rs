@@ -10,6 +10,7 @@ use std::{
 };
 
 use crate::error::StartError;
+use crate::own_file;
 
 /// Cluster and node of a data directory.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -93,13 +94,13 @@ impl Layout {
             fs::create_dir_all(directory)?;
         }
         // What is made durable in them later must not lose its directory.
-        fs::File::open(self.root())?.sync_all()?;
+        own_file::open(self.root())?.sync_all()?;
         if let Some(parent) = self
             .root
             .parent()
             .filter(|parent| new && !parent.as_os_str().is_empty())
         {
-            fs::File::open(parent)?.sync_all()?;
+            own_file::open(parent)?.sync_all()?;
         }
         self.make_private().map(drop)
     }
@@ -122,7 +123,7 @@ impl Layout {
 impl Identity {
     /// Reads the `identity` file.
     pub(crate) fn read(layout: &Layout) -> Result<Self, StartError> {
-        let text = match fs::read_to_string(layout.identity()) {
+        let text = match own_file::read_to_string(layout.identity()) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound && layout.is_empty() => {
                 return Err(StartError::Empty);
@@ -154,7 +155,7 @@ impl Identity {
         file.write_all(self.render().as_bytes())?;
         file.sync_all()?;
         fs::rename(&beside, &target)?;
-        fs::File::open(layout.root())?.sync_all()
+        own_file::open(layout.root())?.sync_all()
     }
 
     fn render(&self) -> String {

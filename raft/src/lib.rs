@@ -39,6 +39,7 @@ mod machine;
 pub mod mcp_tokens;
 pub mod membership;
 mod network;
+mod own_file;
 pub mod pauses;
 mod proposer;
 pub mod recovery;

@@ -16,6 +16,7 @@ use prost::Message;
 use quorumsql_proto::peer as pb;
 use sha2::{Digest, Sha256};
 
+use crate::own_file;
 use crate::{
     identity::new_uuid,
     network::convert,
@@ -86,7 +87,7 @@ impl Snapshots {
             last_log_id,
             last_membership: convert::decode_membership(&built.membership)?,
         };
-        let file = Arc::new(File::open(&built.path)?);
+        let file = Arc::new(own_file::open(&built.path)?);
         let data = SnapshotData {
             file,
             path: built.path.clone(),
@@ -116,7 +117,7 @@ impl Snapshots {
                 fs::copy(&data.path, &target)?;
             }
         }
-        let file = Arc::new(File::open(&target)?);
+        let file = Arc::new(own_file::open(&target)?);
         file.sync_all()?;
         self.publish(Snapshot {
             meta: meta.clone(),
@@ -136,7 +137,7 @@ impl Snapshots {
         file.write_all(&header(&snapshot).encode_to_vec())?;
         file.sync_all()?;
         fs::rename(&beside, &head)?;
-        File::open(&self.directory)?.sync_all()?;
+        own_file::open(&self.directory)?.sync_all()?;
         *self.current.lock() = Some(snapshot.clone());
         self.remove_old()?;
         Ok(snapshot)
@@ -278,9 +279,10 @@ fn hash_of(header: &pb::SnapshotHeader) -> io::Result<[u8; 32]> {
 }
 
 fn load(head: &Path) -> io::Result<Snapshot> {
-    let header = pb::SnapshotHeader::decode(&fs::read(head)?[..]).map_err(io::Error::other)?;
+    let header =
+        pb::SnapshotHeader::decode(&own_file::read(head)?[..]).map_err(io::Error::other)?;
     let path = head.with_extension("db");
-    let file = File::open(&path)?;
+    let file = own_file::open(&path)?;
     if file.metadata()?.len() != header.size || digest(&file)? != hash_of(&header)? {
         return Err(mismatch("file differs from its head"));
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::own_file;
 use crate::ports::{Ports, START_LIMIT};
 use crate::process::{Process, run, signal_pid, wait_for};
 use crate::reservation::{can_listen, reserve};
@@ -179,7 +180,7 @@ impl Demo {
         let log = dir.path().join("log");
         let mut process = Process::start("quorumsql demo", None, &argv, &log);
         process.wait_ready(START_LIMIT, || {
-            std::fs::read_to_string(&log)
+            own_file::read_to_string(&log)
                 .is_ok_and(|text| text.lines().any(|line| line.trim() == "ready"))
         });
         let has_mcp = dir.path().join("d/mcp-token").exists();
@@ -232,7 +233,7 @@ impl Demo {
         if let Some((_, process)) = self.restarted.iter().rev().find(|(n, _)| *n == node) {
             return process.pid();
         }
-        let text = std::fs::read_to_string(self.node_dir(node).join("quorumsql.pid"))
+        let text = own_file::read_to_string(self.node_dir(node).join("quorumsql.pid"))
             .expect("a node writes its pid file");
         text.trim().parse().expect("a pid file holds a number")
     }
@@ -359,7 +360,7 @@ impl Demo {
     #[must_use]
     pub fn logs(&self, node: usize) -> String {
         let read =
-            |name| std::fs::read_to_string(self.node_dir(node).join(name)).unwrap_or_default();
+            |name| own_file::read_to_string(self.node_dir(node).join(name)).unwrap_or_default();
         read("log") + &read("log.restarted")
     }
 
@@ -368,7 +369,7 @@ impl Demo {
     /// # Errors
     /// When the files cannot be read or written.
     pub fn configure(&self, node: usize) -> io::Result<PathBuf> {
-        let first = std::fs::read_to_string(self.node_dir(1).join("quorumsql.toml"))?;
+        let first = own_file::read_to_string(self.node_dir(1).join("quorumsql.toml"))?;
         let config = first
             .replace(
                 &format!("{}:", self.host(1)),
@@ -450,7 +451,7 @@ impl Demo {
 /// Whether a process has ended (a zombie has) with all its threads: the last one to go closes its sockets.
 #[must_use]
 pub fn gone(pid: u32) -> bool {
-    let ended = std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| {
+    let ended = own_file::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| {
         stat.rsplit(')')
             .next()
             .is_some_and(|rest| rest.trim_start().starts_with('Z'))

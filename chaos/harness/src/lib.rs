@@ -10,6 +10,7 @@ pub mod certificates;
 pub mod cluster;
 mod depth;
 pub mod network;
+pub mod own_file;
 pub mod ports;
 pub mod process;
 pub mod random;

@@ -1,10 +1,10 @@
 //! The ports of a node, and waiting until it has opened them.
 
-use std::fs;
 use std::net::SocketAddrV4;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::own_file;
 use crate::process::Process;
 use crate::reservation::can_listen;
 
@@ -36,7 +36,7 @@ impl Ports {
     /// When the file is missing or no TOML.
     #[must_use]
     pub fn of(config: &Path, environment: &[(&str, &str)]) -> Self {
-        let text = fs::read_to_string(config).expect("a node has a bootstrap file");
+        let text = own_file::read_to_string(config).expect("a node has a bootstrap file");
         let file: toml::Table = text.parse().expect("a bootstrap file is TOML");
         let mut ports = Vec::new();
         for key in ALWAYS_OPEN.into_iter().chain(SWITCHED) {

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 
+use crate::own_file;
 use crate::reservation::{can_listen, reserve};
 
 /// Below those that Linux gives to outgoing connections and to listeners on port 0, which begin at 32768.
@@ -144,7 +145,7 @@ impl Process {
     /// What it has printed so far.
     #[must_use]
     pub fn output(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        own_file::read_to_string(&self.log).unwrap_or_default()
     }
 
     /// Whether it still runs.

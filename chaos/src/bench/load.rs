@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
+use quorumsql_harness::own_file;
 use tempfile::{NamedTempFile, TempDir};
 
 use super::report::{percentile, weighted_percentile};
@@ -314,7 +315,7 @@ fn logged_latencies(dir: &Path) -> anyhow::Result<Vec<f64>> {
     let mut latencies = Vec::new();
     for file in fs::read_dir(dir)? {
         latencies.extend(
-            fs::read_to_string(file?.path())?
+            own_file::read_to_string(file?.path())?
                 .lines()
                 .filter_map(parse_log_line),
         );

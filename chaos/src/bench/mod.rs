@@ -29,6 +29,7 @@ use std::time::Instant;
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::own_file;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 
@@ -325,13 +326,13 @@ pub(crate) fn build() -> anyhow::Result<()> {
 
 /// Load of the machine over the last minute.
 fn load() -> String {
-    let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let text = own_file::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').next().unwrap_or_default().to_owned()
 }
 
 /// What the figures depend on.
 fn machine() -> String {
-    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let read = |path: &str| own_file::read_to_string(path).unwrap_or_default();
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
     let model = read("/proc/cpuinfo")
         .lines()

@@ -1,11 +1,11 @@
 //! What a process has used: processor time and resident memory, from its clock and /proc (proc(5)).
 
-use std::fs;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::time::clock_getcpuclockid;
 use nix::unistd::Pid;
+use quorumsql_harness::own_file;
 
 /// Ticks a second in /proc: `USER_HZ`, the same on all architectures that we build for (time(7)).
 const TICKS: f64 = 100.0;
@@ -21,7 +21,7 @@ pub(crate) struct Cpu {
 impl Cpu {
     /// What the process has used since it was started.
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
+        let stat = own_file::read_to_string(format!("/proc/{pid}/stat"))
             .with_context(|| format!("process {pid} has ended"))?;
         let user = user_time(&stat)
             .with_context(|| format!("/proc/{pid}/stat is not understood: {stat}"))?;
@@ -67,7 +67,7 @@ pub(crate) async fn core_shares(pids: &[u32], interval: Duration) -> anyhow::Res
 
 /// Resident memory in KiB.
 pub(crate) fn rss(pid: u32) -> anyhow::Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))
+    let status = own_file::read_to_string(format!("/proc/{pid}/status"))
         .with_context(|| format!("process {pid} has ended"))?;
     parse_rss(&status).with_context(|| format!("/proc/{pid}/status has no VmRSS"))
 }

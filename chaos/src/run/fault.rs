@@ -4,6 +4,7 @@ use std::time::UNIX_EPOCH;
 use std::{fmt, fs};
 
 use anyhow::ensure;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::Signal;
 
 use super::cluster::Cluster;
@@ -66,7 +67,7 @@ impl Fault {
                 let file = cluster.node(node).slow_fsync_file();
                 fs::write(&file, ms.to_string())?;
                 until("an fsync to be delayed", async || {
-                    ensure!(fs::read_to_string(&file)?.ends_with('.'));
+                    ensure!(own_file::read_to_string(&file)?.ends_with('.'));
                     Ok(())
                 })
                 .await?;

@@ -21,6 +21,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use quorumsql_harness::own_file;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::cluster::Cluster;
@@ -96,7 +97,7 @@ pub(crate) fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
         let path = file?.path();
         history.read_log(
             &path.file_stem().unwrap_or_default().to_string_lossy(),
-            &String::from_utf8_lossy(&fs::read(&path)?),
+            &String::from_utf8_lossy(&own_file::read(&path)?),
         );
     }
 

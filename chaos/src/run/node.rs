@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use quorumsql_harness::cluster::{SmallDisk, binary};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, run};
 use quorumsql_proto::admin::CreateJoinTokenRequest;
 use quorumsql_proto::admin::create_join_token_request::Role;
@@ -208,7 +209,7 @@ impl Node {
             .as_ref()
             .context("the node does not run")?
             .pid();
-        let text = fs::read_to_string(format!("/proc/{pid}/status"))?;
+        let text = own_file::read_to_string(format!("/proc/{pid}/status"))?;
         let memory = text.lines().find_map(|line| {
             line.strip_prefix("RssAnon:")?
                 .split_whitespace()

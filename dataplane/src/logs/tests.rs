@@ -3,6 +3,8 @@
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use quorumsql_harness::own_file;
+
 use super::files::{LogFile, has_room};
 use super::writer::{Batch, MAX_QUEUED_BYTES};
 use super::*;
@@ -103,7 +105,7 @@ fn each_file_is_new_and_follows_the_highest_number() {
     std::os::unix::fs::symlink(path("target"), path("q.00000008")).unwrap();
     let mut file = LogFile::create(directory.path(), &settings("q")).unwrap();
     file.append(b"123456789").unwrap();
-    assert_eq!(std::fs::read(path("q.00000009")).unwrap(), b"123456789");
+    assert_eq!(own_file::read(path("q.00000009")).unwrap(), b"123456789");
     assert!(!path("target").exists());
     let binary = FileSettings {
         format: Format::Binary,

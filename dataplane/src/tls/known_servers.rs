@@ -179,10 +179,13 @@ pub fn accept(file: &Path, server: &str, fingerprint: Fingerprint) -> io::Result
 
 /// Lines `host:port SHA256:…`; others are passed over.
 fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Fingerprint>>> {
+    #[expect(clippy::disallowed_methods, reason = "the data plane's own file")]
     let text = match fs::read_to_string(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         text => text?,
     };
+    // The editor with which an operator removes a line may add a byte order mark.
+    let text = text.trim_start_matches('\u{feff}');
     let mut servers: BTreeMap<String, Vec<Fingerprint>> = BTreeMap::new();
     for (server, fingerprint) in text.lines().filter_map(|line| line.trim().split_once(' ')) {
         if let Ok(fingerprint) = fingerprint.trim().parse() {

@@ -1,6 +1,7 @@
 //! A server of any kind, with a table `t` of ids.
 
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Signal, signal_pid, wait_for};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
@@ -178,7 +179,7 @@ impl Database {
         for pid in &pids {
             signal_pid(*pid, Signal::STOP);
             let runs = |task: std::fs::DirEntry| {
-                std::fs::read_to_string(task.path().join("stat"))
+                own_file::read_to_string(task.path().join("stat"))
                     .is_ok_and(|stat| stat.contains(") R") || stat.contains(") S"))
             };
             let tasks = || {

@@ -35,6 +35,7 @@ use checks::CLIENTS;
 use mysql::{InMariaDb, InMysql9, MysqlFamily};
 use pgsql::InPostgres;
 use quorumsql_harness::depth;
+use quorumsql_harness::own_file;
 use run::{Database, Run};
 use script::Line;
 
@@ -73,7 +74,8 @@ fn variable(name: &str) -> Option<String> {
 /// Runs with one seed after the other, until the time is over or something is found.
 async fn hunt<D: Database>(mut database: D) {
     if let Some(path) = variable("SCRIPT") {
-        let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+        let text =
+            own_file::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         let (server, connections, steps) =
             script::parse(&text).unwrap_or_else(|| panic!("{path} is no script"));
         if server == D::NAME

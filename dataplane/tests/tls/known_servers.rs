@@ -4,6 +4,7 @@ use mysql_async::{Conn, Error, OptsBuilder, prelude::Queryable as _};
 use quorumsql_dataplane::config::{Protocol, TlsMode};
 use quorumsql_dataplane::tls::{Fingerprint, ServerTls, accept};
 use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::own_file;
 use quorumsql_harness::servers::Mysql9;
 
 use super::support::{Plane, block_on, start, towards};
@@ -69,7 +70,7 @@ fn a_server_with_another_key_gets_no_password() {
                 Ok(Some(1)),
                 "{what}: the first one is remembered"
             );
-            let remembered = std::fs::read_to_string(&known).expect("it is there");
+            let remembered = own_file::read_to_string(&known).expect("it is there");
             let remembered = remembered
                 .strip_prefix(&format!("{name} "))
                 .expect("the server's name")

@@ -23,6 +23,7 @@ mod masking;
 mod member_ports;
 mod mistakes;
 pub mod modules;
+mod older_insert;
 mod parse;
 mod pgbouncer;
 mod progress;

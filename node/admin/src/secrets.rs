@@ -55,6 +55,8 @@ pub(super) fn mask_tables(
     tables: &[String],
     sql: &str,
 ) -> Result<String, EngineError> {
+    let stored = Schema::of(connection)?;
+    let masking_update = |table: &str| masking_update(stored, table);
     for table in tables {
         let Some(update) = masking_update(table) else {
             continue;
@@ -167,12 +169,12 @@ fn revealing(action: &AuthAction<'_>) -> Option<String> {
 }
 
 /// What follows SET in the UPDATE that masks a table; `None` if it has no secrets.
-fn masking_update(table: &str) -> Option<String> {
-    let (table, schema) = (table.to_ascii_lowercase(), Schema::newest());
+fn masking_update(schema: &Schema, table: &str) -> Option<String> {
+    let table = table.to_ascii_lowercase();
     let masked = |column: &&str| format!("{column} = iif({column} <> '', '{MASK}', {column})");
     match table.trim_start_matches("runtime_") {
         "global_variables" | "node_overrides" => {
-            let names: Vec<_> = schema
+            let names: Vec<_> = Schema::newest()
                 .variables
                 .iter()
                 .map(|variable| variable.name)

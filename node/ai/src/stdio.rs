@@ -13,6 +13,7 @@ use futures::StreamExt as _;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
+use quorumsql_host::user_file;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde_json::{Value, json};
@@ -169,7 +170,7 @@ impl Server {
             ),
         };
         let token = match &args.token_file {
-            Some(file) => std::fs::read_to_string(file)
+            Some(file) => user_file::read_secret(file)
                 .with_context(|| format!("cannot read {}", file.display()))?,
             None => std::env::var(TOKEN_VARIABLE).unwrap_or_default(),
         };
@@ -308,10 +309,10 @@ fn header_text(value: &str) -> String {
 fn connector(ca: Option<&Path>) -> anyhow::Result<TlsConnector> {
     let file = ca.or_else(|| BUNDLES.iter().map(Path::new).find(|bundle| bundle.exists()));
     let file = file.context("this system has no authorities: give --ca")?;
-    let certificates = CertificateDer::pem_file_iter(file)
-        .with_context(|| format!("cannot read {}", file.display()))?;
+    let pem =
+        user_file::read_pem(file).with_context(|| format!("cannot read {}", file.display()))?;
     let mut roots = rustls::RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.flatten());
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
     ensure!(!roots.is_empty(), "{} holds no certificate", file.display());
     let config = rustls::ClientConfig::builder_with_provider(
         rustls::crypto::ring::default_provider().into(),

@@ -1,10 +1,10 @@
 //! `ctl backup create` and `verify`.
 
-use std::fs::File;
 use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use quorumsql_host::own_file;
 use quorumsql_proto::admin::BackupRequest;
 use quorumsql_raft::recovery::{self, BackupManifest};
 use tempfile::NamedTempFile;
@@ -76,6 +76,6 @@ async fn create(
     received.as_file().sync_all()?;
     let manifest = recovery::verify(received.path())?;
     received.persist(file)?;
-    File::open(directory)?.sync_all()?;
+    own_file::open(directory)?.sync_all()?;
     Ok(manifest)
 }

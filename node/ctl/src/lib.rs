@@ -41,9 +41,6 @@ const CALL_TIME: Duration = Duration::from_secs(15);
 /// Of the digests of all nodes, each of which sends 7 MiB at most.
 const MAX_TRAFFIC_BYTES: usize = 256 << 20;
 
-/// Largest file of `--ca`.
-const MAX_CA_BYTES: usize = 16 << 20;
-
 /// To a node, in the name of an account.
 type Connection = InterceptedService<Channel, Authorization>;
 
@@ -192,8 +189,8 @@ async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Con
         .timeout(call_time)
         .http2_keep_alive_interval(Duration::from_secs(20));
     if let Some(ca) = &args.ca {
-        let pem = user_file::read(ca, MAX_CA_BYTES)
-            .with_context(|| format!("cannot read {}", ca.display()))?;
+        let pem =
+            user_file::read_pem(ca).with_context(|| format!("cannot read {}", ca.display()))?;
         endpoint = endpoint
             .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
     }

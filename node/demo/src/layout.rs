@@ -153,6 +153,8 @@ impl Layout {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_host::own_file;
+
     use super::*;
 
     #[test]
@@ -165,14 +167,14 @@ mod tests {
         };
         layout.write(&backends).unwrap();
         let config: NodeConfig =
-            toml::from_str(&fs::read_to_string(layout.config_file(3)).unwrap()).unwrap();
+            toml::from_str(&own_file::read_to_string(layout.config_file(3)).unwrap()).unwrap();
         assert_eq!(config, layout.config(3));
         assert_eq!(
             (config.node.name.as_str(), config.listen.mysql.as_str()),
             ("node3", "127.9.8.3:6033")
         );
         let json: serde_json::Value = serde_json::from_str(
-            &fs::read_to_string(directory.path().join("backends.json")).unwrap(),
+            &own_file::read_to_string(directory.path().join("backends.json")).unwrap(),
         )
         .unwrap();
         assert_eq!(

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_ctl::args::GrpcArgs;
+use quorumsql_host::own_file;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
@@ -173,7 +174,7 @@ impl Nodes {
 
     /// Process id of a node: of a process of this program that its pid file names.
     fn living(&self, node: u8) -> Option<Pid> {
-        let pid: i32 = fs::read_to_string(self.layout.pid_file(node))
+        let pid: i32 = own_file::read_to_string(self.layout.pid_file(node))
             .ok()?
             .trim()
             .parse()
@@ -296,7 +297,7 @@ fn describe(status: ExitStatus) -> String {
 
 /// The last lines of a log, for an error message.
 fn tail(path: &Path) -> String {
-    let text = fs::read_to_string(path).unwrap_or_default();
+    let text = own_file::read_to_string(path).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(8)..].join("\n")
 }

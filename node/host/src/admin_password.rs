@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
+use crate::own_file;
 use crate::user_file;
 
 const MAX_FILE_BYTES: usize = 1 << 20;
@@ -32,7 +33,7 @@ pub fn read(file: &Path) -> anyhow::Result<String> {
 pub fn kept(data_dir: &Path) -> anyhow::Result<Option<String>> {
     let file = kept_at(data_dir);
     // Not through `read`: every byte that `keep` has written is part of the password.
-    match fs::read_to_string(&file) {
+    match own_file::read_to_string(&file) {
         Ok(text) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
@@ -80,7 +81,7 @@ pub fn keep(data_dir: &Path, password: &str) -> anyhow::Result<()> {
             file.write_all(password.as_bytes())?;
             file.write_all(b"\n")?;
             file.sync_all()?;
-            fs::File::open(data_dir)?.sync_all()
+            own_file::open(data_dir)?.sync_all()
         });
     written.with_context(|| format!("cannot write {}", target.display()))
 }

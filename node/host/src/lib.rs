@@ -8,6 +8,7 @@ pub mod config;
 pub mod dumps;
 pub mod escape;
 pub mod lifecycle;
+pub mod own_file;
 pub mod process;
 pub mod programs;
 pub mod systemd;

@@ -9,6 +9,8 @@ use std::sync::OnceLock;
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
+use crate::own_file;
+
 /// Threads of the control plane; workers and consensus have their own.
 const CONTROL_THREADS: usize = 2;
 
@@ -71,7 +73,7 @@ pub fn cpu_time() -> std::time::Duration {
 
 /// A line of `/proc/self/status`, such as `VmRSS`.
 pub fn memory_bytes(key: &str) -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let status = own_file::read_to_string("/proc/self/status").ok()?;
     let kibibytes: u64 = status
         .split_once(&format!("\n{key}:"))?
         .1
@@ -117,7 +119,7 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        let ours = fs::read_to_string(&self.0)
+        let ours = own_file::read_to_string(&self.0)
             .is_ok_and(|text| text.trim() == std::process::id().to_string());
         if ours && let Err(error) = fs::remove_file(&self.0) {
             tracing::warn!(%error, path = %self.0.display(), "cannot remove the pid file");

@@ -1,9 +1,14 @@
 //! Reads the files that people write, as their editors save them. Every reader of such a file
 //! starts here, so that all accept the same forms and none reads without a limit.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+
+use crate::own_file::open;
+
+/// The largest file of certificates or keys.
+pub const MAX_PEM_BYTES: usize = 16 << 20;
+const MAX_SECRET_BYTES: usize = 1 << 20;
 
 /// Stands for bytes that are not UTF-8. A parser skips it with a comment, and refuses it elsewhere
 /// with [`NOT_UTF8`]. Unicode reserves this code point for a program's internal use.
@@ -31,12 +36,30 @@ pub enum FileError {
 
 /// Reads a file of at most `limit` bytes, a whole number of MiB, as it is.
 pub fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, FileError> {
-    take(File::open(path)?, limit)
+    take(open(path)?, limit)
 }
 
 /// Reads a file as text: without a byte order mark, with LF line ends, and with [`FOREIGN`].
 pub fn read(path: &Path, limit: usize) -> Result<String, FileError> {
-    read_from(File::open(path)?, limit)
+    read_from(open(path)?, limit)
+}
+
+/// Reads a password, a token or an API key, without the line ends around it.
+pub fn read_secret(path: &Path) -> Result<String, FileError> {
+    let text = require_utf8(read(path, MAX_SECRET_BYTES)?)?;
+    Ok(text.trim_matches(['\r', '\n']).to_owned())
+}
+
+/// Reads certificates, keys or revocation lists for a PEM parser, which skips all other lines.
+pub fn read_pem(path: &Path) -> Result<String, FileError> {
+    read_bytes(path, MAX_PEM_BYTES).map(plain_pem)
+}
+
+/// A bundle made with `cat` has a byte order mark before each of its parts, and pasted text may be
+/// indented. Either would hide a certificate from the parser.
+fn plain_pem(bytes: Vec<u8>) -> String {
+    let text = unify_line_ends(decode(bytes)).replace('\u{feff}', "\n");
+    text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
 }
 
 /// Reads a stream as [`read`] reads a file.
@@ -136,6 +159,12 @@ mod tests {
             assert_eq!(text(&saved).as_deref(), Ok("ä\nb\n"), "{saved:?}");
         }
         assert_eq!(text(b"a\rb\n").as_deref(), Ok("a\rb\n"));
+    }
+
+    #[test]
+    fn each_part_of_a_pem_bundle_begins_its_line() {
+        let bundle = "\u{feff}--a--\r\n  b \r\n--c--\u{feff}--d--";
+        assert_eq!(plain_pem(bundle.into()), "--a--\nb\n--c--\n--d--\n");
     }
 
     #[test]

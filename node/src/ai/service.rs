@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use quorumsql_admin::AdminServer;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::private::PrivateListener;
+use quorumsql_host::own_file;
 use quorumsql_proto::ai::{self, node_server};
 use quorumsql_sql::{Rows, SqlError, Value};
 use quorumsql_stats::mcp::AuditFile;
@@ -102,7 +103,7 @@ impl PrivateSockets {
     ) -> std::io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         fs::set_permissions(path, Permissions::from_mode(0o700))?;
-        let directory = File::open(path)?;
+        let directory = own_file::open(path)?;
         // The directory's own path may be too long for a socket's address.
         let fresh = |name: &str| {
             let path = format!("/proc/self/fd/{}/{name}", directory.as_raw_fd());

@@ -1,11 +1,12 @@
 //! Targets: their passwords, which only the data plane gets, and why one cannot be used.
 
 use std::collections::{BTreeMap, HashMap};
-use std::fs::{self, File};
-use std::io::Read as _;
+use std::path::Path;
 
+use anyhow::ensure;
 use quorumsql_dataplane::config::{HostgroupId, Placement, Protocol, RuntimeConfig, TlsMode};
 use quorumsql_dataplane::private::Target;
+use quorumsql_host::user_file;
 use quorumsql_proto::ai;
 use quorumsql_runtime::mcp::McpTarget;
 use quorumsql_stats::mcp::TargetState;
@@ -14,7 +15,7 @@ use super::child::socket_path;
 
 const NOT_CHECKED: &str = "account not checked yet";
 /// Longest password in a file.
-const MAX_PASSWORD_BYTES: u64 = 1024;
+const MAX_PASSWORD_BYTES: usize = 1024;
 
 /// The file name of a private listener.
 pub(super) const fn socket_name(protocol: Protocol) -> &'static str {
@@ -180,26 +181,21 @@ pub(super) fn password(stored: &str) -> Result<String, String> {
         .strip_prefix("file:")
         .filter(|path| path.starts_with('/'))
     {
-        Some(path) => first_line(path).map_err(|error| error.to_string()),
+        Some(path) => only_line(path.as_ref()).map_err(|error| error.to_string()),
         None => Ok(stored.to_owned()),
     }
 }
 
 /// A file of one short line. Any other may be a key of this node, which no server must get.
-fn first_line(path: &str) -> std::io::Result<String> {
-    let mut text = String::new();
-    if fs::metadata(path)?.is_file() {
-        File::open(path)?
-            .take(MAX_PASSWORD_BYTES + 1)
-            .read_to_string(&mut text)?;
-    }
-    let line = text.trim_end_matches(['\r', '\n']);
-    if line.is_empty() || line.contains('\n') || text.len() as u64 > MAX_PASSWORD_BYTES {
-        return Err(std::io::Error::other(
-            "the file must have one line of up to 1024 bytes",
-        ));
-    }
-    Ok(line.to_owned())
+fn only_line(path: &Path) -> anyhow::Result<String> {
+    // Opening a pipe would wait for ever.
+    ensure!(path.metadata()?.is_file(), "it is not a regular file");
+    let line = user_file::read_secret(path)?;
+    ensure!(
+        (1..=MAX_PASSWORD_BYTES).contains(&line.len()) && !line.contains('\n'),
+        "the file must have one line of up to {MAX_PASSWORD_BYTES} bytes"
+    );
+    Ok(line)
 }
 
 /// What a LOAD says of a target.

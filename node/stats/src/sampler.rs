@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_host::own_file;
 use quorumsql_runtime::Runtime;
 use rusqlite::types::Value;
 use tokio::time::MissedTickBehavior;
@@ -135,7 +136,7 @@ fn pools(of: &Statistics) -> rusqlite::Result<()> {
 
 /// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
 fn cpu(of: &Statistics) -> rusqlite::Result<()> {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let stat = own_file::read_to_string("/proc/self/stat").unwrap_or_default();
     let field = |number: usize| {
         stat.rsplit_once(')')?
             .1

@@ -17,6 +17,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{connects, wait_for};
 use quorumsql_harness::servers::{MariaDb, Postgres};
 use rustls::pki_types::pem::PemObject as _;
@@ -220,10 +221,12 @@ impl Lab {
     pub(crate) fn worker(&self, node: usize) -> Option<u32> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.demo.pid(node))).ok()?;
         let children: String = threads
-            .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("children")).ok())
+            .filter_map(|thread| {
+                own_file::read_to_string(thread.ok()?.path().join("children")).ok()
+            })
             .collect();
         let is_worker = |pid: &&str| {
-            fs::read_to_string(format!("/proc/{pid}/cmdline"))
+            own_file::read_to_string(format!("/proc/{pid}/cmdline"))
                 .is_ok_and(|line| line.contains("ai-worker"))
         };
         children.split_whitespace().find(is_worker)?.parse().ok()
@@ -232,7 +235,8 @@ impl Lab {
     /// A TLS connection to the MCP port of a node.
     pub(crate) fn tls(&self, node: usize) -> StreamOwned<ClientConnection, TcpStream> {
         let mut roots = RootCertStore::empty();
-        let authorities = CertificateDer::pem_file_iter(self.ca_file()).expect("the authority");
+        let pem = own_file::read(self.ca_file()).expect("the authority");
+        let authorities = CertificateDer::pem_slice_iter(&pem);
         roots.add_parsable_certificates(authorities.flatten());
         let config = ClientConfig::builder()
             .with_root_certificates(roots)

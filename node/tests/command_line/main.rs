@@ -7,6 +7,7 @@
 use std::process::Command;
 
 use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::own_file;
 use serde_json::Value;
 
 fn output(command: &mut Command) -> String {
@@ -67,5 +68,9 @@ fn bash_completes_a_command_and_each_has_a_manual_page() {
     let directory = tempfile::tempdir().unwrap();
     output(Command::new(binary()).arg("man").arg(directory.path()));
     let page = directory.path().join("quorumsql-ctl-failover-switchover.1");
-    assert!(std::fs::read_to_string(page).unwrap().contains("dry\\-run"));
+    assert!(
+        own_file::read_to_string(page)
+            .unwrap()
+            .contains("dry\\-run")
+    );
 }

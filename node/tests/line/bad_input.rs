@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -293,7 +294,7 @@ async fn settled(host: &str, pid: u32, limit: u64) -> u64 {
 
 /// Resident memory in KiB.
 fn resident(pid: u32) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the node lives");
+    let status = own_file::read_to_string(format!("/proc/{pid}/status")).expect("the node lives");
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))

@@ -12,6 +12,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::cluster::{Demo, binary, gone, own_net};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, connects, wait_for};
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
@@ -97,7 +98,7 @@ fn the_later_of_listen_and_interfaces_wins_and_a_taken_port_is_an_error() {
     let is_recorded = |port: u16| {
         let expected = format!("{host}:{port}\n");
         wait_for("the record", PATIENCE, || {
-            fs::read_to_string(&record)
+            own_file::read_to_string(&record)
                 .ok()
                 .filter(|text| *text == expected)
         });

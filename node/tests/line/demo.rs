@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 
 use super::support::{
     ADMIN_PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, text, try_mysql,
@@ -69,7 +70,7 @@ fn the_demo_serves_replicates_follows_its_writer_and_stops() {
 }
 
 fn the_printed_mcp_settings_work(demo: &Demo) {
-    let log = std::fs::read_to_string(demo.node_dir(1).join("../../log")).expect("the output");
+    let log = own_file::read_to_string(demo.node_dir(1).join("../../log")).expect("the output");
     let line = |start: &str| {
         let mut lines = log.lines().map(str::trim);
         lines.find(|line| line.starts_with(start)).expect(start)
@@ -202,7 +203,8 @@ fn backends(demo: &Demo) -> Vec<String> {
         .expect("a node's directory has a parent")
         .join("backends.json");
     let json: serde_json::Value =
-        serde_json::from_str(&std::fs::read_to_string(file).expect("backends.json")).expect("JSON");
+        serde_json::from_str(&own_file::read_to_string(file).expect("backends.json"))
+            .expect("JSON");
     json["mysql"]
         .as_array()
         .expect("a list")

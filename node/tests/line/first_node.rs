@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use quorumsql_harness::cluster::{binary, own_net};
+use quorumsql_harness::own_file;
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::Process;
 
@@ -58,7 +59,7 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
         String::from_utf8_lossy(&made.stderr)
     );
     let file = directory.path().join("data/admin-password");
-    let password = fs::read_to_string(&file)
+    let password = own_file::read_to_string(&file)
         .expect("the password is kept")
         .trim()
         .to_owned();

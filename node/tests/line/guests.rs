@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -124,7 +125,8 @@ async fn begin(demo: &Demo, port: u16) -> TcpStream {
 
 async fn shake_hands(demo: &Demo) -> tokio_rustls::client::TlsStream<TcpStream> {
     let file = |name: &str| {
-        std::fs::read_to_string(demo.node_dir(1).join("data").join(name)).expect("a file of node 1")
+        own_file::read_to_string(demo.node_dir(1).join("data").join(name))
+            .expect("a file of node 1")
     };
     let mut roots = RootCertStore::empty();
     roots

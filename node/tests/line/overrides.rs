@@ -5,6 +5,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 
 use super::support::{MYSQL, admin, eventually, execute, mysql, one, run, text, try_mysql};
 
@@ -24,7 +25,7 @@ async fn refusal(conn: &mut Conn, sql: &str) -> String {
 fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     let mut demo = Demo::start(3, &[]);
     let backends: serde_json::Value = serde_json::from_slice(
-        &std::fs::read(demo.node_dir(1).with_file_name("backends.json")).expect("a file"),
+        &own_file::read(demo.node_dir(1).with_file_name("backends.json")).expect("a file"),
     )
     .expect("JSON");
     let server = |id: usize| backends["mysql"][id - 1].as_str().expect("an address");

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 
 use super::support::{
     ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, run, text,
@@ -114,7 +115,7 @@ async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
             .any(|line| line == "quorumsql_raft_stopped 1"),
         "{metrics}"
     );
-    let log = fs::read_to_string(demo.node_dir(node).join("log")).unwrap_or_default();
+    let log = own_file::read_to_string(demo.node_dir(node).join("log")).unwrap_or_default();
     assert!(
         log.contains("consensus stopped on this node"),
         "no line in the log"

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::Mysql9;
 use rustix::process::Signal;
@@ -218,7 +219,7 @@ fn clients_verify_the_certificate_of_a_new_cluster() {
     let authorities = Authorities::new();
     authorities.write("stranger.pem", &Authority::new("stranger").pem);
     let authority = |name: &str| {
-        std::fs::read_to_string(demo.node_dir(1).join("data/tls").join(name))
+        own_file::read_to_string(demo.node_dir(1).join("data/tls").join(name))
             .expect("an authority of the cluster")
     };
     authorities.write("members.pem", &authority("ca.pem"));
@@ -482,7 +483,7 @@ fn variables_switch_tls_off_and_write_its_secrets() {
             vec![Ok("42".to_owned()); 4]
         );
         let sessions = |path: &Path| {
-            std::fs::read_to_string(path)
+            own_file::read_to_string(path)
                 .expect("the key log")
                 .matches("SERVER_TRAFFIC_SECRET_0 ")
                 .count()

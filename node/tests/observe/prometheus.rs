@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorumsql_harness::certificates::Files;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, free_port, run};
 use serde_json::Value;
 
@@ -22,7 +23,7 @@ pub(crate) fn shipped(path: &str) -> PathBuf {
 }
 
 pub(crate) fn read(path: &Path) -> String {
-    std::fs::read_to_string(path).unwrap()
+    own_file::read_to_string(path).unwrap()
 }
 
 /// The status and the body.

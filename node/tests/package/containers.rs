@@ -4,6 +4,7 @@
 
 use std::fs;
 
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, wait_for};
 use serde_json::Value;
 
@@ -23,7 +24,7 @@ impl Image {
     /// Makes this machine like the image, and gives it a network for containers.
     pub(crate) fn build(workspace: &Workspace) -> Self {
         let file = repository().join("deploy/container/Containerfile");
-        let text = fs::read_to_string(file).expect("the container file");
+        let text = own_file::read_to_string(file).expect("the container file");
         let stage = text.rsplit("\nFROM ").next().expect("a stage");
         let image = Self(stage.replace("\\\n", ""));
         // The first RUN creates the user. The second needs a mirror, so dpkg stands in for it.
@@ -78,7 +79,7 @@ pub(crate) fn items(array: &Value) -> &[Value] {
 
 /// Points `name` at 10.0.0.`number`, as the DNS of an engine does.
 pub(crate) fn publish(name: &str, number: u8) {
-    let hosts = fs::read_to_string("/etc/hosts").expect("the hosts");
+    let hosts = own_file::read_to_string("/etc/hosts").expect("the hosts");
     let others = hosts
         .lines()
         .filter(|line| line.split(' ').nth(1) != Some(name));

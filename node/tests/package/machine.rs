@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::Process;
 use tempfile::TempDir;
 
@@ -88,7 +89,7 @@ pub(crate) fn install() -> String {
 /// The text of a file in `scripts`.
 pub(crate) fn script(name: &str) -> String {
     let file = repository().join(format!("node/tests/package/scripts/{name}.sh"));
-    fs::read_to_string(file).expect(name)
+    own_file::read_to_string(file).expect(name)
 }
 
 /// `text` as one word of a shell.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use quorumsql_harness::cluster::{binary, own_net};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, Signal, run, wait_for};
 
 use crate::LIMIT;
@@ -80,7 +81,7 @@ impl Nodes {
 
     /// A line of the node's identity.
     fn identity(&self, node: usize, key: &str) -> String {
-        let text = fs::read_to_string(self.path(node, "data/identity")).expect("an identity");
+        let text = own_file::read_to_string(self.path(node, "data/identity")).expect("an identity");
         let value = text.lines().find_map(|line| line.strip_prefix(key));
         value.expect(key).trim_start_matches(" = ").into()
     }
@@ -186,7 +187,7 @@ fn lost_disks_never_make_a_second_cluster() {
 
     // It is admitted, cannot start, and loses that disk too.
     let file = nodes.path(1, "toml");
-    let good = fs::read_to_string(&file).expect("a bootstrap file");
+    let good = own_file::read_to_string(&file).expect("a bootstrap file");
     nodes.process(1).kill();
     fs::write(&file, format!("{good}\n[tls]\nserver_key = '/none'")).expect("a bootstrap file");
     nodes.start(1);

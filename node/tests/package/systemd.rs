@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, run, wait_for};
 
 use crate::LIMIT;
@@ -17,7 +18,7 @@ struct Systemd {
 impl Systemd {
     fn boot(workspace: &Workspace) -> Self {
         let mount = run(&["findmnt", "-fno", "TARGET", "-t", "cgroup2"]);
-        let groups = fs::read_to_string("/proc/self/cgroup").expect("the own cgroups");
+        let groups = own_file::read_to_string("/proc/self/cgroup").expect("the own cgroups");
         let own = groups.lines().find_map(|line| line.strip_prefix("0::"));
         let unique = workspace.path().file_name().expect("a name").display();
         let own = own.expect("cgroup v2");

@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::client_auth::ClientAuth;
@@ -47,7 +48,7 @@ pub(crate) async fn check_reader(lab: &Lab, server: &MariaDb) {
     let copy = |way| {
         let mut program = reader(way, &["--raw", "-r", "{dir}/", "binlog.000001"]);
         assert_eq!(program.finish(), (true, String::new()));
-        std::fs::read(program.dir.path().join("binlog.000001")).unwrap()
+        own_file::read(program.dir.path().join("binlog.000001")).unwrap()
     };
     let direct = copy(&ways[0]);
     assert!(direct.len() > 18_000_000);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Deadline, Process};
 use tempfile::TempDir;
 
@@ -143,7 +144,7 @@ impl Program {
     /// Waits for its end. Returns whether it has succeeded, and all that it has printed.
     pub(crate) fn finish(&mut self) -> (bool, String) {
         let code = self.process.wait_exit(PATIENCE);
-        let output = std::fs::read(self.dir.path().join("log")).unwrap();
+        let output = own_file::read(self.dir.path().join("log")).unwrap();
         let output = String::from_utf8_lossy(&output).into_owned();
         (code.expect(&output) == 0, output)
     }

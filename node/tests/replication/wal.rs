@@ -1,5 +1,6 @@
 //! `pg_basebackup`, `pg_receivewal` and `pg_recvlogical`.
 
+use quorumsql_harness::own_file;
 use quorumsql_harness::servers::Postgres;
 
 use crate::lab::{Address, Lab, Program};
@@ -35,7 +36,7 @@ pub(crate) async fn check_base_backup(lab: &Lab, server: &Postgres) {
         let data = backup.dir.path().join("data");
         let verify = Postgres::client_program("pg_verifybackup");
         Program::start(&[&verify, data.to_str().unwrap()]).output();
-        std::fs::read(data.join(file.trim())).unwrap()
+        own_file::read(data.join(file.trim())).unwrap()
     };
     let ways = lab.ways_to(server.port);
     let direct = back_up(&ways[0]);

@@ -1,5 +1,7 @@
 //! Servers with a version 1 certificate, and `*_servers_ssl_params`.
 
+use quorumsql_harness::own_file;
+
 use crate::lab::{Lab, eventually};
 use crate::openssl::Pki;
 
@@ -108,7 +110,7 @@ pub(crate) fn check_params(lab: &Lab, pki: &Pki) {
 /// Puts a line in front of PostgreSQL's pg_hba.conf, and waits until it is in force.
 pub(crate) fn prepend_hba(lab: &Lab, line: &str) {
     let file = lab.root("SHOW hba_file");
-    let text = std::fs::read_to_string(&file).unwrap();
+    let text = own_file::read_to_string(&file).unwrap();
     std::fs::write(file, format!("{line}\n{text}")).unwrap();
     let before = lab.root("SELECT pg_conf_load_time()");
     lab.root("SELECT pg_reload_conf()");

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use quorumsql_harness::cluster::{Demo, gone};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use serde_json::json;
 
@@ -71,7 +72,7 @@ pub(crate) fn check(demo: &Demo, directory: &Path) {
     );
     call("hangs", &[], "").is_refused(424, "300 ms");
     // On a slow machine it is stopped before it has written its id.
-    let pid = fs::read_to_string(directory.join("pid")).unwrap_or_default();
+    let pid = own_file::read_to_string(directory.join("pid")).unwrap_or_default();
     if let Ok(pid) = pid.trim().parse() {
         wait_for("the program to end", PATIENCE, || gone(pid).then_some(()));
     }

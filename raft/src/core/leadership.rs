@@ -1,10 +1,11 @@
 //! Follows openraft's and the log's state: who leads, and whether this node can still take part.
 
-use std::{fs::File, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use openraft::{Instant, ServerState, async_runtime::WatchReceiver};
 
 use super::Core;
+use crate::own_file;
 use crate::{blocking, proposer::Proposer, type_config::Raft};
 
 /// A log larger than this is cut by a snapshot, however few entries it has.
@@ -140,7 +141,7 @@ pub(crate) async fn flush_ahead(core: Arc<Core>) {
     {
         let wal = format!("{}-wal", core.state.path().display());
         // An error is told to SQLite's own descriptor as well.
-        drop(blocking::run(move || File::open(wal)?.sync_data()).await);
+        drop(blocking::run(move || own_file::open(wal)?.sync_data()).await);
         flushed = index;
     }
 }

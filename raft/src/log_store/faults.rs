@@ -12,6 +12,7 @@ use std::{
 };
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned};
+use crate::own_file;
 
 /// Processes under test have it; a node of an operator never looks for the file.
 const ENABLED: &str = "QUORUMSQL_STORAGE_FAULTS";
@@ -36,7 +37,7 @@ impl Faulty {
     fn fail(&self) -> io::Result<()> {
         let begin = Instant::now();
         loop {
-            let Ok(text) = fs::read_to_string(&self.control) else {
+            let Ok(text) = own_file::read_to_string(&self.control) else {
                 return Ok(());
             };
             match text

@@ -26,6 +26,7 @@ use std::{
 use bytes::Bytes;
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, damaged, seal, unseal};
+use crate::own_file;
 
 /// No stored value is larger.
 const PART_BYTES: usize = 4096;
@@ -135,11 +136,11 @@ impl Backend for SledBackend {
     fn sync_strays(&mut self) -> io::Result<usize> {
         let mut found = 0;
         for blob in fs::read_dir(&self.blobs)? {
-            File::open(blob?.path())?.sync_all()?;
+            own_file::open(blob?.path())?.sync_all()?;
             found += 1;
         }
         if found > 0 {
-            File::open(&self.blobs)?.sync_all()?;
+            own_file::open(&self.blobs)?.sync_all()?;
             tracing::error!(
                 blobs = found,
                 "raft log: sled wrote blobs although no value exceeds 4 KiB"
@@ -324,12 +325,12 @@ fn refuse_blobs(blobs: &Path) -> io::Result<()> {
 /// Makes the store's files and their names durable: sled never does.
 fn sync_names(directory: &Path) -> io::Result<()> {
     for name in ["conf", "db", "blobs"] {
-        File::open(directory.join(name))?.sync_all()?;
+        own_file::open(directory.join(name))?.sync_all()?;
     }
-    File::open(directory)?.sync_all()?;
+    own_file::open(directory)?.sync_all()?;
     directory
         .parent()
-        .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+        .map_or(Ok(()), |parent| own_file::open(parent)?.sync_all())
 }
 
 fn from_sled(e: sled::Error) -> io::Error {

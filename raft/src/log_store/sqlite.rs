@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, ErrorCode, OptionalExtension, params};
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, damaged, seal, unseal};
+use crate::own_file;
 
 pub(crate) struct SqliteBackend {
     connection: Connection,
@@ -31,7 +32,7 @@ impl SqliteBackend {
         let reading = Connection::open(path).map_err(from_sqlite)?;
         // SQLite has synced the file itself. To open and close it here would end this process's locks on it.
         if let Some(parent) = path.parent() {
-            fs::File::open(parent)?.sync_all()?;
+            own_file::open(parent)?.sync_all()?;
         }
         Ok(Self {
             connection,

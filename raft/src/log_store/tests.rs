@@ -5,6 +5,7 @@ use std::{fmt::Debug, fs, path::Path};
 use openraft::{EntryPayload, RaftLogReader, storage::RaftLogStorage, type_config::TypeConfigExt};
 
 use super::{reader::READ_BYTES, *};
+use crate::own_file;
 use crate::{
     error::StartError,
     handle::LogStoreKind,
@@ -432,7 +433,7 @@ fn the_sqlite_log_keeps_its_lock() {
     );
     let descriptors = std::fs::read_dir("/proc/self/fdinfo")
         .unwrap()
-        .filter_map(|file| std::fs::read_to_string(file.ok()?.path()).ok());
+        .filter_map(|file| own_file::read_to_string(file.ok()?.path()).ok());
     assert!(
         descriptors
             .collect::<String>()

@@ -7,6 +7,7 @@
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path, sync::Arc};
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, seal, unseal};
+use crate::own_file;
 
 /// Under `raft/`.
 const FILE: &str = "durable-points";
@@ -39,7 +40,7 @@ impl WitnessedBackend {
         let file = file.map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", path.display()))
         })?;
-        let witnessed = count(unseal(&std::fs::read(&path)?));
+        let witnessed = count(unseal(&own_file::read(&path)?));
         let durable_points = count(backend.meta(MetaKey::DurablePoints)?.as_deref());
         Ok((durable_points >= witnessed).then_some(Self {
             backend,

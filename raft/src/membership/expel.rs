@@ -6,6 +6,7 @@ use futures::future::join_all;
 use quorumsql_proto::peer as pb;
 
 use super::roster::{Rows, incarnation_text, removed_text};
+use crate::own_file;
 use crate::{
     core::Core,
     error::StartError,
@@ -44,7 +45,7 @@ fn mark(layout: &Layout, reason: &str) -> std::io::Result<()> {
     let mut file = fs::File::create(layout.removed())?;
     writeln!(file, "{reason}")?;
     file.sync_all()?;
-    fs::File::open(layout.root())?.sync_all()
+    own_file::open(layout.root())?.sync_all()
 }
 
 /// Before anything runs: by the mark of an earlier run, by the node's own row, and by what its peers say.
@@ -58,7 +59,7 @@ pub(crate) async fn refuse_expelled(
     rows: &Rows,
     peers: &Peers,
 ) -> Result<(), StartError> {
-    match fs::read_to_string(layout.removed()) {
+    match own_file::read_to_string(layout.removed()) {
         Ok(text) => return Err(StartError::Removed(text.trim_end().to_owned())),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
         Err(e) => {

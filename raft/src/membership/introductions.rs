@@ -8,6 +8,7 @@ use prost::Message;
 use quorumsql_proto::peer as pb;
 use tonic::Code;
 
+use crate::own_file;
 use crate::{
     core::Core,
     identity::Layout,
@@ -52,7 +53,7 @@ pub(super) struct Introductions(RwLock<BTreeMap<u64, Introduced>>);
 impl Introductions {
     /// What `join` has written; a node that was not introduced to anybody has no such file.
     pub(super) fn read(layout: &Layout) -> Self {
-        let told = std::fs::read(layout.introductions()).unwrap_or_default();
+        let told = own_file::read(layout.introductions()).unwrap_or_default();
         let told = pb::Members::decode(&told[..]).inspect_err(
             |e| tracing::warn!(error = %e, "{} is damaged", layout.introductions().display()),
         );

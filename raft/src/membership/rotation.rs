@@ -13,6 +13,7 @@ use quorumsql_proto::peer as pb;
 use tonic::Status;
 
 use super::{authorities, roles};
+use crate::own_file;
 use crate::{
     blocking,
     command::{NodeChange, Op, Origin, Outcome, Rejection, Request, RequestId, random_id},
@@ -149,7 +150,7 @@ pub(crate) async fn confirm(core: &Core, id: u64, sha256: &[u8]) -> Result<(), S
     }
     // Commits of `state.db` are not synced, and only a leader that it listens to makes a node apply them again.
     let wal = core.layout.state().with_extension("db-wal");
-    Ok(blocking::run(move || std::fs::File::open(wal)?.sync_data()).await??)
+    Ok(blocking::run(move || own_file::open(wal)?.sync_data()).await??)
 }
 
 fn failed(reason: impl std::fmt::Display) -> Rejection {

@@ -10,6 +10,7 @@ use std::{
 use quorumsql_proto::peer as pb;
 
 use super::authority::Authority;
+use crate::own_file;
 use crate::{error::StartError, identity::Layout};
 
 /// The members' authority.
@@ -103,7 +104,7 @@ impl ServerFiles {
     pub(crate) fn write(&self, layout: &Layout) -> io::Result<()> {
         write(layout, SERVER_CERT, &self.cert_pem, 0o644)?;
         write(layout, SERVER_KEY, &self.key_pem, 0o600)?;
-        fs::File::open(layout.tls())?.sync_all()
+        own_file::open(layout.tls())?.sync_all()
     }
 }
 
@@ -152,7 +153,7 @@ pub(crate) fn write_authorities(layout: &Layout, given: pb::Authorities) -> io::
 
 fn rename(layout: &Layout, from: &str, to: &str) -> io::Result<()> {
     fs::rename(layout.tls().join(from), layout.tls().join(to))?;
-    fs::File::open(layout.tls())?.sync_all()
+    own_file::open(layout.tls())?.sync_all()
 }
 
 impl Authority {
@@ -176,9 +177,12 @@ impl Authority {
     }
 }
 
+/// An operator may append an authority of their own, and with it a byte order mark.
 fn read(layout: &Layout, name: &str) -> Result<String, StartError> {
     let path = layout.tls().join(name);
-    fs::read_to_string(&path).map_err(|e| StartError::Tls(format!("{}: {e}", path.display())))
+    own_file::read_to_string(&path)
+        .map(|pem| pem.replace('\u{feff}', ""))
+        .map_err(|e| StartError::Tls(format!("{}: {e}", path.display())))
 }
 
 fn write(layout: &Layout, name: &str, text: &str, mode: u32) -> io::Result<()> {

@@ -3,18 +3,19 @@
 //! It is a hash of the key of the members' authority, which every voter has. Who joins is told the
 //! hash, because a learner does not get the key.
 
-use std::{fs, io};
+use std::io;
 
 use sha2::{Digest, Sha256};
 
 use super::{authority::Authority, certificates::write_file};
 use crate::identity::Layout;
+use crate::own_file;
 
 const FILE: &str = "login-secret";
 
 /// `None` on a learner that joined through an earlier build.
 pub(crate) fn load(layout: &Layout) -> Option<String> {
-    if let Ok(given) = fs::read_to_string(layout.tls().join(FILE))
+    if let Ok(given) = own_file::read_to_string(layout.tls().join(FILE))
         && !given.trim().is_empty()
     {
         return Some(given.trim().to_owned());

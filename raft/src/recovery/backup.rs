@@ -17,6 +17,7 @@ use std::{
 use rusqlite::{Connection, OpenFlags};
 use sha2::{Digest, Sha256};
 
+use crate::own_file;
 use crate::{
     command::now_ms,
     error::StartError,
@@ -53,7 +54,8 @@ pub(super) fn write(state: &StateMachine, path: &Path) -> Result<BackupManifest,
 
 /// A backup whose name, `scratch`, is gone again: its space is freed when it is closed.
 pub(crate) fn unnamed(state: &StateMachine, scratch: &Path) -> Result<File, StartError> {
-    let file = write(state, scratch).and_then(|_| File::open(scratch).map_err(StartError::storage));
+    let file =
+        write(state, scratch).and_then(|_| own_file::open(scratch).map_err(StartError::storage));
     let _absent_after_an_error = fs::remove_file(scratch);
     file
 }
@@ -84,7 +86,7 @@ pub fn verify(path: &Path) -> Result<BackupManifest, StartError> {
 
 /// Returns when the backup was made.
 fn check_seal(path: &Path) -> io::Result<i64> {
-    let file = File::open(path)?;
+    let file = own_file::open(path)?;
     let size = file.metadata()?.len();
     let (mut magic, mut created, mut hash) = ([0; 16], [0; 8], [0; 32]);
     if let Some(trailer) = size.checked_sub(TRAILER_BYTES) {
@@ -134,7 +136,7 @@ fn read_manifest(path: &Path, created_ms: i64) -> Result<BackupManifest, Storage
 /// Writes the database of a verified backup to `target`.
 pub(super) fn unpack(backup: &Path, target: &Path) -> io::Result<()> {
     let mut file = File::create_new(target)?;
-    let size = io::copy(&mut File::open(backup)?, &mut file)?;
+    let size = io::copy(&mut own_file::open(backup)?, &mut file)?;
     file.set_len(size.saturating_sub(TRAILER_BYTES))?;
     file.sync_all()
 }

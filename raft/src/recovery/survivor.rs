@@ -12,6 +12,7 @@ use super::{
     backup,
     restore::{self, FormerMember, NewCluster},
 };
+use crate::own_file;
 use crate::{
     command::now_ms,
     core::owner,
@@ -176,6 +177,6 @@ fn set_aside(data_dir: &Path, kept: &Path) -> io::Result<()> {
     for name in OLD_FILES.iter().filter(|name| data_dir.join(name).exists()) {
         fs::rename(data_dir.join(name), kept.join(name))?;
     }
-    fs::File::open(kept)?.sync_all()?;
-    fs::File::open(data_dir)?.sync_all()
+    own_file::open(kept)?.sync_all()?;
+    own_file::open(data_dir)?.sync_all()
 }

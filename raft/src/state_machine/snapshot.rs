@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 
 use super::schema::{Meta, check_version};
 use super::{SnapshotFile, StorageError, Tables, hash};
+use crate::own_file;
 
 /// Leaves a snapshot a tenth of a busy core.
 const NICENESS: i32 = 10;
@@ -68,11 +69,11 @@ fn write(state: &Path, dir: &Path, temporary: &Path) -> Result<SnapshotFile, Sto
     hash::verified(&copied, meta.last_index)?;
     let (size, sha256) = digest(temporary)?;
     let path = dir.join(format!("{}-{}.db", meta.last_term, meta.last_index));
-    File::open(temporary)
+    own_file::open(temporary)
         .and_then(|file| file.sync_all())
         .map_err(StorageError::io("fsync of a snapshot"))?;
     fs::rename(temporary, &path).map_err(StorageError::io("rename of a snapshot"))?;
-    File::open(dir)
+    own_file::open(dir)
         .and_then(|directory| directory.sync_all())
         .map_err(StorageError::io("fsync of the snapshot directory"))?;
     Ok(SnapshotFile {
@@ -96,7 +97,7 @@ pub(super) fn copy(state: &Path, target: &Path) -> Result<(), StorageError> {
     let mut source = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let copy = File::create_new(target).map_err(StorageError::io("creating a copy of state.db"))?;
     // No checkpoint can empty the WAL while the copy reads. It has none of SQLite's locks, which closing a descriptor would end.
-    let wal = File::open(format!("{}-wal", state.display())).ok();
+    let wal = own_file::open(format!("{}-wal", state.display())).ok();
     source.progress_handler(INSTRUCTIONS_PER_CHECK, Some(flush_in_steps(copy, wal)))?;
     source.execute("VACUUM INTO ?1", [name])?;
     Ok(())
@@ -127,7 +128,7 @@ fn open(file: &Path) -> Result<Connection, StorageError> {
 }
 
 fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
-    let mut file = File::open(path).map_err(StorageError::io("reading a snapshot"))?;
+    let mut file = own_file::open(path).map_err(StorageError::io("reading a snapshot"))?;
     let mut hasher = Sha256::new();
     let mut buffer = vec![0_u8; 64 << 10];
     let mut size = 0;

@@ -72,10 +72,6 @@ impl ColumnDescription {
     }
 
     /// The same column, brought by a later schema version.
-    #[cfg_attr(
-        not(debug_assertions),
-        expect(dead_code, reason = "no later version has a column yet")
-    )]
     pub(super) const fn since(self, since: u32) -> Self {
         Self { since, ..self }
     }

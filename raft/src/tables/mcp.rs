@@ -89,6 +89,14 @@ pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
         text("schemas_allow"),
         text("schemas_deny"),
         text("attributes"),
+        text("time_zone").since(6),
+        // Common clients take 25,000 tokens, and rows of numbers or UUIDs have under two bytes a token.
+        column(
+            "max_bytes",
+            "INT",
+            "CHECK (max_bytes BETWEEN 1024 AND 67108864) NOT NULL DEFAULT 40000",
+        )
+        .since(6),
     ],
     primary_key: &["target_id"],
     unique: &[],

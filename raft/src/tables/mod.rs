@@ -34,7 +34,7 @@ pub use variables::{
 
 /// The feature level of this build and its newest schema version, one number for both. It counts what a member must know to take part:
 /// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).
-const LEVEL: u32 = 5;
+const LEVEL: u32 = 6;
 
 /// The module of the MCP server's targets and their accounts.
 pub const MCP_PROFILES: &str = "MCP PROFILES";

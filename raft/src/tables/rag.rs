@@ -90,12 +90,33 @@ pub(super) static GENAI_ENDPOINTS: TableDescription = TableDescription {
             "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
         ),
         COMMENT,
+        column(
+            "max_tokens",
+            "INT",
+            "CHECK (max_tokens = 0 OR max_tokens BETWEEN 16 AND 1000000) NOT NULL DEFAULT 0",
+        )
+        .since(6),
+        column("query_prefix", "VARCHAR", "DEFAULT NULL").since(6),
+        column("passage_prefix", "VARCHAR", "DEFAULT NULL").since(6),
+        column(
+            "pooling",
+            "VARCHAR",
+            "CHECK (pooling IN ('','mean','cls')) NOT NULL DEFAULT ''",
+        )
+        .since(6),
+        text("api_key_header").since(6),
+        column(
+            "http_proxy",
+            "VARCHAR",
+            "CHECK (instr(http_proxy,'@') = 0) NOT NULL DEFAULT ''",
+        )
+        .since(6),
     ],
     primary_key: &["endpoint_id"],
     unique: &[],
     autoincrement: false,
-    // It holds no key, but a refused statement may.
-    secrets: &["api_key_ref"],
+    // They hold no key or login, but a refused statement may.
+    secrets: &["api_key_ref", "http_proxy"],
 };
 
 pub(super) static VECTOR_COLUMNS: TableDescription = TableDescription {

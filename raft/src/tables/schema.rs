@@ -83,6 +83,9 @@ impl Schema {
         for table in &mut tables {
             table.columns =
                 in_force(table.columns, |column| (column.name, column.since), version).leak();
+            let mut secrets = table.secrets.to_vec();
+            secrets.retain(|name| table.column(name).is_some());
+            table.secrets = secrets.leak();
         }
         variables = in_force(
             &variables,

@@ -1,12 +1,12 @@
 //! A real model, all-MiniLM-L6-v2, behind an OpenAI-compatible endpoint.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::{directory, words};
+use crate::own_file;
 use crate::process::{Process, connects, free_port};
 
 const SERVER: &str = include_str!("embeddings.py");
@@ -64,7 +64,7 @@ impl Embeddings {
     /// All texts that it was asked for since its first start, oldest first.
     #[must_use]
     pub fn texts(&self) -> Vec<String> {
-        let lines = fs::read_to_string(self.dir.path().join("texts")).unwrap_or_default();
+        let lines = own_file::read_to_string(self.dir.path().join("texts")).unwrap_or_default();
         let texts = lines.lines().map(serde_json::from_str);
         texts.flatten().collect()
     }

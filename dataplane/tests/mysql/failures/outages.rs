@@ -1,5 +1,7 @@
 //! Real servers that are paused, killed or taken out of service.
 
+use quorumsql_harness::own_file;
+
 use super::*;
 
 /// A real server that is stopped and goes on, and one that is killed in a transaction.
@@ -89,7 +91,7 @@ fn a_transaction_ends_with_the_service_of_its_server() {
 fn is_stopped(pid: u32) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     threads.flatten().all(|thread| {
-        std::fs::read_to_string(thread.path().join("status"))
+        own_file::read_to_string(thread.path().join("status"))
             .is_ok_and(|status| status.contains("(stopped)"))
     })
 }

@@ -6,6 +6,8 @@ mod variables;
 use std::fs;
 use std::path::Path;
 
+use quorumsql_host::own_file;
+
 const WRITE: &str = "QUORUMSQL_WRITE_DOCS";
 const COMMAND: &str = "cargo test --workspace --lib reference";
 
@@ -37,7 +39,7 @@ fn assert_current(name: &str, body: &str) {
         fs::write(&path, &page).expect("the page can be written");
     }
     assert!(
-        fs::read_to_string(&path).is_ok_and(|committed| committed == page),
+        own_file::read_to_string(&path).is_ok_and(|committed| committed == page),
         "docs/{name} is stale. To rewrite it: {WRITE}=1 {COMMAND}"
     );
 }

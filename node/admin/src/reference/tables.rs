@@ -117,7 +117,8 @@ fn configuration_table(schema: &Schema, table: &TableDescription) -> String {
         if let Some(why) = unbuilt::meaningless_column(name, &column.name) {
             notes += &format!(" No meaning: {why}.");
         }
-        if description.since > table.since {
+        let first = Schema::at(table.since).table(name);
+        if first.is_some_and(|first| first.column(description.name).is_none()) {
             notes += &level_note(description.since);
         }
         lines.push(format!(

@@ -18,7 +18,7 @@ use crate::parse::CopyCommand;
 use crate::secrets::{Secrets, check_write};
 use crate::show_config::{DIFF_COLUMNS, diff_lines};
 use crate::variables::{is_on, milliseconds, value_or_default};
-use crate::{masking, rewrite, versions};
+use crate::{masking, older_insert, rewrite, versions};
 
 impl AdminSession {
     pub(super) async fn write(
@@ -41,6 +41,10 @@ impl AdminSession {
         let evaluated =
             rewrite::evaluate_functions(sql, &client).map_err(|error| engine_error(&error))?;
         let text = rewrite::numbered_parameters(&evaluated);
+        let schema = self.context.consensus.schema();
+        let text = target
+            .and_then(|(_, table)| older_insert::with_column_list(schema, table, &text))
+            .unwrap_or(text);
         if self.secrets() == Secrets::Masked {
             let text = text.clone();
             self.context

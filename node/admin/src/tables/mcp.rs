@@ -9,6 +9,8 @@ use super::{TableSchema, select, text};
 use crate::context::Context;
 
 const TARGETS: &str = "mcp_target_profiles";
+/// The states follow the columns of level 5, and keep their places when stored ones are added.
+const STATES_AT: usize = 18;
 
 /// The stored tokens without their hashes.
 pub(super) const TOKENS: DerivedTable = DerivedTable {
@@ -26,15 +28,15 @@ pub(super) const TOKENS: DerivedTable = DerivedTable {
     },
 };
 
-/// The columns that the runtime mirror of `table` has behind the stored ones.
-pub(super) fn state_columns(table: &TableDescription) -> &'static [&'static str] {
-    match table.name {
-        TARGETS => &[
+/// Adds the columns that only the runtime mirror of `table` has.
+pub(super) fn add_state_columns(table: &TableDescription, columns: &mut Vec<String>) {
+    if table.name == TARGETS {
+        let states = [
             "effective INT",
             "skip_reason VARCHAR",
             "skip_detail VARCHAR",
-        ],
-        _ => &[],
+        ];
+        columns.splice(STATES_AT..STATES_AT, states.map(str::to_owned));
     }
 }
 
@@ -52,10 +54,13 @@ pub(super) fn add_states(context: &Context, table: &TableDescription, rows: &mut
         let (reason, detail) = state.map_or(("not in force yet", ""), |one| {
             (&one.skip_reason, &one.detail)
         });
-        row.extend([
-            Value::Integer(reason.is_empty().into()),
-            text(reason),
-            text(detail),
-        ]);
+        row.splice(
+            STATES_AT..STATES_AT,
+            [
+                Value::Integer(reason.is_empty().into()),
+                text(reason),
+                text(detail),
+            ],
+        );
     }
 }

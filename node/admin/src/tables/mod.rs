@@ -136,17 +136,13 @@ impl VirtualTable {
     /// SQLite's.
     pub(crate) fn create(&self, connection: &Connection) -> Result<(), EngineError> {
         let columns = match self.source {
-            Source::Runtime(table) | Source::Disk(table) => table
-                .columns
-                .iter()
-                .map(|column| format!("{} {}", column.name, column.kind))
-                .chain(
-                    self.state_columns()
-                        .iter()
-                        .map(|column| (*column).to_owned()),
+            Source::Runtime(table) | Source::Disk(table) => {
+                let stored = table.columns.iter();
+                self.with_state_columns(
+                    stored.map(|column| format!("{} {}", column.name, column.kind)),
                 )
-                .collect::<Vec<_>>()
-                .join(", "),
+                .join(", ")
+            }
             Source::Stats(table) => table.columns.to_owned(),
             Source::History(_) => return Ok(()),
             Source::Derived(table) => table.columns.to_owned(),
@@ -160,12 +156,13 @@ impl VirtualTable {
         Ok(())
     }
 
-    /// The columns that it has behind those of its stored table.
-    fn state_columns(&self) -> &'static [&'static str] {
-        match self.source {
-            Source::Runtime(table) => mcp::state_columns(table),
-            _ => &[],
+    /// The definitions of the `stored` columns, with those that only the runtime mirror has.
+    fn with_state_columns(&self, stored: impl Iterator<Item = String>) -> Vec<String> {
+        let mut columns = stored.collect();
+        if let Source::Runtime(table) = self.source {
+            mcp::add_state_columns(table, &mut columns);
         }
+        columns
     }
 
     /// Fills it.
@@ -254,11 +251,11 @@ impl VirtualTable {
         };
         match self.source {
             Source::Runtime(table) | Source::Disk(table) => {
-                let mut text = table.show_create(&self.name);
-                for column in self.state_columns() {
-                    text.insert_str(text.len() - 1, &format!(",\n    {column}"));
-                }
-                text
+                let text = table.show_create(&self.name);
+                let parts = text.strip_suffix(')').unwrap_or(&text).split(",\n    ");
+                self.with_state_columns(parts.map(str::to_owned))
+                    .join(",\n    ")
+                    + ")"
             }
             Source::Stats(table) => lines(&table.columns),
             Source::History(table) => lines(&table.columns),

@@ -15,6 +15,7 @@ use quorumsql_dataplane::config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
 use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::own_file;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 use quorumsql_raft::membership::init;
@@ -149,7 +150,7 @@ async fn check(path: &Path) -> Vec<String> {
     let node = single_node().await;
     let mut sessions = BTreeMap::new();
     let mut wrong = Vec::new();
-    for block in std::fs::read_to_string(path)
+    for block in own_file::read_to_string(path)
         .unwrap()
         .split("\n\n")
         .filter(|block| !block.trim().is_empty())

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_host::own_file;
 use quorumsql_proto::ai::Topic;
 use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
 use serde::{Deserialize, Serialize};
@@ -192,7 +193,7 @@ fn make(store: &Path, path: &Path, min_index: u64) -> Made {
     }
     let copied = connection.execute("VACUUM INTO ?1", [path.to_string_lossy()]);
     copied.map_err(unavailable)?;
-    let file = File::open(path).map_err(unavailable)?;
+    let file = own_file::open(path).map_err(unavailable)?;
     Ok((describe(&file).map_err(unavailable)?, Arc::new(file)))
 }
 

@@ -9,7 +9,6 @@ mod listeners;
 mod sections;
 mod span;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -19,6 +18,7 @@ pub use self::sections::{
     OtelSection, RaftSection, TlsSection, is_loopback,
 };
 pub use self::span::Span;
+use crate::own_file;
 use crate::telemetry::normalize_level;
 use crate::toml_file;
 use crate::user_file::{self, FileError};
@@ -159,7 +159,7 @@ impl NodeConfig {
         config.log.level = normalize_level(&config.log.level)
             .map_err(|why| ConfigError::value("log.level", why))?;
         if config.node.name.is_empty() {
-            config.node.name = fs::read_to_string("/proc/sys/kernel/hostname")
+            config.node.name = own_file::read_to_string("/proc/sys/kernel/hostname")
                 .map_or_else(|_| "quorumsql".into(), |name| name.trim().to_owned());
         }
         if config.node.threads == 0 {

@@ -254,6 +254,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Counted {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::own_file;
 
     #[test]
     fn a_reopened_log_file_goes_on_under_its_path() {
@@ -264,6 +265,6 @@ mod tests {
         std::fs::rename(&path, directory.path().join("log.1")).unwrap();
         file.reopen().unwrap();
         file.write_all(b"after\n").unwrap();
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), "after\n");
+        assert_eq!(own_file::read_to_string(&path).unwrap(), "after\n");
     }
 }

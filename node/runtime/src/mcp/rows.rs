@@ -11,7 +11,7 @@ use crate::rows::{Row, each};
 
 /// Rows of one table: the worker gets them all in one message, and holds them in memory.
 const MAX_ROWS: usize = 2_000;
-/// Longest name of a user or a target.
+/// Longest name of a user, a target or a time zone.
 const MAX_NAME: usize = 64;
 
 const SCOPES: [&str; 14] = [
@@ -189,6 +189,7 @@ fn target(row: &Row<'_>, account: Option<Account>) -> Result<McpTarget, String> 
         allow_discovery: row.flag("allow_discovery")?,
         schemas_allow: globs(row, "schemas_allow")?,
         schemas_deny: globs(row, "schemas_deny")?,
+        time_zone: time_zone(row)?,
         accept_writable_account: attributes.accept_writable_account,
         allow_functions: attributes.allow_functions,
         deny_functions: attributes.deny_functions,
@@ -201,6 +202,20 @@ fn target(row: &Row<'_>, account: Option<Account>) -> Result<McpTarget, String> 
         tls: account.tls,
         avoids_writers: attributes.require_read_only_server,
     })
+}
+
+/// Only the server knows which zones there are. These characters need no escape in a literal.
+fn time_zone(row: &Row<'_>) -> Result<String, String> {
+    if !row.has("time_zone") {
+        return Ok(String::new());
+    }
+    let zone = row.text("time_zone")?;
+    let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || "/_+-:".contains(sign);
+    if zone.len() <= MAX_NAME && zone.chars().all(is_allowed) {
+        return Ok(zone);
+    }
+    let form = "must be empty, a name such as UTC or Europe/Paris, or an offset such as +05:30";
+    Err(row.error("time_zone", form))
 }
 
 /// The active rows of `mcp_query_rules`, by id.

@@ -5,13 +5,14 @@
 
 mod change;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use quorumsql_host::own_file;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::ReadLevel;
 use serde::{Deserialize, Serialize};
@@ -51,7 +52,7 @@ impl LocalOverrides {
         let file = data_dir.join("local-overrides.json");
         let read = || {
             anyhow::Ok(if file.exists() {
-                serde_json::from_slice(&fs::read(&file)?)?
+                serde_json::from_slice(&own_file::read(&file)?)?
             } else {
                 Vec::new()
             })
@@ -174,5 +175,5 @@ fn save(file: &Path, list: &[LocalOverride]) -> io::Result<()> {
         draft.as_file().sync_all()?;
         draft.persist(file)?;
     }
-    File::open(directory)?.sync_all()
+    own_file::open(directory)?.sync_all()
 }

@@ -133,6 +133,7 @@ impl rustls::KeyLog for KeyLogFile {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_host::own_file;
     use std::fs;
 
     use rustls::KeyLog as _;
@@ -160,7 +161,7 @@ mod tests {
         log.follow("");
         log.log("CLIENT_RANDOM", &[7], &[8]);
         assert!(!log.will_log(""));
-        let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
+        let read = |name| own_file::read_to_string(directory.path().join(name)).unwrap();
         assert_eq!(
             read("keys.1"),
             "CLIENT_RANDOM 01ff 02\nSERVER_TRAFFIC_SECRET_0 03 04\n"
@@ -194,7 +195,7 @@ mod tests {
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         assert_eq!(
-            fs::read_to_string(inside("identity")).unwrap(),
+            own_file::read_to_string(inside("identity")).unwrap(),
             "cluster_id = c"
         );
         let log = KeyLogFile::new(directory.path().to_owned());
@@ -203,7 +204,7 @@ mod tests {
         log.reopen();
         log.log("CLIENT_RANDOM", &[3], &[4]);
         assert_eq!(
-            fs::read_to_string(inside("logs/keys")).unwrap(),
+            own_file::read_to_string(inside("logs/keys")).unwrap(),
             "CLIENT_RANDOM 01 02\nCLIENT_RANDOM 03 04\n"
         );
     }

@@ -10,7 +10,6 @@ pub(crate) mod params;
 mod servers;
 pub(crate) mod warnings;
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -18,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::Context as _;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::tls::{ClientTls, TlsIdentity};
+use quorumsql_host::user_file;
 use quorumsql_raft::{Consensus, expired_on};
 use rustls::ServerConfig;
 use sha2::{Digest as _, Sha256};
@@ -113,9 +113,10 @@ impl Certificates {
 
     /// Made of the key: what strangers cannot know, and the same after the next start.
     pub fn secret(&self) -> io::Result<[u8; 32]> {
+        let key = user_file::read_bytes(&self.key, user_file::MAX_PEM_BYTES);
         Ok(Sha256::new()
             .chain_update("looks of users that do not exist")
-            .chain_update(fs::read(&self.key)?)
+            .chain_update(key.map_err(io::Error::other)?)
             .finalize()
             .into())
     }
@@ -147,7 +148,7 @@ impl Shown {
 }
 
 fn check_expiry(chain: &Path) -> anyhow::Result<()> {
-    match fs::read(chain).ok().and_then(|pem| expired_on(&pem)) {
+    match servers::read(chain).ok().and_then(|pem| expired_on(&pem)) {
         Some(date) => anyhow::bail!(
             "{} expired on {date}: renew it, then send SIGHUP or PROXYSQL RELOAD TLS",
             chain.display()

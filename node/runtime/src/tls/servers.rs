@@ -19,8 +19,7 @@ const SYSTEM_ROOTS: [&str; 4] = [
     "/var/lib/ca-certificates/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
-/// Longest file and most files of a directory that are read.
-const FILE_LIMIT: usize = 16 << 20;
+/// Most files of a directory that are read.
 const DIRECTORY_LIMIT: usize = 4096;
 
 /// Values of the variables or of a row; empty = not given.
@@ -130,13 +129,11 @@ fn pem_of(file: &Path, directory: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(all)
 }
 
-/// Reads a PEM file. Editors on Windows put a byte order mark in front, which would hide the first
-/// certificate.
+/// Reads a PEM file.
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
-    let bytes = user_file::read_bytes(path, FILE_LIMIT)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    let text = bytes.strip_prefix("\u{feff}".as_bytes());
-    Ok(text.unwrap_or(&bytes).to_vec())
+    user_file::read_pem(path)
+        .map(String::into_bytes)
+        .with_context(|| format!("cannot read {}", path.display()))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_host::own_file;
 use quorumsql_proto::feed::Batch;
 use quorumsql_proto::peer::BatchCall;
 use quorumsql_raft::feeds::{MAX_BATCH_BYTES, MAX_FEED_BYTES};
@@ -99,7 +100,7 @@ impl Files {
             return Ok(());
         }
         file.sync_all()?;
-        if !has_hash(&fs::read(&partial)?, sha256) {
+        if !has_hash(&own_file::read(&partial)?, sha256) {
             fs::remove_file(&partial)?;
             return Err(io::Error::other("the pieces do not have the file's hash"));
         }
@@ -110,13 +111,13 @@ impl Files {
 
     /// Reads a whole file. A damaged one counts as missing.
     pub(super) fn load(&self, sha256: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let content = if_found(fs::read(self.path(sha256)))?;
+        let content = if_found(own_file::read(self.path(sha256)))?;
         Ok(content.filter(|content| has_hash(content, sha256)))
     }
 
     /// Reads the piece at `offset`. The caller checks the hash of all pieces.
     pub(super) fn piece(&self, sha256: &[u8], offset: u64) -> io::Result<Option<Vec<u8>>> {
-        let Some(file) = if_found(File::open(self.path(sha256)))? else {
+        let Some(file) = if_found(own_file::open(self.path(sha256)))? else {
             return Ok(None);
         };
         let left = file.metadata()?.len().saturating_sub(offset);
@@ -165,7 +166,7 @@ pub(super) fn has_hash(content: &[u8], sha256: &[u8]) -> bool {
 
 fn sync(directory: &Path) -> io::Result<()> {
     // The parent of a relative path of one part is the empty path.
-    File::open(Path::new(".").join(directory))?.sync_all()
+    own_file::open(Path::new(".").join(directory))?.sync_all()
 }
 
 fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {

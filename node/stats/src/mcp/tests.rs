@@ -1,5 +1,6 @@
 use std::fs;
 
+use quorumsql_host::own_file;
 use quorumsql_raft::mcp_tokens::NewToken;
 
 use super::*;
@@ -63,7 +64,7 @@ fn files_rotate_and_lines_wait_for_one_that_can_be_written() {
     assert!(file.flush().unwrap_err().contains("logs/audit"));
     fs::create_dir(&directory).unwrap();
     file.flush().unwrap();
-    let first = fs::read_to_string(directory.join("audit.00000001")).unwrap();
+    let first = own_file::read_to_string(directory.join("audit.00000001")).unwrap();
     assert!(first.contains(r#""call_id":"first""#), "{first}");
     for _ in 0..11 {
         file.push(&[record(Phase::End, "later")], "node1");

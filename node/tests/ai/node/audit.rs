@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use serde_json::json;
 
@@ -58,7 +59,9 @@ fn rules_are_checked_explained_and_counted(lab: &Lab) {
 fn holds(path: &Path, text: &str) -> bool {
     match fs::read_dir(path) {
         Ok(entries) => entries.flatten().any(|entry| holds(&entry.path(), text)),
-        Err(_) => fs::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text)),
+        Err(_) => {
+            own_file::read(path).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text))
+        }
     }
 }
 

@@ -1,8 +1,7 @@
 //! The worker's process: it touches no client, comes back, and never outlives its node.
 
-use std::fs;
-
 use quorumsql_harness::cluster::gone;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Signal, signal_pid, wait_for};
 use serde_json::json;
 
@@ -22,7 +21,7 @@ fn await_end(pid: u32) {
 fn its_faults_touch_no_client(lab: &Lab) {
     let worker = lab.worker(1).expect("a worker");
     let niceness = |pid: u32| {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+        let stat = own_file::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         let after_name = stat.rsplit_once(") ").unwrap().1;
         after_name
             .split(' ')
@@ -32,7 +31,7 @@ fn its_faults_touch_no_client(lab: &Lab) {
             .unwrap()
     };
     assert_eq!(niceness(worker), (niceness(lab.demo.pid(1)) + 10).min(19));
-    let limits = fs::read_to_string(format!("/proc/{worker}/limits")).unwrap();
+    let limits = own_file::read_to_string(format!("/proc/{worker}/limits")).unwrap();
     assert!(limits.contains("1073741824"), "{limits}");
 
     let mut client = lab.runtime.block_on(lab.connect(1, 6033, "demo")).unwrap();
@@ -103,8 +102,8 @@ fn a_node_without_a_quorum_stops_taking_tokens(lab: &mut Lab) {
 fn the_port_stays_open_through_a_restart(lab: &Lab) {
     // One that the demo has started: the test knows its successor by the pid file.
     let is_first = |node: &usize| {
-        let file = fs::read_to_string(lab.demo.node_dir(*node).join("quorumsql.pid"));
-        let stat = fs::read_to_string(format!("/proc/{}/stat", lab.demo.pid(*node))).unwrap();
+        let file = own_file::read_to_string(lab.demo.node_dir(*node).join("quorumsql.pid"));
+        let stat = own_file::read_to_string(format!("/proc/{}/stat", lab.demo.pid(*node))).unwrap();
         file.is_ok() && stat.contains(&format!(" {} ", lab.demo.process.pid()))
     };
     let node = NODES

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use serde_json::{Value, json};
 
@@ -75,7 +76,7 @@ pub(crate) fn check(lab: &mut Lab) {
         Some(worker),
         "the worker has not been restarted"
     );
-    let status = std::fs::read_to_string(format!("/proc/{worker}/status")).expect("a process");
+    let status = own_file::read_to_string(format!("/proc/{worker}/status")).expect("a process");
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix("RssAnon:"));

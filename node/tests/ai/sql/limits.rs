@@ -1,7 +1,6 @@
 //! Limits on rows, bytes, time and cost hold, and end the statement on the server.
 
-use std::fs;
-
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use serde_json::{Value, json};
 
@@ -41,7 +40,7 @@ fn rows_and_bytes(servers: &Servers<'_>, target: &str) {
 fn one_huge_value(servers: &Servers<'_>, target: &str) {
     let worker = servers.lab.worker(1).unwrap();
     let peak_kib = || -> u64 {
-        let status = fs::read_to_string(format!("/proc/{worker}/status")).unwrap();
+        let status = own_file::read_to_string(format!("/proc/{worker}/status")).unwrap();
         let line = status
             .lines()
             .find(|line| line.starts_with("VmHWM"))

@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::own_file;
 
 use super::{Cluster, assert_has};
 use crate::support::{admin, execute, one};
@@ -45,7 +46,7 @@ pub(super) async fn an_export_can_be_loaded_again(cluster: &Cluster) {
     );
     assert_eq!(
         one(&mut conn, "SELECT CONFIG FILE").await,
-        std::fs::read_to_string(&file).expect("the export")
+        own_file::read_to_string(&file).expect("the export")
     );
 
     execute(

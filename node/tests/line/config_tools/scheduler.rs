@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use quorumsql_harness::cluster::{binary, gone};
+use quorumsql_harness::own_file;
 
 use super::{PATIENCE, patient_cluster};
 use crate::support::{admin, eventually, execute, leader, one, run, text};
@@ -37,7 +38,7 @@ fn jobs_run_on_the_leader_alone() {
             .expect("made executable");
     }
     let lines = |name| {
-        fs::read_to_string(path(name))
+        own_file::read_to_string(path(name))
             .unwrap_or_default()
             .lines()
             .map(String::from)

@@ -7,17 +7,24 @@
 use std::fs;
 use std::process::Command;
 
+use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_harness::process::wait_for;
 use quorumsql_raft::tables::newest_level;
 use serde_json::{Value, json};
 
 use super::{assert_contents, layout, start, unpack};
-use crate::support::{admin, eventually, one, run};
+use crate::support::{admin, eventually, one, run, text};
 use crate::upgrade::{NEXT, PATIENCE, ctl, done};
 
 const ROWS: &str = include_str!("level-5.txt");
 const MCP: &str = include_str!("level-5-mcp.json");
+
+const OF_LEVEL_6: &str = "INSERT INTO mcp_target_profiles \
+    (target_id, protocol, hostgroup_id, auth_profile_id, time_zone) VALUES ('z', 'mysql', 1, 'a', 'UTC')";
+/// It has a value for each column of level 5.
+const POSITIONAL_INSERT: &str = "INSERT INTO genai_endpoints \
+    VALUES ('p', 'embedding', 'file:/m', substr('a,b', 1, 2), '', 100, 1, 1, 0, '', 0, '')";
 
 #[test]
 fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
@@ -27,6 +34,11 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
     let node = start(directory.path(), &host, &[]);
     run(assert_contents(&host, ROWS, 0));
     assert_mcp_answers(&host);
+    let refused = run(async { admin(&host).await.query_drop(OF_LEVEL_6).await });
+    assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
+    // Masking must not name a secret column of a later level.
+    let masked = ctl(&host, &["sql", "SELECT * FROM genai_endpoints"]);
+    assert!(masked.status.success(), "{masked:?}");
     assert_eq!(layout(&state), before, "one can go back");
     drop(node);
 
@@ -46,6 +58,15 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
         done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
         let rules = "SELECT group_concat(comment) FROM runtime_mysql_query_rules";
         assert_eq!(one(&mut conn, rules).await, "first");
+
+        done(&mut conn, &[POSITIONAL_INSERT, OF_LEVEL_6]).await;
+        let sizes = "SELECT DISTINCT max_bytes FROM mcp_target_profiles ORDER BY 1";
+        assert_eq!(text(&mut conn, sizes).await, [["40000"], ["100000"]]);
+        let targets = text(&mut conn, "SELECT * FROM runtime_mcp_target_profiles").await;
+        assert!(
+            ["0", "1"].contains(&&*targets[0][18]),
+            "`effective` has moved: {targets:?}"
+        );
     });
     assert_mcp_answers(&host);
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::Signal;
 use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 
@@ -16,7 +17,7 @@ use super::{
 use crate::support::{admin, eventually, execute, one, run};
 
 fn read(tls: &Path, name: &str) -> String {
-    fs::read_to_string(tls.join(format!("{name}.pem"))).expect(name)
+    own_file::read_to_string(tls.join(format!("{name}.pem"))).expect(name)
 }
 
 fn write(tls: &Path, name: &str, text: &str) {

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 
 use super::{LIMIT, command, config, ctl, grpc, id, logged, printed, ready, refused, voters};
 use crate::support::{admin, eventually, execute, mysql, one, run, text};
@@ -78,7 +79,7 @@ fn a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
         // The second restore knows nothing of the first.
         for _ in 0..2 {
             wipe(&mut demo, 1);
-            refuse_damaged(&fs::read(&file).expect("a backup"), &damaged, &config);
+            refuse_damaged(&own_file::read(&file).expect("a backup"), &damaged, &config);
             printed(&["restore", &file, "--config", &config]);
             demo.restart(1);
             ready(&demo, 1).await;
@@ -141,7 +142,7 @@ fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
         let force = ["force-new-cluster", "--config", &own, "--yes-i-understand"];
         let [backup, client_ca] = ["backup", "data/tls/client-ca.pem"]
             .map(|name| demo.node_dir(1).join(name).display().to_string());
-        let trusted = fs::read(&client_ca).expect("an authority");
+        let trusted = own_file::read(&client_ca).expect("an authority");
         assert!(refused(&force).contains("the node is running"));
         printed(&ctl(&grpc(&demo, 1), &["backup", "create", &backup]));
         execute(
@@ -163,7 +164,7 @@ fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
         fs::rename(backup, demo.node_dir(1).join("data/state.db")).expect("earlier tables");
         assert!(refused(&force[..3]).contains("nothing was changed"));
         printed(&force);
-        assert_eq!(fs::read(&client_ca).expect("an authority"), trusted);
+        assert_eq!(own_file::read(&client_ca).expect("an authority"), trusted);
 
         // The lost majority comes back after all, and both clusters make changes.
         (1..=3).for_each(|node| demo.restart(node));

@@ -3,6 +3,7 @@
 use std::fs;
 
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 
 use super::sandbox::sandboxed;
 use super::traffic::{Statements, Traffic};
@@ -132,7 +133,7 @@ fn a_member_is_found_by_its_name_at_a_new_address() {
         let _mounted = quorumsql_harness::process::run(&["mount", "--bind", &hosts, "/etc/hosts"]);
 
         let file = demo.configure(2).expect("a bootstrap file");
-        let mut settings: toml::Table = fs::read_to_string(&file)
+        let mut settings: toml::Table = own_file::read_to_string(&file)
             .expect("it is there")
             .parse()
             .expect("TOML");

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::{Demo, binary, gone};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use quorumsql_proto::admin::RemoveRequest;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
@@ -194,7 +195,7 @@ async fn logged(demo: &Demo, node: usize, words: &str) {
 fn fourth(demo: &Demo) -> String {
     let (old, new) = (demo.node_dir(3), demo.node_dir(4));
     let config =
-        std::fs::read_to_string(old.join("quorumsql.toml")).expect("node 3's bootstrap file");
+        own_file::read_to_string(old.join("quorumsql.toml")).expect("node 3's bootstrap file");
     let config = config.replace(&format!("{}:", demo.host(3)), &format!("{}:", demo.host(4)));
     let config = config.replace(&old.display().to_string(), &new.display().to_string());
     std::fs::create_dir_all(&new).expect("a directory for node 4");

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::{Demo, SmallDisk};
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::run;
 
 use crate::support::{admin, execute, mysql, one};
@@ -31,7 +32,7 @@ pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Dem
             .await
             .expect("it is prepared");
     }
-    let profile = std::fs::read_to_string(
+    let profile = own_file::read_to_string(
         written(operator, "PROXYSQL MEMPROFILE STOP", "Memory profile: ").await,
     )
     .expect("a text");

@@ -7,6 +7,7 @@ mod tables;
 
 use std::path::PathBuf;
 
+use quorumsql_harness::own_file;
 use serde_json::Value;
 
 use crate::lab::Lab;
@@ -44,7 +45,7 @@ async fn files(lab: &Lab, name: &str) -> Vec<PathBuf> {
 async fn take(lab: &Lab, name: &str) -> Vec<Value> {
     let mut records = Vec::new();
     for file in files(lab, name).await {
-        let text = std::fs::read_to_string(&file).unwrap();
+        let text = own_file::read_to_string(&file).unwrap();
         records.extend(text.lines().map(|line| line.parse::<Value>().unwrap()));
         std::fs::remove_file(file).unwrap();
     }

@@ -25,6 +25,7 @@ use self::{
 };
 pub(crate) use self::{invitation::answer_as_member, seeds::SEED_NAME};
 use super::{SeedRow, init, join};
+use crate::own_file;
 use crate::{
     error::StartError,
     handle::RaftOptions,
@@ -225,7 +226,7 @@ async fn answer_as_empty(
 fn mark(layout: &Layout) -> io::Result<()> {
     layout.create()?;
     write_file(&layout.forming(), b"", 0o600)?;
-    fs::File::open(layout.root())?.sync_all()
+    own_file::open(layout.root())?.sync_all()
 }
 
 /// Ends a marked attempt. One without an identity has never voted or acknowledged anything, so its files can go.
@@ -245,10 +246,10 @@ fn settle(layout: &Layout) -> io::Result<()> {
         for file in state.into_iter().chain([layout.introductions()]) {
             absent_is_fine(fs::remove_file(file))?;
         }
-        fs::File::open(layout.root())?.sync_all()?;
+        own_file::open(layout.root())?.sync_all()?;
     }
     fs::remove_file(layout.forming())?;
-    fs::File::open(layout.root())?.sync_all()
+    own_file::open(layout.root())?.sync_all()
 }
 
 #[cfg(test)]

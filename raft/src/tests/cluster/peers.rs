@@ -14,6 +14,7 @@ use crate::network::{
     authority::{Authority, KeyRequest},
     tls::peer_name,
 };
+use crate::own_file;
 
 /// What the log says, from the first use on.
 #[derive(Clone, Default)]
@@ -75,7 +76,7 @@ struct Caller {
 impl Caller {
     fn channel(&self, node: &Node) -> Channel {
         let tls = |name: &str| {
-            std::fs::read_to_string(node.directory.path().join("tls").join(name)).unwrap()
+            own_file::read_to_string(node.directory.path().join("tls").join(name)).unwrap()
         };
         let mut config = ClientTlsConfig::new()
             .ca_certificate(Certificate::from_pem(tls("ca.pem")))
@@ -151,8 +152,9 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
     };
 
     // A right one is served: what follows is not refused for some other reason.
-    let file =
-        |name: &str| std::fs::read_to_string(node.directory.path().join("tls").join(name)).unwrap();
+    let file = |name: &str| {
+        own_file::read_to_string(node.directory.path().join("tls").join(name)).unwrap()
+    };
     let known = || Some((file("peer-cert.pem"), file("peer-key.pem")));
     let member = caller(known(), &cluster, "1", "1", &incarnation);
     let mut client = pb::internal_client::InternalClient::new(member.channel(&node));

@@ -11,6 +11,7 @@ use std::{
 };
 
 use super::SeededRandom;
+use crate::own_file;
 
 const SECTOR: u64 = 512;
 
@@ -84,7 +85,7 @@ pub(super) fn recorder(directory: &Path) -> PathBuf {
 impl Recording {
     /// Reads what the recorder wrote about `root`.
     pub(super) fn read(log: &Path, root: &Path) -> Self {
-        let recorded = fs::read(log).unwrap();
+        let recorded = own_file::read(log).unwrap();
         let (mut rest, mut events, mut files, mut acks) =
             (&recorded[..], Vec::new(), HashMap::new(), None);
         let mut count = 0;

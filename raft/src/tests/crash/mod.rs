@@ -19,6 +19,8 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
+use crate::own_file;
+
 /// Environment of a child: directory, log store, seed, number of operations.
 const CHILD: [&str; 4] = [
     "CRASH_DIRECTORY",
@@ -91,7 +93,7 @@ impl Orders {
     }
 
     fn output(&self) -> String {
-        fs::read_to_string(self.directory.with_extension("output")).unwrap_or_default()
+        own_file::read_to_string(self.directory.with_extension("output")).unwrap_or_default()
     }
 }
 
@@ -111,7 +113,7 @@ impl Acks {
     }
 
     fn read(directory: &Path) -> Option<u64> {
-        fs::read_to_string(directory.join("acks"))
+        own_file::read_to_string(directory.join("acks"))
             .ok()?
             .lines()
             .last()?

@@ -26,6 +26,7 @@ use quorumsql_proto::peer as pb;
 use tokio::sync::oneshot;
 
 use super::{dice::SeededRandom, node::Node};
+use crate::own_file;
 use crate::{
     network::{client::patience, convert, install::install_snapshot},
     snapshots,
@@ -386,7 +387,7 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         let serve = |node: Arc<Node>, header: pb::SnapshotHeader| async move {
             let vote = convert::vote_from(header.vote.as_ref()?);
             let mut incoming = node.snapshots.receive(&header).ok()?;
-            incoming.write(&std::fs::read(file).ok()?).ok()?;
+            incoming.write(&own_file::read(file).ok()?).ok()?;
             let received = Snapshot {
                 meta: snapshots::meta_of(&header).ok()?,
                 snapshot: incoming.finish().ok()?,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::Postgres;
 use serde_json::{Value, json};
@@ -123,10 +124,10 @@ impl<'a> Stand<'a> {
     /// The process id of the node's `ai-worker`.
     fn worker(&self) -> anyhow::Result<u32> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.demo.pid(1)))?.flatten();
-        let children = threads.flat_map(|it| fs::read_to_string(it.path().join("children")));
+        let children = threads.flat_map(|it| own_file::read_to_string(it.path().join("children")));
         let children: String = children.collect();
         let is_worker = |pid: &&str| {
-            fs::read_to_string(format!("/proc/{pid}/cmdline"))
+            own_file::read_to_string(format!("/proc/{pid}/cmdline"))
                 .is_ok_and(|it| it.contains("ai-worker"))
         };
         let worker = children.split_whitespace().find(is_worker);

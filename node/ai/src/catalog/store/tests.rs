@@ -1,3 +1,4 @@
+use quorumsql_host::own_file;
 use quorumsql_proto::feed::{CuratedRow, RowChanges, RowIds};
 use serde_json::json;
 
@@ -131,7 +132,7 @@ fn a_damaged_file_or_one_of_another_layout_is_made_again() {
     assert_eq!(index(), 0);
 
     fill();
-    let mut bytes = std::fs::read(&path).unwrap();
+    let mut bytes = own_file::read(&path).unwrap();
     bytes[4096..8192].fill(7);
     std::fs::write(&path, bytes).unwrap();
     let failed = run(&mut None, &path, |store| store.curated_index());

@@ -22,8 +22,6 @@ use super::{ExportSettings, Span, SpanKind, SpanTree, Value};
 use crate::user_file;
 
 const NAME: &str = "quorumsql";
-/// Longest PEM file.
-const MAX_PEM: usize = 16 << 20;
 
 /// Exports spans in batches. Cheap to clone.
 #[derive(Clone)]
@@ -114,8 +112,8 @@ fn tls(settings: &ExportSettings) -> anyhow::Result<ClientTlsConfig> {
 
 /// The library takes a file without a certificate, and would then trust nobody.
 fn pem(path: &Path, label: &str) -> anyhow::Result<String> {
-    let text = user_file::read(path, MAX_PEM)
-        .with_context(|| format!("cannot read {}", path.display()))?;
+    let text =
+        user_file::read_pem(path).with_context(|| format!("cannot read {}", path.display()))?;
     anyhow::ensure!(
         text.contains(&format!("{label}-----")),
         "{} has no {label} in PEM format",

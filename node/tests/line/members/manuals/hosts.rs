@@ -4,6 +4,7 @@
 
 use std::fs;
 
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, wait_for};
 
 use super::{LIMIT, Workspace};
@@ -80,8 +81,9 @@ impl<'a> Hosts<'a> {
         let pid = holder.expect(host).1.pid().to_string();
         let enter = ["nsenter", "--net", "--mount", "--uts", "--target", &pid].map(String::from);
         if let Err(output) = self.workspace.run(&enter, script) {
-            let log =
-                fs::read_to_string(format!("/proc/{pid}/root/var/log/quorumsql/quorumsql.log"));
+            let log = own_file::read_to_string(format!(
+                "/proc/{pid}/root/var/log/quorumsql/quorumsql.log"
+            ));
             panic!(
                 "{page}, on {host}: {output}\nthe node's log:\n{}",
                 log.unwrap_or_default()

@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorumsql_harness::own_file;
+
 pub(super) fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -46,7 +48,7 @@ impl Page {
     pub(super) fn read(name: &str) -> Self {
         Self {
             name: name.into(),
-            text: fs::read_to_string(repository().join(name)).expect(name),
+            text: own_file::read_to_string(repository().join(name)).expect(name),
         }
     }
 

@@ -1,9 +1,9 @@
 //! Checks of the manual's text that need no cluster.
 
-use std::fs;
 use std::path::Path;
 
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::own_file;
 use quorumsql_harness::process::run;
 
 use super::pages::{Page, files, repository};
@@ -48,7 +48,7 @@ fn relative_links_lead_to_files_and_headings() {
 fn pages_that_the_source_names_exist() {
     let mut missing = Vec::new();
     for file in files(&[".rs", ".proto", ".toml", ".sh", ".sql", ".py", ".md"]) {
-        let text = fs::read_to_string(repository().join(&file)).expect(&file);
+        let text = own_file::read_to_string(repository().join(&file)).expect(&file);
         for rest in text.split("docs/").skip(1) {
             let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '-');
             let (name, rest) = rest.split_at(end.unwrap_or(rest.len()));

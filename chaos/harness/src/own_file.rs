@@ -1,0 +1,15 @@
+//! Reads a test's fixtures, and what its processes or the kernel have written.
+#![expect(clippy::disallowed_methods, reason = "no user gives us these files")]
+
+use std::path::Path;
+use std::{fs, io};
+
+/// All bytes of a file.
+pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    fs::read(path)
+}
+
+/// The whole text of a file, as it is.
+pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
+    fs::read_to_string(path)
+}
