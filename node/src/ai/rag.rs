@@ -32,6 +32,10 @@ pub(super) fn resolve(
             Ok(key) => endpoint.api_key = key,
             Err(why) => endpoint.api_key_error = why,
         }
+        match targets::password(&endpoint.http_proxy) {
+            Ok(url) => endpoint.proxy_url = url,
+            Err(why) => endpoint.proxy_error = why,
+        }
     }
     let readers = targets.iter().filter_map(|one| one.login.as_ref().ok());
     logins.extend(readers.map(|login| Target {

@@ -305,6 +305,7 @@ impl Supervisor {
             rag: Some(ai::Rag {
                 is_leader: status.leader_id == Some(status.node_id),
                 cluster_id: status.cluster_id,
+                cluster_level: status.feature_level,
                 ..rag
             }),
             certificate_chain: shown

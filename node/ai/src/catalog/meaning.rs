@@ -37,8 +37,11 @@ pub(super) async fn prepare(call: &Call, text: &str) -> Option<Result<Query, Str
         dim: 0,
         endpoint: endpoint.id.clone(),
         name: endpoint.model.clone(),
+        recipe: None,
     };
     let query = async {
+        let described = call.worker.rag.embedder.describe(endpoint, model).await;
+        let (model, _) = described.map_err(|error| error.to_string())?;
         let vector = call.worker.rag.embedder.query(&config, &model, text).await;
         let vector = vector.map_err(|error| error.to_string())?;
         let turn = call.worker.catalog.embedding.clone().lock_owned().await;

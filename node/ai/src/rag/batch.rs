@@ -59,6 +59,10 @@ pub struct Layout {
     /// `active`. Vectors of any model other than these two are removed.
     #[prost(message, optional, tag = "5")]
     pub next: Option<Model>,
+    /// The defaults for chunks and words that the index was begun with, and keeps: 0 below feature
+    /// level 6, and 1 from there on.
+    #[prost(uint32, tag = "10")]
+    pub edition: u32,
 }
 
 /// An embedding model, with all that embedding a query takes after the configuration has moved on.
@@ -76,6 +80,53 @@ pub struct Model {
     /// The name that the endpoint knows it by.
     #[prost(string, tag = "4")]
     pub name: String,
+    /// How texts are embedded. `None` means no prefixes, and [`Recipe::of_plain_folder`].
+    #[prost(message, optional, tag = "10")]
+    pub recipe: Option<Recipe>,
+}
+
+/// How a model is used. It is stored with the vectors, so that every node embeds a query to match
+/// them, whatever the configuration or the model's files say by now.
+#[derive(Clone, PartialEq, Eq, Hash, Message)]
+pub struct Recipe {
+    /// The model's window; 0 if it is unknown.
+    #[prost(uint32, tag = "1")]
+    pub max_tokens: u32,
+    /// The pooling of a model in a folder.
+    #[prost(enumeration = "Pooling", tag = "2")]
+    pub pooling: i32,
+    /// The text before each query.
+    #[prost(string, tag = "3")]
+    pub query_prefix: String,
+    /// The text before each chunk.
+    #[prost(string, tag = "4")]
+    pub passage_prefix: String,
+}
+
+impl Recipe {
+    /// The window of a model whose folder states none. Stored vectors depend on it.
+    pub const FOLDER_TOKENS: u32 = 256;
+
+    /// The recipe of a model whose folder has no settings.
+    #[must_use]
+    pub fn of_plain_folder() -> Self {
+        Self {
+            max_tokens: Self::FOLDER_TOKENS,
+            ..Self::default()
+        }
+    }
+}
+
+/// How the vectors of a text's tokens become one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
+#[repr(i32)]
+pub enum Pooling {
+    /// The mean of all tokens.
+    Mean = 0,
+    /// The first token.
+    Cls = 1,
+    /// Any other way, which the network must apply itself.
+    Other = 2,
 }
 
 /// One row of the source.
@@ -116,6 +167,9 @@ pub struct Chunk {
     /// The digest of what is embedded. It names the chunk's vector.
     #[prost(bytes = "vec", tag = "3")]
     pub text_hash: Hash,
+    /// Whether its end is beyond the model's window.
+    #[prost(bool, tag = "10")]
+    pub is_truncated: bool,
 }
 
 /// A row that is not indexed. It is counted until it changes or goes.
@@ -141,7 +195,7 @@ pub struct Vector {
     /// [`Chunk::text_hash`].
     #[prost(bytes = "vec", tag = "2")]
     pub text_hash: Hash,
-    /// Empty if the model has refused the text, which is then counted and not sent again.
+    /// Empty if the model has refused the text, which is then set aside.
     #[prost(float, repeated, tag = "3")]
     pub values: Vec<f32>,
 }

@@ -75,6 +75,18 @@ fn notes(source: &SourceStatus) -> Vec<String> {
         .iter()
         .map(|(why, count)| format!("{count} skipped as {why}"));
     let mut notes: Vec<_> = skipped.collect();
+    if !source.refused_chunks.is_empty() {
+        notes.push(format!(
+            "the model has refused {}",
+            source.refused_chunks.join(", ")
+        ));
+    }
+    if source.truncated > 0 {
+        let count = source.truncated;
+        notes.push(format!(
+            "{count} chunks are truncated by the model: lower chunking_json.chunk_size"
+        ));
+    }
     if !source.next_model.is_empty() {
         let (model, done, all) = (&source.next_model, source.next_embedded, source.chunks);
         notes.push(format!("{model} has embedded {done} of {all} chunks"));

@@ -41,7 +41,7 @@ fn sources(tables: &[TableRows]) -> Result<Vec<ai::RagSource>, String> {
 
 fn endpoints(tables: &[TableRows]) -> Result<Vec<ai::Endpoint>, String> {
     parse(tables, "genai_endpoints", |row| {
-        Ok(Some(ai::Endpoint {
+        let mut endpoint = ai::Endpoint {
             id: row.text("endpoint_id")?,
             base_url: row.text("base_url")?,
             model: row.text("model")?,
@@ -53,7 +53,16 @@ fn endpoints(tables: &[TableRows]) -> Result<Vec<ai::Endpoint>, String> {
             tls_ca: row.text("tls_ca")?,
             active: row.flag("active")?,
             ..ai::Endpoint::default()
-        }))
+        };
+        if row.has("max_tokens") {
+            endpoint.max_tokens = row.number("max_tokens")?;
+            endpoint.query_prefix = row.optional_text("query_prefix")?;
+            endpoint.passage_prefix = row.optional_text("passage_prefix")?;
+            endpoint.pooling = row.text("pooling")?;
+            endpoint.api_key_header = row.text("api_key_header")?;
+            endpoint.http_proxy = row.text("http_proxy")?;
+        }
+        Ok(Some(endpoint))
     })
 }
 

@@ -11,7 +11,8 @@ pub(super) static TABLES: &[TableTemplate] = &[TableTemplate::new(
     "source_id INT NOT NULL PRIMARY KEY , name VARCHAR NOT NULL , target_id VARCHAR NOT NULL , \
     mode VARCHAR NOT NULL , state VARCHAR NOT NULL , docs INT , chunks INT , embedded INT , skipped INT , \
     file_bytes INT , model VARCHAR NOT NULL , next_model VARCHAR NOT NULL , next_embedded INT , batch INT , \
-    lag_ms INT , last_error VARCHAR NOT NULL , worker VARCHAR NOT NULL , worker_last_end VARCHAR NOT NULL",
+    lag_ms INT , last_error VARCHAR NOT NULL , worker VARCHAR NOT NULL , worker_last_end VARCHAR NOT NULL , \
+    truncated INT , refused_chunks VARCHAR NOT NULL",
 )];
 
 fn sources(read: &mut TableReading<'_>) -> RowsResult {
@@ -36,7 +37,9 @@ fn sources(read: &mut TableReading<'_>) -> RowsResult {
             lag(source).map(|lag| lag.as_millis()),
             &*source.last_error,
             &*status.worker,
-            &*status.worker_last_end
+            &*status.worker_last_end,
+            known(source.truncated),
+            source.refused_chunks.join(", ")
         ]
     };
     Ok(status.sources.iter().map(row).collect())

@@ -223,6 +223,9 @@ pub struct Chunking {
     pub unit: Unit,
     /// The largest chunk.
     pub chunk_size: usize,
+    /// Whether the row has `chunk_size`. If not, chunks may be cut to the model's window.
+    #[serde(skip)]
+    pub is_size_stated: bool,
     /// What a chunk repeats of the one before; less than `chunk_size`.
     pub overlap: usize,
     /// A shorter last chunk joins the one before.
@@ -247,6 +250,7 @@ impl Default for Chunking {
             enabled: true,
             unit: Unit::Chars,
             chunk_size: 4000,
+            is_size_stated: false,
             overlap: 400,
             min_chunk_size: 800,
             tokenizer: "porter unicode61 remove_diacritics 2".into(),
@@ -257,6 +261,9 @@ impl Default for Chunking {
 impl Chunking {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut chunking: Self = object(text)?;
+        chunking.is_size_stated = object::<serde_json::Value>(text)?
+            .get("chunk_size")
+            .is_some();
         let size = within("chunk_size", chunking.chunk_size, 16..=100_000)?;
         if chunking.overlap >= size {
             chunking.overlap = size / 4;

@@ -5,8 +5,15 @@ use std::time::Duration;
 
 use quorumsql_proto::ai;
 use reqwest::Url;
+use reqwest::header::HeaderName;
 
 use super::plain_name;
+use crate::rag::batch::Pooling;
+
+/// The longest prefix of a query or a passage.
+pub const MAX_PREFIX_BYTES: usize = 1024;
+/// Endings of the names of query parameters that hold a secret. `base_url` is stored and shown.
+const SECRET_PARAMETERS: [&str; 4] = ["key", "token", "secret", "password"];
 
 /// A service or a folder that turns texts into vectors.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,13 +36,25 @@ pub struct Endpoint {
     pub is_cloud: bool,
     /// A PEM file with the authorities to trust instead of the system's.
     pub tls_ca: Option<PathBuf>,
+    /// The model's window.
+    pub max_tokens: Option<u32>,
+    /// The text before each query; `None` = as the model's files say.
+    pub query_prefix: Option<String>,
+    /// The text before each chunk; `None` = as the model's files say.
+    pub passage_prefix: Option<String>,
+    /// The pooling of a model in a folder; `None` = as its files say.
+    pub pooling: Option<Pooling>,
+    /// The header that carries the key; `None` = chosen by the address.
+    pub api_key_header: Option<HeaderName>,
+    /// The URL of the HTTP proxy, which may have a login, or why this node lacks it.
+    pub proxy: Result<Option<Secret>, String>,
     pub(super) is_active: bool,
 }
 
 /// Where a model is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Location {
-    /// An OpenAI-compatible service, such as `https://api.openai.com/v1`; no slash at the end.
+    /// An OpenAI-compatible service, such as `https://api.openai.com/v1`, perhaps with a query.
     Url(String),
     /// A folder with `model.onnx` and `tokenizer.json`.
     Folder(PathBuf),
@@ -71,6 +90,15 @@ impl Endpoint {
                 row.id
             )),
         };
+        let is_reference = ["env:", "file:/"]
+            .iter()
+            .any(|it| row.http_proxy.starts_with(it));
+        let proxy = match row.proxy_error.as_str() {
+            _ if row.http_proxy.is_empty() => Ok(None),
+            _ if !is_reference => Ok(Some(proxy(&row.http_proxy).map_err(at("http_proxy"))?)),
+            "" => proxy(&row.proxy_url).map(Some).map_err(at("http_proxy")),
+            why => Err(format!("http_proxy cannot be read: {why}")),
+        };
         Ok(Self {
             id: plain_name(&row.id).map_err(at("endpoint_id"))?,
             location: location(&row.base_url).map_err(at("base_url"))?,
@@ -81,6 +109,12 @@ impl Endpoint {
             max_rps: row.max_rps,
             is_cloud: row.is_cloud,
             tls_ca: (!row.tls_ca.is_empty()).then(|| row.tls_ca.as_str().into()),
+            max_tokens: (row.max_tokens > 0).then_some(row.max_tokens),
+            query_prefix: prefix(row.query_prefix.as_deref()).map_err(at("query_prefix"))?,
+            passage_prefix: prefix(row.passage_prefix.as_deref()).map_err(at("passage_prefix"))?,
+            pooling: pooling(row).map_err(at("pooling"))?,
+            api_key_header: header(&row.api_key_header).map_err(at("api_key_header"))?,
+            proxy,
             is_active: row.active,
         })
     }
@@ -95,8 +129,47 @@ fn location(text: &str) -> Result<Location, String> {
         .filter(|url| ["http", "https"].contains(&url.scheme()))
         .ok_or("must be http://…, https://… or file:/folder")?;
     let has_login = !url.username().is_empty() || url.password().is_some();
-    if has_login || url.query().is_some() || url.fragment().is_some() {
-        return Err("must have no login, query or fragment; a key belongs in api_key_ref".into());
+    let has_secret = url.query_pairs().any(|(name, _)| {
+        SECRET_PARAMETERS
+            .iter()
+            .any(|it| name.to_lowercase().ends_with(it))
+    });
+    if has_login || has_secret || url.fragment().is_some() {
+        return Err("must have no login, key or fragment; a key belongs in api_key_ref".into());
     }
-    Ok(Location::Url(url.as_str().trim_end_matches('/').into()))
+    Ok(Location::Url(match url.query() {
+        Some(_) => url.into(),
+        None => url.as_str().trim_end_matches('/').into(),
+    }))
+}
+
+fn proxy(text: &str) -> Result<Secret, String> {
+    let url = Url::parse(text).ok().filter(|url| url.scheme() == "http");
+    let url = url.ok_or("must be http://host:port, or env:NAME or file:/path with such a URL")?;
+    Ok(Secret(url.into()))
+}
+
+fn prefix(text: Option<&str>) -> Result<Option<String>, String> {
+    if text.is_some_and(|text| text.len() > MAX_PREFIX_BYTES) {
+        return Err(format!("must have at most {MAX_PREFIX_BYTES} bytes"));
+    }
+    Ok(text.map(Into::into))
+}
+
+fn pooling(row: &ai::Endpoint) -> Result<Option<Pooling>, String> {
+    match row.pooling.as_str() {
+        "" => Ok(None),
+        _ if !row.base_url.starts_with("file:") => Err("is only for a model in a folder".into()),
+        "mean" => Ok(Some(Pooling::Mean)),
+        "cls" => Ok(Some(Pooling::Cls)),
+        _ => Err("must be mean or cls".into()),
+    }
+}
+
+fn header(name: &str) -> Result<Option<HeaderName>, String> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let name = HeaderName::try_from(plain_name(name)?);
+    name.map(Some).map_err(|error| error.to_string())
 }

@@ -15,7 +15,7 @@ use quorumsql_proto::ai;
 pub use self::columns::{
     Chunking, DocMap, Embedding, IdPiece, Mode, Piece, Sink, SinkFormat, Unit, Watermark,
 };
-pub use self::endpoint::{Endpoint, Location, Secret};
+pub use self::endpoint::{Endpoint, Location, MAX_PREFIX_BYTES, Secret};
 pub use self::source::{Source, VectorColumn};
 
 /// The most rows of `rag_sources`. Each has a feed, a file and an index in memory.
@@ -43,6 +43,8 @@ pub struct RagConfig {
     pub is_leader: bool,
     /// A store that was made in another cluster, as before a restore, is void.
     pub cluster_id: String,
+    /// The edition of a new index. It is 0 while a member may run a build that knows no other.
+    pub edition: u32,
     /// The variables.
     pub limits: Limits,
     /// All sources by id, also the disabled ones: those keep their stores.
@@ -88,6 +90,7 @@ impl RagConfig {
             is_enabled: settings.enabled,
             is_leader: rag.is_leader,
             cluster_id: rag.cluster_id.clone(),
+            edition: (rag.cluster_level >= 6).into(),
             limits: Limits {
                 k_max: settings.k_max as usize,
                 candidates_max: settings.candidates_max as usize,

@@ -228,6 +228,8 @@ fn describe(
         docs: index.counts.docs,
         chunks: index.counts.chunks,
         embedded: index.counts.embedded,
+        truncated: index.counts.truncated,
+        refused_chunks: index.counts.refused_chunks,
         skipped: skipped.into_iter().collect(),
         file_bytes: index.counts.file_bytes,
         model: name(index.layout.active),

@@ -18,12 +18,39 @@ const MAX_MESSAGE_CHARS: usize = 200;
 /// Why a request has given no vectors, with words for the status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
-    /// The same request may succeed later.
+    /// The service takes no requests now. The same request may succeed later.
     Passing(String),
+    /// The service has failed, by itself or because of one of the texts.
+    Unclear(String),
+    /// The service has not answered in time, by itself or because of one of the texts.
+    Timeout(String),
     /// The request is refused, perhaps for one of its texts.
     Input(String),
     /// No request will succeed until an operator acts.
     Lasting(String),
+}
+
+impl Fault {
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(self, Self::Passing(_))
+    }
+
+    pub(super) fn may_pass(&self) -> bool {
+        matches!(self, Self::Passing(_) | Self::Unclear(_) | Self::Timeout(_))
+    }
+
+    pub(super) fn may_be_of_text(&self) -> bool {
+        matches!(self, Self::Input(_) | Self::Unclear(_) | Self::Timeout(_))
+    }
+
+    pub(super) fn cause(&self) -> &str {
+        let (Self::Passing(cause)
+        | Self::Unclear(cause)
+        | Self::Timeout(cause)
+        | Self::Input(cause)
+        | Self::Lasting(cause)) = self;
+        cause
+    }
 }
 
 #[derive(Deserialize)]
@@ -63,7 +90,8 @@ impl Numbers {
 
 /// The vectors of a successful answer to `count` texts, in their order.
 pub(super) fn vectors(body: &[u8], count: usize) -> Result<Vec<Vec<f32>>, Fault> {
-    let malformed = |what: &str| Fault::Lasting(format!("its answer {what}"));
+    // Python writes the NaN of one vector as a bare word, which spoils the whole answer.
+    let malformed = |what: &str| Fault::Input(format!("its answer {what}"));
     let Answer { data } =
         serde_json::from_slice(body).map_err(|_| malformed("is not a list of embeddings"))?;
     if data.len() != count {
@@ -96,11 +124,15 @@ pub(super) fn fault(status: StatusCode, body: &[u8], key: Option<&str>) -> Fault
         // OpenAI's message quotes both ends of the key.
         401 => Fault::Lasting(format!("HTTP {status}: check api_key_ref")),
         300..400 => Fault::Lasting(format!("HTTP {status}: redirects are not followed")),
-        400 | 413 | 422 => Fault::Input(text),
+        407 => Fault::Lasting(format!("HTTP {status}: check the login of http_proxy")),
+        // A firewall answers 403 for a text that looks like an attack.
+        400 | 403 | 413 | 422 => Fault::Input(text),
         429 if is_unpaid => Fault::Lasting(text),
         // This is how llama.cpp refuses a long text.
         500 if message.contains("too large") => Fault::Input(text),
-        408 | 409 | 429 | 500.. => Fault::Passing(text),
+        409 | 429 | 503 => Fault::Passing(text),
+        408 | 504 => Fault::Timeout(text),
+        424 | 500.. => Fault::Unclear(text),
         _ => Fault::Lasting(text),
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::Model;
@@ -14,10 +15,8 @@ pub(super) type Key = [u8; 32];
 
 pub(super) fn key(model: &Model, text: &str) -> Key {
     let mut hash = Sha256::new();
-    for part in [&model.id, &model.endpoint, &model.name, text] {
-        hash.update(part.len().to_le_bytes());
-        hash.update(part);
-    }
+    hash.update(model.encode_length_delimited_to_vec());
+    hash.update(text);
     hash.finalize().into()
 }
 

@@ -2,7 +2,10 @@
 //! its memory does not depend on the number of callers.
 
 mod network;
+mod normalizer;
+mod settings;
 mod tokens;
+mod unigram;
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,16 +17,20 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use parking_lot::Mutex;
+use quorumsql_host::own_file;
+use quorumsql_host::user_file::{self, FileError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
 use self::network::Network;
 use self::tokens::Tokens;
 use super::service::Purpose;
-use super::{Call, EmbedError, Vectors};
+use super::{Call, EmbedError, PROBE, TokenCounter, Vectors};
+use crate::rag::batch::Recipe;
 
 const NETWORK_FILE: &str = "model.onnx";
 const TOKENS_FILE: &str = "tokenizer.json";
+const MAX_TOKENS_FILE_BYTES: usize = 64 << 20;
 /// The files of all models may take one of so many parts of the worker's memory. Loading and
 /// running them takes about as much again.
 const MEMORY_PARTS: u64 = 3;
@@ -37,7 +44,7 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 #[derive(Debug, thiserror::Error)]
 enum Defect {
     #[error("{0} cannot be read: {1}")]
-    Unreadable(&'static str, io::Error),
+    Unreadable(&'static str, FileError),
     #[error("{0} is damaged or of a kind that is not supported: {1}")]
     Damaged(&'static str, String),
     #[error(
@@ -61,19 +68,20 @@ struct Folder {
     /// One job for each [`Purpose`] at a time, so that a query waits for one text of ingest at most.
     turns: [Arc<Semaphore>; 2],
     /// `None` while it is being loaded. It is closed when the thread has ended.
-    loaded: watch::Receiver<Option<Result<(), String>>>,
+    loaded: watch::Receiver<Option<Result<Arc<Tokens>, String>>>,
     is_named: Arc<AtomicBool>,
 }
 
 struct Job {
     text: String,
+    recipe: Recipe,
     answer: oneshot::Sender<Result<Option<Vec<f32>>, Defect>>,
     _turn: OwnedSemaphorePermit,
 }
 
 impl Default for Folders {
     fn default() -> Self {
-        let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+        let limits = own_file::read_to_string("/proc/self/limits").unwrap_or_default();
         let bytes = data_limit(&limits).unwrap_or(u64::MAX) / MEMORY_PARTS;
         Self {
             models: Mutex::default(),
@@ -104,23 +112,58 @@ impl Folders {
         texts: &[String],
         purpose: Purpose,
     ) -> Result<Vectors, EmbedError> {
-        let unusable = |why: String| call.unusable(format!("{}: {why}", path.display()));
-        let ended = || call.unavailable("its model has ended");
+        let (folder, _) = self.loaded(call, path).await?;
+        let recipe = call
+            .model
+            .recipe
+            .clone()
+            .unwrap_or_else(Recipe::of_plain_folder);
+        call.counters.calls.fetch_add(1, Ordering::Relaxed);
+        let mut vectors = Vec::new();
+        for text in texts {
+            let answer = timeout(call.timeout, folder.ask(text, &recipe, purpose)).await;
+            let answer = answer
+                .map_err(|_| call.timed_out())?
+                .ok_or_else(|| ended(call))?;
+            vectors.push(answer.map_err(|defect| unusable(call, path, defect))?);
+        }
+        Ok(vectors)
+    }
+
+    /// Reads a model's settings. The model must load first, so that a folder that is still being
+    /// filled does not pass for one without settings.
+    pub(super) async fn describe(
+        &self,
+        call: Call<'_>,
+        path: &Path,
+    ) -> Result<(Recipe, TokenCounter), EmbedError> {
+        let (_, tokens) = self.loaded(call, path).await?;
+        let (folder, endpoint) = (path.to_owned(), call.endpoint.clone());
+        let recipe = tokio::task::spawn_blocking(move || settings::recipe(&folder, &endpoint));
+        let recipe = timeout(call.timeout, recipe)
+            .await
+            .map_err(|_| call.timed_out())?;
+        let recipe = recipe.map_err(|_| ended(call))?;
+        let count = move |text: &str| contained(|| Ok(tokens.count(text))).unwrap_or(0);
+        Ok((
+            recipe.map_err(|defect| unusable(call, path, defect))?,
+            Arc::new(count),
+        ))
+    }
+
+    async fn loaded(
+        &self,
+        call: Call<'_>,
+        path: &Path,
+    ) -> Result<(Arc<Folder>, Arc<Tokens>), EmbedError> {
         let folder = self.folder(path);
         let folder = folder.map_err(|error| call.unavailable(error.to_string()))?;
         let mut loaded = folder.loaded.clone();
         let outcome = async { loaded.wait_for(Option::is_some).await.ok()?.clone() };
         let outcome = timeout(call.timeout, outcome).await;
         let outcome = outcome.map_err(|_| call.unavailable("its model is being loaded"))?;
-        outcome.ok_or_else(ended)?.map_err(unusable)?;
-        call.counters.calls.fetch_add(1, Ordering::Relaxed);
-        let mut vectors = Vec::new();
-        for text in texts {
-            let answer = timeout(call.timeout, folder.ask(text, purpose)).await;
-            let answer = answer.map_err(|_| call.timed_out())?.ok_or_else(ended)?;
-            vectors.push(answer.map_err(|defect| unusable(defect.to_string()))?);
-        }
-        Ok(vectors)
+        let tokens = outcome.ok_or_else(|| ended(call))?;
+        Ok((folder, tokens.map_err(|why| unusable(call, path, why))?))
     }
 
     /// A model that could not be loaded is tried again, since its files may have been mended.
@@ -138,6 +181,14 @@ impl Folders {
     }
 }
 
+fn unusable(call: Call<'_>, path: &Path, why: impl std::fmt::Display) -> EmbedError {
+    call.unusable(format!("{}: {why}", path.display()))
+}
+
+fn ended(call: Call<'_>) -> EmbedError {
+    call.unavailable("its model has ended")
+}
+
 impl Folder {
     fn start(path: &Path, memory: Arc<Semaphore>, is_named: Arc<AtomicBool>) -> io::Result<Self> {
         let turns = [(); 2].map(|()| Arc::new(Semaphore::new(1)));
@@ -147,7 +198,7 @@ impl Folder {
         thread::Builder::new().name("model".into()).spawn(move || {
             match Loaded::new(&path, memory) {
                 Ok(model) => {
-                    outcome.send_replace(Some(Ok(())));
+                    outcome.send_replace(Some(Ok(model.tokens.clone())));
                     model.serve(&queue, &stays);
                 }
                 Err(defect) => drop(outcome.send_replace(Some(Err(defect.to_string())))),
@@ -166,11 +217,17 @@ impl Folder {
     }
 
     /// `None` if the thread has ended.
-    async fn ask(&self, text: &str, purpose: Purpose) -> Option<Result<Option<Vec<f32>>, Defect>> {
+    async fn ask(
+        &self,
+        text: &str,
+        recipe: &Recipe,
+        purpose: Purpose,
+    ) -> Option<Result<Option<Vec<f32>>, Defect>> {
         let turn = self.turns[purpose as usize].clone().acquire_owned().await;
         let (answer, vector) = oneshot::channel();
         let job = Job {
             text: tokens::head(text).into(),
+            recipe: recipe.clone(),
             answer,
             _turn: turn.ok()?,
         };
@@ -181,7 +238,7 @@ impl Folder {
 
 /// A model in its thread, which it cannot leave.
 struct Loaded {
-    tokens: Tokens,
+    tokens: Arc<Tokens>,
     network: Network,
     _memory: OwnedSemaphorePermit,
 }
@@ -191,11 +248,12 @@ impl Loaded {
         let (wanted, left) = (size(folder)?.div_ceil(1 << 20), memory.available_permits());
         let permit = memory.try_acquire_many_owned(wanted.try_into().unwrap_or(u32::MAX));
         let permit = permit.map_err(|_| Defect::TooLarge(wanted, left))?;
-        let json = fs::read_to_string(folder.join(TOKENS_FILE));
+        let json = user_file::read(&folder.join(TOKENS_FILE), MAX_TOKENS_FILE_BYTES);
+        let json = json.and_then(user_file::require_utf8);
         let json = json.map_err(|error| Defect::Unreadable(TOKENS_FILE, error))?;
-        let tokens = contained(|| Tokens::parse(&json));
+        let tokens = contained(|| Tokens::parse(&json).map(Arc::new));
         let tokens = tokens.map_err(|why| Defect::Damaged(TOKENS_FILE, why))?;
-        let network = contained(|| Network::load(&folder.join(NETWORK_FILE)));
+        let network = contained(|| Network::load(&network_folder(folder).join(NETWORK_FILE)));
         Ok(Self {
             tokens,
             network: network.map_err(|why| Defect::Damaged(NETWORK_FILE, why))?,
@@ -207,20 +265,36 @@ impl Loaded {
         loop {
             match queue.recv_timeout(IDLE_TIME) {
                 Ok(job) if job.answer.is_closed() => {}
-                Ok(job) => drop(job.answer.send(self.embed(&job.text))),
+                Ok(job) => drop(job.answer.send(self.embed(&job.text, &job.recipe))),
                 Err(RecvTimeoutError::Timeout) if is_named.load(Ordering::Relaxed) => {}
                 Err(_) => return,
             }
         }
     }
 
-    /// `None` for a text that the tokenizer makes nothing of.
-    fn embed(&self, text: &str) -> Result<Option<Vec<f32>>, Defect> {
-        let Ok(Some(ids)) = contained(|| Ok(self.tokens.encode(text))) else {
-            return Ok(None);
-        };
-        let vector = contained(|| self.network.run(&ids));
-        vector.map(Some).map_err(Defect::Failed)
+    /// `None` for a text that the tokenizer makes nothing of, or that alone makes the model fail.
+    fn embed(&self, text: &str, recipe: &Recipe) -> Result<Option<Vec<f32>>, Defect> {
+        self.run(text, recipe).or_else(|cause| {
+            self.run(PROBE, recipe).map_err(Defect::Failed)?;
+            tracing::warn!("a text is set aside: {cause}");
+            Ok(None)
+        })
+    }
+
+    fn run(&self, text: &str, recipe: &Recipe) -> Result<Option<Vec<f32>>, String> {
+        contained(|| {
+            let ids = self.tokens.encode(text, recipe.max_tokens as usize);
+            ids.map(|ids| self.network.run(&ids, recipe.pooling()))
+                .transpose()
+        })
+    }
+}
+
+/// Repositories of Hugging Face have the network in the subfolder `onnx`.
+fn network_folder(folder: &Path) -> PathBuf {
+    match folder.join(NETWORK_FILE).exists() {
+        true => folder.into(),
+        false => folder.join("onnx"),
     }
 }
 
@@ -231,17 +305,19 @@ fn contained<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
 
 /// The bytes that the model in `folder` takes in memory.
 fn size(folder: &Path) -> Result<u64, Defect> {
-    let length = |name| {
+    let inner = network_folder(folder);
+    let length = |folder: &Path, name| {
         let length = fs::metadata(folder.join(name)).and_then(|file| match file.is_file() {
             true => Ok(file.len()),
             false => Err(io::Error::other("it is not a file")),
         });
-        length.map_err(|error| Defect::Unreadable(name, error))
+        length.map_err(|error| Defect::Unreadable(name, error.into()))
     };
     // A large model has its weights beside it.
-    let weights = ["model.onnx_data", "model.onnx.data"].map(|name| length(name).unwrap_or(0));
-    let network = length(NETWORK_FILE)? + weights.iter().sum::<u64>();
-    Ok(network + TOKENS_FACTOR * length(TOKENS_FILE)?)
+    let weights =
+        ["model.onnx_data", "model.onnx.data"].map(|name| length(&inner, name).unwrap_or(0));
+    let network = length(&inner, NETWORK_FILE)? + weights.iter().sum::<u64>();
+    Ok(network + TOKENS_FACTOR * length(folder, TOKENS_FILE)?)
 }
 
 /// The limit that `genai-memory_mb` has become, from the text of `/proc/self/limits`.

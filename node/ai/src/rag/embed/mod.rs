@@ -2,6 +2,7 @@
 
 mod answer;
 mod cache;
+mod client;
 #[cfg(feature = "local-model")]
 mod local;
 #[cfg(not(feature = "local-model"))]
@@ -9,6 +10,7 @@ mod no_local;
 mod service;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -24,8 +26,11 @@ use self::local::Folders;
 #[cfg(not(feature = "local-model"))]
 use self::no_local::Folders;
 use self::service::{Purpose, Service};
+pub use self::window::{TokenCounter, Window};
 pub use super::batch::Model;
+use super::batch::Recipe;
 use super::config::{Embedding, Endpoint, Location, RagConfig};
+use super::ingest::{digest, hex};
 
 /// The least time that the embedding of a query may take.
 const QUERY_TIME: Duration = Duration::from_secs(2);
@@ -35,6 +40,8 @@ const DEFAULT_BATCH_SIZE: usize = 16;
 const MAX_REQUEST: (usize, usize) = (2048, 256 << 10);
 /// A number of an indented answer, with its line.
 const BYTES_OF_NUMBER: usize = 32;
+/// A text that no model refuses.
+const PROBE: &str = "test";
 
 /// Begins the name of a model in a folder. The folder is its identity, so that the old index can
 /// still be searched while an endpoint's new folder fills the next.
@@ -116,6 +123,49 @@ pub struct Embedder {
 }
 
 impl Embedder {
+    /// Completes `model` with what the endpoint's row and the model's files say about it.
+    ///
+    /// # Errors
+    /// If the model is in a folder, and cannot be loaded.
+    pub async fn describe(
+        &self,
+        endpoint: &Endpoint,
+        model: Model,
+    ) -> Result<(Model, Option<Window>), EmbedError> {
+        let (model, counter) = match &endpoint.location {
+            Location::Url(_) => {
+                let recipe = Recipe {
+                    max_tokens: endpoint.max_tokens.unwrap_or(0),
+                    query_prefix: endpoint.query_prefix.clone().unwrap_or_default(),
+                    passage_prefix: endpoint.passage_prefix.clone().unwrap_or_default(),
+                    ..Recipe::default()
+                };
+                // A service cuts texts by itself, so the stated window changes no vector.
+                let plain = Recipe {
+                    max_tokens: recipe.max_tokens,
+                    ..Recipe::default()
+                };
+                (model.with_recipe(recipe, &plain), None)
+            }
+            Location::Folder(folder) => {
+                let call = Call {
+                    endpoint,
+                    model: &model,
+                    timeout: endpoint.timeout,
+                    patience: Duration::ZERO,
+                    counters: &Counters::default(),
+                };
+                let (recipe, counter) = self.folders.describe(call, folder).await?;
+                (
+                    model.with_recipe(recipe, &Recipe::of_plain_folder()),
+                    Some(counter),
+                )
+            }
+        };
+        let window = Window::of(&model, counter);
+        Ok((model, window))
+    }
+
     /// The vector of a query. It is tried once, for two seconds or half of a search's time.
     ///
     /// # Errors
@@ -207,6 +257,8 @@ impl Embedder {
         texts: &[String],
         purpose: Purpose,
     ) -> Result<Vectors, EmbedError> {
+        let texts = texts.iter().map(|text| call.model.prefixed(text, purpose));
+        let texts = &texts.collect::<Vec<_>>();
         let folder = call.model.name.strip_prefix(FOLDER_PREFIX).map(Path::new);
         let mut vectors = match (folder, &call.endpoint.location) {
             (Some(folder), _) => self.folders.embed(call, folder, texts, purpose).await?,
@@ -223,6 +275,7 @@ impl Embedder {
             }
         };
         for vector in &mut vectors {
+            vector.take_if(|values| values.is_empty());
             check_dimension(call.model, vector.as_deref())?;
             vector.take_if(|values| !has_direction(values));
         }
@@ -285,7 +338,32 @@ impl Model {
             dim: embedding.dim as u32,
             endpoint,
             name,
+            recipe: None,
         })
+    }
+
+    /// Whatever makes the vectors of chunks differ from those of `plain` becomes part of the id,
+    /// so that an index never mixes the two kinds.
+    fn with_recipe(mut self, recipe: Recipe, plain: &Recipe) -> Self {
+        let window = (recipe.max_tokens != plain.max_tokens).then_some(recipe.max_tokens);
+        let is_plain =
+            window.is_none() && recipe.pooling == plain.pooling && recipe.passage_prefix.is_empty();
+        if !is_plain && !self.is_column() {
+            let settings = serde_json::json!([window, recipe.pooling, recipe.passage_prefix]);
+            let mark = hex(&digest([settings.to_string().as_bytes()])[..8]);
+            let end = self.id.trim_end_matches(REQUESTED_SUFFIX).len();
+            self.id.insert_str(end, &format!("/{mark}"));
+        }
+        self.recipe = Some(recipe);
+        self
+    }
+
+    fn prefixed(&self, text: &str, purpose: Purpose) -> String {
+        match (&self.recipe, purpose) {
+            (Some(recipe), Purpose::Query) => format!("{}{text}", recipe.query_prefix),
+            (Some(recipe), Purpose::Ingest) => format!("{}{text}", recipe.passage_prefix),
+            (None, _) => text.into(),
+        }
     }
 
     /// Whether its vectors are read from the source's table.
@@ -313,9 +391,10 @@ pub fn input(title: &str, chunk: &str) -> String {
 pub fn request_length(texts: &[String], batch_size: usize, model: &Model) -> usize {
     let answerable = answer::MAX_BYTES / (BYTES_OF_NUMBER * (model.dim as usize + 8));
     let most = batch_size.min(MAX_REQUEST.0).min(answerable);
+    let prefix_bytes = model.prefixed("", Purpose::Ingest).len();
     let mut bytes = 0;
     let fitting = texts.iter().take(most).take_while(|text| {
-        bytes += text.len();
+        bytes += prefix_bytes + text.len();
         bytes <= MAX_REQUEST.1
     });
     fitting.count().max(1).min(texts.len())

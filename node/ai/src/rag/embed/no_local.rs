@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use super::service::Purpose;
-use super::{Call, EmbedError, Vectors};
+use super::{Call, EmbedError, TokenCounter, Vectors};
+use crate::rag::batch::Recipe;
+
+const REFUSAL: &str = "this build has no local models: build it with the feature local-model";
 
 #[derive(Default)]
 pub(super) struct Folders {}
@@ -18,6 +21,14 @@ impl Folders {
         _: &[String],
         _: Purpose,
     ) -> Result<Vectors, EmbedError> {
-        Err(call.unusable("this build has no local models: build it with the feature local-model"))
+        Err(call.unusable(REFUSAL))
+    }
+
+    pub(super) async fn describe(
+        &self,
+        call: Call<'_>,
+        _: &Path,
+    ) -> Result<(Recipe, TokenCounter), EmbedError> {
+        Err(call.unusable(REFUSAL))
     }
 }

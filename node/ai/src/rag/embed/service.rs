@@ -1,31 +1,28 @@
 //! The client of one OpenAI-compatible service: its limits, retries, and the search for the text
 //! that it refuses.
 
-use std::error::Error;
-use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::CONTENT_TYPE;
-use reqwest::{Certificate, Client, Response, Url};
+use reqwest::{Client, Response, Url};
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::answer::{self, Fault};
-use super::{Call, EmbedError, Vectors, back_off};
+use super::{Call, EmbedError, PROBE, Vectors, back_off, client};
 use crate::rag::config::Endpoint;
 
 /// How often a request is sent at most.
 const MAX_TRIES: u32 = 6;
-const CONNECT_TIME: Duration = Duration::from_secs(5);
+/// How often a text must fail alone, for an unclear reason, before it is set aside.
+const FAILURES_ALONE: u32 = 3;
+/// The longest probe: about as long as a default chunk.
+const MAX_PROBE_WORDS: usize = 1000;
 /// The largest answer that is no success.
 const MAX_ERROR_BYTES: usize = 1 << 20;
-/// A text that no model refuses.
-const PROBE: &str = "test";
-const METADATA_ADDRESS: &str = "it has a link-local address, as the metadata services of clouds do";
 
 /// Whom a request is for. Each has `max_inflight` of its own, so that no query waits for ingest.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,16 +49,11 @@ struct Pace {
 
 impl Service {
     pub(super) fn new(endpoint: &Endpoint, base_url: &str) -> Result<Self, String> {
-        let base_url = base_url.trim_end_matches("/embeddings");
-        let url = Url::parse(&format!("{base_url}/embeddings")).map_err(|it| it.to_string())?;
-        let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-        if host.parse().is_ok_and(is_metadata_address) {
-            return Err(METADATA_ADDRESS.into());
-        }
+        let url = client::address(base_url)?;
         let now = Instant::now();
         Ok(Self {
             key: endpoint.api_key.clone()?.map(|secret| secret.0),
-            client: client(endpoint, &url)?,
+            client: client::build(endpoint, &url)?,
             in_flight: [(); 2].map(|()| Semaphore::new(endpoint.max_inflight.max(1))),
             pace: Mutex::new(Pace {
                 next_turn: now,
@@ -76,7 +68,8 @@ impl Service {
         self.endpoint == *endpoint
     }
 
-    /// A refused request is halved until the texts at fault are alone.
+    /// A failed request is halved until the texts at fault are alone. A text is blamed only if the
+    /// service embeds a harmless one both before and after that search.
     pub(super) async fn embed(
         &self,
         call: Call<'_>,
@@ -86,39 +79,67 @@ impl Service {
         let mut vectors = vec![None; texts.len()];
         // OpenAI refuses a whole request for an empty text.
         let filled = (0..texts.len()).filter(|at| !texts[*at].trim().is_empty());
-        let mut requests: Vec<Vec<usize>> = vec![filled.collect()];
-        let mut is_probed = purpose == Purpose::Query;
-        while let Some(mut places) = requests.pop().filter(|places| !places.is_empty()) {
+        let mut requests: Vec<(Vec<usize>, u32)> = vec![(filled.collect(), 1)];
+        let mut is_probed = false;
+        while let Some((mut places, tries)) =
+            requests.pop().filter(|(places, _)| !places.is_empty())
+        {
             let inputs: Vec<&str> = places.iter().map(|at| texts[*at].as_str()).collect();
-            match self.insist(call, &inputs, purpose).await {
+            let fault = match self.insist(call, &inputs, purpose, Fault::is_outage).await {
                 Ok(found) => {
                     for (at, vector) in places.into_iter().zip(found) {
                         vectors[at] = Some(vector);
                     }
+                    continue;
                 }
-                Err(Fault::Input(_)) => {
-                    // A wrong model is a 400, too, and must not mark every text as refused.
-                    if !std::mem::replace(&mut is_probed, true) {
-                        let probe = self.insist(call, &[PROBE], purpose).await;
-                        probe.map_err(|fault| error(call, fault))?;
-                    }
-                    if places.len() > 1 {
-                        requests.push(places.split_off(places.len() / 2));
-                        requests.push(places);
-                    }
-                }
+                Err(fault) if purpose == Purpose::Ingest && fault.may_be_of_text() => fault,
                 Err(fault) => return Err(error(call, fault)),
+            };
+            let is_certain = !fault.may_pass() || tries == FAILURES_ALONE;
+            let is_blamed = places.len() == 1 && is_certain;
+            if is_blamed || !is_probed {
+                self.probe(call, &fault, inputs[0]).await?;
+                is_probed = true;
+            }
+            if is_blamed {
+                let endpoint = &self.endpoint.id;
+                tracing::warn!(endpoint, "a text is set aside: {}", fault.cause());
+                continue;
+            }
+            call.counters
+                .retries
+                .fetch_add(fault.may_pass().into(), Ordering::Relaxed);
+            if places.len() == 1 {
+                requests.push((places, tries + 1));
+            } else {
+                requests.push((places.split_off(places.len() / 2), 1));
+                requests.push((places, 1));
             }
         }
         Ok(vectors)
     }
 
-    /// Repeats a request while its faults may pass and the caller's patience lasts.
+    /// Checks that the service embeds a harmless text, after it has failed for `suspect`.
+    async fn probe(&self, call: Call<'_>, fault: &Fault, suspect: &str) -> Result<(), EmbedError> {
+        // An overloaded service still answers a short text in time.
+        let words = match fault {
+            Fault::Timeout(_) => (suspect.len() / PROBE.len()).clamp(1, MAX_PROBE_WORDS),
+            _ => 1,
+        };
+        let text = vec![PROBE; words].join(" ");
+        let outcome = self
+            .insist(call, &[&text], Purpose::Ingest, Fault::may_pass)
+            .await;
+        outcome.map(drop).map_err(|fault| error(call, fault))
+    }
+
+    /// Repeats a request while `is_repeated` accepts its fault and the caller's patience lasts.
     async fn insist(
         &self,
         call: Call<'_>,
         inputs: &[&str],
         purpose: Purpose,
+        is_repeated: fn(&Fault) -> bool,
     ) -> Result<Vec<Vec<f32>>, Fault> {
         // A short pause that was asked for is part of the ordinary pace.
         if self.held_for() > call.patience.max(Duration::from_secs(1)) {
@@ -129,7 +150,7 @@ impl Service {
             sleep(self.held_for()).await;
             let outcome = self.send(call, inputs, purpose).await;
             let pause = back_off(tries).max(self.held_for());
-            let may_pass = matches!(outcome, Err(Fault::Passing(_)));
+            let may_pass = outcome.as_ref().is_err_and(is_repeated);
             if !may_pass || tries == MAX_TRIES || pause > patience {
                 return outcome;
             }
@@ -168,10 +189,7 @@ impl Service {
         if call.model.requests_dimension() {
             body["dimensions"] = call.model.dim.into();
         }
-        let mut request = self.client.post(self.url.clone()).timeout(call.timeout);
-        if let Some(key) = &self.key {
-            request = request.bearer_auth(key);
-        }
+        let request = self.client.post(self.url.clone()).timeout(call.timeout);
         let request = request.header(CONTENT_TYPE, "application/json");
         let _slot = self.in_flight[purpose as usize].acquire().await;
         sleep_until(self.take_turn(call.timeout)?).await;
@@ -194,9 +212,9 @@ impl Service {
 }
 
 fn error(call: Call<'_>, fault: Fault) -> EmbedError {
-    match fault {
-        Fault::Passing(cause) => call.unavailable(cause),
-        Fault::Input(cause) | Fault::Lasting(cause) => call.unusable(cause),
+    match fault.may_pass() {
+        true => call.unavailable(fault.cause()),
+        false => call.unusable(fault.cause()),
     }
 }
 
@@ -215,63 +233,13 @@ async fn read(call: Call<'_>, mut response: Response, limit: usize) -> Result<Ve
 }
 
 fn lost(call: Call<'_>, error: &reqwest::Error) -> Fault {
-    if error.is_builder() {
-        return Fault::Lasting("its key has characters that a header cannot have".into());
-    }
-    if error.is_timeout() && !error.is_connect() {
-        return Fault::Passing(format!("no answer within {} ms", call.timeout.as_millis()));
-    }
-    Fault::Passing(root_cause(error))
-}
-
-fn root_cause(error: &(dyn Error + 'static)) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
-}
-
-fn client(endpoint: &Endpoint, url: &Url) -> Result<Client, String> {
-    // reqwest takes the process's provider. An error says that there is one already.
-    let _installed = rustls::crypto::ring::default_provider().install_default();
-    let builder = Client::builder()
-        .user_agent(concat!("quorumsql/", env!("CARGO_PKG_VERSION")))
-        .connect_timeout(CONNECT_TIME)
-        .redirect(reqwest::redirect::Policy::none())
-        .no_proxy()
-        .dns_resolver(Resolver);
-    let builder = match &endpoint.tls_ca {
-        Some(file) => {
-            let pem = std::fs::read(file).map_err(|error| format!("tls_ca: {error}"))?;
-            let authorities = Certificate::from_pem_bundle(&pem).ok();
-            let authorities = authorities.filter(|all| !all.is_empty());
-            builder.tls_certs_only(authorities.ok_or("tls_ca has no certificate in PEM")?)
+    let cause = client::root_cause(error);
+    match (error.is_connect(), &call.endpoint.proxy) {
+        (true, Ok(Some(_))) => Fault::Passing(format!("through http_proxy: {cause}")),
+        (true, _) => Fault::Passing(cause),
+        _ if error.is_timeout() => {
+            Fault::Timeout(format!("no answer within {} ms", call.timeout.as_millis()))
         }
-        // A host without the system's authorities can still use plain HTTP.
-        None if url.scheme() == "http" => builder.tls_certs_only([]),
-        None => builder,
-    };
-    builder.build().map_err(|error| root_cause(&error))
-}
-
-/// Whether a cloud may offer its machine's credentials at `address`.
-pub(super) fn is_metadata_address(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(address) => address.is_link_local(),
-        IpAddr::V6(address) => {
-            address.is_unicast_link_local() || address.segments()[..2] == [0xfd00, 0xec2]
-        }
-    }
-}
-
-/// Checks the addresses that are connected to, whatever a name has meant before.
-struct Resolver;
-
-impl Resolve for Resolver {
-    fn resolve(&self, name: Name) -> Resolving {
-        Box::pin(async move {
-            let addresses: Vec<_> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            if addresses.iter().any(|it| is_metadata_address(it.ip())) {
-                return Err(METADATA_ADDRESS.into());
-            }
-            Ok(Box::new(addresses.into_iter()) as Addrs)
-        })
+        _ => Fault::Unclear(cause),
     }
 }

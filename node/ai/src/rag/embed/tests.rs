@@ -77,6 +77,7 @@ impl Mock {
                 dim: 2,
                 endpoint: "mock".into(),
                 name: "tiny".into(),
+                recipe: None,
             },
             embedder: Embedder::default(),
             counters: Counters::default(),
@@ -223,9 +224,9 @@ async fn what_an_operator_must_mend_is_not_tried_again() {
         (
             || reply(200, &json!("welcome")),
             "is not a list of embeddings",
-            1,
+            2,
         ),
-        (|| success(&[]), "has 0 vectors for 1 texts", 1),
+        (|| success(&[]), "has 0 vectors for 1 texts", 2),
     ];
     for (answer, expected, requests) in cases {
         let mock = Mock::start(move |_, _| answer()).await;
@@ -313,7 +314,7 @@ fn a_request_has_one_text_at_least_and_fits_the_caps() {
 
 #[test]
 fn addresses_of_metadata_services_are_known() {
-    let is_refused = |text: &str| service::is_metadata_address(text.parse().unwrap());
+    let is_refused = |text: &str| client::is_metadata_address(text.parse().unwrap());
     let refused = [
         "169.254.169.254",
         "::ffff:169.254.169.254",

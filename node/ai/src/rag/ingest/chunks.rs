@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 
-use text_splitter::{ChunkConfig, TextSplitter};
+use text_splitter::{ChunkConfig, ChunkSizer, TextSplitter};
 
 use crate::rag::config::{Chunking, Unit};
+use crate::rag::embed::Window;
 
 /// The most chunks of a document.
 const MAX_CHUNKS: usize = 2000;
@@ -12,6 +13,8 @@ const MAX_CHUNKS: usize = 2000;
 const MAX_CHUNK_BYTES: usize = 2 << 20;
 /// The estimate for a token. A service does not say how its model cuts words.
 pub(super) const CHARS_OF_TOKEN: usize = 4;
+/// A chunk with more bytes for each token of the window counts as too long without being tokenized.
+const MAX_BYTES_OF_TOKEN: usize = 12;
 
 /// The chunks of `body`, as ranges of bytes; `None` beyond the caps. It cuts at a blank line if it
 /// can, or else at the end of a line, a sentence, a word or a grapheme.
@@ -27,12 +30,7 @@ pub(super) fn split(body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>
         return (text.len() <= MAX_CHUNK_BYTES).then(|| whole.into_iter().collect());
     }
     let config = ChunkConfig::new(size).with_overlap(chunking.overlap * scale);
-    let splitter = TextSplitter::new(config.ok()?);
-    let chunks = splitter.chunk_indices(body).take(MAX_CHUNKS + 1);
-    let mut ranges: Vec<_> = chunks.map(|(at, chunk)| at..at + chunk.len()).collect();
-    if ranges.len() > MAX_CHUNKS {
-        return None;
-    }
+    let mut ranges = ranges(config.ok()?, body)?;
     if let [.., before, last] = &mut ranges[..]
         && body[last.clone()].chars().count() < chunking.min_chunk_size * scale
     {
@@ -40,4 +38,78 @@ pub(super) fn split(body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>
         ranges.pop();
     }
     Some(ranges)
+}
+
+/// The window that a source's chunks are measured against.
+#[derive(Clone)]
+pub(super) struct Fit {
+    pub(super) window: Window,
+    /// Whether chunks are cut to fit it. If not, longer ones are only reported.
+    pub(super) cuts: bool,
+}
+
+impl Fit {
+    /// The chunks of `body`, given those that [`split`] has made.
+    pub(super) fn apply(
+        &self,
+        title: &str,
+        body: &str,
+        chunking: &Chunking,
+        ranges: Vec<Range<usize>>,
+    ) -> Vec<Range<usize>> {
+        let fits = |range: &Range<usize>| self.window.holds(title, &body[range.clone()]);
+        if !self.cuts || ranges.iter().all(fits) {
+            return ranges;
+        }
+        // Beyond the cap, truncated chunks serve better than a skipped row.
+        self.cut(title, body, chunking).unwrap_or(ranges)
+    }
+
+    fn cut(&self, title: &str, body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>> {
+        let window = &self.window;
+        let room = window.max_tokens.saturating_sub(window.tokens(title, ""));
+        // A title that fills the window must not shred the body.
+        let title = if room < window.max_tokens / 8 {
+            ""
+        } else {
+            title
+        };
+        let overhead = window.tokens(title, "");
+        let room = window.max_tokens.checked_sub(overhead)?;
+        let config = ChunkConfig::new(room).with_sizer(TokenSizer {
+            window,
+            title,
+            overhead,
+        });
+        let config = config.with_overlap(room * chunking.overlap / chunking.chunk_size);
+        ranges(config.ok()?, body)
+    }
+}
+
+/// Measures a chunk as the model gets it, since a token may span the end of the title.
+struct TokenSizer<'a> {
+    window: &'a Window,
+    title: &'a str,
+    /// The tokens without any chunk.
+    overhead: usize,
+}
+
+impl ChunkSizer for TokenSizer<'_> {
+    fn size(&self, chunk: &str) -> usize {
+        // The splitter also asks about the whole rest of a body, for every chunk.
+        let least = chunk.len() / MAX_BYTES_OF_TOKEN;
+        if least > self.window.max_tokens {
+            return least;
+        }
+        self.window
+            .tokens(self.title, chunk)
+            .saturating_sub(self.overhead)
+    }
+}
+
+fn ranges(config: ChunkConfig<impl ChunkSizer>, body: &str) -> Option<Vec<Range<usize>>> {
+    let splitter = TextSplitter::new(config);
+    let chunks = splitter.chunk_indices(body).take(MAX_CHUNKS + 1);
+    let ranges: Vec<_> = chunks.map(|(at, chunk)| at..at + chunk.len()).collect();
+    (ranges.len() <= MAX_CHUNKS).then_some(ranges)
 }

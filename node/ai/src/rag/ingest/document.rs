@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
+use super::chunks::Fit;
 use super::{chunks, digest, hex};
 use crate::rag::batch::{Chunk, Document, Hash, Skipped};
 use crate::rag::config::{IdPiece, Piece, Source};
@@ -89,9 +90,14 @@ impl Mapper {
 
     /// # Errors
     /// If the column of vectors has something else, or another dimension.
-    pub(super) fn map(&self, row: &Row, row_hash: Hash) -> Result<Change, String> {
+    pub(super) fn map(
+        &self,
+        row: &Row,
+        row_hash: Hash,
+        fit: Option<&Fit>,
+    ) -> Result<Change, String> {
         let vector = self.vector(row)?;
-        let reason = match self.document(row, vector.as_deref()) {
+        let reason = match self.document(row, vector.as_deref(), fit) {
             Ok(document) => {
                 return Ok(Change::Put(
                     Document {
@@ -114,7 +120,12 @@ impl Mapper {
         Ok(Change::Skip(skipped, reason))
     }
 
-    fn document(&self, row: &Row, vector: Option<&[f32]>) -> Result<Document, Skip> {
+    fn document(
+        &self,
+        row: &Row,
+        vector: Option<&[f32]>,
+        fit: Option<&Fit>,
+    ) -> Result<Document, Skip> {
         if row.cells.contains(&Cell::TooLarge) {
             return Err(Skip::TooLarge);
         }
@@ -122,6 +133,9 @@ impl Mapper {
         let title = self.concat(row, &map.title, MAX_TITLE_BYTES)?;
         let body = self.concat(row, &map.body, Page::MAX_BYTES)?;
         let mut ranges = chunks::split(&body, &self.source.chunking).ok_or(Skip::TooLarge)?;
+        if let Some(fit) = fit {
+            ranges = fit.apply(&title, &body, &self.source.chunking, ranges);
+        }
         if ranges.is_empty() && (!title.trim().is_empty() || vector.is_some()) {
             ranges.push(0..0);
         }
@@ -132,6 +146,7 @@ impl Mapper {
         let chunk = |range: std::ops::Range<usize>| Chunk {
             start: range.start as u32,
             end: range.end as u32,
+            is_truncated: fit.is_some_and(|fit| !fit.window.holds(&title, &body[range.clone()])),
             text_hash: (vector_hash.clone())
                 .unwrap_or_else(|| digest([embed::input(&title, &body[range]).as_bytes()])),
         };

@@ -13,6 +13,7 @@ mod cursor;
 mod deletions;
 mod document;
 mod index;
+mod layout;
 mod passes;
 mod progress;
 mod table;
@@ -118,6 +119,7 @@ struct Definition {
     reader: Result<Target, String>,
     endpoint: Option<Arc<Endpoint>>,
     model: Option<batch::Model>,
+    edition: u32,
     sink_login: Result<Target, String>,
 }
 
@@ -130,6 +132,7 @@ impl Definition {
             reader: config.reader(source),
             endpoint: endpoint.cloned(),
             model: embedding.and_then(|it| batch::Model::of(it, config)),
+            edition: config.edition,
             sink_login: config.sink_login(source),
         }
     }

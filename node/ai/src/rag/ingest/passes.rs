@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::chunks::Fit;
 use super::cursor::{Pass, Place};
 use super::document::{Change, Row, Skip};
 use super::table::{PAGE_ROWS, Table, Window};
@@ -79,7 +80,7 @@ impl Definition {
     }
 
     /// Stands for the settings that shape a document.
-    fn salt(&self) -> Hash {
+    fn salt(&self, fit: Option<&Fit>) -> Hash {
         let source = &self.source;
         let mut chunking = source.chunking.clone();
         // The store applies it without any row being read.
@@ -96,15 +97,17 @@ impl Definition {
             chunking,
             column
         ]);
-        digest([settings.to_string().as_bytes()])
+        let fit = fit.map(|it| json!([it.window.model_id, it.window.max_tokens, it.cuts]));
+        let parts = [Some(settings), fit].map(|part| part.map(|it| it.to_string()));
+        digest(parts.iter().flatten().map(String::as_bytes))
     }
 
     /// The cursor's `filter` and `shape`.
-    fn fingerprints(&self) -> (String, String) {
+    fn fingerprints(&self, fit: Option<&Fit>) -> (String, String) {
         let (source, watermark) = (&self.source, &self.source.watermark);
         let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
         let mode = json!(watermark.mode).to_string();
-        let shape = digest([&self.salt()[..], filter.as_bytes(), mode.as_bytes()]);
+        let shape = digest([&self.salt(fit)[..], filter.as_bytes(), mode.as_bytes()]);
         (hex(&digest([filter.as_bytes()])), hex(&shape))
     }
 }
@@ -113,10 +116,12 @@ impl Task {
     /// Stages the changes since the cursor. Returns whether that has reached the table's end.
     pub(super) async fn sync(&mut self, is_full: bool) -> Result<bool, IngestError> {
         self.index.catch_up().await?;
+        self.describe_model().await;
         let table = self.table().await?;
         self.adopt_layout().await?;
+        self.embedding.plan_retry(is_full);
         let (cursor, mode) = (&self.index.cursor, &self.definition.source.watermark.mode);
-        let is_new = is_full || cursor.shape != self.definition.fingerprints().1;
+        let is_new = is_full || cursor.shape != self.definition.fingerprints(self.fit()).1;
         let is_scan = match (&cursor.pass, mode) {
             _ if is_new => true,
             (Some(pass), _) => pass.is_scan,
@@ -169,7 +174,8 @@ impl Task {
             .cloned();
         let own = own.map_err(IngestError::Source)?;
         self.worker.accounts.admit(&own).await?;
-        let table = Table::describe(&definition.source, &target, definition.salt()).await?;
+        let table =
+            Table::describe(&definition.source, &target, definition.salt(self.fit())).await?;
         Ok(self.reading.table.insert(Arc::new(table)).clone())
     }
 
@@ -187,7 +193,7 @@ impl Task {
         (self.reading.follower, self.reading.quiet) = (None, None);
         let position = self.present_position().await?;
         let window = table.window(None).await?;
-        let (filter, shape) = self.definition.fingerprints();
+        let (filter, shape) = self.definition.fingerprints(self.fit());
         let cursor = &mut self.index.cursor;
         cursor.expects_deletions |= !cursor.filter.is_empty() && cursor.filter != filter;
         (cursor.filter, cursor.shape, cursor.position) = (filter, shape, position);
@@ -418,10 +424,12 @@ impl Task {
         let known = self.index.row_hashes(keys.cloned().collect()).await?;
         gone.retain(|key| known.contains_key(key));
         let (mapper, count) = (table.mapper.clone(), rows.len());
+        let fit = self.fit().cloned();
         let mapped = tokio::task::spawn_blocking(move || {
             let change = |row: Row| {
                 let (hash, former) = (mapper.row_hash(&row), known.get(&row.key));
-                let change = (former != Some(&hash)).then(|| mapper.map(&row, hash))?;
+                let change =
+                    (former != Some(&hash)).then(|| mapper.map(&row, hash, fit.as_ref()))?;
                 Some(change.map(|change| (row.key, change, former.is_some())))
             };
             rows.into_iter()

@@ -58,7 +58,7 @@ impl Schedule {
     }
 }
 
-/// Its methods are in the files of their jobs: `passes`, `deletions` and `vectors`.
+/// Its methods are in the files of their jobs: `passes`, `deletions`, `layout` and `vectors`.
 pub(super) struct Task {
     pub(super) worker: Arc<Worker>,
     pub(super) definition: Arc<Definition>,
@@ -282,7 +282,7 @@ impl Task {
     }
 
     /// Goes on from what is committed.
-    fn start_over(&mut self) {
+    pub(super) fn start_over(&mut self) {
         self.index.forget();
         self.reading = Reading::default();
         self.embedding.start_over();

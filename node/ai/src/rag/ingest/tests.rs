@@ -121,7 +121,7 @@ fn row(body: Cell, stars: Cell) -> Row {
 }
 
 fn map(mapper: &Mapper, row: &Row) -> Result<Document, Skip> {
-    match mapper.map(row, mapper.row_hash(row)).unwrap() {
+    match mapper.map(row, mapper.row_hash(row), None).unwrap() {
         Change::Put(document, _) => Ok(document),
         Change::Skip(_, reason) => Err(reason),
         Change::Delete => panic!("a row is no deletion"),
@@ -174,7 +174,7 @@ fn vectors_are_read_from_a_column() {
     let read = |kind, value| {
         let mut row = row(cell("Text"), Cell::Null);
         row.cells.push(value);
-        match mapper(ValueKind::Text, Some(kind)).map(&row, Vec::new())? {
+        match mapper(ValueKind::Text, Some(kind)).map(&row, Vec::new(), None)? {
             Change::Put(_, vector) => Ok::<_, String>(vector.unwrap()),
             other => panic!("{other:?}"),
         }
@@ -274,7 +274,7 @@ fn a_model_with_vectors_stays_until_its_successor_has_all() {
             ..Model::default()
         })
     };
-    let plan = |wanted, has_vectors| vectors::plan_models(model("old"), wanted, has_vectors);
+    let plan = |wanted, has_vectors| layout::plan_models(model("old"), wanted, has_vectors);
     assert_eq!(plan(model("new"), true), (model("old"), model("new")));
     assert_eq!(plan(model("new"), false), (model("new"), None));
     assert_eq!(plan(model("old"), true), (model("old"), None));

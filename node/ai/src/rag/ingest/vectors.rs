@@ -9,11 +9,13 @@ use futures::stream::FuturesUnordered;
 use tokio::time::Instant;
 
 use super::chunks::CHARS_OF_TOKEN;
+use super::layout::Description;
 use super::task::{Schedule, Task};
 use super::{IngestError, Progress, State};
-use crate::rag::batch::{Hash, Layout, Model};
+use crate::rag::batch::{Hash, Model};
 use crate::rag::config::Source;
 use crate::rag::embed::{self, Call, Counters, EmbedError, Embedder, Vectors};
+use crate::rag::store::Unembedded;
 
 /// How long requests are begun for one batch. It bounds what a kill wastes, and how long words
 /// wait for vectors.
@@ -28,6 +30,9 @@ const PATIENCE_BY_HAND: Duration = Duration::from_secs(150);
 const FORMER_REST: Duration = Duration::from_secs(60);
 /// Hashes that are looked up at once.
 const LOOKUP_HASHES: usize = 256;
+/// So many texts that were set aside are tried again after each pause.
+const RETRY_TEXTS: usize = 8;
+const RETRY_PAUSE: Duration = Duration::from_secs(600);
 
 /// What a task remembers of its work with the model.
 #[derive(Default)]
@@ -35,7 +40,9 @@ pub(super) struct Embedding {
     /// Of filling in the vectors that the store lacks.
     pub(super) schedule: Schedule,
     /// Whether the layout is that of the configuration.
-    is_adopted: bool,
+    pub(super) is_adopted: bool,
+    pub(super) description: Description,
+    retry: Retry,
     /// The last text that the filling has passed.
     after: Option<Hash>,
     /// Whether the filling has added vectors of which the sink may not know.
@@ -46,16 +53,41 @@ pub(super) struct Embedding {
     spare: HashMap<(String, Hash), Vec<f32>>,
 }
 
+/// The round through the texts that were set aside. A service may have been mended, or may have
+/// failed for a good text by chance.
+#[derive(Default)]
+struct Retry {
+    planned_at: Option<Instant>,
+    is_due: bool,
+    /// Whether the round goes on although the model still refuses.
+    is_full: bool,
+    /// The last text that was tried.
+    after: Option<Hash>,
+}
+
 impl Embedding {
     pub(super) fn start_over(&mut self) {
         (self.is_adopted, self.after, self.schedule.due) = (false, None, None);
+        self.retry = Retry::default();
     }
 
     pub(super) fn forget_spare(&mut self) {
         self.spare = HashMap::new();
     }
 
-    fn ask_for_fill(&mut self) {
+    /// Has texts that were set aside tried again: some from time to time, or all in a full run.
+    pub(super) fn plan_retry(&mut self, is_full: bool) {
+        let last = *self.retry.planned_at.get_or_insert_with(Instant::now);
+        if is_full {
+            (self.retry.is_full, self.retry.after) = (true, None);
+        }
+        if is_full || last.elapsed() >= RETRY_PAUSE {
+            (self.retry.is_due, self.retry.planned_at) = (true, Some(Instant::now()));
+            self.ask_for_fill();
+        }
+    }
+
+    pub(super) fn ask_for_fill(&mut self) {
         self.schedule.due.get_or_insert_with(Instant::now);
     }
 }
@@ -67,24 +99,14 @@ struct Texts {
     inputs: Vec<String>,
 }
 
-/// The active and the next model of an index that is to have `wanted`. A model that has vectors
-/// stays active until its successor has all of its own.
-pub(super) fn plan_models(
-    active: Option<Model>,
-    wanted: Option<Model>,
-    has_vectors: bool,
-) -> (Option<Model>, Option<Model>) {
-    match (active, wanted) {
-        (Some(active), Some(wanted))
-            if has_vectors
-                && active.id != wanted.id
-                && !active.is_column()
-                && !wanted.is_column() =>
-        {
-            (Some(active), Some(wanted))
-        }
-        (_, wanted) => (wanted, None),
+fn texts_and_keys(page: Vec<Unembedded>) -> (Texts, Vec<String>) {
+    let (mut texts, mut keys) = (Texts::default(), Vec::new());
+    for chunk in page {
+        texts.inputs.push(embed::input(&chunk.title, &chunk.text));
+        texts.hashes.push(chunk.text_hash);
+        keys.push(chunk.key);
     }
+    (texts, keys)
 }
 
 /// How many texts of `source` one batch embeds at most.
@@ -106,60 +128,11 @@ fn tokens(texts: &[String]) -> u64 {
 }
 
 impl Task {
-    /// Gives the index the layout of the configuration. The table has been found by now, so a
-    /// misspelt name does not cost the index.
-    pub(super) async fn adopt_layout(&mut self) -> Result<(), IngestError> {
-        if self.embedding.is_adopted {
-            return Ok(());
-        }
-        let (definition, stored) = (self.definition.clone(), self.index.layout.clone());
-        let (source, origin) = (&definition.source, definition.origin());
-        let is_moved = (&stored.target_id, &stored.origin) != (&source.target_id, &origin);
-        let (active, next) = match (&source.embedding, &definition.model) {
-            // Its endpoint is not active, which is no reason to drop vectors.
-            (Some(_), None) => (stored.active, stored.next),
-            (_, wanted) => {
-                let has_vectors =
-                    !is_moved && self.index.read(|it| it.counts()).await?.embedded > 0;
-                plan_models(stored.active, wanted.clone(), has_vectors)
-            }
-        };
-        self.index.layout = Layout {
-            target_id: source.target_id.clone(),
-            tokenizer: source.chunking.tokenizer.clone(),
-            origin,
-            active,
-            next,
-        };
-        if is_moved {
-            // The batch empties the store. Rows are compared with it only after that.
-            self.index.cursor = Default::default();
-            if !stored.target_id.is_empty() {
-                self.commit().await?;
-            }
-        }
-        self.embedding.is_adopted = true;
-        self.embedding.ask_for_fill();
-        Ok(())
-    }
-
-    /// The model of the configuration, if chunks are sent to it.
-    fn wanted_model(&self) -> Result<Option<Model>, EmbedError> {
-        match (&self.definition.source.embedding, &self.definition.model) {
-            (Some(embedding), None) => {
-                let id = embedding.endpoint.as_deref().unwrap_or_default();
-                Err(EmbedError::Configuration(format!(
-                    "the endpoint {id} is not active"
-                )))
-            }
-            (_, model) => Ok(model.clone().filter(|model| !model.is_column())),
-        }
-    }
-
     /// Embeds the new texts of the staged documents, as far as the time of a batch allows.
     pub(super) async fn embed_staged(&mut self) -> Result<(), IngestError> {
         let has_documents = self.index.staged_documents().next().is_some();
-        let (true, Ok(Some(wanted))) = (has_documents, self.wanted_model()) else {
+        let wanted = self.embedding.description.model.clone();
+        let Some(wanted) = wanted.filter(|model| has_documents && !model.is_column()) else {
             return Ok(());
         };
         if self.index.is_dry {
@@ -171,7 +144,7 @@ impl Task {
             self.embedding.ask_for_fill();
             return Ok(());
         }
-        if self.embedding.schedule.failures > 0 {
+        if self.embedding.schedule.failures > 0 || self.embedding.description.failure.is_some() {
             self.embedding.ask_for_fill();
         } else {
             let most = texts_of_batch(&self.definition.source, &wanted);
@@ -241,6 +214,13 @@ impl Task {
     /// Commits one batch of the vectors that the store lacks. When it lacks none, the next model
     /// becomes the active one.
     pub(super) async fn fill(&mut self) -> Result<(), IngestError> {
+        if self.embedding.description.failure.is_some() && self.by_hand.is_none() {
+            self.description().await.failure.map_or(Ok(()), Err)?;
+            // The model can be read now, and its settings may change the layout and the chunks.
+            self.embedding.schedule.succeed(None);
+            self.start_over();
+            return Ok(());
+        }
         let model = self.wanted_model()?.filter(|_| self.embedding.is_adopted);
         let Some(model) = model else {
             self.embedding.schedule.succeed(None);
@@ -248,6 +228,9 @@ impl Task {
         };
         let after = self.embedding.after.clone();
         let (texts, keys) = self.unembedded(&model, after.clone()).await?;
+        if texts.inputs.is_empty() && after.is_none() && self.embedding.retry.is_due {
+            return self.retry_refused(&model).await;
+        }
         if texts.inputs.is_empty() {
             // Texts may have been added behind it meanwhile.
             self.embedding.after = None;
@@ -270,6 +253,29 @@ impl Task {
         if let (Some(sink), None) = (&self.sink, &self.index.layout.next) {
             sink.add(keys.into_iter().take(count).collect());
         }
+        Ok(())
+    }
+
+    /// Sends a page of the texts that were set aside. One success leads on to the next page.
+    async fn retry_refused(&mut self, model: &Model) -> Result<(), IngestError> {
+        let (id, after) = (model.id.clone(), self.embedding.retry.after.clone());
+        let page = self
+            .index
+            .read(move |it| it.refused(&id, after.as_deref(), RETRY_TEXTS));
+        let (texts, _) = texts_and_keys(page.await?);
+        let (before, mut count) = (self.reporter.progress().embedded, 0);
+        if !texts.inputs.is_empty() {
+            count = self.embed(model, &texts, self.patience()).await?;
+            self.commit().await?;
+        }
+        let has_succeeded = self.reporter.progress().embedded > before;
+        let has_more = count < texts.inputs.len() || count == RETRY_TEXTS;
+        let retry = &mut self.embedding.retry;
+        retry.after = texts.hashes[..count].last().filter(|_| has_more).cloned();
+        retry.is_full &= has_more;
+        retry.is_due = retry.is_full || has_succeeded;
+        self.embedding.has_filled |= has_succeeded;
+        self.embedding.schedule.succeed(Some(Duration::ZERO));
         Ok(())
     }
 
@@ -301,13 +307,7 @@ impl Task {
         let page = self
             .index
             .read(move |it| it.unembedded(&id, after.as_deref(), most));
-        let (mut texts, mut keys) = (Texts::default(), Vec::new());
-        for chunk in page.await? {
-            texts.inputs.push(embed::input(&chunk.title, &chunk.text));
-            texts.hashes.push(chunk.text_hash);
-            keys.push(chunk.key);
-        }
-        Ok((texts, keys))
+        Ok(texts_and_keys(page.await?))
     }
 
     /// Counts for a dry run what [`Self::fill`] would send.

@@ -166,14 +166,22 @@ fn add_document(
         document.title,
         (!is_one_chunk).then_some(&document.body),
     ])?;
-    let sql = "INSERT INTO chunks (document, position, start, text_hash, body)
-               VALUES (?1, ?2, ?3, ?4, ?5)";
+    let sql = "INSERT INTO chunks (document, position, start, text_hash, body, is_truncated)
+               VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
     let mut statement = connection.prepare_cached(sql)?;
     let numbered = (0_i64..).zip(&document.chunks);
     numbered
         .map(|(position, chunk)| {
             let text = document.text(chunk);
-            Ok(statement.insert(params![id, position, chunk.start, chunk.text_hash, text])?)
+            let values = params![
+                id,
+                position,
+                chunk.start,
+                chunk.text_hash,
+                text,
+                chunk.is_truncated
+            ];
+            Ok(statement.insert(values)?)
         })
         .collect()
 }

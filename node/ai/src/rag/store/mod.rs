@@ -161,6 +161,7 @@ impl Store {
             0 => lay_out(&mut writer)?,
             other => return Err(Error::Damaged(format!("it has version {other}"))),
         }
+        extend_layout(&writer)?;
         let (position, layout) = read_state(&writer)?;
         let matrix = Matrix::load(&writer, layout.active.as_ref(), flat_max_bytes)?;
         Ok(Self {
@@ -251,6 +252,20 @@ fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()
         "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
              content_rowid = 'id', tokenize = '{tokenizer}')"
     ))
+}
+
+/// Builds that do not know these additions still read and write the file, so [`VERSION`] stays.
+fn extend_layout(connection: &Connection) -> rusqlite::Result<()> {
+    let sql = "SELECT 1 FROM pragma_table_info('chunks') WHERE name = 'is_truncated'";
+    if !connection.prepare(sql)?.exists([])? {
+        connection.execute_batch(
+            "BEGIN; ALTER TABLE chunks ADD COLUMN is_truncated INTEGER NOT NULL DEFAULT 0;
+             CREATE INDEX truncated_chunks ON chunks (id) WHERE is_truncated;
+             CREATE INDEX refused_vectors ON vectors (model, text_hash) WHERE length(vector) = 0;
+             COMMIT",
+        )?;
+    }
+    Ok(())
 }
 
 fn lay_out(connection: &mut Connection) -> rusqlite::Result<()> {

@@ -20,6 +20,10 @@ pub struct Counts {
     pub embedded: u64,
     /// Chunks that the active model has refused.
     pub refused: u64,
+    /// The ids of the first 100 refused chunks.
+    pub refused_chunks: Vec<String>,
+    /// Chunks that are longer than the model's window.
+    pub truncated: u64,
     /// Chunks that the next model has embedded or refused.
     pub next_embedded: u64,
     /// Rows that are not indexed, by reason.
@@ -121,13 +125,14 @@ impl Snapshot<'_> {
     }
 
     fn chunks_of(&self, document: i64) -> Result<Vec<Chunk>, Error> {
-        let sql = "SELECT start, start + octet_length(body), text_hash FROM chunks
+        let sql = "SELECT start, start + octet_length(body), text_hash, is_truncated FROM chunks
                    WHERE document = ?1 ORDER BY position";
         all(&self.connection, sql, [document], |row| {
             Ok(Chunk {
                 start: row.get(0)?,
                 end: row.get(1)?,
                 text_hash: row.get(2)?,
+                is_truncated: row.get(3)?,
             })
         })
     }
@@ -231,8 +236,35 @@ impl Snapshot<'_> {
              ORDER BY text_hash",
             page_start(after)
         );
+        self.texts(&sql, model_id, after, rows)
+    }
+
+    /// A page of the distinct texts that a model has refused, by hash.
+    pub fn refused(
+        &self,
+        model_id: &str,
+        after: Option<&[u8]>,
+        rows: usize,
+    ) -> Result<Vec<Unembedded>, Error> {
+        let sql = "SELECT vectors.text_hash, key, title, chunks.body
+                   FROM vectors INDEXED BY refused_vectors
+                   CROSS JOIN chunks
+                       ON chunks.id = (SELECT min(id) FROM chunks WHERE text_hash = vectors.text_hash)
+                   CROSS JOIN documents ON documents.id = document
+                   WHERE model = ?1 AND vectors.text_hash > ?2 AND length(vector) = 0
+                   ORDER BY 1 LIMIT ?3";
+        self.texts(sql, model_id, after, rows)
+    }
+
+    fn texts(
+        &self,
+        sql: &str,
+        model_id: &str,
+        after: Option<&[u8]>,
+        rows: usize,
+    ) -> Result<Vec<Unembedded>, Error> {
         let page = (model_id, after.unwrap_or_default(), limit(rows));
-        all(&self.connection, &sql, page, |row| {
+        all(&self.connection, sql, page, |row| {
             Ok(Unembedded {
                 text_hash: row.get(0)?,
                 key: row.get(1)?,
@@ -240,6 +272,21 @@ impl Snapshot<'_> {
                 text: row.get(3)?,
             })
         })
+    }
+
+    fn refused_chunks(&self, model: &Model) -> Result<Vec<String>, Error> {
+        let sql = "SELECT doc_id || '#' || position FROM vectors INDEXED BY refused_vectors
+                   CROSS JOIN chunks USING (text_hash) CROSS JOIN documents ON documents.id = document
+                   WHERE model = ?1 AND length(vector) = 0 ORDER BY doc_id, position LIMIT 100";
+        all(&self.connection, sql, [&model.id], |row| Ok(row.get(0)?))
+    }
+
+    /// The number of chunks with a vector of the active model, and of all chunks. Unlike
+    /// [`Self::counts`], it is cheap enough for every search.
+    pub fn coverage(&self) -> Result<(u64, u64), Error> {
+        let sql = "SELECT count(*) FROM chunks";
+        let chunks = all(&self.connection, sql, [], |row| unsigned(row, 0))?;
+        Ok((self.memory.matrix.rows().len() as u64, chunks.iter().sum()))
     }
 
     /// The size of the store.
@@ -264,10 +311,13 @@ impl Snapshot<'_> {
         };
         let sql = "SELECT skipped, count(*) FROM documents WHERE skipped IS NOT NULL GROUP BY 1";
         let read = |row: &Row<'_>| Ok((row.get(0)?, unsigned(row, 1)?));
-        let embedded = self.memory.matrix.rows().len() as u64;
+        let (embedded, chunks) = self.coverage()?;
+        let active = self.layout().active.as_ref();
         Ok(Counts {
             docs: count("SELECT count(doc_id) FROM documents", None)?,
-            chunks: count("SELECT count(*) FROM chunks", None)?,
+            chunks,
+            truncated: count("SELECT count(*) FROM chunks WHERE is_truncated", None)?,
+            refused_chunks: active.map_or(Ok(Vec::new()), |model| self.refused_chunks(model))?,
             bytes: count("SELECT coalesce(sum(bytes), 0) FROM documents", None)?,
             embedded,
             refused: count_chunks(&self.layout().active)?.saturating_sub(embedded),

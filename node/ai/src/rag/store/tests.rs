@@ -83,6 +83,7 @@ pub(crate) fn document(key: &str, title: &str, body: &str) -> Document {
         let range = (start, start + line.len() as u32);
         start = range.1 + 1;
         Chunk {
+            is_truncated: false,
             start: range.0,
             end: range.1,
             text_hash: hash(line),

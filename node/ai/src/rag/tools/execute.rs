@@ -83,15 +83,15 @@ async fn embed(
         .collect()
 }
 
-/// Why a source takes no part in the ranking by vectors.
+/// Why a source, or a part of it, is missing from the ranking by vectors.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Lack {
     /// The model has failed.
     Model(String),
     /// The source cannot take this kind of query.
     Fit(String),
-    /// Nothing is embedded yet.
-    Time(String),
+    /// Some or all chunks have no vector.
+    Vectors(String),
 }
 
 pub(super) fn answer(
@@ -126,6 +126,15 @@ pub(super) fn answer(
             let vector = vector_for(source, model.as_ref(), meaning, embeddings);
             vector.map_err(|lack| lacks.insert(lack)).ok()
         });
+        if vector.is_some() {
+            let (embedded, chunks) = stores.on(store, |store| store.coverage())?;
+            if embedded < chunks {
+                let name = &source.name;
+                lacks.insert(Lack::Vectors(format!(
+                    "{name} has vectors for {embedded} of {chunks} chunks"
+                )));
+            }
+        }
         parts.push(Part { store, vector });
     }
     if let (Method::Vectors { .. }, Some(error)) = (search.method, refusal(&lacks, &parts)) {
@@ -150,7 +159,9 @@ fn vector_for(
 ) -> Result<Arc<[f32]>, Lack> {
     let name = &source.name;
     match (model, meaning) {
-        (None, _) if source.has_embedding => Err(Lack::Time(format!("{name} has no vectors yet"))),
+        (None, _) if source.has_embedding => {
+            Err(Lack::Vectors(format!("{name} has no vectors yet")))
+        }
         (None, _) => Err(Lack::Fit(format!("{name} is indexed by words only"))),
         (Some(model), Meaning::Text(_)) => match embeddings.get(model) {
             Some(vector) => vector.clone().map_err(Lack::Model),
@@ -168,10 +179,12 @@ fn vector_for(
     }
 }
 
-/// A search by vectors alone fails if a model does, or if no source can take its query.
+/// A search by vectors alone fails only if no source can answer it.
 fn refusal(lacks: &BTreeSet<Lack>, parts: &[Part]) -> Option<ToolError> {
-    let fits_none = parts.iter().all(|part| part.vector.is_none())
-        && lacks.iter().all(|lack| matches!(lack, Lack::Fit(_)));
+    if parts.iter().any(|part| part.vector.is_some()) {
+        return None;
+    }
+    let fits_none = lacks.iter().all(|lack| matches!(lack, Lack::Fit(_)));
     match lacks.first()? {
         Lack::Model(reason) => Some(
             ToolError::new(ErrorCode::UpstreamError, reason)
@@ -184,7 +197,7 @@ fn refusal(lacks: &BTreeSet<Lack>, parts: &[Part]) -> Option<ToolError> {
 
 impl Lack {
     fn reason(&self) -> &str {
-        let (Self::Model(reason) | Self::Fit(reason) | Self::Time(reason)) = self;
+        let (Self::Model(reason) | Self::Fit(reason) | Self::Vectors(reason)) = self;
         reason
     }
 }

@@ -24,7 +24,7 @@ impl Sources {
             id: "m".into(),
             dim: 2,
             endpoint: "e".into(),
-            name: String::new(),
+            ..Model::default()
         };
         let notes = Batch {
             documents: vec![
@@ -141,7 +141,7 @@ fn a_hit_has_its_origin_its_ranks_and_the_parts_that_were_asked_for() {
         "score": score, "score_fused": score, "rank_fts": 1, "rank_vec": 2, "score_vec": 0.6,
     });
     assert_eq!(result["results"], json!([expected]));
-    assert_eq!(result["degraded"], false);
+    assert_eq!(result["degraded"], true);
     assert_eq!(result["stats"]["index"]["kind"], "flat");
 }
 
@@ -174,7 +174,10 @@ fn without_the_model_words_answer_and_say_so() {
     assert_eq!(chunk_ids(&found), ["t:2#0", "t:1#0"]);
     assert_eq!(
         found["degraded_reasons"],
-        json!(["mail is indexed by words only"])
+        json!([
+            "mail is indexed by words only",
+            "notes has vectors for 2 of 3 chunks"
+        ])
     );
 
     sources.embedding = Err("HTTP 503".into());

@@ -6,10 +6,14 @@ use std::sync::{Arc, LazyLock};
 use rten::{Model, NodeId, RunOptions, ThreadPool, Value};
 use rten_text::TokenId;
 
+use crate::rag::batch::Pooling;
+
 /// The most threads that compute. A single text gains little from more.
 const MAX_THREADS: usize = 4;
 /// The output of a model that pools the vectors of its tokens itself.
 const POOLED_OUTPUT: &str = "sentence_embedding";
+const OTHER_POOLING: &str = "1_Pooling/config.json asks for a pooling other than mean or CLS: \
+    export the model with the output sentence_embedding, or set genai_endpoints.pooling";
 
 /// All models share it. It leaves half of the processors to the node.
 static THREADS: LazyLock<Arc<ThreadPool>> = LazyLock::new(|| {
@@ -57,7 +61,7 @@ impl Network {
     }
 
     /// The text's vector, of length 1.
-    pub(super) fn run(&self, ids: &[TokenId]) -> Result<Vec<f32>, String> {
+    pub(super) fn run(&self, ids: &[TokenId], pooling: Pooling) -> Result<Vec<f32>, String> {
         let mut inputs = Vec::new();
         for (node, input) in &self.inputs {
             let values = (0..).zip(ids).map(|(position, id)| match input {
@@ -73,9 +77,12 @@ impl Network {
         let [output] = outputs.map_err(|error| error.to_string())?;
         let of_tokens = output.clone().into_shape_vec::<f32, 3>();
         match (of_tokens, output.into_shape_vec::<f32, 2>()) {
-            (Ok(([1, _, dim @ (1..)], values)), _) | (_, Ok(([1, dim @ (1..)], values))) => {
-                Ok(pool(&values, dim))
-            }
+            (Ok(([1, (1..), dim @ (1..)], values)), _) => match pooling {
+                Pooling::Mean => Ok(pool(&values, dim)),
+                Pooling::Cls => Ok(pool(&values[..dim], dim)),
+                Pooling::Other => Err(OTHER_POOLING.into()),
+            },
+            (_, Ok(([1, dim @ (1..)], values))) => Ok(pool(&values, dim)),
             _ => Err("its output is no vector of 32-bit floats".into()),
         }
     }

@@ -1,136 +1,233 @@
 //! Cuts a text into tokens as `tokenizer.json` says. Pure.
 //!
-//! `rten_text` has the vocabularies. It lacks the tokens around a text and some of BERT's rules,
-//! and its way through WordPiece panics on a rare word at a text's end, so those steps are here.
+//! `rten_text` has the vocabularies of WordPiece and BPE. Its tokenizer lacks Unigram, the tokens
+//! around a text and some of BERT's rules, and cannot be shared by threads, so those steps are here.
 
-use std::sync::LazyLock;
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::HashMap;
 
 use regex::Regex;
-use rten_text::normalizers::{self, BertOptions, Normalizer as _};
-use rten_text::pre_tokenizers::{self, PreTokenizer as _};
-use rten_text::{TokenId, Tokenizer};
+use rten_text::TokenId;
+use rten_text::models::{Bpe, BpeOptions, Model, WordPiece, WordPieceOptions};
+use rten_text::pre_tokenizers::{self, PreTokenizer as _, Split};
+use serde::Deserialize;
 use serde_json::Value;
 
-/// The tokens of a text that the model sees. Time and memory grow with their square.
-const MAX_TOKENS: usize = 256;
-/// The characters of a text in which these are looked for.
-const MAX_CHARS: usize = 64 * MAX_TOKENS;
+use super::normalizer::Normalizer;
+use super::unigram::Unigram;
 
-/// What BERT's `clean_text` drops.
-static INVISIBLE: LazyLock<Regex> =
-    LazyLock::new(|| pattern(r"[\p{Cc}\p{Cf}\p{Co}\x{FFFD}--\t\n\r]"));
-/// What BERT's `handle_chinese_chars` makes words of their own.
-static IDEOGRAPH: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(r"[\x{3400}-\x{4DBF}\x{4E00}-\x{9FFF}\x{F900}-\x{FAFF}\x{20000}-\x{2FA1F}]")
-});
-
-fn pattern(text: &str) -> Regex {
-    Regex::new(text).expect("a valid pattern")
-}
+/// The characters of a text in which tokens are looked for.
+const MAX_CHARS: usize = 16_384;
+/// The most tokens around a text: half of the smallest window.
+const MAX_FRAME: usize = 8;
 
 pub(super) struct Tokens {
-    tokenizer: Tokenizer,
-    /// `None` for BPE.
-    bert: Option<Bert>,
+    added: AddedTokens,
+    normalizer: Normalizer,
+    vocabulary: Vocabulary,
     /// The tokens before and after those of the text.
     frame: [Vec<TokenId>; 2],
 }
 
-struct Bert {
-    normalizer: normalizers::Bert,
-    cleans: bool,
-    parts_ideographs: bool,
-    unknown: TokenId,
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct File {
+    added_tokens: Option<Vec<AddedToken>>,
+    normalizer: Value,
+    pre_tokenizer: Value,
+    post_processor: Value,
+    model: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AddedToken {
+    id: TokenId,
+    content: String,
+    /// Whether the token swallows the blanks on that side.
+    lstrip: bool,
+    rstrip: bool,
+}
+
+/// Tokens such as `</s>`, which are found in a text before it is normalized.
+struct AddedTokens {
+    pattern: Option<Regex>,
+    by_content: HashMap<String, AddedToken>,
+}
+
+enum Vocabulary {
+    WordPiece {
+        pieces: WordPiece,
+        unknown: TokenId,
+    },
+    Bpe {
+        pairs: Box<Bpe>,
+        words: Option<Split>,
+    },
+    Unigram(Unigram),
 }
 
 impl Tokens {
     pub(super) fn parse(json: &str) -> Result<Self, String> {
-        let mut file: Value = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let is_bert = file["model"]["type"] == "WordPiece"
-            && file["normalizer"]["type"] == "BertNormalizer"
-            && file["pre_tokenizer"]["type"] == "BertPreTokenizer";
-        if !is_bert {
-            complete_bpe(&mut file)?;
-        }
-        let tokenizer = Tokenizer::from_json(&file.to_string());
-        let tokenizer = tokenizer.map_err(|error| error.to_string())?;
-        let bert = is_bert.then(|| Bert::new(&file["normalizer"], &tokenizer));
-        let frame = frame(&file["post_processor"]).filter(|it| it.concat().len() < MAX_TOKENS);
+        let file: File = serde_json::from_str(json).map_err(|error| error.to_string())?;
+        let frame = frame(&file.post_processor).filter(|it| it.concat().len() <= MAX_FRAME);
         Ok(Self {
-            bert: bert.transpose()?,
+            vocabulary: Vocabulary::parse(file.model, &file.pre_tokenizer)?,
+            added: AddedTokens::new(file.added_tokens.unwrap_or_default())?,
+            normalizer: Normalizer::parse(&file.normalizer)?,
             frame: frame.ok_or("its post_processor is unknown")?,
-            tokenizer,
         })
     }
 
-    /// The first tokens of `text` in their frame; `None` if it has none.
-    pub(super) fn encode(&self, text: &str) -> Option<Vec<TokenId>> {
+    /// The first tokens of `text` in their frame, `max_tokens` in all; `None` if it has none.
+    pub(super) fn encode(&self, text: &str, max_tokens: usize) -> Option<Vec<TokenId>> {
         let [before, after] = &self.frame;
-        let mut ids = match &self.bert {
-            Some(bert) => bert.encode(&self.tokenizer, text)?,
-            None => self.tokenizer.encode(text, None).ok()?.into_token_ids(),
-        };
-        ids.truncate(MAX_TOKENS - before.len() - after.len());
+        let mut ids = self.ids(text)?;
+        ids.truncate(max_tokens.saturating_sub(before.len() + after.len()));
         (!ids.is_empty()).then(|| [&before[..], &ids, after].concat())
     }
-}
 
-impl Bert {
-    fn new(options: &Value, tokenizer: &Tokenizer) -> Result<Self, String> {
-        let lowercase = options["lowercase"] == true;
-        let unknown = tokenizer.get_token_id("[UNK]");
-        Ok(Self {
-            normalizer: normalizers::Bert::new(BertOptions {
-                lowercase,
-                strip_accents: options["strip_accents"].as_bool().unwrap_or(lowercase),
-            }),
-            cleans: options["clean_text"] == true,
-            parts_ideographs: options["handle_chinese_chars"] == true,
-            unknown: unknown.map_err(|_| "it lacks the token [UNK]")?,
-        })
+    /// The number of tokens, with the frame. Each byte beyond [`head`] counts as one.
+    pub(super) fn count(&self, text: &str) -> usize {
+        let ([before, after], read) = (&self.frame, head(text));
+        let own = self.ids(read).map_or(0, |ids| ids.len());
+        before.len() + own + after.len() + (text.len() - read.len())
     }
 
-    fn encode(&self, tokenizer: &Tokenizer, text: &str) -> Option<Vec<TokenId>> {
-        let mut text = text.to_owned();
-        if self.cleans {
-            text = INVISIBLE.replace_all(&text, "").into_owned();
-        }
-        if self.parts_ideographs {
-            text = IDEOGRAPH.replace_all(&text, " $0 ").into_owned();
-        }
-        let (text, _) = self.normalizer.normalize(&text).ok()?;
+    fn ids(&self, mut text: &str) -> Option<Vec<TokenId>> {
         let mut ids = Vec::new();
-        for word in pre_tokenizers::Bert::new().pre_tokenize(&text).ok()? {
-            let mut pieces = Vec::new();
-            let mut add = |_, id| pieces.push(id);
-            tokenizer.model().encode_with_offsets(word, &mut add).ok()?;
-            // A word with an unknown piece is unknown as a whole.
-            match pieces.contains(&self.unknown) {
-                true => ids.push(self.unknown),
-                false => ids.extend(pieces),
-            }
-            if ids.len() >= MAX_TOKENS {
-                break;
-            }
+        while !text.is_empty() {
+            let (plain, added, rest) = self.added.split_first(text);
+            let plain = self.normalizer.apply(plain)?;
+            ids.extend(self.vocabulary.encode(&plain, ids.is_empty())?);
+            ids.extend(added);
+            text = rest;
         }
         Some(ids)
     }
 }
 
-/// Adds what older files leave out and `rten_text` requires. Refuses what it would get wrong.
-fn complete_bpe(file: &mut Value) -> Result<(), String> {
-    let (model, words) = (&file["model"], &file["pre_tokenizer"]);
-    if !model["merges"].is_array() || words["type"] != "ByteLevel" {
-        return Err("it must be BERT's WordPiece, or byte-level BPE".into());
+impl AddedTokens {
+    fn new(mut tokens: Vec<AddedToken>) -> Result<Self, String> {
+        tokens.retain(|token| !token.content.is_empty());
+        tokens.sort_by_key(|token| Reverse(token.content.len()));
+        let literals: Vec<_> = tokens
+            .iter()
+            .map(|token| regex::escape(&token.content))
+            .collect();
+        let pattern = (!literals.is_empty()).then(|| Regex::new(&literals.join("|")));
+        Ok(Self {
+            pattern: pattern
+                .transpose()
+                .map_err(|_| "it has too many added_tokens")?,
+            by_content: tokens
+                .into_iter()
+                .map(|token| (token.content.clone(), token))
+                .collect(),
+        })
     }
-    if words["add_prefix_space"] == true {
-        return Err("it has add_prefix_space".into());
+
+    /// The text before the first added token, that token, and the rest.
+    fn split_first<'a>(&self, text: &'a str) -> (&'a str, Option<TokenId>, &'a str) {
+        let Some(found) = self.pattern.as_ref().and_then(|pattern| pattern.find(text)) else {
+            return (text, None, "");
+        };
+        let token = &self.by_content[found.as_str()];
+        let (plain, rest) = (&text[..found.start()], &text[found.end()..]);
+        let plain = plain.trim_end_matches(|sign: char| token.lstrip && sign.is_whitespace());
+        let rest = rest.trim_start_matches(|sign: char| token.rstrip && sign.is_whitespace());
+        (plain, Some(token.id), rest)
     }
-    let (ignores_merges, splits) = (model["ignore_merges"] == true, words["use_regex"] != false);
-    file["model"]["type"] = "BPE".into();
-    file["model"]["ignore_merges"] = ignores_merges.into();
-    file["pre_tokenizer"]["use_regex"] = splits.into();
-    Ok(())
+}
+
+impl Vocabulary {
+    /// Older files do not name the model's type, so its fields tell.
+    fn parse(model: Value, words: &Value) -> Result<Self, String> {
+        let is_word_piece =
+            model["type"] == "WordPiece" || model["max_input_chars_per_word"].is_number();
+        if model["vocab"].is_array() {
+            Unigram::parse(model, words).map(Self::Unigram)
+        } else if model["merges"].is_array() && words["type"] == "ByteLevel" {
+            Self::bpe(&model, words)
+        } else if is_word_piece && words["type"] == "BertPreTokenizer" {
+            let pieces = WordPiece::from_vocab(ids_by_token(&model)?, WordPieceOptions::default());
+            let unknown = pieces
+                .get_token_id("[UNK]")
+                .ok_or("it lacks the token [UNK]")?;
+            Ok(Self::WordPiece { pieces, unknown })
+        } else {
+            Err("it must be BERT's WordPiece, byte-level BPE or Unigram".into())
+        }
+    }
+
+    fn bpe(model: &Value, words: &Value) -> Result<Self, String> {
+        if words["add_prefix_space"] == true {
+            return Err("it has add_prefix_space".into());
+        }
+        let merges = model["merges"].as_array().into_iter().flatten();
+        let merges: Option<Vec<_>> = merges.map(merge).collect();
+        let pairs = Bpe::new(BpeOptions {
+            merges: &merges.ok_or("one of its merges is no pair")?,
+            vocab: Some(ids_by_token(model)?),
+            end_of_word_suffix: model["end_of_word_suffix"].as_str().map(Into::into),
+            ignore_merges: model["ignore_merges"] == true,
+            ..BpeOptions::default()
+        });
+        Ok(Self::Bpe {
+            pairs: Box::new(pairs.map_err(|error| error.to_string())?),
+            words: (words["use_regex"] != false).then(Split::gpt2),
+        })
+    }
+
+    fn encode(&self, text: &str, is_first: bool) -> Option<Vec<TokenId>> {
+        match self {
+            Self::Unigram(unigram) => Some(unigram.encode(text, is_first)),
+            Self::WordPiece { pieces, unknown } => {
+                let words = pre_tokenizers::Bert::new().pre_tokenize(text).ok()?;
+                encode_words(pieces, &words, Some(*unknown))
+            }
+            Self::Bpe { pairs, words } => {
+                let words = words
+                    .as_ref()
+                    .map_or(Ok(vec![text]), |it| it.pre_tokenize(text));
+                encode_words(&**pairs, &words.ok()?, None)
+            }
+        }
+    }
+}
+
+fn ids_by_token<'a, Map: Deserialize<'a>>(model: &'a Value) -> Result<Map, String> {
+    Map::deserialize(&model["vocab"]).map_err(|error| error.to_string())
+}
+
+/// Reads `"a b"` or `["a", "b"]`.
+fn merge(json: &Value) -> Option<(Cow<'_, str>, Cow<'_, str>)> {
+    let (first, second) = match json.as_str() {
+        Some(line) => line.split_once(' ')?,
+        None => json[0].as_str().zip(json[1].as_str())?,
+    };
+    Some((first.into(), second.into()))
+}
+
+fn encode_words(
+    model: &dyn Model,
+    words: &[&str],
+    unknown: Option<TokenId>,
+) -> Option<Vec<TokenId>> {
+    let mut ids = Vec::new();
+    for word in words {
+        let mut pieces = Vec::new();
+        model
+            .encode_with_offsets(word, &mut |_, id| pieces.push(id))
+            .ok()?;
+        // A word with an unknown piece is unknown as a whole.
+        match unknown.filter(|id| pieces.contains(id)) {
+            Some(id) => ids.push(id),
+            None => ids.extend(pieces),
+        }
+    }
+    Some(ids)
 }
 
 /// The part of a text that can matter.
@@ -182,18 +279,18 @@ mod tests {
             "model": {"vocab": vocabulary, "merges": ["a b"]},
         });
         let tokens = Tokens::parse(&file.to_string()).unwrap();
-        assert_eq!(tokens.encode("ab!").unwrap(), [300, 256, 0, 301]);
-        let long = tokens.encode(&"ab".repeat(300)).unwrap();
-        assert_eq!((long.len(), long.last()), (MAX_TOKENS, Some(&301)));
-        assert_eq!(tokens.encode(""), None);
+        assert_eq!(tokens.encode("ab!", 256).unwrap(), [300, 256, 0, 301]);
+        let long = tokens.encode(&"ab".repeat(300), 256).unwrap();
+        assert_eq!((long.len(), long.last()), (256, Some(&301)));
+        assert_eq!(tokens.encode("", 256), None);
     }
 
     #[test]
     fn another_kind_is_refused() {
-        let refusal = Tokens::parse(r#"{"model": {"type": "Unigram", "vocab": []}}"#).err();
+        let refusal = Tokens::parse(r#"{"model": {"type": "WordLevel", "vocab": {}}}"#).err();
         assert_eq!(
             refusal.unwrap(),
-            "it must be BERT's WordPiece, or byte-level BPE"
+            "it must be BERT's WordPiece, byte-level BPE or Unigram"
         );
     }
 }

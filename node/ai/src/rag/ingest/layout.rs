@@ -1,0 +1,172 @@
+//! Decides an index's layout: its models, and the window that its chunks are measured against.
+
+use super::IngestError;
+use super::chunks::Fit;
+use super::task::Task;
+use crate::rag::batch::{Layout, Model};
+use crate::rag::embed::{EmbedError, Window};
+
+/// The model of the configuration, completed by its endpoint's row and its files.
+#[derive(Default)]
+pub(super) struct Description {
+    pub(super) model: Option<Model>,
+    fit: Option<Fit>,
+    /// Why the model's settings are unknown. Nothing is embedded with it until they are known.
+    pub(super) failure: Option<EmbedError>,
+}
+
+/// The active and the next model of an index that is to have `wanted`. A model that has vectors
+/// stays active until its successor has all of its own.
+pub(super) fn plan_models(
+    active: Option<Model>,
+    wanted: Option<Model>,
+    has_vectors: bool,
+) -> (Option<Model>, Option<Model>) {
+    match (active, wanted) {
+        (Some(active), Some(wanted))
+            if has_vectors
+                && active.id != wanted.id
+                && !active.is_column()
+                && !wanted.is_column() =>
+        {
+            (Some(active), Some(wanted))
+        }
+        (_, wanted) => (wanted, None),
+    }
+}
+
+impl Task {
+    pub(super) fn fit(&self) -> Option<&Fit> {
+        self.embedding.description.fit.as_ref()
+    }
+
+    /// Whether the index is new, or has the rows of another table.
+    fn is_moved(&self) -> bool {
+        let (stored, definition) = (&self.index.layout, &self.definition);
+        stored.target_id != definition.source.target_id || stored.origin != definition.origin()
+    }
+
+    fn edition(&self) -> u32 {
+        match self.is_moved() {
+            true => self.definition.edition,
+            false => self.index.layout.edition,
+        }
+    }
+
+    /// Learns the model's settings before rows are cut into chunks.
+    pub(super) async fn describe_model(&mut self) {
+        let is_retried = self.by_hand.is_some() && self.embedding.description.failure.is_some();
+        if !self.embedding.is_adopted || is_retried {
+            self.embedding.description = self.description().await;
+            self.embedding.is_adopted = false;
+            self.reading.interrupt();
+        }
+    }
+
+    pub(super) async fn description(&mut self) -> Description {
+        let definition = self.definition.clone();
+        let (source, stored) = (&definition.source, self.index.layout.clone());
+        let described = match (
+            &source.embedding,
+            &definition.endpoint,
+            definition.model.clone(),
+        ) {
+            (Some(embedding), _, None) => {
+                let id = embedding.endpoint.as_deref().unwrap_or_default();
+                Err(EmbedError::Configuration(format!(
+                    "the endpoint {id} is not active"
+                )))
+            }
+            // Older builds ignore a recipe, and would embed their queries in another way.
+            (_, Some(endpoint), Some(model)) if definition.edition > 0 => {
+                self.worker.rag.embedder.describe(endpoint, model).await
+            }
+            (_, _, model) => {
+                return Description {
+                    model,
+                    ..Description::default()
+                };
+            }
+        };
+        let (model, window, failure) = match described {
+            Ok((model, window)) => (Some(model), window, None),
+            // Words do not wait for the model, and the index keeps its vectors and its chunks.
+            Err(failure) => {
+                let window = stored.models().filter_map(|it| Window::of(it, None)).last();
+                let model = definition.model.as_ref().map(|it| last_known(&stored, it));
+                (model, window, Some(failure))
+            }
+        };
+        let cuts = self.edition() > 0 && source.chunking.enabled && !source.chunking.is_size_stated;
+        Description {
+            model,
+            fit: window.map(|window| Fit { window, cuts }),
+            failure,
+        }
+    }
+
+    /// Gives the index the layout of the configuration. The table has been found by now, so a
+    /// misspelt name does not cost the index.
+    pub(super) async fn adopt_layout(&mut self) -> Result<(), IngestError> {
+        if self.embedding.is_adopted {
+            return Ok(());
+        }
+        let (definition, stored) = (self.definition.clone(), self.index.layout.clone());
+        let (source, origin) = (&definition.source, definition.origin());
+        let (is_moved, edition) = (self.is_moved(), self.edition());
+        let wanted = self.embedding.description.model.clone();
+        let (active, next) = match (&source.embedding, wanted) {
+            // Its endpoint is not active, which is no reason to drop vectors.
+            (Some(_), None) => (stored.active, stored.next),
+            (_, wanted) => {
+                let has_vectors =
+                    !is_moved && self.index.read(|it| it.counts()).await?.embedded > 0;
+                plan_models(stored.active, wanted, has_vectors)
+            }
+        };
+        self.index.layout = Layout {
+            target_id: source.target_id.clone(),
+            tokenizer: source.chunking.tokenizer.clone(),
+            origin,
+            active,
+            next,
+            edition,
+        };
+        if is_moved {
+            // The batch empties the store. Rows are compared with it only after that.
+            self.index.cursor = Default::default();
+            if !stored.target_id.is_empty() {
+                self.commit().await?;
+            }
+        }
+        self.embedding.is_adopted = true;
+        self.embedding.ask_for_fill();
+        Ok(())
+    }
+
+    /// The model of the configuration, if chunks are sent to it.
+    pub(super) fn wanted_model(&self) -> Result<Option<Model>, EmbedError> {
+        let Description { model, failure, .. } = &self.embedding.description;
+        match failure {
+            Some(failure) => Err(failure.clone()),
+            None => Ok(model.clone().filter(|model| !model.is_column())),
+        }
+    }
+}
+
+/// `model` with the settings under which the index last had it.
+fn last_known(stored: &Layout, model: &Model) -> Model {
+    let is_same = |it: &&Model| match it.is_column() || model.is_column() {
+        true => it.id == model.id && it.name == model.name,
+        false => it.dim == model.dim && it.name == model.name,
+    };
+    Model {
+        endpoint: model.endpoint.clone(),
+        ..stored
+            .models()
+            .filter(is_same)
+            .last()
+            .unwrap_or(model)
+            .clone()
+    }
+}
