@@ -10,6 +10,7 @@
 //!
 //! While `mcp-enabled` and `genai-rag_enabled` are off there is no process, no socket and no timer.
 
+mod access;
 mod binlog;
 pub(crate) mod child;
 mod feeds;
@@ -50,7 +51,8 @@ impl Validator for NodeValidator {
     }
 
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
-        RowValidator.check_level(level, tables)
+        RowValidator.check_level(level, tables)?;
+        quorumsql_ai::rag::config::check_level(level, &mcp::rag(tables)?)
     }
 
     fn check_references(

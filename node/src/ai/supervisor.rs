@@ -388,6 +388,7 @@ impl Supervisor {
         if self.sockets.is_none() {
             let routes = parts.feeds.add_to(service::routes(&self.shared));
             let routes = super::binlog::add_to(routes, &parts.node.dataplane);
+            let routes = super::access::add_to(routes, &parts.node.dataplane);
             self.sockets = Some(PrivateSockets::open(
                 &directory,
                 &parts.node.dataplane,

@@ -59,10 +59,31 @@ pub struct Layout {
     /// `active`. Vectors of any model other than these two are removed.
     #[prost(message, optional, tag = "5")]
     pub next: Option<Model>,
+    /// Whether scripts without blanks are indexed as pairs of characters. A change indexes all
+    /// words again.
+    #[prost(bool, tag = "6")]
+    pub has_bigrams: bool,
+    /// The types of metadata fields; `None` until a pass of this build has seen the table.
+    #[prost(message, optional, tag = "7")]
+    pub field_types: Option<FieldTypes>,
     /// The defaults for chunks and words that the index was begun with, and keeps: 0 below feature
     /// level 6, and 1 from there on.
     #[prost(uint32, tag = "10")]
     pub edition: u32,
+}
+
+/// The metadata fields that a filter does not compare as plain text.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct FieldTypes {
+    /// Exact numbers, which may be stored as strings.
+    #[prost(string, repeated, tag = "1")]
+    pub decimals: Vec<String>,
+    /// `CHAR(n)`.
+    #[prost(string, repeated, tag = "2")]
+    pub padded: Vec<String>,
+    /// Dates with a time.
+    #[prost(string, repeated, tag = "3")]
+    pub times: Vec<String>,
 }
 
 /// An embedding model, with all that embedding a query takes after the configuration has moved on.
@@ -223,6 +244,11 @@ impl Document {
 }
 
 impl Layout {
+    /// Whether pairs of characters are indexed. The tokenizer `trigram` needs the text as it is.
+    pub fn uses_bigrams(&self) -> bool {
+        self.has_bigrams && !self.tokenizer.to_ascii_lowercase().contains("trigram")
+    }
+
     /// The active and the next model.
     pub fn models(&self) -> impl Iterator<Item = &Model> {
         self.active.iter().chain(&self.next)

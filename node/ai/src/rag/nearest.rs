@@ -94,6 +94,7 @@ pub(super) async fn answer(worker: &Worker, body: &[u8]) -> Result<Vec<u8>, Stat
         } => encode(&describe(&config, &schema, &table, &column)?),
         Question::Search(search) => search_anywhere(worker, &config, search).await,
         Question::SearchAt(search, head) => {
+            listing_if_shown(worker, search.source_id).await?;
             let ready = worker.rag.replica.wait_for_index(search.source_id, head);
             match timeout(PATIENCE, ready).await {
                 Ok(Ok(())) => search_here(worker, &config, search).await,
@@ -145,7 +146,7 @@ fn describe(
         origin: origin(&source.target_id, &source.origin(Some(&target))),
         schema: source.schema.clone().unwrap_or(target.default_schema),
         table: source.table.clone(),
-        key: source.pk_column.clone(),
+        key: source.key_columns[0].clone(),
         columns: columns.map(str::to_owned).collect(),
         metric: found.metric.clone(),
     }))
@@ -158,7 +159,7 @@ async fn search_anywhere(
     search: Search,
 ) -> Result<Vec<u8>, Status> {
     let replica = &worker.rag.replica;
-    let listing = replica.listing().await.map_err(unavailable)?;
+    let listing = listing_if_shown(worker, search.source_id).await?;
     let head = listing.head(search.source_id).map(|head| head.index);
     let head = head.ok_or_else(|| unavailable("the source is not indexed yet"))?;
     let ask_peer = async || {
@@ -178,6 +179,17 @@ async fn search_anywhere(
         Ok(()) => search_here(worker, config, search.clone()).await,
         Err(_) => ask_peer().await,
     }
+}
+
+/// The committed batches, unless they hide the source.
+async fn listing_if_shown(worker: &Worker, source_id: i64) -> Result<replica::Listing, Status> {
+    let listing = worker.rag.replica.listing().await.map_err(unavailable)?;
+    if listing.is_hidden(source_id) {
+        return Err(unavailable(
+            "the source is hidden, because its account is denied access",
+        ));
+    }
+    Ok(listing)
 }
 
 async fn search_here(

@@ -7,11 +7,13 @@
 mod account;
 mod connection;
 mod dialect;
+pub(crate) mod key;
 mod plan;
 mod raw;
 mod read_only;
 mod rows;
 mod schema;
+pub(crate) mod time;
 mod tools;
 
 pub use account::Accounts;

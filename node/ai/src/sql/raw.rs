@@ -25,8 +25,15 @@ pub enum ValueKind {
     Float,
     /// PostgreSQL's `t` and `f`.
     Boolean,
-    /// A date with a time.
+    /// A date and a time without a zone.
+    Datetime,
+    /// MySQL's `TIMESTAMP`: a moment in the session's zone. PostgreSQL's type of this name has no
+    /// zone, and `key::Column` makes it a [`Self::Datetime`].
     Timestamp,
+    /// PostgreSQL's `timestamptz`: a moment with its offset.
+    TimestampTz,
+    /// `CHAR(n)`, whose blanks at the end do not count.
+    Padded,
     /// A JSON text.
     Json,
     /// MySQL's binary strings, and its vectors.
@@ -52,7 +59,10 @@ impl ValueKind {
             (Encoding::Hex, _) => Self::Hex,
             (Encoding::Bits, _) => Self::Bits,
             (Encoding::Text, "decimal" | "numeric") => Self::Decimal,
-            (Encoding::Text, "datetime" | "timestamp" | "timestamptz") => Self::Timestamp,
+            (Encoding::Text, "datetime") => Self::Datetime,
+            (Encoding::Text, "timestamp") => Self::Timestamp,
+            (Encoding::Text, "timestamptz") => Self::TimestampTz,
+            (Encoding::Text, "char") => Self::Padded,
             (Encoding::Text, "enum" | "set") => Self::Enumeration,
             (Encoding::Text, _) => Self::Text,
         }

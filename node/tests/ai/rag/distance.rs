@@ -116,6 +116,15 @@ pub(super) fn check(lab: &mut Lab) {
     a_transaction_goes_on(lab);
     a_worker_that_hangs_fails_only_searches(lab, &mut client);
     rows_count_as_they_are_now(lab, &mut client, points);
+    lab.on_mariadb("ALTER USER indexer ACCOUNT LOCK");
+    super::control::ctl(&lab.demo, 2, "ingest --source points");
+    wait_for("the denial", PATIENCE, || {
+        client
+            .ask(&nearest("points", "1"))
+            .contains("the source is hidden")
+            .then_some(())
+    });
+    lab.on_mariadb("ALTER USER indexer ACCOUNT UNLOCK");
 
     lab.load_rag("DELETE FROM vector_columns; DELETE FROM rag_sources");
     client.fails(&nearest("points", "1"), 1305, "does not exist");

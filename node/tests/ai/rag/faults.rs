@@ -7,7 +7,7 @@ use std::process::Command;
 use quorumsql_harness::cluster::{SmallDisk, binary};
 use quorumsql_harness::process::{Signal, run, signal_pid, wait_for};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::control::{ctl, source};
 use crate::lab::{Lab, NODES, PATIENCE, rows};
@@ -225,7 +225,10 @@ pub(super) fn members(lab: &mut Lab) {
         1,
         "SET genai-rag_keep_batches = 1; LOAD GENAI VARIABLES TO RUNTIME WAIT ALL",
     );
+    deny_one_of_two_sources(lab);
     add_source(lab, 45, "sheets");
+    lab.await_error("denied", "the documents are hidden");
+    lab.postgres.kill_all();
     let leader = lab.leader(1);
     let survivor = leader % 3 + 1;
     lab.demo.kill(leader);
@@ -245,11 +248,28 @@ pub(super) fn members(lab: &mut Lab) {
             lab.demo.logs(node)
         );
         assert_eq!(hits(lab, node), expected);
+        // With PostgreSQL down, the new leader can only keep both verdicts.
+        let found = ctl(&lab.demo, node, "query wages --mode fts --json").json();
+        assert_eq!(found["stats"]["k_returned"], 1, "{found}");
+        assert_eq!(found["hidden_sources"], json!(["denied"]));
     }
     // A copy goes on from the batch at which it was made.
     add_row(lab, "sheets");
     await_docs(lab, 4, "sheets", 5);
     a_restored_cluster_indexes_anew(lab, survivor);
+}
+
+fn deny_one_of_two_sources(lab: &Lab) {
+    let sources = [(46, "denied"), (47, "granted")].map(|(id, table)| {
+        lab.on_postgres(&format!(
+            "CREATE TABLE {table} AS SELECT 1 AS id, 'wages' AS body"
+        ));
+        source(id, table, "pg", 1)
+    });
+    lab.load_rag(&sources.join("; "));
+    await_docs(lab, 1, "denied", 1);
+    await_docs(lab, 1, "granted", 1);
+    lab.on_postgres("REVOKE SELECT ON denied FROM agent");
 }
 
 fn a_restored_cluster_indexes_anew(lab: &mut Lab, node: usize) {

@@ -29,6 +29,8 @@ const FURTHER_PARTS: &[Part] = &[
     ("rag_binlog", binlog::check),
     ("rag_sink", sink::check),
     ("rag_distance", distance::check),
+    ("rag_access", ingest::access::check),
+    ("rag_types", ingest::types::check),
     ("rag_refusals", ingest::refusals::check),
     #[cfg(feature = "local-model")]
     ("rag_models", ingest::models::check),

@@ -1,7 +1,9 @@
-//! From a key in a row image to the text that SELECT gives for it.
+//! From a key in a row image to the text that the index has for it.
 
 use mysql_common::binlog::value::BinlogValue;
 use mysql_common::value::Value;
+
+use crate::sql::time::mysql_timestamp;
 
 /// The type of a key column. Row images tell neither signs nor character sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -17,9 +19,16 @@ pub(super) enum KeyType {
     /// A character set of which only the ASCII part is read.
     Ascii,
     /// `length` is that of a BINARY column, whose last zeros are not logged; 0 for VARBINARY.
-    Binary { length: usize },
+    Binary {
+        length: usize,
+    },
     /// MariaDB's.
     Uuid,
+    Date,
+    /// DATETIME or TIMESTAMP, with so many digits behind the point.
+    Time {
+        digits: usize,
+    },
 }
 
 impl KeyType {
@@ -47,6 +56,11 @@ impl KeyType {
             ("binary", _) => Self::Binary { length },
             ("varbinary", _) => Self::Binary { length: 0 },
             ("uuid", _) => Self::Uuid,
+            ("date", _) => Self::Date,
+            // A comment marks the format of MariaDB 5.3, which is logged without its length.
+            ("datetime" | "timestamp", _) if !column_type.contains("/*") => {
+                Self::Time { digits: length }
+            }
             _ => return None,
         })
     }
@@ -66,6 +80,10 @@ impl KeyType {
                 String::from_utf8(bytes.clone()).ok()?
             }
             (Self::Binary { length }, Value::Bytes(bytes)) => hex(bytes, length),
+            (Self::Date, Value::Date(year, month, day, ..)) => {
+                format!("{year:04}-{month:02}-{day:02}")
+            }
+            (Self::Time { digits }, _) => time(value, digits)?,
             (Self::Uuid, Value::Bytes(bytes)) if bytes.len() <= 16 => return Some(uuids(bytes)),
             _ => return None,
         };
@@ -88,6 +106,29 @@ impl KeyType {
             ((stored << spare).cast_signed() >> spare).to_string()
         })
     }
+}
+
+fn time(value: &Value, digits: usize) -> Option<String> {
+    let (whole, fraction) = match value {
+        Value::Date(year, month, day, hour, minute, second, microsecond) => (
+            format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"),
+            format!("{microsecond:06}"),
+        ),
+        // A TIMESTAMP, as seconds since 1970. The decoder takes those after 2038 for negative.
+        Value::Bytes(bytes) => {
+            let text = std::str::from_utf8(bytes).ok()?;
+            let (seconds, fraction) = text.split_once('.').unwrap_or((text, "000000"));
+            (
+                mysql_timestamp(seconds.parse::<i64>().ok()? as u32),
+                fraction.into(),
+            )
+        }
+        _ => return None,
+    };
+    Some(match fraction.get(..digits)? {
+        "" => whole,
+        fraction => format!("{whole}.{fraction}"),
+    })
 }
 
 fn hex(bytes: &[u8], length: usize) -> String {

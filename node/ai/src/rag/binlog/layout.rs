@@ -41,9 +41,8 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Layout {
     pub(super) name: Name,
-    /// The place of the key in a row, from 0.
-    pub(super) key_column: usize,
-    pub(super) key_type: KeyType,
+    /// Each column of the key: its place in a row, from 0, and its type.
+    pub(super) key: Vec<(usize, KeyType)>,
     /// The tables whose changes cascade into it, also by way of others.
     pub(super) parents: Vec<Parent>,
     /// There may be more of them: the account cannot see the definition of one.
@@ -83,14 +82,19 @@ impl Layout {
             ));
         }
         let columns = about(connection, COLUMNS, &name).await?;
-        let missing = || refuse(format!("has no column '{}'", table.key_column));
-        let (key_column, key) = find(&columns, &table.key_column).ok_or_else(missing)?;
-        let strange = || refuse(format!("has a key of type {} {}", key.text(2), key.text(3)));
-        let key_type = KeyType::of(&key.text(2), &key.text(3)).ok_or_else(strange)?;
+        let mut key = Vec::new();
+        for column in &table.key_columns {
+            let missing = || refuse(format!("has no column '{column}'"));
+            let (place, row) = find(&columns, column).ok_or_else(missing)?;
+            let strange = || refuse(format!("has a key of type {} {}", row.text(2), row.text(3)));
+            key.push((
+                place,
+                KeyType::of(&row.text(2), &row.text(3)).ok_or_else(strange)?,
+            ));
+        }
         let mut layout = Self {
             name,
-            key_column,
-            key_type,
+            key,
             parents: Vec::new(),
             has_unknown_parents: false,
         };

@@ -39,8 +39,8 @@ pub struct Table {
     pub schema: Option<String>,
     /// Without quotes.
     pub name: String,
-    /// The column that identifies a row.
-    pub key_column: String,
+    /// The columns that identify a row.
+    pub key_columns: Vec<String>,
 }
 
 /// What the log has shown.
@@ -48,7 +48,7 @@ pub struct Table {
 pub enum Item {
     /// The rows with these keys may have changed or gone, and no others up to `position`.
     Keys {
-        /// As SELECT gives them; binary ones in upper-case hexadecimal digits. May be none.
+        /// As the index stores them. May be none.
         keys: Vec<String>,
         /// Where to go on when those rows are stored.
         position: Position,

@@ -7,6 +7,10 @@ use mysql_common::binlog::row::BinlogRow;
 use mysql_common::binlog::value::BinlogValue;
 
 use super::layout::{Layout, Parent};
+use crate::sql::key;
+
+/// The most texts that one key may have. Each UUID in it has two.
+const MAX_SPELLINGS: usize = 16;
 
 /// A row with the columns that `binlog_row_image` asks for.
 pub(super) struct Image<'a> {
@@ -53,17 +57,26 @@ pub(super) fn row_keys(
     before: Side<'_>,
     after: Side<'_>,
 ) -> io::Result<Vec<String>> {
-    let [old, new] = [before, after].map(|image| image?.get(layout.key_column));
-    // A minimal image after an update lacks a key that has not changed.
-    if before.map_or(new.is_none(), |_| old.is_none()) {
-        return Err(io::Error::other(
-            "its rows lack the key; see binlog_row_image",
-        ));
-    }
     let mut keys = Vec::new();
-    for value in [old, new].into_iter().flatten() {
-        let texts = layout.key_type.texts(value);
-        keys.extend(texts.ok_or_else(|| io::Error::other("a key is no number, ASCII or UTF-8"))?);
+    for image in [before, after].into_iter().flatten() {
+        let mut spellings: Vec<Vec<String>> = vec![Vec::new()];
+        for (place, key_type) in &layout.key {
+            // A minimal image after an update lacks the columns that have not changed.
+            let value = image.get(*place).or_else(|| before?.get(*place));
+            let value = value
+                .ok_or_else(|| io::Error::other("its rows lack the key; see binlog_row_image"))?;
+            let texts = key_type.texts(value);
+            let texts =
+                texts.ok_or_else(|| io::Error::other("a key is no number, ASCII or UTF-8"))?;
+            let longer = spellings
+                .iter()
+                .flat_map(|start| texts.chunks(1).map(|text| [&start[..], text].concat()));
+            spellings = longer.collect();
+            if spellings.len() > MAX_SPELLINGS {
+                return Err(io::Error::other("its key has more than four UUIDs"));
+            }
+        }
+        keys.extend(spellings.iter().map(|values| key::join(values)));
     }
     Ok(keys)
 }

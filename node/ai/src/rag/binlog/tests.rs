@@ -52,8 +52,7 @@ fn name(table: &str) -> Name {
 fn table(table: &str, key_column: usize, column_type: &str, charset: &str) -> Layout {
     Layout {
         name: name(table),
-        key_column,
-        key_type: KeyType::of(column_type, charset).unwrap(),
+        key: vec![(key_column, KeyType::of(column_type, charset).unwrap())],
         parents: Vec::new(),
         has_unknown_parents: false,
     }
@@ -167,7 +166,7 @@ fn keys_have_the_text_that_select_gives() {
     ] {
         assert!(uuids.keys.contains(uuid), "{:?}", uuids.keys);
     }
-    for (column_type, charset) in [("datetime", ""), ("decimal(9,2)", ""), ("char(3)", "utf16")] {
+    for (column_type, charset) in [("time", ""), ("decimal(9,2)", ""), ("char(3)", "utf16")] {
         assert_eq!(KeyType::of(column_type, charset), None);
     }
 }

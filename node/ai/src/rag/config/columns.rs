@@ -47,7 +47,7 @@ fn optional_name(name: Option<String>) -> Result<Option<String>, String> {
 /// `doc_map_json`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct DocMap {
-    /// `doc_id.format`, by default `NAME:{KEY}`. It contains the key column.
+    /// `doc_id.format`, by default `NAME:{KEY}`. It contains the whole key.
     pub doc_id: Vec<IdPiece>,
     /// `title.concat`; may be empty.
     pub title: Vec<Piece>,
@@ -64,6 +64,8 @@ pub enum IdPiece {
     Column(String),
     /// What stands between columns.
     Literal(String),
+    /// The values of a composite key, escaped and separated by colons.
+    Key,
 }
 
 /// A part of a title or a body.
@@ -117,13 +119,16 @@ struct MetadataJson {
 }
 
 impl DocMap {
-    pub(super) fn parse(text: &str, source: &str, key: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, source: &str, key: &[String]) -> Result<Self, String> {
         let json: DocMapJson = object(text)?;
         let doc_id = match json.doc_id {
             Some(FormatJson { format }) => id_pieces(&format, key)?,
             None => vec![
                 IdPiece::Literal(format!("{source}:")),
-                IdPiece::Column(key.into()),
+                match key {
+                    [only] => IdPiece::Column(only.clone()),
+                    _ => IdPiece::Key,
+                },
             ],
         };
         let map = Self {
@@ -144,7 +149,7 @@ impl DocMap {
     pub fn columns(&self) -> Vec<&str> {
         let of_id = self.doc_id.iter().filter_map(|piece| match piece {
             IdPiece::Column(name) => Some(name),
-            IdPiece::Literal(_) => None,
+            IdPiece::Literal(_) | IdPiece::Key => None,
         });
         let of_text = self
             .title
@@ -167,7 +172,7 @@ impl DocMap {
     }
 }
 
-fn id_pieces(format: &str, key: &str) -> Result<Vec<IdPiece>, String> {
+fn id_pieces(format: &str, key: &[String]) -> Result<Vec<IdPiece>, String> {
     let (mut pieces, mut rest) = (Vec::new(), format);
     while let Some((literal, after)) = rest.split_once('{') {
         let (name, after) = after.split_once('}').ok_or("has a { without } in doc_id")?;
@@ -177,7 +182,10 @@ fn id_pieces(format: &str, key: &str) -> Result<Vec<IdPiece>, String> {
     }
     pieces.push(IdPiece::Literal(rest.into()));
     pieces.retain(|piece| *piece != IdPiece::Literal(String::new()));
-    if !pieces.contains(&IdPiece::Column(key.into())) {
+    if let Some(key) = key
+        .iter()
+        .find(|name| !pieces.contains(&IdPiece::Column((*name).clone())))
+    {
         return Err(format!(
             "needs {{{key}}} in doc_id.format, so that each row has its own id"
         ));

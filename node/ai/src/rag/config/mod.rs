@@ -229,6 +229,22 @@ pub fn check(rag: &ai::Rag) -> Result<(), String> {
     Ok(())
 }
 
+/// Refuses a composite key while the cluster may have members that would drop its source.
+///
+/// # Errors
+/// The row, and what to do.
+pub fn check_level(level: u32, rag: &ai::Rag) -> Result<(), String> {
+    const COMPOSITE_KEYS: u32 = 6;
+    match rag.sources.iter().find(|row| row.pk_column.contains(',')) {
+        Some(row) if level < COMPOSITE_KEYS => Err(format!(
+            "rag_sources ({}): pk_column with several columns needs feature level \
+             {COMPOSITE_KEYS}: upgrade all nodes, then run `quorumsql ctl upgrade finalize`",
+            row.id
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// A name of a table or column. Whoever puts it into a statement quotes it.
 fn identifier(name: &str) -> Result<String, String> {
     if name.is_empty() || name.len() > 256 || name.contains(char::is_control) {

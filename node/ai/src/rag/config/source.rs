@@ -7,6 +7,9 @@ use quorumsql_proto::ai;
 use super::columns::{Chunking, DocMap, Embedding, Sink, Watermark};
 use super::{identifier, plain_name, table_name};
 
+/// The most columns of a key, as of an index in MySQL.
+const MAX_KEY_COLUMNS: usize = 16;
+
 /// A table whose rows are indexed.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Source {
@@ -22,8 +25,8 @@ pub struct Source {
     pub schema: Option<String>,
     /// The table or view, unquoted.
     pub table: String,
-    /// Its unique key, unquoted.
-    pub pk_column: String,
+    /// The columns of its unique key, unquoted; at least one.
+    pub key_columns: Vec<String>,
     /// The admin's condition on rows, as it was written. The reader checks its statement.
     pub where_sql: Option<String>,
     /// How a row becomes a document.
@@ -53,10 +56,7 @@ impl Source {
         };
         let name = plain_name(&row.name).map_err(at("name"))?;
         let (schema, table) = table_name(&row.table_name).map_err(at("table_name"))?;
-        let pk_column = identifier(&row.pk_column).map_err(at("pk_column"))?;
-        if pk_column.contains(',') {
-            return Err(at("pk_column")("must be one column".into()));
-        }
+        let key_columns = key_columns(&row.pk_column).map_err(at("pk_column"))?;
         if row.target_id.is_empty() {
             return Err(at("target_id")(
                 "must name a row of mcp_target_profiles".into(),
@@ -69,7 +69,7 @@ impl Source {
             is_enabled: row.enabled,
             target_id: row.target_id.clone(),
             where_sql: Some(row.where_sql.trim().to_owned()).filter(|sql| !sql.is_empty()),
-            doc_map: DocMap::parse(&row.doc_map_json, &name, &pk_column)
+            doc_map: DocMap::parse(&row.doc_map_json, &name, &key_columns)
                 .map_err(at("doc_map_json"))?,
             chunking: Chunking::parse(&row.chunking_json).map_err(at("chunking_json"))?,
             embedding: Embedding::parse(&row.embedding_json, endpoints)
@@ -83,7 +83,7 @@ impl Source {
             name,
             schema,
             table,
-            pk_column,
+            key_columns,
         })
     }
 
@@ -91,8 +91,31 @@ impl Source {
     #[must_use]
     pub fn origin(&self, target: Option<&ai::Target>) -> String {
         let database = target.map(|it| (it.protocol, &it.default_schema));
-        serde_json::json!([database, self.schema, self.table, self.pk_column]).to_string()
+        serde_json::json!([
+            database,
+            self.schema,
+            self.table,
+            self.key_columns.join(",")
+        ])
+        .to_string()
     }
+}
+
+fn key_columns(list: &str) -> Result<Vec<String>, String> {
+    if !list.contains(',') {
+        return Ok(vec![identifier(list)?]);
+    }
+    let mut names = Vec::new();
+    for name in list.split(',') {
+        let name = identifier(name.trim())?;
+        if names.contains(&name) || names.len() == MAX_KEY_COLUMNS {
+            return Err(format!(
+                "must name up to {MAX_KEY_COLUMNS} columns, each once"
+            ));
+        }
+        names.push(name);
+    }
+    Ok(names)
 }
 
 /// A column, which need not exist, whose `DISTANCE()` a source's vectors answer.
@@ -139,8 +162,12 @@ impl VectorColumn {
                 row.dim
             )));
         }
-        if !row.pk_column.eq_ignore_ascii_case(&source.pk_column) {
-            let why = format!("must be {}, as in the source", source.pk_column);
+        let [key] = &source.key_columns[..] else {
+            let why = format!("names {}, whose key has several columns", source.name);
+            return Err(at("source_id")(why));
+        };
+        if !row.pk_column.eq_ignore_ascii_case(key) {
+            let why = format!("must be {key}, as in the source");
             return Err(at("pk_column")(why));
         }
         Ok(Self {

@@ -80,8 +80,8 @@ fn a_mistake_is_refused_with_its_row_and_column() {
             "rag_sources (7): name must have",
         ),
         (
-            |rag| rag.sources[0].pk_column = "a, b".into(),
-            "pk_column must be one column",
+            |rag| rag.sources[0].pk_column = "a, b, a".into(),
+            "pk_column must name up to 16 columns, each once",
         ),
         (
             |rag| rag.sources[0].doc_map_json = "{}".into(),
@@ -142,4 +142,16 @@ fn a_mistake_is_refused_with_its_row_and_column() {
             "{refusal}"
         );
     }
+}
+
+#[test]
+fn a_composite_key_waits_for_level_6() {
+    let mut rag = ai::Rag::default();
+    rag.sources.push(ai::RagSource {
+        pk_column: "a, b".into(),
+        ..ai::RagSource::default()
+    });
+    let refusal = check_level(5, &rag).unwrap_err();
+    assert!(refusal.contains("needs feature level 6"), "{refusal}");
+    assert_eq!(check_level(6, &rag), Ok(()));
 }

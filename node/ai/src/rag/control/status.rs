@@ -142,6 +142,9 @@ async fn look(
         .await;
     let batch = batch.map_err(|error| Status::unavailable(error.to_string()))?;
     index.cursor = batch.map_or_else(Cursor::default, |it| Cursor::decode(&it.cursor));
+    if !index.counts.refused_chunks.is_empty() && listing(worker).await?.is_hidden(source.id) {
+        index.counts.refused_chunks.clear();
+    }
     Ok(describe(configured, index, indexing))
 }
 

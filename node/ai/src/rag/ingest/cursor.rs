@@ -25,6 +25,8 @@ pub struct Cursor {
     pub(super) shape: String,
     /// A hash of those among them that decide which rows count.
     pub(super) filter: String,
+    /// The `shape` without what the model adds to it. Older builds have stored only `shape`.
+    pub(super) definition: Option<String>,
     pub(super) pass: Option<Pass>,
     /// When all keys were last compared.
     pub(super) reconciled_ms: u64,
@@ -83,7 +85,7 @@ impl Cursor {
             },
             |cursor| {
                 (cursor.pass, cursor.mark, cursor.position) = (None, None, None);
-                cursor.shape.clear();
+                (cursor.shape, cursor.definition) = (String::new(), None);
             },
         ];
         let mut cursor = self.clone();

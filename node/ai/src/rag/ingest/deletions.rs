@@ -85,7 +85,8 @@ impl Task {
         Ok(Some(counts.docs + counts.skipped.values().sum::<u64>()))
     }
 
-    /// Counts first, and then goes through the pages with missing rows again to delete them.
+    /// Deletes the documents of rows that exist and no longer count. Rows that are gone are counted
+    /// first, and their pages are then read again to delete them.
     async fn compare(&mut self, table: &Table) -> Result<Option<String>, IngestError> {
         let (mut total, mut missing) = (0, 0);
         let (mut after, mut pages) = (None, Vec::new());
@@ -95,14 +96,22 @@ impl Task {
                 break;
             };
             total += keys.len() as u64;
-            let count = self.missing(table, keys).await?.len() as u64;
+            let unwanted = self.missing(table, keys).await?;
+            let excluded = table
+                .excluded(&unwanted, self.index.cursor.position.as_ref())
+                .await?;
+            let count = (unwanted.len() - excluded.len()) as u64;
+            self.delete(excluded).await?;
             missing += count;
             let start = after.replace(last.clone());
             pages.extend((count > 0).then_some((start, last)));
         }
         let max_fraction = self.definition.source.watermark.max_delete_fraction;
         let refusal = refusal(missing, total, max_fraction);
-        if refusal.is_some() && !self.index.cursor.expects_deletions {
+        if refusal.is_some()
+            && !self.index.cursor.expects_deletions
+            && !table.may_hide_rows(missing == total).await?
+        {
             return Ok(refusal);
         }
         let mut left = missing;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::chunks::Fit;
-use super::{chunks, digest, hex};
-use crate::rag::batch::{Chunk, Document, Hash, Skipped};
+use super::{chunks, digest};
+use crate::rag::batch::{Chunk, Document, FieldTypes, Hash, Skipped};
 use crate::rag::config::{IdPiece, Piece, Source};
 use crate::rag::embed;
-use crate::sql::{Cell, Page, ValueKind, from_hex};
+use crate::sql::time::split_offset;
+use crate::sql::{Cell, Page, ValueKind, from_hex, key};
 
 /// A title is indexed and embedded with every chunk.
 const MAX_TITLE_BYTES: usize = 8 << 10;
@@ -67,6 +68,21 @@ impl Mapper {
             source,
             kinds,
             salt,
+        }
+    }
+
+    pub(super) fn field_types(&self) -> FieldTypes {
+        use ValueKind::{Datetime, Decimal, Integer, Padded, Timestamp, TimestampTz};
+        let fields = |kinds: &[ValueKind]| {
+            let all = self.source.doc_map.metadata.iter();
+            all.filter(|(column, _)| kinds.contains(&self.kind(column)))
+                .map(|(_, name)| name.clone())
+                .collect()
+        };
+        FieldTypes {
+            decimals: fields(&[Decimal, Integer]),
+            padded: fields(&[Padded]),
+            times: fields(&[Datetime, Timestamp, TimestampTz]),
         }
     }
 
@@ -166,8 +182,18 @@ impl Mapper {
         for piece in &self.source.doc_map.doc_id {
             match piece {
                 IdPiece::Literal(text) => id.push_str(text),
-                IdPiece::Column(name) if *name == self.source.pk_column => id.push_str(&row.key),
-                IdPiece::Column(name) => id.push_str(&self.text(row, name)?.unwrap_or_default()),
+                IdPiece::Column(name) => id.push_str(&match self.key_value(row, name) {
+                    Some(value) => value,
+                    None => key::stored_text(
+                        &self.text(row, name)?.unwrap_or_default(),
+                        self.kind(name),
+                    ),
+                }),
+                IdPiece::Key => {
+                    let values = key::split(&row.key, self.source.key_columns.len());
+                    let escape = |value: &String| value.replace('%', "%25").replace(':', "%3A");
+                    id.push_str(&values.iter().map(escape).collect::<Vec<_>>().join(":"));
+                }
             }
             within(&id, MAX_ID_BYTES)?;
         }
@@ -184,6 +210,10 @@ impl Mapper {
                 Piece::Literal(text) => whole.push_str(text),
                 Piece::Column { name, max_chars } => {
                     let text = self.text(row, name)?.unwrap_or_default();
+                    let text = match self.kind(name) {
+                        ValueKind::Timestamp => split_offset(&text).0,
+                        _ => &text,
+                    };
                     let cut = max_chars.and_then(|most| text.char_indices().nth(most));
                     whole.push_str(&text[..cut.map_or(text.len(), |(at, _)| at)]);
                 }
@@ -196,13 +226,12 @@ impl Mapper {
     fn metadata(&self, row: &Row) -> Result<String, Skip> {
         let mut object = Map::new();
         for (column, name) in &self.source.doc_map.metadata {
-            let text = if *column == self.source.pk_column {
-                Some(Cow::from(&row.key))
-            } else {
-                self.text(row, column)?
+            let text = match (self.kind(column), self.key_value(row, column)) {
+                (ValueKind::Binary | ValueKind::Hex, Some(digits)) => Some(digits.into()),
+                _ => self.text(row, column)?,
             };
             within(text.as_deref().unwrap_or_default(), MAX_METADATA_BYTES)?;
-            let value = text.map(|text| json_value(&text, self.cell(row, column).1));
+            let value = text.map(|text| json_value(&text, self.kind(column)));
             object.insert(name.clone(), value.unwrap_or_default());
         }
         if object.is_empty() {
@@ -210,6 +239,18 @@ impl Mapper {
         }
         let json = Value::Object(object).to_string();
         within(&json, MAX_METADATA_BYTES).map(|()| json)
+    }
+
+    /// The stored text of the column `name`, if that is a part of the key.
+    fn key_value(&self, row: &Row, name: &str) -> Option<String> {
+        let columns = &self.source.key_columns;
+        let at = columns.iter().position(|column| column == name)?;
+        key::split(&row.key, columns.len()).into_iter().nth(at)
+    }
+
+    fn kind(&self, name: &str) -> ValueKind {
+        let at = self.columns.iter().position(|column| column == name);
+        at.map_or(ValueKind::Text, |at| self.kinds[at])
     }
 
     fn cell<'a>(&self, row: &'a Row, name: &str) -> (&'a Cell, ValueKind) {
@@ -262,15 +303,6 @@ impl Mapper {
         }
         let usable = Some(values).filter(|values| embed::has_direction(values));
         Ok(Some(usable.unwrap_or_default()))
-    }
-}
-
-/// A key as the index has it: binary ones as the binary log gives them.
-pub(super) fn key_text(cell: Cell, kind: ValueKind) -> Option<String> {
-    match (cell, kind) {
-        (Cell::Bytes(bytes), ValueKind::Binary) => Some(hex(&bytes)),
-        (Cell::Bytes(bytes), _) => String::from_utf8(bytes).ok(),
-        (Cell::Null | Cell::TooLarge, _) => None,
     }
 }
 

@@ -131,6 +131,8 @@ impl Task {
             active,
             next,
             edition,
+            has_bigrams: stored.has_bigrams,
+            field_types: stored.field_types,
         };
         if is_moved {
             // The batch empties the store. Rows are compared with it only after that.

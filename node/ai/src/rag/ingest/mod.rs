@@ -8,6 +8,7 @@
 //! are named by the hash of their text and may follow in later batches: words never wait for a
 //! model that is down, and a new model is filled in the same way.
 
+mod access;
 mod chunks;
 mod cursor;
 mod deletions;
@@ -21,6 +22,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod vectors;
+mod watermark;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -32,6 +34,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
+use self::access::Access;
 pub use self::cursor::Cursor;
 pub use self::progress::{Progress, State, Status};
 use self::task::{Request, Task};
@@ -80,6 +83,9 @@ pub enum IngestError {
     /// The server's error, or why the table does not fit the source.
     #[error("{0}")]
     Source(String),
+    /// The server's refusal of the account.
+    #[error("the documents are hidden, because the account cannot read them: {0}")]
+    Denied(String),
     /// Of the binary log.
     #[error(transparent)]
     Binlog(BinlogError),
@@ -143,6 +149,7 @@ struct Running {
     requests: mpsc::Sender<Request>,
     status: watch::Receiver<Status>,
     sink: Option<Arc<Sink>>,
+    access: Arc<Access>,
     /// Dropping it ends them.
     _tasks: JoinSet<()>,
 }
@@ -156,13 +163,22 @@ impl Running {
         if let Some(sink) = &sink {
             tasks.spawn(sink.clone().run(worker.rag.replica.clone()));
         }
-        let task = Task::new(worker.clone(), definition.clone(), sink.clone(), statuses);
+        let access = Arc::new(Access::new(worker.clone(), definition.clone()));
+        tasks.spawn(access.clone().run());
+        let task = Task::new(
+            worker.clone(),
+            definition.clone(),
+            sink.clone(),
+            access.clone(),
+            statuses,
+        );
         tasks.spawn(task.run(waiting));
         Self {
             definition,
             requests,
             status,
             sink,
+            access,
             _tasks: tasks,
         }
     }
@@ -218,6 +234,7 @@ impl Ingest {
             .as_ref()
             .map(|it| it.error())
             .unwrap_or_default();
+        running.access.report(&mut status);
         Some(status)
     }
 

@@ -102,6 +102,13 @@ impl Definition {
         digest(parts.iter().flatten().map(String::as_bytes))
     }
 
+    /// Whether every document behind `cursor` was read under this definition.
+    pub(super) fn has_read_all(&self, cursor: &Cursor) -> bool {
+        let is_scanning = cursor.pass.as_ref().is_some_and(|pass| pass.is_scan);
+        let definition = cursor.definition.as_ref().unwrap_or(&cursor.shape);
+        *definition == self.fingerprints(None).1 && !is_scanning && cursor.refusal.is_empty()
+    }
+
     /// The cursor's `filter` and `shape`.
     fn fingerprints(&self, fit: Option<&Fit>) -> (String, String) {
         let (source, watermark) = (&self.source, &self.source.watermark);
@@ -116,10 +123,18 @@ impl Task {
     /// Stages the changes since the cursor. Returns whether that has reached the table's end.
     pub(super) async fn sync(&mut self, is_full: bool) -> Result<bool, IngestError> {
         self.index.catch_up().await?;
+        if self.reading.follower.is_none() {
+            self.access.check_for_pass().await;
+        }
+        self.access.admit()?;
         self.describe_model().await;
         let table = self.table().await?;
         self.adopt_layout().await?;
         self.embedding.plan_retry(is_full);
+        let layout = &mut self.index.layout;
+        layout.field_types = Some(table.mapper.field_types());
+        // An older index changes its words only on request: all nodes must index them again.
+        layout.has_bigrams |= layout.edition > 0 || is_full && self.definition.edition > 0;
         let (cursor, mode) = (&self.index.cursor, &self.definition.source.watermark.mode);
         let is_new = is_full || cursor.shape != self.definition.fingerprints(self.fit()).1;
         let is_scan = match (&cursor.pass, mode) {
@@ -197,6 +212,7 @@ impl Task {
         let cursor = &mut self.index.cursor;
         cursor.expects_deletions |= !cursor.filter.is_empty() && cursor.filter != filter;
         (cursor.filter, cursor.shape, cursor.position) = (filter, shape, position);
+        cursor.definition = Some(self.definition.fingerprints(None).1);
         cursor.pass = Some(Pass {
             is_scan: true,
             began_ms,
@@ -342,7 +358,7 @@ impl Task {
         let table = binlog::Table {
             schema: source.schema.clone(),
             name: source.table.clone(),
-            key_column: source.pk_column.clone(),
+            key_columns: source.key_columns.clone(),
         };
         let rest = self.reading.scan_time * REST_FACTOR;
         match Follower::open(channel, &target, &table, from, rest).await {
@@ -420,6 +436,7 @@ impl Task {
         mut gone: Vec<String>,
         rows_read: usize,
     ) -> Result<(), IngestError> {
+        self.access.admit()?;
         let keys = rows.iter().map(|row| &row.key).chain(&gone);
         let known = self.index.row_hashes(keys.cloned().collect()).await?;
         gone.retain(|key| known.contains_key(key));

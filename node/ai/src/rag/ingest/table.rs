@@ -1,32 +1,25 @@
 //! The statements that read a source's table. Each has a connection and a transaction of its own,
 //! so that no snapshot is held while a batch is embedded or committed.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_proto::ai::Target;
 
-use super::IngestError;
 use super::cursor::Place;
-use super::document::{Mapper, Row, is_tombstone, key_text, shortened};
+use super::document::{Mapper, Row, is_tombstone, shortened};
+use super::{IngestError, watermark};
 use crate::rag::batch::Hash;
 use crate::rag::binlog::{self, Position};
 use crate::rag::config::{Mode, Source};
+use crate::sql::key::{Column, Key};
 use crate::sql::{Cell, Connection, Page, Syntax, ValueKind, check_read_only};
 
 /// The most rows of a page.
 pub(super) const PAGE_ROWS: usize = 2000;
 /// The longest time of a page.
 const PAGE_TIME: Duration = Duration::from_secs(120);
-
-/// A column by which rows are ordered.
-struct Column {
-    name: String,
-    /// Quoted and qualified.
-    sql: String,
-    kind: ValueKind,
-}
 
 /// Rows in the order of their keys.
 pub(super) struct Rows {
@@ -52,7 +45,7 @@ pub(super) struct Window {
     /// that, so neither a second in progress nor a date in the future makes it skip rows.
     pub(super) settled_mark: Option<String>,
     greatest_mark: Option<String>,
-    rows: Option<String>,
+    rows: Option<Cell>,
 }
 
 /// A table whose columns were found.
@@ -61,13 +54,71 @@ pub(super) struct Table {
     target: Target,
     syntax: Syntax,
     name: String,
-    key: Column,
+    key: Key,
     mark: Option<Column>,
+    /// The mapper's columns.
+    columns: Vec<Column>,
     /// The key and the tombstone.
     key_list: String,
     /// These, and the mapper's columns.
     row_list: String,
     pub(super) mapper: Arc<Mapper>,
+}
+
+/// SQLite takes an unknown name in double quotes for a string, unless it is qualified.
+fn qualified(source: &Source, syntax: Syntax, column: &str) -> String {
+    format!("{}.{}", syntax.name(&source.table), syntax.name(column))
+}
+
+fn mark_name(source: &Source) -> Option<&String> {
+    match &source.watermark.mode {
+        Mode::Column(column) => Some(column),
+        Mode::Pk => source.key_columns.first(),
+        Mode::Hash | Mode::Binlog => None,
+    }
+}
+
+/// All columns that a source reads.
+fn column_names(source: &Source) -> Vec<String> {
+    let mut names = [source.key_columns.clone(), Mapper::columns(source)].concat();
+    names.extend(source.watermark.tombstone_column.clone());
+    names.extend(mark_name(source).cloned());
+    names
+}
+
+/// A statement that returns no rows, and needs every privilege that reading the source needs.
+pub(super) fn description(source: &Source, target: &Target) -> Result<String, IngestError> {
+    let syntax = Syntax::of(target);
+    let columns: Vec<_> = column_names(source)
+        .iter()
+        .map(|name| qualified(source, syntax, name))
+        .collect();
+    let table = syntax.table(source.schema.as_deref(), &source.table);
+    // Here the condition has no parentheses, so that it cannot close those it gets later.
+    let condition = source.where_sql.as_deref().unwrap_or("1 = 1");
+    let sql = format!(
+        "SELECT {} FROM {table} WHERE {condition}\nLIMIT 0",
+        columns.join(", ")
+    );
+    if source.where_sql.is_some() {
+        let refused = |why| IngestError::Source(format!("where_sql is refused: {why}"));
+        check_read_only(target, &sql).map_err(|error| refused(error.message))?;
+    }
+    Ok(sql)
+}
+
+/// Refuses a column whose text does not find its row, or that has too few values to stand alone.
+fn check_order(name: &str, column: Column, is_alone: bool) -> Result<Column, IngestError> {
+    use ValueKind::{Bits, Boolean, Enumeration, Float, Json};
+    match (column.kind, is_alone) {
+        (Float | Bits | Json, _) | (Boolean | Enumeration, true) => {
+            Err(IngestError::Source(format!(
+                "the column {name} cannot be a key or a watermark: \
+             it must be an exact number, a time or a string"
+            )))
+        }
+        _ => Ok(column),
+    }
 }
 
 impl Table {
@@ -80,39 +131,35 @@ impl Table {
         let mut connection = Connection::open(target, None, PAGE_TIME).await?;
         let syntax = connection.syntax();
         let name = syntax.table(source.schema.as_deref(), &source.table);
-        // SQLite takes an unknown name in double quotes for a string, unless it is qualified.
-        let quoted =
-            |column: &str| format!("{}.{}", syntax.name(&source.table), syntax.name(column));
-        let tombstone = source.watermark.tombstone_column.as_deref();
-        let key_sql = quoted(&source.pk_column);
-        let key_list = format!("{key_sql}, {}", tombstone.map_or("0".into(), quoted));
-        let columns: Vec<_> = Mapper::columns(source)
+        let kinds = connection.page(&description(source, target)?).await?.kinds;
+        let kinds: HashMap<_, _> = column_names(source).into_iter().zip(kinds).collect();
+        let column = |name: &String| {
+            let kind = kinds.get(name).copied().unwrap_or(ValueKind::Text);
+            Column::new(syntax, qualified(source, syntax, name), kind)
+        };
+        let key_part =
+            |name: &String| check_order(name, column(name), source.key_columns.len() == 1);
+        let key = Key(source
+            .key_columns
             .iter()
-            .map(|it| quoted(it))
-            .collect();
-        let row_list = format!("{key_list}, {}", columns.join(", "));
-        let mark = match &source.watermark.mode {
-            Mode::Column(column) => Some(column),
-            Mode::Pk => Some(&source.pk_column),
-            Mode::Hash | Mode::Binlog => None,
-        };
-        // Here the condition has no parentheses, so that it cannot close those it gets later.
-        let condition = source.where_sql.as_deref().unwrap_or("1 = 1");
-        let mark_sql = mark.map_or("0".into(), |it| quoted(it));
-        let sql = format!("SELECT {row_list}, {mark_sql} FROM {name} WHERE {condition}\nLIMIT 0");
-        if source.where_sql.is_some() {
-            let refused = |why| IngestError::Source(format!("where_sql is refused: {why}"));
-            check_read_only(target, &sql).map_err(|error| refused(error.message))?;
-        }
-        let kinds = connection.page(&sql).await?.kinds;
-        let [key_kind, _, kinds @ .., mark_kind] = &kinds[..] else {
-            return Err(IngestError::Source("the table has no columns".into()));
-        };
-        let mark = mark.map(|name| Column::new(name, mark_sql, *mark_kind));
+            .map(key_part)
+            .collect::<Result<_, _>>()?);
+        let mark = mark_name(source).map(|name| check_order(name, column(name), true));
+        let tombstone = source.watermark.tombstone_column.as_ref().map(column);
+        let key_list = format!(
+            "{}, {}",
+            key.selection(),
+            tombstone.map_or("0".into(), |it| it.sql)
+        );
+        let columns: Vec<_> = Mapper::columns(source).iter().map(column).collect();
+        let selections: Vec<_> = columns.iter().map(Column::selection).collect();
+        let row_list = format!("{key_list}, {}", selections.join(", "));
+        let kinds = columns.iter().map(|column| column.kind).collect();
         Ok(Self {
-            key: Column::new(&source.pk_column, key_sql, *key_kind)?,
+            key,
+            columns,
             mark: mark.transpose()?,
-            mapper: Arc::new(Mapper::new(source.clone(), kinds.to_vec(), salt)),
+            mapper: Arc::new(Mapper::new(source.clone(), kinds, salt)),
             source: source.clone(),
             target: target.clone(),
             syntax,
@@ -129,15 +176,12 @@ impl Table {
         limit: usize,
         position: Option<&Position>,
     ) -> Result<Rows, IngestError> {
-        let column = &self.key.sql;
-        let range = match key {
-            Some(key) => format!("{column} > {}", self.key.literal(self.syntax, key)),
-            None => format!("{column} IS NOT NULL"),
-        };
-        let sql = format!(
-            "{} ORDER BY {column} LIMIT {limit}",
-            self.select(&self.row_list, &range)
-        );
+        let mut range = self.key.not_null();
+        if let Some(key) = key {
+            range = format!("{range} AND {}", self.key.after(&self.key.values(key)));
+        }
+        let select = self.select(&self.row_list, &range, self.condition());
+        let sql = format!("{select} ORDER BY {} LIMIT {limit}", self.key.order());
         self.rows(self.page(&sql, position).await?)
     }
 
@@ -147,7 +191,9 @@ impl Table {
         keys: &[String],
         position: Option<&Position>,
     ) -> Result<Rows, IngestError> {
-        let rows = self.look_up(&self.row_list, keys, position).await?;
+        let rows = self
+            .look_up(&self.row_list, keys, self.condition(), position)
+            .await?;
         match keys {
             [key] if rows.is_cut => Err(self.not_unique(key)),
             _ => Ok(rows),
@@ -160,27 +206,87 @@ impl Table {
         mut keys: Vec<String>,
         position: Option<&Position>,
     ) -> Result<Vec<String>, IngestError> {
-        let mut present = HashSet::new();
+        let found = self
+            .find(&self.key_list, &keys, self.condition(), position)
+            .await?;
+        keys.retain(|key| !found.contains(key));
+        Ok(keys)
+    }
+
+    /// Those of the [`Self::missing`] keys whose row is not gone.
+    pub(super) async fn excluded(
+        &self,
+        keys: &[String],
+        position: Option<&Position>,
+    ) -> Result<Vec<String>, IngestError> {
+        if self.condition().is_none() && self.source.watermark.tombstone_column.is_none() {
+            return Ok(Vec::new());
+        }
+        let found = self
+            .find(&self.key.selection(), keys, None, position)
+            .await?;
+        Ok(keys
+            .iter()
+            .filter(|key| found.contains(*key))
+            .cloned()
+            .collect())
+    }
+
+    /// Whether rows that seem gone may have been made private, by row-level security or by the
+    /// condition of a view. A view that has lost all rows counts as emptied.
+    pub(super) async fn may_hide_rows(&self, are_all_gone: bool) -> Result<bool, IngestError> {
+        let text = |text: &str| self.syntax.text(text);
+        let sql = match self.syntax {
+            Syntax::Pgsql => format!(
+                "SELECT 1 FROM pg_catalog.pg_class WHERE oid = {}::regclass AND \
+                 (pg_catalog.row_security_active(oid) OR relkind IN ('v', 'm') AND NOT {are_all_gone})",
+                text(&self.name)
+            ),
+            Syntax::Mysql if !are_all_gone => format!(
+                "SELECT 1 FROM information_schema.TABLES \
+                 WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND TABLE_TYPE = 'VIEW'",
+                self.source
+                    .schema
+                    .as_deref()
+                    .map_or("DATABASE()".into(), text),
+                text(&self.source.table)
+            ),
+            _ => return Ok(false),
+        };
+        Ok(!self.page(&sql, None).await?.rows.is_empty())
+    }
+
+    /// The keys of the rows that meet `condition`, and have no tombstone if `list` selects it.
+    async fn find(
+        &self,
+        list: &str,
+        keys: &[String],
+        condition: Option<&str>,
+        position: Option<&Position>,
+    ) -> Result<HashSet<String>, IngestError> {
+        let mut found = HashSet::new();
         // So many of the longest keys that an index can have still fit a page.
         for keys in keys.chunks(500) {
-            let rows = self.look_up(&self.key_list, keys, position).await?;
+            let rows = self.look_up(list, keys, condition, position).await?;
             if rows.is_cut {
-                let name = &self.key.name;
+                let name = self.key_name();
                 return Err(IngestError::Source(format!(
                     "the values of {name} are too long"
                 )));
             }
-            present.extend(rows.live.into_iter().map(|row| row.key));
+            found.extend(rows.live.into_iter().map(|row| row.key));
         }
-        keys.retain(|key| !present.contains(key));
-        Ok(keys)
+        Ok(found)
     }
 
     /// Whether every change of a row gives it a greater watermark. A date does not.
     pub(super) fn has_fine_marks(&self) -> bool {
-        use ValueKind::{Decimal, Integer, Timestamp};
+        use ValueKind::{Datetime, Decimal, Integer, Timestamp, TimestampTz};
         let kind = self.mark.as_ref().map(|mark| mark.kind);
-        matches!(kind, Some(Timestamp | Integer | Decimal))
+        matches!(
+            kind,
+            Some(Datetime | Timestamp | TimestampTz | Integer | Decimal)
+        )
     }
 
     /// The rows from the watermark `from` on; `None` if the source has no watermark.
@@ -188,33 +294,24 @@ impl Table {
         let Some(mark) = &self.mark else {
             return Ok(None);
         };
-        let (column, table) = (&mark.sql, &self.name);
+        let (column, value, table) = (&mark.sql, mark.selection(), &self.name);
         let greatest = |condition: &str| {
             format!(
-                "(SELECT {column} FROM {table} WHERE {condition} ORDER BY {column} DESC LIMIT 1)"
+                "(SELECT {value} FROM {table} WHERE {condition} ORDER BY {column} DESC LIMIT 1)"
             )
         };
         let any = format!("{column} IS NOT NULL");
-        let settled = match (mark.kind, self.syntax) {
-            (ValueKind::Timestamp, Syntax::Mysql) => {
-                format!("{column} <= NOW(6) - INTERVAL 1 SECOND")
-            }
-            (ValueKind::Timestamp, Syntax::Pgsql) => {
-                format!("{column} <= now() - interval '1 second'")
-            }
-            _ => any.clone(),
-        };
+        let settled = watermark::settled(mark);
         let rows = from.map_or("0".into(), |from| {
             let range = self.overlapping(mark, Some(from));
             format!("(SELECT COUNT(*) FROM {table} WHERE {range})")
         });
         let sql = format!("SELECT {}, {}, {rows}", greatest(&settled), greatest(&any));
         let mut cells = self.page(&sql, None).await?.rows.into_iter().flatten();
-        let mut next = |kind| cells.next().and_then(|cell| key_text(cell, kind));
         Ok(Some(Window {
-            settled_mark: next(mark.kind),
-            greatest_mark: next(mark.kind),
-            rows: next(ValueKind::Integer),
+            settled_mark: cells.next().and_then(|cell| mark.text(cell)),
+            greatest_mark: cells.next().and_then(|cell| mark.text(cell)),
+            rows: cells.next(),
         }))
     }
 
@@ -229,66 +326,50 @@ impl Table {
         let Some(mark) = &self.mark else {
             return Ok((Vec::new(), false));
         };
-        let (column, key) = (&mark.sql, &self.key.sql);
+        let both = Key([mark].into_iter().chain(&self.key.0).cloned().collect());
         let range = match after {
             Some(place) => {
-                let at = mark.literal(self.syntax, &place.mark);
-                let last = self.key.literal(self.syntax, &place.key);
-                format!("{column} >= {at} AND ({column} > {at} OR {key} > {last})")
+                let values = [vec![place.mark.clone()], self.key.values(&place.key)].concat();
+                format!(
+                    "{} AND {}",
+                    mark.compare(">=", &place.mark),
+                    both.after(&values)
+                )
             }
             None => self.overlapping(mark, from),
         };
-        let sql = format!(
-            "SELECT {column}, {key} FROM {} WHERE {range} AND {key} IS NOT NULL \
-             ORDER BY {column}, {key} LIMIT {limit}",
-            self.name
-        );
+        let select = self.select(&both.selection(), &range, Some(&self.key.not_null()));
+        let sql = format!("{select} ORDER BY {} LIMIT {limit}", both.order());
         let page = self.page(&sql, None).await?;
         let has_more = page.is_cut || page.rows.len() == limit;
         let place = |row: Vec<Cell>| {
             let mut cells = row.into_iter();
+            let mark = cells.next().and_then(|cell| mark.text(cell));
             Ok(Place {
-                mark: mark.text(cells.next())?,
-                key: self.key.text(cells.next())?,
+                mark: mark.ok_or_else(|| not_text("the watermark"))?,
+                key: self.key_text(&mut cells)?,
             })
         };
         let places: Result<_, IngestError> = page.rows.into_iter().map(place).collect();
         Ok((places?, has_more))
     }
 
-    /// The condition for the rows from `from` on, and those that may have committed late.
     fn overlapping(&self, mark: &Column, from: Option<&str>) -> String {
-        // MySQL does not calculate with a zero date.
-        let is_date = |text: &&str| mark.kind != ValueKind::Timestamp || !text.contains("-00");
-        let Some(from) = from.filter(is_date) else {
-            return format!("{} IS NOT NULL", mark.sql);
-        };
-        let literal = mark.literal(self.syntax, from);
-        let overlap = self.source.watermark.overlap.as_secs();
-        let start = match (mark.kind, self.syntax, from.parse::<i128>()) {
-            (ValueKind::Timestamp, Syntax::Mysql, _) => {
-                format!("{literal} - INTERVAL {overlap} SECOND")
-            }
-            (ValueKind::Timestamp, Syntax::Pgsql, _) => {
-                format!("{literal}::timestamptz - interval '{overlap} seconds'")
-            }
-            (ValueKind::Integer | ValueKind::Decimal, _, Ok(number)) => {
-                number.saturating_sub(overlap.into()).to_string()
-            }
-            _ => literal,
-        };
-        format!("{} >= {start}", mark.sql)
+        watermark::overlapping(
+            mark,
+            from,
+            self.source.watermark.overlap.as_secs().cast_signed(),
+        )
     }
 
     async fn look_up(
         &self,
         list: &str,
         keys: &[String],
+        condition: Option<&str>,
         position: Option<&Position>,
     ) -> Result<Rows, IngestError> {
-        let literals = keys.iter().map(|key| self.key.literal(self.syntax, key));
-        let literals = literals.collect::<Vec<_>>().join(", ");
-        let select = self.select(list, &format!("{} IN ({literals})", self.key.sql));
+        let select = self.select(list, &self.key.among(keys), condition);
         // One row more than there are keys shows that a key is not unique.
         let limit = keys.len() + 1;
         let page = self
@@ -297,9 +378,13 @@ impl Table {
         self.rows(page)
     }
 
-    fn select(&self, list: &str, range: &str) -> String {
+    fn condition(&self) -> Option<&str> {
+        self.source.where_sql.as_deref()
+    }
+
+    fn select(&self, list: &str, range: &str, condition: Option<&str>) -> String {
         let select = format!("SELECT {list} FROM {} WHERE {range}", self.name);
-        match &self.source.where_sql {
+        match condition {
             Some(condition) => format!("{select} AND ({condition}\n)"),
             None => select,
         }
@@ -323,7 +408,7 @@ impl Table {
         let mut seen = HashSet::new();
         for row in page.rows {
             let mut cells = row.into_iter();
-            let key = self.key.text(cells.next())?;
+            let key = self.key_text(&mut cells)?;
             if !seen.insert(key.clone()) {
                 return Err(self.not_unique(&key));
             }
@@ -331,50 +416,34 @@ impl Table {
             if cells.next().is_some_and(|cell| is_tombstone(&cell)) {
                 rows.buried.push(key);
             } else {
-                let cells = cells.collect();
+                let cells = cells
+                    .zip(&self.columns)
+                    .map(|(cell, column)| column.read(cell))
+                    .collect();
                 rows.live.push(Row { key, cells });
             }
         }
         Ok(rows)
     }
 
+    fn key_text(&self, cells: &mut impl Iterator<Item = Cell>) -> Result<String, IngestError> {
+        self.key
+            .text(cells)
+            .ok_or_else(|| not_text(&self.key_name()))
+    }
+
+    fn key_name(&self) -> String {
+        self.source.key_columns.join(", ")
+    }
+
     fn not_unique(&self, key: &str) -> IngestError {
-        let (name, key) = (&self.key.name, shortened(key));
+        let (name, key) = (self.key_name(), shortened(key));
         IngestError::Source(format!(
             "pk_column {name} is not unique: several rows have {key}"
         ))
     }
 }
 
-impl Column {
-    fn new(name: &str, sql: String, kind: ValueKind) -> Result<Self, IngestError> {
-        use ValueKind::{Bits, Boolean, Enumeration, Float, Json};
-        if matches!(kind, Float | Bits | Boolean | Enumeration | Json) {
-            return Err(IngestError::Source(format!(
-                "the column {name} cannot be a key or a watermark: \
-                 it must be an exact number, a time or a string"
-            )));
-        }
-        let name = name.into();
-        Ok(Self { name, sql, kind })
-    }
-
-    fn text(&self, cell: Option<Cell>) -> Result<String, IngestError> {
-        let text = cell.and_then(|cell| key_text(cell, self.kind));
-        let name = &self.name;
-        text.ok_or_else(|| IngestError::Source(format!("a value of {name} is not UTF-8 text")))
-    }
-
-    /// MySQL would compare a quoted number as a double, which a large key does not fit.
-    fn literal(&self, syntax: Syntax, text: &str) -> String {
-        let digits = text.strip_prefix('-').unwrap_or(text).replacen('.', "", 1);
-        let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
-        match self.kind {
-            ValueKind::Integer | ValueKind::Decimal if is_number => text.into(),
-            ValueKind::Binary if text.bytes().all(|it| it.is_ascii_hexdigit()) => {
-                format!("X'{text}'")
-            }
-            _ => syntax.text(text),
-        }
-    }
+fn not_text(column: &str) -> IngestError {
+    IngestError::Source(format!("a value of {column} is not UTF-8 text"))
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::access::Access;
 use super::index::Index;
 use super::passes::Reading;
 use super::progress::Reporter;
@@ -16,7 +17,7 @@ use crate::rag::embed::back_off;
 use crate::rag::sink::Sink;
 use crate::worker::Worker;
 
-/// Between two tries while the class is shed.
+/// Between two tries while the class is shed or the account is denied.
 const SHED_PAUSE: Duration = Duration::from_secs(1);
 /// After so many failures, a position that no server reaches counts as lost in a failover.
 const MAX_FAILURES_BEHIND: u32 = 3;
@@ -63,6 +64,7 @@ pub(super) struct Task {
     pub(super) worker: Arc<Worker>,
     pub(super) definition: Arc<Definition>,
     pub(super) sink: Option<Arc<Sink>>,
+    pub(super) access: Arc<Access>,
     pub(super) index: Index,
     pub(super) reporter: Reporter,
     pub(super) reading: Reading,
@@ -80,6 +82,7 @@ impl Task {
         worker: Arc<Worker>,
         definition: Arc<Definition>,
         sink: Option<Arc<Sink>>,
+        access: Arc<Access>,
         status: watch::Sender<Status>,
     ) -> Self {
         let mut syncing = Schedule::default();
@@ -100,6 +103,7 @@ impl Task {
             worker,
             definition,
             sink,
+            access,
         }
     }
 
@@ -164,6 +168,7 @@ impl Task {
         (self.by_hand, self.answer) = (Some(request.run), Some(request.answer));
         self.reporter.caller = Some(request.progress);
         self.reporter.count(|all| *all = Progress::default());
+        self.access.check(Duration::ZERO).await;
         let outcome = if request.run.dry_run {
             self.dry_run(request.run).await
         } else {
@@ -176,6 +181,10 @@ impl Task {
             let failure = concluded.or(refusal.map(IngestError::Source));
             outcome.and_then(|()| failure.map_or(Ok(()), Err))
         };
+        if outcome.is_ok() && self.access.is_hidden() {
+            // The run may have removed the columns that are denied.
+            self.access.check(Duration::ZERO).await;
+        }
         (self.by_hand, self.reporter.caller) = (None, None);
         self.publish();
         if let Some(answer) = self.answer.take() {
@@ -265,7 +274,7 @@ impl Task {
         match error {
             IngestError::Embed(error) => return self.embedding.schedule.fail(error),
             IngestError::Moved => self.start_over(),
-            IngestError::Shed(_) => self.syncing.succeed(Some(SHED_PAUSE)),
+            IngestError::Shed(_) | IngestError::Denied(_) => self.syncing.succeed(Some(SHED_PAUSE)),
             IngestError::Index(_) => {
                 self.start_over();
                 self.syncing.fail(error);

@@ -4,7 +4,7 @@ use quorumsql_proto::ai;
 use serde_json::{Value, json};
 
 use super::cursor::{Pass, Place};
-use super::document::{Change, Mapper, Row, Skip, is_tombstone, key_text};
+use super::document::{Change, Mapper, Row, Skip, is_tombstone};
 use super::*;
 use crate::rag::batch::{Document, Model};
 use crate::rag::config::{Chunking, Unit};
@@ -197,12 +197,7 @@ fn vectors_are_read_from_a_column() {
 }
 
 #[test]
-fn keys_and_tombstones_are_read() {
-    assert_eq!(
-        key_text(cell(b"\xff\0"), ValueKind::Binary).unwrap(),
-        "FF00"
-    );
-    assert_eq!(key_text(cell(b"\xff"), ValueKind::Text), None);
+fn tombstones_are_read() {
     for live in ["0", "0.00", "", "\0", "f", "No", "0000-00-00 00:00:00"] {
         assert!(!is_tombstone(&cell(live)), "{live}");
     }
@@ -287,5 +282,42 @@ fn the_stored_hash_stays_what_it_is() {
     assert_eq!(
         hex(&digest([&b"a"[..], b"bc"])),
         "9A8ACCA1B6C6C0BEFD3FBC756AED625D"
+    );
+}
+
+/// Written at feature level 5, for a `TIMESTAMP` of MariaDB in New York, in the hour that repeats.
+const CURSOR_OF_LEVEL_5: &str = r#"{"synced_ms":1798524301278,"error":"",
+    "mark":"2025-11-02 06:06:39","position":null,"shape":"612466FD00C30124F24D4E92C0042B0A",
+    "filter":"CE0BD0BD8FEDE710031F92E326BC2F79","pass":null,"reconciled_ms":1798524301942,
+    "expects_deletions":false,"refusal":""}"#;
+
+#[test]
+fn a_cursor_of_level_5_fits_its_source_and_names_the_same_moment() {
+    use crate::sql::{Syntax, key::Column};
+    let doc_map =
+        json!({"body": {"concat": [{"col": "body"}]}, "metadata": {"pick": ["price", "team"]}});
+    let row = ai::RagSource {
+        name: "a".into(),
+        target_id: "db".into(),
+        table_name: "t".into(),
+        pk_column: "at".into(),
+        doc_map_json: doc_map.to_string(),
+        watermark_json: r#"{"column": "ch"}"#.into(),
+        ..ai::RagSource::default()
+    };
+    let target = ai::Target {
+        id: "db".into(),
+        default_schema: "demo".into(),
+        ..ai::Target::default()
+    };
+    let config = RagConfig::new(&ai::Rag::default(), &[target.into()]);
+    let definition = Definition::new(&Source::parse(&row, &[]).unwrap().into(), &config);
+    let cursor = Cursor::decode(CURSOR_OF_LEVEL_5.as_bytes());
+    assert!(definition.has_read_all(&cursor));
+    let mark = Column::new(Syntax::Mysql, "ch".into(), ValueKind::Timestamp);
+    let range = watermark::overlapping(&mark, cursor.mark.as_deref(), 60);
+    assert!(
+        range.contains("UNIX_TIMESTAMP(ch), 0) >= 1762063539.0"),
+        "{range}"
     );
 }

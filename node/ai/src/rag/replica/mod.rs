@@ -3,6 +3,7 @@
 //! Every node applies the committed batches of each active source to its own store. Nothing here
 //! has a time limit: callers set theirs, and work on a store ends when its caller stops waiting.
 
+mod access;
 mod files;
 mod follower;
 mod plan;
@@ -20,6 +21,7 @@ use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 use tonic::transport::Channel;
 
+pub use self::access::AccessRecord;
 use self::files::Folder;
 use self::supervisor::Supervisor;
 use super::batch::{self, Batch};
@@ -44,7 +46,10 @@ pub fn feed_name(source_id: i64) -> String {
 }
 
 fn source_of(feed: &str) -> Option<i64> {
-    feed.strip_prefix(FEED_PREFIX)?.parse().ok()
+    feed.strip_prefix(FEED_PREFIX)?
+        .trim_end_matches(access::SUFFIX)
+        .parse()
+        .ok()
 }
 
 /// Why a store or a feed cannot be used.

@@ -3,6 +3,9 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::rag::batch::FieldTypes;
+use crate::sql::time::{parse_time, split_offset};
+
 /// The fields that hold tags, the type and the time of creation: ours, and those of ProxySQL's
 /// example.
 const TAGS: [&str; 2] = ["tags", "Tags"];
@@ -32,16 +35,17 @@ pub struct Filter {
 
 impl Filter {
     /// Whether a document with this metadata meets all conditions but `doc_ids`.
-    pub(super) fn admits(&self, metadata: &str) -> bool {
+    pub(super) fn admits(&self, metadata: &str, types: &FieldTypes) -> bool {
         let fields: Map<String, Value> = serde_json::from_str(metadata).unwrap_or_default();
         let field = |names: [&str; 2]| names.iter().find_map(|name| fields.get(*name));
         let tags = field(TAGS).map(tags).unwrap_or_default();
         let is_tag = |tag: &String| tags.contains(tag);
-        let is_type = |id: &String| field(POST_TYPE).is_some_and(|it| text(it) == *id);
+        let is_type =
+            |id: &String| field(POST_TYPE).is_some_and(|it| is_same_number(&text(it), id));
         let created = field(CREATED).and_then(Value::as_str).and_then(parse_time);
         let has_value = |(name, wanted): (&String, &Value)| match fields.get(name) {
             None | Some(Value::Null) => wanted.is_null(),
-            Some(value) => !wanted.is_null() && text(value) == text(wanted),
+            Some(value) => !wanted.is_null() && is_equal(name, value, wanted, types),
         };
         let conditions = [
             self.tags_any.as_ref().map(|any| any.iter().any(is_tag)),
@@ -56,6 +60,50 @@ impl Filter {
         ];
         !conditions.contains(&Some(false)) && self.metadata.iter().all(has_value)
     }
+}
+
+/// Whether SQL's `=` holds for the field `name`. Collations are not applied.
+fn is_equal(name: &String, stored: &Value, wanted: &Value, types: &FieldTypes) -> bool {
+    let is_number = stored.is_number() || wanted.is_number() || types.decimals.contains(name);
+    let (stored, wanted) = (text(stored), text(wanted));
+    if stored == wanted {
+        true
+    } else if is_number {
+        is_same_number(&stored, &wanted)
+    } else if types.times.contains(name) {
+        // A time without an offset is a local one.
+        let is_local = split_offset(&wanted).1.is_empty();
+        let stored = if is_local {
+            split_offset(&stored).0
+        } else {
+            &stored
+        };
+        parse_time(stored).is_some_and(|time| parse_time(&wanted) == Some(time))
+    } else {
+        types.padded.contains(name) && stored.trim_end_matches(' ') == wanted.trim_end_matches(' ')
+    }
+}
+
+fn is_same_number(one: &str, other: &str) -> bool {
+    decimal(one).is_some_and(|number| decimal(other) == Some(number))
+}
+
+/// A number's sign, significant digits and power of ten. A double would merge large neighbours.
+fn decimal(text: &str) -> Option<(bool, String, i64)> {
+    let text = text.trim();
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let (digits, exponent) = (format!("{whole}{fraction}"), exponent.parse::<i32>().ok()?);
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let digits = digits.trim_start_matches('0');
+    let power = i64::from(exponent) + digits.len() as i64 - fraction.len() as i64;
+    Some(match digits.trim_end_matches('0') {
+        "" => Default::default(),
+        significant => (text.starts_with('-'), significant.into(), power),
+    })
 }
 
 /// A value as text, so that `7` finds `"7"`: servers differ in which columns they call numbers.
@@ -79,38 +127,40 @@ fn tags(value: &Value) -> Vec<String> {
     }
 }
 
-/// The microseconds since 1970 of a time in RFC 3339, or of a date or a timestamp as a server
-/// prints it. Without an offset it is in UTC.
-pub fn parse_time(text: &str) -> Option<i64> {
-    let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
-    let [year, month, day] = numbers(date, '-', [9999, 12, 31])?;
-    let (clock, offset) = time.split_at(time.find(['Z', 'z', '+', '-']).unwrap_or(time.len()));
-    let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
-    let [microseconds] = numbers(&format!("{fraction:0<6.6}"), '.', [999_999])?;
-    let seconds_of = |text| numbers(text, ':', [23, 59, 60]).map(|[h, m, s]| h * 3600 + m * 60 + s);
-    let east = match offset.split_at_checked(1) {
-        None | Some(("Z" | "z", "")) => 0,
-        Some(("+", offset)) => seconds_of(offset)?,
-        Some(("-", offset)) => -seconds_of(offset)?,
-        Some(_) => return None,
-    };
-    // In years that begin in March, the leap day is the last.
-    let (year, month) = if month > 2 {
-        (year, month - 3)
-    } else {
-        (year - 1, month + 9)
-    };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let seconds = (days - 719_469) * 86_400 + seconds_of(clock)? - east;
-    (day > 0).then_some(seconds * 1_000_000 + microseconds)
-}
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
 
-/// Up to `N` numbers, each within its bound. The missing ones are 0.
-fn numbers<const N: usize>(text: &str, separator: char, bounds: [u32; N]) -> Option<[i64; N]> {
-    let mut numbers = [0; N];
-    for (at, part) in text.split(separator).enumerate() {
-        let number: u32 = part.parse().ok()?;
-        *numbers.get_mut(at)? = (number <= bounds[at]).then_some(number)?.into();
+    use super::*;
+
+    #[test]
+    fn values_are_compared_by_their_type() {
+        let types = FieldTypes {
+            decimals: vec!["price".into()],
+            padded: vec!["team".into()],
+            times: vec!["at".into()],
+        };
+        let at = || json!("2026-01-01 10:00:00.500-05:00");
+        for (name, stored, wanted, expected) in [
+            ("price", json!("5.00"), json!(5), true),
+            ("price", json!("5.50"), json!("5.5"), true),
+            ("price", json!("50.0"), json!(5), false),
+            ("price", json!("-5"), json!(5), false),
+            ("price", json!("0.00"), json!(-0.0), true),
+            ("price", json!("0.00000010"), json!(1e-7), true),
+            ("count", json!(5), json!(5.0), true),
+            ("count", json!(1_u64 << 53), json!((1_u64 << 53) + 1), false),
+            ("code", json!("1.10"), json!("1.1"), false),
+            ("code", json!("dba "), json!("dba"), false),
+            ("team", json!("dba  "), json!("dba"), true),
+            ("team", json!("dba"), json!("dba "), true),
+            ("team", json!(" dba "), json!("dba"), false),
+            ("at", at(), json!("2026-01-01 10:00:00.5"), true),
+            ("at", at(), json!("2026-01-01T15:00:00.5Z"), true),
+            ("at", at(), json!("2026-01-01T10:00:00.5Z"), false),
+        ] {
+            let found = is_equal(&name.into(), &stored, &wanted, &types);
+            assert_eq!(found, expected, "{stored} = {wanted}");
+        }
     }
-    Some(numbers)
 }

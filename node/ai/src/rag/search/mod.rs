@@ -13,9 +13,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::filter::{Filter, parse_time};
+pub use self::filter::Filter;
 use super::store::{ChunkSet, Error, Metric, Ranked, Snapshot, Snapshots};
 use crate::catalog::words::{STOP_WORDS, words};
+pub use crate::sql::time::parse_time;
 
 /// The most distinct words of a query.
 pub const MAX_TERMS: usize = 1024;
@@ -160,7 +161,9 @@ impl Search {
     /// The chunks that the filter admits; `None` for all.
     fn admitted(&self, store: &Snapshot<'_>) -> Result<Option<ChunkSet>, Error> {
         let filter = &self.filter;
-        let select = || store.select_chunks(filter.doc_ids.as_deref(), |it| filter.admits(it));
+        let types = store.layout().field_types.clone().unwrap_or_default();
+        let select =
+            || store.select_chunks(filter.doc_ids.as_deref(), |it| filter.admits(it, &types));
         (*filter != Filter::default()).then(select).transpose()
     }
 }

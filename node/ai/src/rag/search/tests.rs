@@ -206,7 +206,11 @@ fn metadata_is_matched_in_the_forms_that_servers_give() {
             .entry("metadata")
             .or_insert(json!({}));
         let filter: Filter = serde_json::from_value(filter).unwrap();
-        assert_eq!(filter.admits(&metadata.to_string()), expected, "{metadata}");
+        assert_eq!(
+            filter.admits(&metadata.to_string(), &Default::default()),
+            expected,
+            "{metadata}"
+        );
     }
     assert_eq!(day, Some(1_709_251_200_000_000));
     assert_eq!(parse_time("1969-12-31T19:00:01.5-05:00"), Some(1_500_000));

@@ -5,11 +5,12 @@ use std::sync::OnceLock;
 
 use prost::Message as _;
 use quorumsql_proto::feed;
+use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, params};
 use serde_json::json;
 
 use super::matrix::{self, Matrix};
-use super::{Error, Position, Store, all, create_words};
+use super::{Error, Position, Store, all, bigrams, create_words};
 use crate::rag::batch::{Batch, Document, Hash, Layout};
 
 impl Store {
@@ -70,6 +71,32 @@ impl Store {
     }
 }
 
+/// Gives the writing connection the SQL function `bigrams`.
+pub(super) fn add_functions(writer: &Connection) -> rusqlite::Result<()> {
+    writer.create_scalar_function("bigrams", 1, FunctionFlags::SQLITE_UTF8, |call| {
+        Ok(bigrams::indexed(&call.get::<String>(0)?).into_owned())
+    })
+}
+
+/// The title and the body of `chunk_texts`, as FTS5 gets them.
+fn indexed_texts(layout: &Layout) -> &'static str {
+    if layout.uses_bigrams() {
+        "bigrams(title), bigrams(body)"
+    } else {
+        "title, body"
+    }
+}
+
+/// Indexes the chunks from the id `first` on.
+fn add_words(connection: &Connection, layout: &Layout, first: i64) -> rusqlite::Result<()> {
+    let sql = format!(
+        "INSERT INTO words (rowid, title, body)
+         SELECT id, {} FROM chunk_texts WHERE id >= ?1 ORDER BY id",
+        indexed_texts(layout)
+    );
+    connection.execute(&sql, [first]).map(drop)
+}
+
 /// Returns whether all documents were removed.
 fn change_layout(connection: &Connection, old: &Layout, new: &Layout) -> Result<bool, Error> {
     let is_emptied = (&old.target_id, &old.origin) != (&new.target_id, &new.origin);
@@ -77,10 +104,10 @@ fn change_layout(connection: &Connection, old: &Layout, new: &Layout) -> Result<
         connection
             .execute_batch("DELETE FROM documents; DELETE FROM chunks; DELETE FROM vectors")?;
     }
-    if is_emptied || old.tokenizer != new.tokenizer {
+    if is_emptied || old.tokenizer != new.tokenizer || old.has_bigrams != new.has_bigrams {
         connection.execute_batch("DROP TABLE words")?;
         create_words(connection, &new.tokenizer)?;
-        connection.execute_batch("INSERT INTO words (words) VALUES ('rebuild')")?;
+        add_words(connection, new, 0)?;
     }
     for model in old.models() {
         if !new.models().any(|kept| kept.id == model.id) {
@@ -106,11 +133,12 @@ fn remove_documents(connection: &Connection, batch: &Batch) -> Result<Vec<(i64, 
     }
     let ids = [json!(ids).to_string()];
     // FTS5 writes a segment at each statement and whenever an id is less than the one before.
-    connection.execute(
-        "INSERT INTO words (words, rowid, title, body) SELECT 'delete', id, title, body
+    let sql = format!(
+        "INSERT INTO words (words, rowid, title, body) SELECT 'delete', id, {}
          FROM chunk_texts WHERE document IN (SELECT value FROM json_each(?1)) ORDER BY id",
-        ids.clone(),
-    )?;
+        indexed_texts(&batch.layout)
+    );
+    connection.execute(&sql, ids.clone())?;
     let sql = "DELETE FROM documents WHERE id IN (SELECT value FROM json_each(?1))";
     connection.execute(sql, ids.clone())?;
     let sql = "DELETE FROM chunks WHERE document IN (SELECT value FROM json_each(?1))
@@ -140,9 +168,7 @@ fn add_documents(
         ids.extend(add_document(connection, batch_number, document)?);
     }
     if let Some(first) = ids.first() {
-        let sql = "INSERT INTO words (rowid, title, body)
-                   SELECT id, title, body FROM chunk_texts WHERE id >= ?1 ORDER BY id";
-        connection.execute(sql, [first])?;
+        add_words(connection, &batch.layout, *first)?;
     }
     Ok(ids)
 }

@@ -4,6 +4,7 @@
 //! it holds, never on the order in which they came and went. All methods block.
 
 mod apply;
+mod bigrams;
 mod matrix;
 mod rank;
 mod read;
@@ -151,6 +152,7 @@ impl Store {
     pub fn open(path: &Path, flat_max_bytes: u64) -> Result<Self, Error> {
         let mut writer = Connection::open(path)?;
         writer.busy_timeout(Duration::from_secs(10))?;
+        apply::add_functions(&writer)?;
         // Batches that a power failure takes from the file are applied again.
         writer.execute_batch(
             "PRAGMA page_size = 8192; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;

@@ -1,11 +1,12 @@
 //! The best chunks of one store, by words or by distance.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic;
 
 use super::matrix::{self, Metric, Probe, Row};
-use super::{Error, Snapshot, all};
+use super::{Error, Snapshot, all, bigrams};
 use crate::rag::batch::Model;
 
 /// Rows between two looks at whether the caller still waits.
@@ -70,17 +71,39 @@ impl Snapshot<'_> {
     ) -> Result<Vec<Ranked>, Error> {
         let sql = "SELECT rowid, bm25(words, 2.0, 1.0) FROM words WHERE words MATCH ?1";
         let read = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
-        let mut candidates: Vec<Candidate> = all(&self.connection, sql, [query], read)?;
+        let mut candidates: Vec<Candidate> =
+            all(&self.connection, sql, [self.for_index(query)], read)?;
         candidates.retain(|(id, _)| among.is_none_or(|set| set.contains(id)));
         self.rank(candidates, k)
     }
 
     /// Up to `tokens` words of a chunk around those that match an FTS5 query, if any does.
     pub fn snippet(&self, query: &str, chunk: i64, tokens: u8) -> Result<Option<String>, Error> {
+        if self.layout().uses_bigrams() {
+            // FTS5 would apply the positions of pairs to the text's own words.
+            let text = self.passage(chunk)?.text;
+            if bigrams::applies_to(&text) {
+                return Ok(bigrams::snippet(query, &text, tokens.into()));
+            }
+        }
         let sql = "SELECT snippet(words, 1, '[', ']', '…', ?3) FROM words
                    WHERE words MATCH ?1 AND rowid = ?2";
         let read = |row: &rusqlite::Row<'_>| Ok(row.get(0)?);
-        Ok(all(&self.connection, sql, (query, chunk, tokens), read)?.pop())
+        Ok(all(
+            &self.connection,
+            sql,
+            (self.for_index(query), chunk, tokens),
+            read,
+        )?
+        .pop())
+    }
+
+    fn for_index<'a>(&self, query: &'a str) -> Cow<'a, str> {
+        if self.layout().uses_bigrams() {
+            bigrams::query(query)
+        } else {
+            query.into()
+        }
     }
 
     /// Whether scans use the 8-bit copy.

@@ -14,6 +14,7 @@ use super::execute::execute;
 use super::request::Request;
 use crate::mcp::{ErrorCode, ToolError};
 use crate::rag::peers;
+use crate::rag::replica::Listing;
 use crate::worker::Worker;
 
 /// How long a store may take to catch up before a peer is asked, if the call has four times that.
@@ -33,9 +34,30 @@ pub(super) async fn answer(
     deadline: Instant,
 ) -> Result<Value, ToolError> {
     let listing = worker.rag.replica.listing().await?;
+    let hidden = remove_hidden(&mut request, &listing);
     for source in &mut request.sources {
         source.head = listing.head(source.id).map_or(0, |head| head.index);
     }
+    let mut result = answer_anywhere(worker, request, deadline).await?;
+    if !hidden.is_empty() {
+        result["hidden_sources"] = hidden.into();
+    }
+    Ok(result)
+}
+
+/// Removes the sources whose account is denied access, and returns their names.
+fn remove_hidden(request: &mut Request, listing: &Listing) -> Vec<String> {
+    let hidden = request
+        .sources
+        .extract_if(.., |source| listing.is_hidden(source.id));
+    hidden.map(|source| source.name).collect()
+}
+
+async fn answer_anywhere(
+    worker: &Worker,
+    request: Request,
+    deadline: Instant,
+) -> Result<Value, ToolError> {
     let mut ready = pin!(wait_for_heads(worker, &request));
     let outcome = match timeout(patience(deadline), &mut ready).await {
         Ok(outcome) => outcome,
@@ -87,8 +109,11 @@ async fn ask_peer(
 /// Answers the request of a member that is behind. It is never passed on.
 pub(in crate::rag) async fn answer_peer(worker: &Worker, body: &[u8]) -> Result<Vec<u8>, Status> {
     let unavailable = |error: serde_json::Error| Status::unavailable(error.to_string());
-    let Question { request, time } = serde_json::from_slice(body).map_err(unavailable)?;
+    let Question { mut request, time } = serde_json::from_slice(body).map_err(unavailable)?;
     let deadline = Instant::now() + time;
+    let listing = worker.rag.replica.listing().await;
+    let listing = listing.map_err(|error| Status::unavailable(error.to_string()))?;
+    remove_hidden(&mut request, &listing);
     let ready = timeout(patience(deadline), wait_for_heads(worker, &request)).await;
     if !matches!(ready, Ok(Ok(()))) {
         return Err(Status::unavailable("its index is behind, too"));

@@ -128,7 +128,7 @@ fn table<'a>(source: &'a Source, arguments: &Arguments) -> Result<KeyedTable<'a>
     Ok(KeyedTable {
         schema: source.schema.as_deref(),
         name: &source.table,
-        key_column: &source.pk_column,
+        key_columns: &source.key_columns,
         condition: source.where_sql.as_deref(),
         columns,
     })

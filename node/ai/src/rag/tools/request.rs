@@ -2,6 +2,8 @@
 //!
 //! A request travels between members as JSON, so a new field needs a default.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -218,12 +220,11 @@ impl Request {
                 .unwrap_or(!matches!(task, Task::Search(..))),
             snippets: parts.flag("include_snippets").unwrap_or(false),
         };
-        Ok(Self::new(
-            &select(sources, &filters)?,
-            task,
-            shown,
-            caps.result_bytes,
-        ))
+        let sources = select(sources, &filters)?;
+        if let Task::Search(search, _) = &task {
+            check_fields(&search.filter, &sources)?;
+        }
+        Ok(Self::new(&sources, task, shown, caps.result_bytes))
     }
 
     /// The member of the result that lists what was found.
@@ -250,6 +251,23 @@ fn select<'a>(sources: &[&'a Source], filters: &Arguments) -> Result<Vec<&'a Sou
         selected.retain(|source| list.is_empty() || list.iter().any(|it| is_meant(source, it)));
     }
     Ok(selected)
+}
+
+/// Refuses a field of `metadata` that none of the searched sources has.
+fn check_fields(filter: &Filter, sources: &[&Source]) -> Result<(), ToolError> {
+    let fields = sources.iter().flat_map(|source| &source.doc_map.metadata);
+    let known: BTreeSet<_> = fields.map(|(_, name)| name.as_str()).collect();
+    let Some(name) = filter
+        .metadata
+        .keys()
+        .find(|name| !known.contains(name.as_str()))
+    else {
+        return Ok(());
+    };
+    let message = format!("filters: no searched source has the metadata field {name}");
+    Err(ToolError::new(ErrorCode::InvalidArgument, message)
+        .detail("pointer", "/filters/metadata")
+        .detail("known", Vec::from_iter(known)))
 }
 
 fn search(

@@ -218,6 +218,7 @@ fn what_does_not_fit_is_refused_by_name() {
         (SEARCH_FTS, filtered(json!({"tag": "x"})), "INVALID_ARGUMENT: filters: there is no parameter tag"),
         (SEARCH_FTS, filtered(json!({"created_after": "May"})), "INVALID_ARGUMENT: created_after"),
         (SEARCH_FTS, filtered(json!({"source_ids": [9]})), "NOT_FOUND: there is no source 9"),
+        (SEARCH_FTS, filtered(json!({"metadata": {"taem": null}})), "INVALID_ARGUMENT: filters: no searched source has the metadata field taem"),
         (SEARCH_VECTOR, json!({}), "INVALID_ARGUMENT: query_text"),
         (SEARCH_VECTOR, json!({"query_embedding": one(2)}), "INVALID_ARGUMENT: query_embedding"),
         (SEARCH_VECTOR, json!({"query_embedding": one(1), "filters": {"source_ids": [1]}}),

@@ -28,6 +28,15 @@ pub enum Syntax {
 }
 
 impl Syntax {
+    /// The syntax of a target's protocol.
+    #[must_use]
+    pub fn of(target: &Target) -> Self {
+        match dialect(target) {
+            Dialect::Mysql => Self::Mysql,
+            Dialect::Pgsql => Self::Pgsql,
+        }
+    }
+
     /// A quoted identifier.
     #[must_use]
     pub fn name(self, name: &str) -> String {

@@ -1,6 +1,5 @@
 //! Single rows by their keys, under the limits of a call.
 
-use quorumsql_wire::sql::Dialect;
 use serde_json::{Map, Value, json};
 
 use super::connect;
@@ -8,9 +7,10 @@ use super::result::compact;
 use super::run::{execute, reading};
 use crate::mcp::{Call, ToolError};
 use crate::sql::connection::Connection;
-use crate::sql::dialect::quote;
+use crate::sql::key::{Column, Key};
+use crate::sql::raw::ValueKind;
 use crate::sql::read_only::check_read_only;
-use crate::sql::rows::{Encoding, Reading, json_bytes};
+use crate::sql::rows::{Reading, json_bytes};
 
 /// Some columns of a table that has a unique key. The names are unquoted.
 pub struct KeyedTable<'a> {
@@ -19,7 +19,7 @@ pub struct KeyedTable<'a> {
     /// The table or view.
     pub name: &'a str,
     /// The key.
-    pub key_column: &'a str,
+    pub key_columns: &'a [String],
     /// What a row must also meet, in SQL.
     pub condition: Option<&'a str>,
     /// The columns to read.
@@ -56,8 +56,8 @@ impl<'a> RowReader<'a> {
         self.is_full
     }
 
-    /// `{row, truncated_columns}`, unless there is no such row or no room. A binary key is given
-    /// in hexadecimal digits.
+    /// `{row, truncated_columns}`, unless there is no such row or no room. The key is given
+    /// as the index stores it.
     ///
     /// # Errors
     /// The server's, or those of the read-only check.
@@ -70,14 +70,13 @@ impl<'a> RowReader<'a> {
         if self.is_full {
             return Ok(None);
         }
-        let sql = self.statement(table).await?;
+        let sql = self.statement(table, key).await?;
         let statement = check_read_only(self.call.target()?, &sql)?;
         let limits = Reading {
             max_bytes: self.bytes_left,
             ..reading(self.call, 1)
         };
-        let key = [key.into()];
-        let mut result = execute(self.call, &mut self.connection, statement, &key, limits).await?;
+        let mut result = execute(self.call, &mut self.connection, statement, &[], limits).await?;
         self.is_full = result.truncation.is_some();
         let Some(values) = result.rows.pop() else {
             return Ok(None);
@@ -95,32 +94,26 @@ impl<'a> RowReader<'a> {
         Ok(Some(row))
     }
 
-    async fn statement(&mut self, table: &KeyedTable<'_>) -> Result<String, ToolError> {
-        let dialect = self.connection.dialect();
-        let quoted = |names: &[&str], separator| {
-            let names: Vec<_> = names.iter().map(|name| quote(dialect, name)).collect();
-            names.join(separator)
+    async fn statement(&mut self, table: &KeyedTable<'_>, key: &str) -> Result<String, ToolError> {
+        let syntax = self.connection.syntax();
+        let from = syntax.table(table.schema, table.name);
+        let names: Vec<_> = table.key_columns.iter().map(|it| syntax.name(it)).collect();
+        let sql = format!("SELECT {} FROM {from}", names.join(", "));
+        let fields = self.connection.describe(&sql).await?.fields;
+        let column = |(at, name): (usize, String)| {
+            Column::new(
+                syntax,
+                name,
+                fields.get(at).map_or(ValueKind::Text, ValueKind::of),
+            )
         };
-        let path: Vec<_> = table.schema.into_iter().chain([table.name]).collect();
-        let (from, key) = (quoted(&path, "."), quote(dialect, table.key_column));
-        let described = self
-            .connection
-            .describe(&format!("SELECT {key} FROM {from}"))
-            .await?;
-        let field = described.fields.first();
-        let kind = field.map(|it| (it.encoding, it.type_name.starts_with("decimal")));
-        let value = match (dialect, kind) {
-            (Dialect::Pgsql, _) => "$1",
-            (_, Some((Encoding::Binary, _))) => "UNHEX(?)",
-            // MySQL would compare a text as a double, to which neighbouring keys are equal.
-            (_, Some((Encoding::Integer, _) | (_, true))) => "CAST(? AS DECIMAL(65, 30))",
-            _ => "?",
-        };
+        let has_key = Key(names.into_iter().enumerate().map(column).collect()).among(&[key.into()]);
         // The line break ends a comment in the condition.
         let condition = table.condition.map(|sql| format!(" AND ({sql}\n)"));
-        let (columns, condition) = (quoted(&table.columns, ", "), condition.unwrap_or_default());
+        let columns: Vec<_> = table.columns.iter().map(|it| syntax.name(it)).collect();
+        let (columns, condition) = (columns.join(", "), condition.unwrap_or_default());
         Ok(format!(
-            "SELECT {columns} FROM {from} WHERE {key} = {value}{condition} LIMIT 1"
+            "SELECT {columns} FROM {from} WHERE {has_key}{condition} LIMIT 1"
         ))
     }
 }

@@ -1,9 +1,11 @@
 //! Ingest: what the stores hold after changes, kills, bad rows and a change of the model.
 
+pub(super) mod access;
 pub(super) mod changes;
 #[cfg(feature = "local-model")]
 pub(super) mod models;
 pub(super) mod refusals;
+pub(super) mod types;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -124,6 +126,41 @@ fn await_error(lab: &Lab, source: i64, part: &str) {
         last = error;
         last.as_str()?.contains(part).then_some(())
     });
+}
+
+/// Has a source read now, and returns the ended run.
+fn sync(lab: &Lab, source: i64) -> Value {
+    let mut arguments = json!({"source_id": source});
+    wait_for("the end of a run", PATIENCE, || {
+        let run = lab
+            .call(1, &lab.ann, "rag.admin.sync", arguments.clone())
+            .unwrap();
+        arguments["run_id"] = run["run_id"].clone();
+        (run["state"] != "running").then_some(run)
+    })
+}
+
+/// Adds the targets `ACCOUNT_my` and `ACCOUNT_pg`. The account's password is its name.
+fn add_targets(lab: &Lab, account: &str) {
+    lab.admin(1, &format!(
+        "INSERT INTO mcp_auth_profiles (auth_profile_id, db_username, db_password, default_schema) \
+             VALUES ('{account}', '{account}', '{account}', 'demo'); \
+         INSERT INTO mcp_target_profiles (target_id, protocol, hostgroup_id, auth_profile_id, timeout_ms) \
+             VALUES ('{account}_my', 'mysql', 20, '{account}', 30000), \
+                    ('{account}_pg', 'pgsql', 20, '{account}', 30000); \
+         LOAD MCP PROFILES TO RUNTIME WAIT ALL"
+    ));
+}
+
+fn remove_targets(lab: &Lab, account: &str) {
+    lab.admin(
+        1,
+        &format!(
+            "DELETE FROM mcp_target_profiles WHERE auth_profile_id = '{account}'; \
+         DELETE FROM mcp_auth_profiles WHERE auth_profile_id = '{account}'; \
+         LOAD MCP PROFILES TO RUNTIME WAIT ALL"
+        ),
+    );
 }
 
 /// The INSERT of the endpoint `minilm`.

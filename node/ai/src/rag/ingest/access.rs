@@ -1,0 +1,264 @@
+//! Checks that the target's account may still read what the index holds, and hides the source on
+//! all nodes while it may not.
+//!
+//! The verdict has a task and a feed of its own, so that it waits neither for a long pass nor for a
+//! store. Only a server's answer changes it: an outage, a restart or a new leader does not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_proto::ai::access_client::AccessClient;
+use quorumsql_proto::ai::{AccessAnswer, AccessRequest, Target};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
+
+use super::{Cursor, Definition, IngestError, State, Status, table};
+use crate::rag::replica::{self, AccessRecord};
+use crate::worker::Worker;
+
+/// The longest pause between two checks, and the same while the source is hidden.
+const PAUSE: Duration = Duration::from_secs(15);
+const PAUSE_WHILE_HIDDEN: Duration = Duration::from_secs(5);
+/// A pass that begins so soon after a check needs no other.
+const FRESH_TIME: Duration = Duration::from_secs(1);
+/// The most statements in a record: one for each definition since the last complete pass.
+const MAX_STATEMENTS: usize = 16;
+const MAX_REASON_CHARS: usize = 400;
+
+/// The servers' answers to one statement, from the best to the worst.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Verdict {
+    Granted,
+    /// No server has answered, or only with an error that says nothing about rights.
+    Unknown,
+    /// The table or a column is not found. PostgreSQL says so of a revoked schema, too.
+    Missing(String),
+    Denied(String),
+}
+
+impl Verdict {
+    fn of_answer(answer: &AccessAnswer) -> Self {
+        let reason = format!("{}: {}", answer.address, answer.message);
+        let reason = reason.chars().take(MAX_REASON_CHARS).collect();
+        match (answer.errno, answer.sqlstate.as_str()) {
+            (_, "") => Self::Granted,
+            // The account is gone, locked or expired, or has another password.
+            (1045 | 1130 | 1698 | 1820 | 1862 | 3118 | 3955 | 4150 | 4151, _)
+            // A database, table, column, routine or role is revoked.
+            | (1044 | 1142 | 1143 | 1227 | 1370 | 1959 | 3530, _)
+            // The definer of a view has lost the rights, or is gone.
+            | (1356 | 1449, _)
+            | (_, "28000" | "28P01" | "42501") => Self::Denied(reason),
+            (1049 | 1054 | 1146 | 1305, _) | (_, "3D000" | "42P01" | "42703" | "42883") => {
+                Self::Missing(reason)
+            }
+            _ => Self::Unknown,
+        }
+    }
+
+    /// One server's denial counts, since a replica may not have the REVOKE yet.
+    fn of(answers: &[AccessAnswer]) -> Self {
+        let all = || answers.iter().map(Self::of_answer);
+        match all().max().unwrap_or(Self::Unknown) {
+            denied @ Self::Denied(_) => denied,
+            _ if all().any(|verdict| verdict == Self::Granted) => Self::Granted,
+            worst => worst,
+        }
+    }
+}
+
+/// The results of the last check.
+#[derive(Clone, Default)]
+struct Outcome {
+    /// Why the source is hidden; empty if it is not.
+    denial: String,
+    /// Whether the present definition is denied, and not just a former one.
+    stops_reading: bool,
+}
+
+/// One source's access check.
+pub(super) struct Access {
+    worker: Arc<Worker>,
+    definition: Arc<Definition>,
+    /// The end of the last check. Locked during a check.
+    checked_at: Mutex<Option<Instant>>,
+    outcome: parking_lot::Mutex<Outcome>,
+}
+
+impl Access {
+    pub(super) fn new(worker: Arc<Worker>, definition: Arc<Definition>) -> Self {
+        Self {
+            worker,
+            definition,
+            checked_at: Mutex::default(),
+            outcome: parking_lot::Mutex::default(),
+        }
+    }
+
+    pub(super) async fn run(self: Arc<Self>) {
+        let refresh = self.definition.source.refresh.unwrap_or(PAUSE);
+        loop {
+            self.check(FRESH_TIME).await;
+            let longest = if self.is_hidden() {
+                PAUSE_WHILE_HIDDEN
+            } else {
+                PAUSE
+            };
+            sleep(refresh.min(longest)).await;
+        }
+    }
+
+    pub(super) fn is_hidden(&self) -> bool {
+        !self.outcome.lock().denial.is_empty()
+    }
+
+    /// Checks before a pass. A denied source leaves the retries to [`Self::run`].
+    pub(super) async fn check_for_pass(&self) {
+        if self.admit().is_ok() {
+            self.check(FRESH_TIME).await;
+        }
+    }
+
+    /// Fails while the account is denied. Its pooled connections might still read.
+    pub(super) fn admit(&self) -> Result<(), IngestError> {
+        let outcome = self.outcome.lock();
+        if outcome.stops_reading {
+            return Err(IngestError::Denied(outcome.denial.clone()));
+        }
+        Ok(())
+    }
+
+    /// Adds a denial to the source's status.
+    pub(super) fn report(&self, status: &mut Status) {
+        let outcome = self.outcome.lock().clone();
+        if outcome.denial.is_empty() {
+            return;
+        }
+        let denial = IngestError::Denied(outcome.denial).to_string();
+        status.last_error = if outcome.stops_reading || status.last_error.is_empty() {
+            denial
+        } else {
+            format!("{denial}; {}", status.last_error)
+        };
+        status.state = State::Failed;
+    }
+
+    /// Asks the servers and commits the verdict, unless the last check is younger than `max_age`.
+    pub(super) async fn check(&self, max_age: Duration) {
+        let mut checked_at = self.checked_at.lock().await;
+        if checked_at.is_some_and(|at| at.elapsed() < max_age) {
+            return;
+        }
+        if let Err(error) = self.update().await {
+            let source = &self.definition.source.name;
+            tracing::warn!(source, %error, "the result of an access check cannot be stored");
+        }
+        *checked_at = Some(Instant::now());
+    }
+
+    async fn update(&self) -> Result<(), replica::Error> {
+        let (source, replica) = (&self.definition.source, &self.worker.rag.replica);
+        let (stored, head) = replica.access(source.id).await?;
+        let cursor = Cursor::decode(&head.unwrap_or_default().cursor);
+        let mut record = stored.clone();
+        let mut stops_reading = false;
+        if let Ok(target) = &self.definition.reader {
+            stops_reading = self.judge(target, &cursor, &mut record).await;
+        }
+        let mut written = Ok(());
+        if record != stored {
+            written = replica.set_access(source.id, &record).await;
+        }
+        if written.is_ok() && record.denial != stored.denial {
+            match record.denial.as_str() {
+                "" => tracing::info!(source = source.name, "the documents are shown again"),
+                reason => tracing::warn!(source = source.name, reason, "the documents are hidden"),
+            }
+        }
+        *self.outcome.lock() = Outcome {
+            denial: record.denial,
+            stops_reading,
+        };
+        written
+    }
+
+    /// Brings `record` up to date. Returns whether the present definition is denied.
+    async fn judge(&self, target: &Target, cursor: &Cursor, record: &mut AccessRecord) -> bool {
+        let (mut worst, mut is_denied) = (Verdict::Granted, false);
+        let present = table::description(&self.definition.source, target).ok();
+        if let Some(sql) = &present {
+            if self.definition.has_read_all(cursor) {
+                record.statements = vec![sql.clone()];
+            }
+            let is_new = !record.statements.contains(sql);
+            worst = match self.ask(target, sql).await {
+                // A misspelt name in a new definition says nothing about the indexed rows.
+                Verdict::Missing(_) if is_new && record.statements.is_empty() => Verdict::Unknown,
+                Verdict::Missing(_) if is_new => Verdict::Granted,
+                Verdict::Granted if is_new => {
+                    record.statements.truncate(MAX_STATEMENTS - 1);
+                    record.statements.push(sql.clone());
+                    Verdict::Granted
+                }
+                verdict => verdict,
+            };
+            is_denied = worst > Verdict::Unknown;
+        } else if record.statements.is_empty() {
+            return false;
+        }
+        for sql in &record.statements {
+            if worst <= Verdict::Unknown && present.as_ref() != Some(sql) {
+                worst = worst.max(self.ask(target, sql).await);
+            }
+        }
+        match worst {
+            Verdict::Granted => record.denial.clear(),
+            Verdict::Unknown => {}
+            Verdict::Missing(reason) | Verdict::Denied(reason) => record.denial = reason,
+        }
+        is_denied
+    }
+
+    async fn ask(&self, target: &Target, sql: &str) -> Verdict {
+        let request = AccessRequest {
+            target_id: target.id.clone(),
+            protocol: target.protocol,
+            sql: sql.into(),
+        };
+        let answers = AccessClient::new(self.worker.channel.clone())
+            .check(request)
+            .await;
+        answers.map_or(Verdict::Unknown, |all| Verdict::of(&all.get_ref().answers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_denial_counts_and_an_outage_decides_nothing() {
+        let verdict = |errors: &[(u32, &str)]| {
+            let answer = |(errno, sqlstate): &(u32, &str)| AccessAnswer {
+                address: "db".into(),
+                errno: *errno,
+                sqlstate: (*sqlstate).into(),
+                message: "no".into(),
+            };
+            Verdict::of(&errors.iter().map(answer).collect::<Vec<_>>())
+        };
+        let (granted, locked, missing) = ((0, ""), (4151, "HY000"), (0, "42P01"));
+        let (full, starting) = ((1040, "08004"), (0, "57P03"));
+        assert_eq!(
+            verdict(&[granted, locked]),
+            Verdict::Denied("db: no".into())
+        );
+        assert_eq!(
+            verdict(&[missing, starting]),
+            Verdict::Missing("db: no".into())
+        );
+        assert_eq!(verdict(&[granted, missing, full]), Verdict::Granted);
+        assert_eq!(verdict(&[full, starting]), Verdict::Unknown);
+        assert_eq!(verdict(&[]), Verdict::Unknown);
+    }
+}

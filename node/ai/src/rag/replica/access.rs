@@ -1,0 +1,74 @@
+//! The feed `rag/ID/access`, whose only batch says whether a source is hidden. The denial is the
+//! batch's cursor, so a node knows it from the log alone. The content is a JSON list of statements.
+
+use quorumsql_proto::feed::{self, AppendRequest};
+use tonic::Code;
+
+use super::{Error, Listing, Replica, feed_name};
+
+pub(super) const SUFFIX: &str = "/access";
+
+/// The committed result of a source's access check.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct AccessRecord {
+    /// The server's refusal; empty unless the source is hidden.
+    pub denial: String,
+    /// The account must be allowed all of these. After a change of the source, the index holds
+    /// columns of former definitions until all rows were read again.
+    pub statements: Vec<String>,
+    /// The log index of the record's batch; 0 for none.
+    index: u64,
+}
+
+impl Listing {
+    /// Whether the source's documents must not be shown.
+    pub fn is_hidden(&self, source_id: i64) -> bool {
+        self.access(source_id)
+            .is_some_and(|batch| !batch.cursor.is_empty())
+    }
+
+    fn access(&self, source_id: i64) -> Option<&feed::Batch> {
+        let name = feed_name(source_id) + SUFFIX;
+        self.batches.iter().rfind(|batch| batch.feed == name)
+    }
+}
+
+impl Replica {
+    /// A source's record, and the last batch of its documents.
+    pub async fn access(
+        &self,
+        source_id: i64,
+    ) -> Result<(AccessRecord, Option<feed::Batch>), Error> {
+        let listing = self.list(feed_name(source_id)).await?;
+        let mut record = AccessRecord::default();
+        if let Some(batch) = listing.access(source_id) {
+            match self.feeds.clone().read(batch.clone()).await {
+                Ok(file) => {
+                    record = AccessRecord {
+                        denial: String::from_utf8_lossy(&batch.cursor).into_owned(),
+                        statements: serde_json::from_slice(&file.get_ref().content)
+                            .unwrap_or_default(),
+                        index: batch.index,
+                    };
+                }
+                // After a restore the feed is cut, and the documents are gone as well.
+                Err(status) if status.code() == Code::NotFound => {}
+                Err(status) => return Err(status.into()),
+            }
+        }
+        Ok((record, listing.head(source_id).cloned()))
+    }
+
+    /// Commits a changed record, unless another leader has replaced it since it was read.
+    pub async fn set_access(&self, source_id: i64, record: &AccessRecord) -> Result<(), Error> {
+        let request = AppendRequest {
+            feed: feed_name(source_id) + SUFFIX,
+            after: Some(record.index),
+            cursor: record.denial.clone().into(),
+            content: serde_json::json!(record.statements).to_string().into(),
+            keep: 1,
+        };
+        self.feeds.clone().append(request).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,266 @@
+//! Keys and watermarks: their stored texts, and the conditions that find their rows. Pure.
+//!
+//! A stored text never depends on the session. A `TIMESTAMP` or `timestamptz` is stored as a session
+//! in UTC prints it.
+
+use super::time::{in_utc, parse_time, with_offset};
+use super::{Cell, Syntax, ValueKind};
+
+/// More than daylight saving ever moves a clock, in seconds.
+pub(crate) const MAX_CLOCK_SHIFT: i64 = 3 * 3600;
+/// Alternatives in one pair of parentheses. SQLite limits the depth of an expression to 1,000.
+const GROUP_KEYS: usize = 50;
+
+/// The text of a key: its only value, or a JSON array of its values.
+pub(crate) fn join(values: &[String]) -> String {
+    match values {
+        [only] => only.clone(),
+        several => serde_json::json!(several).to_string(),
+    }
+}
+
+/// The values of a key of `columns` columns; none if `key` is no such key.
+pub(crate) fn split(key: &str, columns: usize) -> Vec<String> {
+    if columns == 1 {
+        return vec![key.into()];
+    }
+    let values: Option<Vec<String>> = serde_json::from_str(key).ok();
+    values
+        .filter(|all| all.len() == columns)
+        .unwrap_or_default()
+}
+
+/// The stored text of a value that is not binary.
+pub(crate) fn stored_text(text: &str, kind: ValueKind) -> String {
+    let utc = match kind {
+        ValueKind::Timestamp => in_utc(text),
+        ValueKind::TimestampTz => in_utc(text).map(|time| time + "+00"),
+        _ => None,
+    };
+    utc.unwrap_or_else(|| text.into())
+}
+
+/// A column whose type is known.
+#[derive(Clone, Debug)]
+pub(crate) struct Column {
+    /// The quoted name.
+    pub(crate) sql: String,
+    pub(crate) kind: ValueKind,
+    pub(crate) syntax: Syntax,
+}
+
+impl Column {
+    pub(crate) fn new(syntax: Syntax, sql: String, kind: ValueKind) -> Self {
+        let kind = match (kind, syntax) {
+            (ValueKind::Timestamp, Syntax::Pgsql | Syntax::Sqlite(_))
+            | (ValueKind::TimestampTz, Syntax::Sqlite(_)) => ValueKind::Datetime,
+            _ => kind,
+        };
+        Self { sql, kind, syntax }
+    }
+
+    /// The expression that selects the column for [`Self::read`]. MySQL prints no offset, so its
+    /// text alone stands for two moments when clocks go back.
+    pub(crate) fn selection(&self) -> String {
+        match self.kind {
+            ValueKind::Timestamp => format!("CONCAT({}, '/', FLOOR({}))", self.sql, self.operand()),
+            _ => self.sql.clone(),
+        }
+    }
+
+    /// A selected value as the server prints it, but a `TIMESTAMP` with its offset.
+    pub(crate) fn read(&self, cell: Cell) -> Cell {
+        if let (ValueKind::Timestamp, Cell::Bytes(bytes)) = (self.kind, &cell)
+            && let Some((local, seconds)) = String::from_utf8_lossy(bytes).split_once('/')
+            && let Ok(seconds) = seconds.parse()
+        {
+            return Cell::Bytes(with_offset(local, seconds).into());
+        }
+        cell
+    }
+
+    /// The stored text of a selected value; `None` for NULL and for text that is not UTF-8.
+    pub(crate) fn text(&self, cell: Cell) -> Option<String> {
+        let Cell::Bytes(bytes) = self.read(cell) else {
+            return None;
+        };
+        let text = std::str::from_utf8(&bytes).ok();
+        Some(match (self.kind, self.syntax) {
+            (ValueKind::Binary, _) => bytes.iter().map(|byte| format!("{byte:02X}")).collect(),
+            // MySQL pads only under PAD_CHAR_TO_FULL_LENGTH, and never in the binary log.
+            (ValueKind::Padded, Syntax::Mysql) => text?.trim_end_matches(' ').into(),
+            _ => stored_text(text?, self.kind),
+        })
+    }
+
+    /// The expression for ORDER BY. An `ENUM` sorts by its number, but compares as text.
+    pub(crate) fn order(&self) -> String {
+        match self.kind {
+            ValueKind::Enumeration => format!("CONCAT({})", self.sql),
+            _ => self.sql.clone(),
+        }
+    }
+
+    /// The column, or the seconds since 1970 of a `TIMESTAMP`.
+    pub(crate) fn operand(&self) -> String {
+        match self.kind {
+            ValueKind::Timestamp => format!("IFNULL(UNIX_TIMESTAMP({}), 0)", self.sql),
+            _ => self.sql.clone(),
+        }
+    }
+
+    /// MySQL would compare a quoted number as a double, which a large key does not fit.
+    pub(crate) fn literal(&self, text: &str) -> String {
+        let digits = text.strip_prefix('-').unwrap_or(text).replacen('.', "", 1);
+        let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
+        match self.kind {
+            ValueKind::Integer | ValueKind::Decimal if is_number => text.into(),
+            ValueKind::Binary if text.bytes().all(|it| it.is_ascii_hexdigit()) => {
+                format!("X'{text}'")
+            }
+            _ => self.syntax.text(text),
+        }
+    }
+
+    /// The condition `column operator value`, for `=`, `>` and `>=`.
+    pub(crate) fn compare(&self, operator: &str, value: &str) -> String {
+        let left = if operator == "=" {
+            self.sql.clone()
+        } else {
+            self.order()
+        };
+        match self.kind {
+            ValueKind::Timestamp => self.compare_moment(operator, parse_time(value).unwrap_or(0)),
+            _ => format!("{left} {operator} {}", self.literal(value)),
+        }
+    }
+
+    /// Compares a `TIMESTAMP` with microseconds since 1970. The seconds decide. The bounds in local
+    /// time are for the index, and are wider near a change of the clock.
+    pub(crate) fn compare_moment(&self, operator: &str, microseconds: i64) -> String {
+        let (column, microseconds) = (&self.sql, microseconds.max(0));
+        let (seconds, fraction) = (microseconds / 1_000_000, microseconds % 1_000_000);
+        let exact = format!("{} {operator} {seconds}.{fraction:06}", self.operand());
+        // Beyond this range FROM_UNIXTIME may give NULL.
+        if !(MAX_CLOCK_SHIFT..i64::from(i32::MAX) - MAX_CLOCK_SHIFT).contains(&seconds) {
+            return format!("{exact} AND {column} IS NOT NULL");
+        }
+        let local = |shift: i64| {
+            format!(
+                "FROM_UNIXTIME({}.{fraction:06}) - INTERVAL {shift} SECOND",
+                seconds + shift
+            )
+        };
+        let clocks = [-MAX_CLOCK_SHIFT, MAX_CLOCK_SHIFT].map(local).join(", ");
+        let from = format!("{exact} AND {column} >= LEAST({clocks})");
+        match operator {
+            "=" => format!("{from} AND {column} <= GREATEST({clocks})"),
+            _ => from,
+        }
+    }
+}
+
+/// The columns that identify or order rows; at least one.
+#[derive(Clone, Debug)]
+pub(crate) struct Key(pub(crate) Vec<Column>);
+
+impl Key {
+    fn each(&self, expression: impl Fn(&Column) -> String, separator: &str) -> String {
+        self.0
+            .iter()
+            .map(expression)
+            .collect::<Vec<_>>()
+            .join(separator)
+    }
+
+    pub(crate) fn selection(&self) -> String {
+        self.each(Column::selection, ", ")
+    }
+
+    pub(crate) fn order(&self) -> String {
+        self.each(Column::order, ", ")
+    }
+
+    pub(crate) fn not_null(&self) -> String {
+        self.each(|column| format!("{} IS NOT NULL", column.sql), " AND ")
+    }
+
+    /// Takes the cells of [`Self::selection`], and returns the key's text.
+    pub(crate) fn text(&self, cells: &mut impl Iterator<Item = Cell>) -> Option<String> {
+        let values = self.0.iter().map(|column| column.text(cells.next()?));
+        Some(join(&values.collect::<Option<Vec<_>>>()?))
+    }
+
+    pub(crate) fn values(&self, key: &str) -> Vec<String> {
+        split(key, self.0.len())
+    }
+
+    /// The condition for the rows that have one of `keys`, which must not be empty.
+    pub(crate) fn among(&self, keys: &[String]) -> String {
+        if let [only] = &self.0[..]
+            && only.kind != ValueKind::Timestamp
+        {
+            let literals: Vec<_> = keys.iter().map(|key| only.literal(key)).collect();
+            return format!("{} IN ({})", only.sql, literals.join(", "));
+        }
+        let equals = |key: &String| {
+            let parts = self.0.iter().zip(self.values(key));
+            let parts = parts.map(|(column, value)| column.compare("=", &value));
+            parts
+                .reduce(|all, part| all + " AND " + &part)
+                .unwrap_or("1 = 0".into())
+        };
+        let any = |all: Vec<String>| format!("({})", all.join(" OR "));
+        any(keys
+            .chunks(GROUP_KEYS)
+            .map(|keys| any(keys.iter().map(equals).collect()))
+            .collect())
+    }
+
+    /// The condition for the rows that [`Self::order`] puts behind the row with `values`.
+    pub(crate) fn after(&self, values: &[String]) -> String {
+        let parts = self.0.iter().zip(values);
+        // Each server uses an index for only one of the two forms.
+        if self.0[0].syntax == Syntax::Pgsql {
+            let literals: Vec<_> = parts.map(|(column, value)| column.literal(value)).collect();
+            return format!("({}) > ({})", self.order(), literals.join(", "));
+        }
+        parts.rfold(String::new(), |rest, (column, value)| {
+            let greater = column.compare(">", value);
+            if rest.is_empty() {
+                return greater;
+            }
+            format!("({greater} OR {} AND {rest})", column.compare("=", value))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_text_does_not_depend_on_the_session() {
+        use Syntax::{Mysql, Pgsql};
+        use ValueKind::{Binary, Padded, Timestamp, TimestampTz};
+        #[rustfmt::skip]
+        let cases = [
+            (Mysql, Timestamp, "2025-11-02 01:30:00.50/1762061400", "2025-11-02 05:30:00.50"),
+            (Mysql, Timestamp, "2025-11-02 01:30:00/1762065000", "2025-11-02 06:30:00"),
+            (Mysql, Timestamp, "0000-00-00 00:00:00/0", "0000-00-00 00:00:00"),
+            (Pgsql, TimestampTz, "2026-01-01 05:00:00.25+05:30", "2025-12-31 23:30:00.25+00"),
+            (Pgsql, TimestampTz, "1800-01-01 00:53:28.5+00:53:28", "1800-01-01 00:00:00.5+00"),
+            (Pgsql, TimestampTz, "-infinity", "-infinity"),
+            (Pgsql, Timestamp, "2026-01-01 05:00:00", "2026-01-01 05:00:00"),
+            (Mysql, Padded, "a  ", "a"),
+            (Pgsql, Padded, "a  ", "a  "),
+            (Mysql, Binary, "ä\0", "C3A400"),
+        ];
+        for (syntax, kind, selected, stored) in cases {
+            let column = Column::new(syntax, "c".into(), kind);
+            assert_eq!(column.text(Cell::Bytes(selected.into())).unwrap(), stored);
+        }
+        let column = Column::new(Mysql, "c".into(), ValueKind::Text);
+        assert_eq!(column.text(Cell::Bytes(vec![0xff])), None);
+    }
+}

@@ -1,0 +1,200 @@
+//! Composite keys, times, metadata and Chinese words, read by an account whose clock goes back from
+//! UTC-4 to UTC-5 in twenty minutes.
+
+use std::time::UNIX_EPOCH;
+
+use serde_json::{Value, json};
+
+use super::super::watch::await_equal;
+use super::{CLEAR, Content, add_targets, await_content, remove_targets, source};
+use crate::lab::{Lab, NODES};
+
+/// More rows than the first page has.
+const ROWS: usize = 150;
+/// Id, target, table, key and watermark; without one, the binary log.
+const SOURCES: [(i64, &str, &str, &str, &str); 7] = [
+    (91, "zoned_my", "visits", "site, at", ""),
+    (92, "zoned_my", "visits", "site, at", "changed"),
+    (93, "zoned_pg", "visits", "site, at", "changed"),
+    (94, "zoned_my", "visits", "at", "wall"),
+    (95, "zoned_pg", "visits", "at", "wall"),
+    (96, "zoned_my", "offers", "shop, code, day", ""),
+    (97, "zoned_pg", "offers", "shop, code, day", "price"),
+];
+const OFFERS: &str = "\
+    CREATE TABLE offers (shop VARCHAR(9), code VARCHAR(9), day DATE, body TEXT, \
+        price DECIMAL(6,2), team CHAR(5), PRIMARY KEY (shop, code, day)); \
+    INSERT INTO offers VALUES ('a:b', 'c', '2026-01-02', '请检查网络设置', 5, 'dba'), \
+        ('a', 'b:c', '2026-01-02', '网络故障', 5.5, 'web'), ('o''x', '\",', '2026-01-02', 'odd', 1, '')";
+
+pub(in super::super) fn check(lab: &mut Lab) {
+    let change = UNIX_EPOCH.elapsed().unwrap().as_secs() + 1200;
+    create_tables(lab, change);
+    add_targets(lab, "zoned");
+    let sources = SOURCES.map(|(id, target, table, key, mark)| {
+        let mut columns = json!({
+            "pk_column": key, "fetch_columns": "body",
+            "watermark_json": if mark.is_empty() { json!({"mode": "binlog"}) } else { json!({"column": mark}) },
+            "doc_map_json": {"body": {"concat": [{"col": "body"}]}, "metadata": {"pick": ["price", "team"]}},
+        });
+        if table == "visits" {
+            columns["doc_map_json"]["title"] = json!({"concat": [{"col": "at"}]});
+            columns["doc_map_json"]["metadata"] = json!({"pick": ["at"], "rename": {"at": "created_at"}});
+            // In UTC, no row would meet it.
+            columns["where_sql"] = "wall > LOCALTIMESTAMP - INTERVAL '3' HOUR".into();
+        }
+        source(id, target, table, &columns)
+    });
+    lab.load_rag(&sources.join("; "));
+    for id in 91..=95 {
+        await_content(lab, (1, id), &ROWS, |it| it.documents.len());
+    }
+    ids_are_in_utc_and_texts_in_local_time(lab);
+    offers_are_filtered_and_fetched(lab);
+    changes_are_found_in_the_repeated_hour(lab);
+    lab.load_rag(CLEAR);
+    remove_targets(lab, "zoned");
+    lab.on_mariadb("SET GLOBAL time_zone = DEFAULT");
+}
+
+/// `visits` has a row for each minute. The clock goes back at row 100, so 60 of its times repeat.
+fn create_tables(lab: &Lab, change: u64) {
+    let visits = |moment: &str, local: &str, from_seconds: &str| {
+        format!(
+            "CREATE TABLE visits (site INT, at {moment}(3), body TEXT, changed {moment} NULL, \
+                 wall {local}, PRIMARY KEY (site, at), UNIQUE (at)); \
+             CREATE INDEX by_change ON visits (changed); \
+             INSERT INTO visits SELECT id % 2, {from_seconds}({change}.125 + (id - 100) * 60), \
+                 concat('v', id), now() - INTERVAL '5' SECOND, now() - INTERVAL '14405' SECOND \
+                 FROM orders WHERE id <= {ROWS}; {OFFERS}"
+        )
+    };
+    lab.on_mariadb(&format!(
+        "SET time_zone = '+00:00'; {}; CREATE USER zoned IDENTIFIED BY 'zoned'; \
+         GRANT SELECT ON demo.* TO zoned; GRANT REPLICATION SLAVE ON *.* TO zoned; USE mysql; \
+         INSERT INTO time_zone VALUES (9000, 'N'); INSERT INTO time_zone_name VALUES ('Autumn', 9000); \
+         INSERT INTO time_zone_transition_type VALUES (9000, 0, -18000, 0, 'W'), (9000, 1, -14400, 1, 'S'); \
+         INSERT INTO time_zone_transition VALUES (9000, {change} - 9000000, 1), (9000, {change}, 0); \
+         SET GLOBAL time_zone = 'Autumn'",
+        visits("TIMESTAMP", "DATETIME", "FROM_UNIXTIME")
+    ));
+    // A POSIX zone counts the days of a year from 0.
+    let zone = in_utc(
+        lab,
+        &format!(
+            "SELECT format('WWW5SSS,%s,%s/%s', (extract(doy FROM t)::int + 180) % 365, \
+         extract(doy FROM t) - 1, t::time) FROM to_timestamp({change} - 14400) t"
+        ),
+    );
+    lab.on_postgres(&format!(
+        "SET TimeZone = 'UTC'; {}; CREATE ROLE zoned LOGIN PASSWORD 'zoned'; \
+         GRANT SELECT ON visits, offers TO zoned; ALTER ROLE zoned SET TimeZone = '{zone}'",
+        visits("TIMESTAMPTZ", "TIMESTAMP", "to_timestamp")
+    ));
+}
+
+/// A value from PostgreSQL.
+fn in_utc(lab: &Lab, sql: &str) -> String {
+    let printed = lab
+        .postgres
+        .root("demo", &format!("SET TimeZone = 'UTC'; {sql}"));
+    printed.lines().last().unwrap().into()
+}
+
+fn search(lab: &Lab, source: i64, query: &str, mut filters: Value) -> Result<Vec<String>, String> {
+    filters["source_ids"] = json!([source]);
+    let found = lab.call(
+        1,
+        &lab.ann,
+        "rag.search_fts",
+        json!({"query": query, "filters": filters}),
+    )?;
+    let hits = found["results"].as_array().unwrap().iter();
+    Ok(hits
+        .map(|hit| hit["doc_id"].as_str().unwrap().into())
+        .collect())
+}
+
+fn fetch(lab: &Lab, id: &str) -> Value {
+    let found = lab.call(
+        1,
+        &lab.ann,
+        "rag.fetch_from_source",
+        json!({"doc_ids": [id]}),
+    );
+    found.unwrap()["rows"][0]["row"]["body"].take()
+}
+
+/// The ids are those that builds have stored which read every table in UTC.
+fn ids_are_in_utc_and_texts_in_local_time(lab: &Lab) {
+    for (body, west) in [("v70", 4), ("v130", 5)] {
+        let [utc, local] = [0, west].map(|hours| {
+            in_utc(
+                lab,
+                &format!(
+                    "SELECT at::timestamp - interval '{hours} h' FROM visits WHERE body = '{body}'"
+                ),
+            )
+        });
+        for (source, key, title) in [
+            (94, utc.clone(), local.clone()),
+            (95, format!("{utc}+00"), format!("{local}-0{west}")),
+        ] {
+            let content = Content::of(lab, 1, source).unwrap();
+            assert_eq!(content.documents[&key].title, title);
+            let moment = json!({"created_after": utc, "created_before": utc});
+            let ids = search(lab, source, "v70 v130", moment).unwrap();
+            assert_eq!(ids, [format!("s{source}:{key}")]);
+            assert_eq!(fetch(lab, &ids[0]), body);
+        }
+    }
+}
+
+fn offers_are_filtered_and_fetched(lab: &Lab) {
+    for source in [96, 97] {
+        let find = |metadata| search(lab, source, "网络", json!({"metadata": metadata}));
+        let [first, second] =
+            ["a%3Ab:c", "a:b%3Ac"].map(|key| format!("s{source}:{key}:2026-01-02"));
+        await_equal("an offer", &Ok(vec![first]), || {
+            find(json!({"price": 5, "team": "dba"}))
+        });
+        assert_eq!(fetch(lab, &second), "网络故障");
+        assert_eq!(find(json!({"price": "5.5"})).unwrap(), [second]);
+        assert_eq!(fetch(lab, &format!("s{source}:o'x:\",:2026-01-02")), "odd");
+        let refusal = find(json!({"created_at": 5})).unwrap_err();
+        assert!(refusal.starts_with("INVALID_ARGUMENT"), "{refusal}");
+    }
+}
+
+fn changes_are_found_in_the_repeated_hour(lab: &Lab) {
+    // `wall` is what the clock will show ten minutes after it has gone back.
+    let changes = "UPDATE visits SET body = concat('new ', body), site = 7, changed = now(), \
+            wall = wall - INTERVAL '30' MINUTE WHERE body IN ('v60', 'v130'); \
+        DELETE FROM visits WHERE body IN ('v61', 'v131'); \
+        UPDATE offers SET code = 'd', body = 'new', price = 9 WHERE body = 'odd'; \
+        DELETE FROM offers WHERE shop = 'a'";
+    lab.on_mariadb(&format!(
+        "SET binlog_row_image = MINIMAL, time_zone = '+00:00'; {changes}"
+    ));
+    lab.on_postgres(changes);
+    for (id, _, table, ..) in SOURCES {
+        let bodies = lab
+            .postgres
+            .root("demo", &format!("SELECT body FROM {table}"));
+        let mut expected: Vec<_> = bodies.lines().map(String::from).collect();
+        expected.sort();
+        await_content(lab, (1, id), &expected, |content| {
+            let mut bodies: Vec<_> = content
+                .documents
+                .values()
+                .map(|it| it.chunks.concat())
+                .collect();
+            bodies.sort();
+            bodies
+        });
+        lab.await_error(&format!("s{id}"), "");
+    }
+    let logs = NODES.map(|node| lab.demo.logs(node)).concat();
+    let is_pass = |line: &&str| line.contains("reads the whole table") && line.contains("\"s9");
+    assert_eq!(logs.lines().find(is_pass), None);
+}
