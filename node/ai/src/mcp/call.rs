@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorumsql_proto::ai;
+use serde_json::json;
 use tokio::time::Instant;
 
+use super::rules::{Question, Subject};
 use super::{Arguments, Config, ErrorCode, ToolError, User};
 use crate::worker::Worker;
 
@@ -47,6 +49,8 @@ pub struct Call {
     pub limits: Limits,
     /// When `limits.time` has passed.
     pub deadline: Instant,
+    pub(super) tool: &'static str,
+    pub(super) matched_rules: Vec<i64>,
     pub(super) target: Option<Arc<ai::Target>>,
     pub(super) remarks: Mutex<Remarks>,
 }
@@ -65,6 +69,30 @@ impl Call {
         self.target
             .as_ref()
             .ok_or_else(|| ToolError::new(ErrorCode::Internal, "the tool has no target"))
+    }
+
+    /// Refuses to read the argument `table` as this schema and table, if a call that named them so
+    /// would meet other rules. Otherwise `hr.pay` would escape the rules on the schema `hr`.
+    pub fn check_other_spelling(&self, schema: Option<&str>, table: &str) -> Result<(), ToolError> {
+        let mut arguments = json!(self.arguments.all());
+        arguments["table"] = table.into();
+        if let Some(schema) = schema {
+            arguments["schema"] = schema.into();
+        }
+        let question = Question {
+            user: self.user.name(),
+            tool: self.tool,
+            target: self.target.as_deref(),
+            schema,
+            subject: Subject::Arguments(&arguments.to_string()),
+        };
+        let rules = self.config.rules.as_ref().map_err(ToolError::internal)?;
+        let verdict = rules.evaluate(&question, self.config.settings.block_by_default);
+        if verdict.matched == self.matched_rules {
+            return Ok(());
+        }
+        let expected = "a plain name, with its schema in the argument schema: rules depend on them";
+        Err(ToolError::argument("table", expected))
     }
 
     /// Audits that a server's session was not in the state that a read leaves.

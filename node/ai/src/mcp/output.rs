@@ -1,6 +1,11 @@
 //! What a tool returns.
 
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use super::{Arguments, Call, Kind, Parameter};
+
+/// How many items of a list to skip.
+pub const OFFSET: Parameter = Parameter::optional("offset", Kind::ID);
 
 /// A tool's result.
 #[derive(Clone, PartialEq, Debug)]
@@ -37,6 +42,45 @@ impl Output {
         }
     }
 
+    /// `{key: items}` from the call's [`OFFSET`] on, as far as the limit on bytes allows.
+    pub fn list(call: &Call, key: &str, mut items: Vec<Value>) -> Self {
+        let offset = call.arguments.count(OFFSET.name).unwrap_or(0);
+        items.drain(..offset.min(items.len()));
+        let sizes = items.iter().map(|item| item.to_string().len() + 1);
+        let count = count_within(sizes, call.limits.bytes);
+        let is_cut = count < items.len();
+        items.truncate(count);
+        let mut value = json!({ key: items });
+        if is_cut {
+            value["truncated"] = true.into();
+        }
+        Self::data(value).rows(count, is_cut)
+    }
+
+    /// Says how to get the rest of a result that was cut, unless the tool has done so.
+    pub(super) fn with_hint(mut self, parameters: &[Parameter], arguments: &Arguments) -> Self {
+        let says_how = ["hint", "next_page_token"]
+            .iter()
+            .any(|key| self.value[key].is_string());
+        if !self.truncated || says_how {
+            return self;
+        }
+        let names: Vec<_> = parameters.iter().map(|it| it.name).collect();
+        let hint = if names.contains(&OFFSET.name) && self.rows > 0 {
+            let next = arguments.count(OFFSET.name).unwrap_or(0) as u64 + self.rows;
+            format!("for the rest, call again with offset {next}")
+        } else if names.is_empty() {
+            "for the rest, an admin must raise max_rows or max_bytes".into()
+        } else {
+            format!(
+                "for the rest, ask in parts by {}; or have an admin raise max_rows or max_bytes",
+                names.join(", ")
+            )
+        };
+        self.value["hint"] = hint.into();
+        self
+    }
+
     /// Says how many rows the result has, and whether there were more.
     pub fn rows(mut self, rows: usize, truncated: bool) -> Self {
         self.rows = rows as u64;
@@ -49,4 +93,13 @@ impl Output {
         self.text = Some(text);
         self
     }
+}
+
+/// How many of the first `sizes` fit into `max_bytes` together.
+pub fn count_within(sizes: impl Iterator<Item = usize>, max_bytes: usize) -> usize {
+    let sums = sizes.scan(0, |sum, size| {
+        *sum += size;
+        Some(*sum)
+    });
+    sums.take_while(|sum| *sum <= max_bytes).count()
 }

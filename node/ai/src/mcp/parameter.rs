@@ -31,13 +31,13 @@ impl Kind {
     /// An id or a count that has no bound of its own.
     pub const ID: Self = Self::Integer(0, i64::MAX);
 
-    /// The JSON Schema. Models pay for every byte of it, so it leaves out caps on lengths.
+    /// The JSON Schema. Models pay for every byte of it, so it leaves out bounds and caps. The
+    /// error of a call that exceeds one names it.
     fn schema(&self) -> Value {
         match *self {
             Self::Text(_) => json!({"type": "string"}),
-            Self::Integer(_, i64::MAX) => json!({"type": "integer"}),
-            Self::Integer(min, max) => json!({"type": "integer", "minimum": min, "maximum": max}),
-            Self::Number(min, max) => json!({"type": "number", "minimum": min, "maximum": max}),
+            Self::Integer(..) => json!({"type": "integer"}),
+            Self::Number(..) => json!({"type": "number"}),
             Self::Flag => json!({"type": "boolean"}),
             Self::Choice(words) => json!({"type": "string", "enum": words}),
             Self::Scalar => json!({"type": ["string", "number", "boolean", "null"]}),
@@ -154,6 +154,5 @@ pub(super) fn input_schema(parameters: &[Parameter]) -> Map<String, Value> {
     if !required.is_empty() {
         schema.insert("required".into(), required.into());
     }
-    schema.insert("additionalProperties".into(), false.into());
     schema
 }

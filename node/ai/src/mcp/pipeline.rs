@@ -25,8 +25,10 @@ use crate::rag::tools::target_of_documents;
 
 /// The limits of a call without a target.
 const DEFAULT_ROWS: u64 = 1_000;
-const DEFAULT_BYTES: u64 = 100_000;
+const DEFAULT_BYTES: u64 = 40_000;
 const DEFAULT_CELL_BYTES: u64 = 8_192;
+/// How far a user's `max_bytes` can raise [`DEFAULT_BYTES`].
+const MAX_BYTES: u64 = 100_000;
 /// A result is in memory as values, as text, and twice in the answer.
 const COPIES_OF_RESULT: u64 = 4;
 /// How long a call waits for its turn.
@@ -183,13 +185,16 @@ async fn steps(
         rewritten: verdict.rewritten.is_some(),
         limits,
         deadline: Instant::now() + limits.time,
+        tool: tool.name,
+        matched_rules: verdict.matched,
         target,
         remarks: Mutex::default(),
     };
     trail.write(ai::Phase::Begin);
     let outcome = timeout_at(call.deadline + GRACE, (tool.run)(&call)).await;
     trail.add(call.remarks.into_inner());
-    outcome.unwrap_or_else(|_| Err(ToolError::timeout(limits.time)))
+    let output = outcome.map_err(|_| ToolError::timeout(limits.time))??;
+    Ok(output.with_hint(tool.parameters, &call.arguments))
 }
 
 /// The target of this name, or the caller's only one. One that the caller may not use is unknown.
@@ -297,7 +302,8 @@ fn limits(
         .map(|seconds| (seconds * 1e3).ceil() as u64);
     let is_search = tool.scope == Scope::Rag && target.is_none();
     let search = is_search.then(|| request.worker.rag.current().limits);
-    let default_bytes = search.map_or(DEFAULT_BYTES, |it| it.response_max_bytes as u64);
+    let own_bytes = user.max_bytes.unwrap_or(DEFAULT_BYTES).min(MAX_BYTES);
+    let default_bytes = search.map_or(own_bytes, |it| it.response_max_bytes as u64);
     let times = [
         search.map(|limits| limits.timeout.as_millis() as u64),
         connected.map(|target| target.timeout_ms),

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::own_file;
 use serde_json::{Value, json};
 
 use super::{output_of, variable};
@@ -146,15 +147,18 @@ fn steps([target, schema, db_type]: [&str; 3]) -> Vec<(Value, String)> {
 
 fn use_everything(lab: &Lab, client: &mut Command, names: [&str; 3]) {
     let token_file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&token_file, format!("{}\n", lab.ann)).expect("a file");
+    std::fs::write(&token_file, format!("\u{feff}{}\r\n", lab.ann)).expect("a file");
     let (url, ca) = (format!("https://{}/mcp", lab.address(2)), lab.ca_file());
+    let marked_ca = tempfile::NamedTempFile::new().expect("a file");
+    let pem = own_file::read_to_string(&ca).expect("the authority");
+    std::fs::write(&marked_ca, format!("\u{feff}{pem}")).expect("a file");
     let http = json!({"url": url, "ca": ca, "token": lab.ann});
     let args = json!([
         "mcp-stdio",
         "--url",
         url,
         "--ca",
-        ca,
+        marked_ca.path(),
         "--token-file",
         token_file.path()
     ]);

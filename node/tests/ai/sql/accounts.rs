@@ -20,8 +20,18 @@ pub(super) fn check_postgres(servers: &Servers<'_>) {
     servers.root(
         "pg",
         "CREATE ROLE writers; GRANT UPDATE (city) ON shop.sales TO writers; \
-         CREATE ROLE sly LOGIN REPLICATION PASSWORD 'sly' IN ROLE writers",
+         CREATE ROLE sly LOGIN REPLICATION PASSWORD 'sly' IN ROLE writers; \
+         CREATE VIEW constant AS SELECT 1; GRANT ALL ON constant TO sly",
     );
+    // It can use neither privilege, as with those that pg_cron grants to everybody.
+    servers.add_target("sly", "pg", "sly", "comment = ''");
+    assert_eq!(servers.lab.sql(1, "sly", "SELECT 1"), Ok(json!([[1]])));
+    servers.root(
+        "pg",
+        "DROP VIEW constant; CREATE VIEW door AS TABLE shop.sales; GRANT DELETE ON door TO sly",
+    );
+    assert_writes(servers, "pg", "DELETE on door");
+    servers.root("pg", "DROP VIEW door; GRANT USAGE ON SCHEMA shop TO sly");
     assert_writes(servers, "pg", "UPDATE on shop.sales");
     servers.root(
         "pg",

@@ -14,6 +14,7 @@ pub(super) fn check(servers: &Servers<'_>, target: &str) {
     rows_and_bytes(servers, target);
     one_huge_value(servers, target);
     time(servers, target);
+    wide_table(servers, target);
     limits_of_a_target(servers, target);
 }
 
@@ -33,8 +34,38 @@ fn rows_and_bytes(servers: &Servers<'_>, target: &str) {
     let many = format!("SELECT w.id {ENDLESS} LIMIT 1000000000000");
     assert_eq!(run(&many, 5), json!([5, "rows"]));
     let wide = format!("SELECT repeat('x', 8000) {ENDLESS}");
-    assert_eq!(run(&wide, 200), json!([12, "bytes"]));
+    let cut = servers.run(target, json!({"sql": wide}));
+    assert_eq!(extent(&cut), json!([4, "bytes"]));
+    assert!(cut["hint"].as_str().unwrap().contains("OFFSET 4"));
     await_running(servers, target, 0);
+}
+
+fn wide_table(servers: &Servers<'_>, target: &str) {
+    let columns: Vec<_> = (1..=500)
+        .map(|n| format!("id AS measurement_{n}"))
+        .collect();
+    let view = format!(
+        "CREATE VIEW shop.wide AS SELECT {} FROM shop.sales",
+        columns.join(", ")
+    );
+    servers.root(
+        target,
+        &format!("{view}; GRANT SELECT ON shop.wide TO agent"),
+    );
+    let rows = servers.run(target, json!({"sql": "SELECT * FROM wide"}));
+    assert!(rows.to_string().len() < 41_000);
+    let first = servers.call(target, "list_columns", json!({"table": "wide"}));
+    let count = first["columns"].as_array().unwrap().len();
+    assert_eq!(
+        first["hint"],
+        format!("for the rest, call again with offset {count}")
+    );
+    let rest = servers.call(
+        target,
+        "list_columns",
+        json!({"table": "wide", "offset": count}),
+    );
+    assert_eq!(rest["columns"][0]["ordinal"], count + 1);
 }
 
 fn one_huge_value(servers: &Servers<'_>, target: &str) {

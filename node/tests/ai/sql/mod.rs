@@ -8,6 +8,7 @@ mod embedded;
 mod limits;
 mod read_only;
 mod schemas;
+mod sessions;
 mod values;
 
 use quorumsql_harness::servers::Mysql9;
@@ -81,6 +82,7 @@ impl Servers<'_> {
         read_only::check(self, target);
         limits::check(self, target);
         connections::check(self, target);
+        sessions::check(self, target);
     }
 
     fn create_shop(&self, target: &str) {

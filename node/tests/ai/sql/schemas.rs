@@ -8,6 +8,10 @@ use super::{Servers, each};
 const ODD: &str = "odd'; name";
 
 pub(super) fn check(servers: &Servers<'_>, target: &str) {
+    qualified_names(servers, target);
+    if target == "pg" {
+        enums_and_partitions(servers);
+    }
     lists(servers, target);
     descriptions(servers, target);
     samples(servers, target);
@@ -206,4 +210,66 @@ fn profiles(servers: &Servers<'_>, target: &str) {
         each(&city["top_values"], "/value"),
         json!(["Oslo", "Lima", null])
     );
+}
+
+fn qualified_names(servers: &Servers<'_>, target: &str) {
+    let named = |table| json!({"schema": null, "table": table});
+    for table in ["shop.sales", r#""shop"."sales""#, "`shop`.Sales"] {
+        let found = servers.call(target, "describe_table", named(table));
+        assert_eq!([&found["schema"], &found["table"]], ["shop", "sales"]);
+    }
+    servers.assert_refused(target, "describe_table", named("shop.none"), "NOT_FOUND");
+    let joins = |table| servers.call(target, "suggest_joins", json!({"tables": [table]}));
+    assert_eq!(joins("shop.sales"), joins("sales"));
+
+    let change_rules = |sql| {
+        servers
+            .lab
+            .admin(1, &format!("{sql}; LOAD MCP QUERY RULES TO RUNTIME"))
+    };
+    change_rules(
+        "INSERT INTO mcp_query_rules (rule_id, active, schemaname, error_msg) VALUES (77, 1, 'shop', 'no')",
+    );
+    servers.assert_refused(
+        target,
+        "sample_rows",
+        named("shop.sales"),
+        "INVALID_ARGUMENT",
+    );
+    change_rules("DELETE FROM mcp_query_rules WHERE rule_id = 77");
+}
+
+/// As in the sample database Pagila, most partitions have the key, and their table has none.
+fn enums_and_partitions(servers: &Servers<'_>) {
+    servers.root(
+        "pg",
+        "CREATE SCHEMA bank; SET search_path = bank; \
+         CREATE TYPE state AS ENUM ('open', 'won''t'); CREATE DOMAIN states AS state[]; \
+         CREATE TABLE payers (id int PRIMARY KEY); \
+         CREATE TABLE paid (payer int, now state, past states) PARTITION BY LIST (payer); \
+         CREATE TABLE p1 PARTITION OF paid (FOREIGN KEY (payer) REFERENCES payers) FOR VALUES IN (1); \
+         CREATE TABLE p2 (past states, now state, payer int REFERENCES payers); \
+         ALTER TABLE paid ATTACH PARTITION p2 FOR VALUES IN (2); \
+         CREATE TABLE p3 PARTITION OF paid DEFAULT; CREATE TABLE \"bank.payers\" (dotted int); \
+         GRANT USAGE ON SCHEMA bank TO agent; GRANT SELECT ON ALL TABLES IN SCHEMA bank TO agent",
+    );
+    let describe = |table| {
+        servers.call(
+            "pg",
+            "describe_table",
+            json!({"schema": "bank", "table": table}),
+        )
+    };
+    let (paid, labels) = (describe("paid"), ["open", "won't"]);
+    assert_eq!(
+        each(&paid["columns"], "/enum_labels"),
+        json!([null, labels, labels])
+    );
+    assert_eq!(paid["foreign_keys"].as_array().unwrap().len(), 1);
+    assert_eq!(describe("payers")["referenced_by"], paid["foreign_keys"]);
+    let ddl = describe("")["ddl"].to_string();
+    let line = "paid(payer int REFERENCES payers(id), now state ENUM('open','won''t'),";
+    assert!(ddl.contains(line), "{ddl}");
+    assert_eq!(describe("bank.payers")["columns"][0]["name"], "dotted");
+    servers.root("pg", "DROP SCHEMA bank CASCADE");
 }

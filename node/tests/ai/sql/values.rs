@@ -38,10 +38,6 @@ fn mysql_values(servers: &Servers<'_>, target: &str) {
     let sum = servers.run(target, json!({"sql": "SELECT '1x' + 1"}));
     assert_eq!(each(&sum["columns"], "/name"), json!(["'1x' + 1"]));
     assert!(sum["warnings"][0].as_str().unwrap().contains("1x"), "{sum}");
-    assert_eq!(
-        servers.rows(target, "SELECT @@time_zone"),
-        json!([["+00:00"]])
-    );
     if target == "my9" {
         let sql = "SELECT STRING_TO_VECTOR('[1.5, 2, 3, 4, 5]'), JSON_ARRAY(1)";
         let summary = json!({"dim": 5, "head": [1.5, 2.0, 3.0, 4.0]});
@@ -59,8 +55,9 @@ fn pgsql_values(servers: &Servers<'_>) {
         0.1::float8 + 0.2, 'NaN'::float8, NULL::int, true, timestamptz '2026-01-02 03:04:05+02', \
         '\\x00ff'::bytea, '', ARRAY[1, 2], '{\"a\": 1}'::jsonb";
     let result = servers.run("pg", json!({"sql": sql}));
+    let instant = servers.root("pg", "SELECT timestamptz '2026-01-02 03:04:05+02'");
     let expected = json!([["9223372036854775807", "12345678901234567890.0123456789", 1.1,
-        0.300_000_000_000_000_04, "NaN", null, true, "2026-01-02 01:04:05+00",
+        0.300_000_000_000_000_04, "NaN", null, true, instant,
         {"$bytes": 2, "hex": "00ff"}, "", "{1,2}", "{\"a\": 1}"]]);
     assert_eq!(result["rows"], expected);
     assert_eq!(result["columns"][10]["type"], "integer[]");

@@ -107,19 +107,19 @@ pub const TOOLS: &[Tool] = &[
     },
     Tool {
         target: TargetUse::None,
-        ..reader("catalog.init", "For old clients; not needed.", &[], |call| {
+        ..reader("catalog.init", "Not needed.", &[], |call| {
             Box::pin(runs::init(call))
         })
     },
     reader(
         "catalog.search",
-        "Find harvested tables, views and routines by words in their names, columns, comments and summaries. In all catalog and llm tools, run_id is a harvest (default: the newest), or a schema name for the newest harvest of that schema.",
+        "Find harvested tables and routines by words. run_id is a harvest or a schema; default: the newest.",
         &[QUERY, LIMIT, OBJECT_TYPE, SCHEMA_NAME, RUN_ID],
         |call| Box::pin(read(call, search::objects)),
     ),
     reader(
         "catalog.get_object",
-        "One harvested object, by id or key: columns, indexes, relationships, summary and notes.",
+        "A harvested object with its notes.",
         &[
             OBJECT_ID,
             OBJECT_KEY,
@@ -131,7 +131,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     reader(
         "catalog.list_objects",
-        "List harvested objects with their sizes.",
+        "List harvested objects.",
         &[
             SCHEMA_NAME,
             OBJECT_TYPE,
@@ -144,7 +144,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     reader(
         "catalog.get_relationships",
-        "How to join an object, or all objects: declared, inferred and curated relationships.",
+        "How to join harvested objects.",
         &[
             OBJECT_ID,
             OBJECT_KEY,
@@ -157,7 +157,7 @@ pub const TOOLS: &[Tool] = &[
     ),
     reader(
         "llm.search",
-        "Call this first for a question: finds questions that were answered before, with their SQL, and what agents wrote about the schema. Any word may match. An empty query lists the newest.",
+        "Call first: finds answered questions with their SQL, and notes, by words.",
         &[
             QUERY,
             LIMIT,
@@ -169,13 +169,13 @@ pub const TOOLS: &[Tool] = &[
     ),
     reader(
         "llm.get",
-        "All of an entry that llm.search found.",
+        "A whole stored entry.",
         &[required("id", Kind::ID), RUN_ID],
         |call| Box::pin(read(call, search::entry)),
     ),
     reader(
         "llm.summary_get",
-        "The summary of an object, with its author and status.",
+        "An object's summary.",
         &[OBJECT_ID, OBJECT_KEY, AGENT_RUN_ID, RUN_ID],
         |call| Box::pin(read(call, search::summary)),
     ),

@@ -243,6 +243,7 @@ fn columns(table: &Table) -> impl Iterator<Item = Value> {
         compact(json!({
             "name": name,
             "type": column.column_type,
+            "enum_labels": (!column.enum_labels.is_empty()).then_some(&column.enum_labels),
             "nullable": column.nullable,
             "default": column.default,
             "extra": column.extra,

@@ -269,7 +269,10 @@ impl Room {
             return Ok(value);
         }
         let message = format!("the result is larger than max_bytes ({})", self.left);
-        Err(ToolError::new(ErrorCode::LimitExceeded, message).into())
+        let error = ToolError::new(ErrorCode::LimitExceeded, message);
+        Err(error
+            .hint("an admin can raise the target's max_bytes")
+            .into())
     }
 }
 

@@ -1,8 +1,8 @@
 //! The caches of query results and of prepared statements. No tool shows a cached result.
 
 use super::reader;
-use super::select::{DB_TYPE, LIMIT, OFFSET, Select, output, schema_column};
-use crate::mcp::{Call, Output, Scope, Tool, ToolError};
+use super::select::{DB_TYPE, LIMIT, Select, output, schema_column};
+use crate::mcp::{Call, OFFSET, Output, Scope, Tool, ToolError};
 
 pub(in crate::mcp) const TOOLS: &[Tool] = &[
     reader(

@@ -3,8 +3,8 @@
 use quorumsql_proto::ai;
 
 use super::reader;
-use super::select::{LIMIT, OFFSET, Select, Table, quoted, read};
-use crate::mcp::{Call, Kind, Output, Parameter, Scope, Tool, ToolError};
+use super::select::{LIMIT, Select, Table, quoted, read};
+use crate::mcp::{Call, Kind, OFFSET, Output, Parameter, Scope, Tool, ToolError};
 
 const MODULE: Parameter = Parameter::optional("module", Kind::NAME).about("such as mysql_servers");
 

@@ -4,12 +4,11 @@ use quorumsql_proto::ai::{self, value::Kind as Cell};
 use serde_json::{Map, Value, json};
 
 use crate::mcp::audit::cut;
-use crate::mcp::{Call, Kind, Output, Parameter, ToolError};
+use crate::mcp::{Call, Kind, OFFSET, Output, Parameter, ToolError};
 
 pub(super) const DB_TYPE: Parameter =
     Parameter::optional("db_type", Kind::Choice(&["mysql", "pgsql"])).about("default mysql");
 pub(super) const LIMIT: Parameter = Parameter::optional("limit", Kind::Integer(1, 1_000));
-pub(super) const OFFSET: Parameter = Parameter::optional("offset", Kind::ID);
 
 /// Rows of a result whose caller names no limit.
 const DEFAULT_LIMIT: usize = 100;

@@ -3,8 +3,10 @@
 //! The node keeps other clients' statements only as digests, so no tool here can show their values.
 
 use super::reader;
-use super::select::{DB_TYPE, LIMIT, OFFSET, Select, db_type, output, quoted, read, schema_column};
-use crate::mcp::{Arguments, Call, Kind, Output, Parameter, Prompt, Scope, Tool, ToolError};
+use super::select::{DB_TYPE, LIMIT, Select, db_type, output, quoted, read, schema_column};
+use crate::mcp::{
+    Arguments, Call, Kind, OFFSET, Output, Parameter, Prompt, Scope, Tool, ToolError,
+};
 
 const USERNAME: Parameter = Parameter::optional("username", Kind::NAME);
 const SCHEMANAME: Parameter = Parameter::optional("schemaname", Kind::NAME);

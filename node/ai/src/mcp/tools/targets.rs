@@ -4,13 +4,13 @@ use quorumsql_proto::ai;
 use serde_json::{Value, json};
 
 use super::reader;
-use crate::mcp::{Call, Output, Scope, Tool, ToolError};
+use crate::mcp::{Call, OFFSET, Output, Scope, Tool, ToolError};
 
 pub(super) const LIST_TARGETS: Tool = reader(
     Scope::QueryMeta,
     "list_targets",
-    "The databases that you may read, with their SQL dialect and limits. Start here.",
-    &[],
+    "Your databases, with dialect, time zone and limits.",
+    &[OFFSET],
     |call| Box::pin(list_targets(call)),
 );
 
@@ -22,8 +22,7 @@ async fn list_targets(call: &Call) -> Result<Output, ToolError> {
     let targets: Vec<_> = targets
         .map(|target| describe(call, target, &checks))
         .collect();
-    let count = targets.len();
-    Ok(Output::data(json!({ "targets": targets })).rows(count, false))
+    Ok(Output::list(call, "targets", targets))
 }
 
 fn describe(call: &Call, target: &ai::Target, checks: &[ai::TargetCheck]) -> Value {
@@ -36,6 +35,7 @@ fn describe(call: &Call, target: &ai::Target, checks: &[ai::TargetCheck]) -> Val
         .into_iter()
         .flatten()
         .find(|reason| !reason.is_empty());
+    let server = call.worker.accounts.server(&target.id);
     let user = &call.user.row;
     let mut described = json!({
         "target_id": target.id,
@@ -43,7 +43,8 @@ fn describe(call: &Call, target: &ai::Target, checks: &[ai::TargetCheck]) -> Val
             ai::Protocol::Mysql => "mysql",
             ai::Protocol::Pgsql => "pgsql",
         },
-        "server_version": call.worker.accounts.server_version(&target.id),
+        "server_version": server.as_ref().map(|server| &server.version),
+        "time_zone": server.as_ref().map(|server| &server.time_zone),
         "description": target.description,
         "database": target.default_schema,
         "max_rows": target.max_rows.min(user.max_rows.unwrap_or(u64::MAX)),

@@ -7,7 +7,9 @@ use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use super::{enabled, is_visible, searchable, tool};
-use crate::mcp::{Call, Effect, ErrorCode, Kind, Output, Parameter, Scope, Tool, ToolError};
+use crate::mcp::{
+    Call, Effect, ErrorCode, Kind, OFFSET, Output, Parameter, Scope, Tool, ToolError,
+};
 use crate::rag::config::{RagConfig, Source};
 use crate::rag::control;
 
@@ -19,7 +21,7 @@ pub(super) const STATS: Tool = Tool {
     ..tool(
         "rag.admin.stats",
         "Each source's state, size, freshness and last error. The index has all changes that are older than lag_ms.",
-        &[],
+        &[OFFSET],
         |call| Box::pin(stats(call)),
     )
 };
@@ -52,7 +54,7 @@ async fn stats(call: &Call) -> Result<Output, ToolError> {
         shown
     };
     let shown: Vec<_> = sources.iter().map(show).collect();
-    Ok(Output::data(json!({"sources": shown})).rows(sources.len(), false))
+    Ok(Output::list(call, "sources", shown))
 }
 
 async fn sync(call: &Call) -> Result<Output, ToolError> {

@@ -29,6 +29,8 @@ use crate::worker::Worker;
 
 /// Ids in one call of a tool that fetches.
 const MAX_IDS: usize = 50;
+/// The room for an admin's result, which no model has to take in.
+const ADMIN_BYTES: usize = 5_000_000;
 /// Caps that are variables give `LIMIT_EXCEEDED`, so the kinds here are wider.
 const TEXT: Kind = Kind::Text(1 << 20);
 const COUNT: Kind = Kind::Integer(1, i64::MAX);
@@ -133,8 +135,7 @@ pub const TOOLS: &[Tool] = &[
             &[
                 DOC_IDS,
                 Parameter::optional("columns", Kind::List(&Kind::NAME, 512)),
-                Parameter::optional("limits", Kind::Object(256))
-                    .about("max_rows (10), max_bytes (200000)"),
+                Parameter::optional("limits", Kind::Object(256)).about("max_rows (10), max_bytes"),
             ],
             |call| Box::pin(fetch::rows(call)),
         )
@@ -171,7 +172,8 @@ async fn read(call: &Call, tool: &str) -> Result<Output, ToolError> {
     let list = request.list_name();
     let result = dispatch::answer(&call.worker, request, call.deadline).await?;
     let rows = result[list].as_array().map_or(0, Vec::len);
-    Ok(Output::data(result).rows(rows, false))
+    let is_cut = result["truncated"] == true;
+    Ok(Output::data(result).rows(rows, is_cut))
 }
 
 /// Runs `rag.search_fts`, `rag.search_vector` or `rag.search_hybrid` on all sources, for an admin.
@@ -188,7 +190,9 @@ pub async fn search_as_admin(
     let found = found.ok_or_else(|| ToolError::argument("mode", "fts, vector or hybrid"))?;
     let arguments = Arguments::check(found.parameters, arguments)?;
     let sources: Vec<_> = config.active().map(Arc::as_ref).collect();
-    let caps = Caps::new(&config.limits, usize::MAX, usize::MAX);
+    let mut limits = config.limits;
+    limits.response_max_bytes = limits.response_max_bytes.max(ADMIN_BYTES);
+    let caps = Caps::new(&limits, usize::MAX, usize::MAX);
     let request = Request::parse(tool, &arguments, &sources, &caps)?;
     let deadline = Instant::now() + config.limits.timeout;
     let answer = timeout_at(deadline, dispatch::answer(worker, request, deadline)).await;

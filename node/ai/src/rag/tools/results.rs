@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use serde_json::{Value, json};
 
 use super::request::{Request, Shown, Task, Wanted};
-use crate::mcp::{ErrorCode, ToolError};
+use crate::mcp::{ErrorCode, ToolError, count_within};
 use crate::rag::search::{Hit, Method, Part, Search};
 use crate::rag::store::{Error, Passage, Snapshot, Snapshots};
 
@@ -13,28 +13,58 @@ use crate::rag::store::{Error, Passage, Snapshot, Snapshots};
 const SNIPPET_WORDS: u8 = 32;
 const MAX_SNIPPET_CHARS: usize = 400;
 
+const REST_OF_HITS: &str = "for the rest, search without bodies, snippets or metadata \
+    (the argument return), and read hits by their chunk_id";
+const REST_OF_IDS: &str = "for the rest, call again with the ids in omitted; \
+    read a document with body_truncated by its chunks, DOC_ID#0 and on";
+
 /// A result, or the refusal of one that is too large.
 type Outcome = Result<Result<Value, ToolError>, Error>;
+
+/// The items of a result.
+struct Items {
+    list: Vec<Value>,
+    is_cut: bool,
+}
 
 /// Collects items while they fit into `max_bytes`, so that no more is ever in memory.
 fn collect(
     items: impl Iterator<Item = Result<Value, Error>>,
     max_bytes: usize,
-) -> Result<Result<Vec<Value>, ToolError>, Error> {
+) -> Result<Result<Items, ToolError>, Error> {
     let (mut list, mut bytes) = (Vec::new(), 0);
     for item in items {
         let item = item?;
         bytes += item.to_string().len() + 1;
         if bytes > max_bytes {
-            let message = format!("the result is larger than the limit of {max_bytes} bytes");
-            let error = ToolError::new(ErrorCode::LimitExceeded, message);
-            return Ok(Err(error.hint(
-                "ask for fewer results, or for chunks instead of documents",
-            )));
+            let list = match list.is_empty() {
+                true => shortened(item, max_bytes).map(|item| vec![item]),
+                false => Ok(list),
+            };
+            return Ok(list.map(|list| Items { list, is_cut: true }));
         }
         list.push(item);
     }
-    Ok(Ok(list))
+    Ok(Ok(Items {
+        list,
+        is_cut: false,
+    }))
+}
+
+/// An item that is too large by itself, with the beginning of its body.
+fn shortened(mut item: Value, max_bytes: usize) -> Result<Value, ToolError> {
+    let body = item["body"].take();
+    item["body_truncated"] = true.into();
+    let room = max_bytes.checked_sub(item.to_string().len());
+    let Some((body, room)) = body.as_str().zip(room) else {
+        let message = format!("the result is larger than the limit of {max_bytes} bytes");
+        let error = ToolError::new(ErrorCode::LimitExceeded, message);
+        return Err(error.hint("leave out the title or the metadata, with the argument return"));
+    };
+    let escaped_size = |sign: char| json!(sign).to_string().len() - 2;
+    let count = count_within(body.chars().map(escaped_size), room);
+    item["body"] = body.chars().take(count).collect::<String>().into();
+    Ok(item)
 }
 
 fn item(source: &Wanted, passage: Passage, shown: Shown) -> Value {
@@ -66,12 +96,16 @@ pub(super) fn hits(
     let show = |it: &Hit| stores.on(it.store, |store| hit(store, request, search, it));
     let results = collect(hits.iter().map(show), request.max_bytes)?;
     let index = index(stores, parts)?;
-    Ok(results.map(|results| {
-        json!({
-            "results": results,
-            "truncated": false,
-            "stats": {"k_requested": search.k, "k_returned": hits.len(), "index": index},
-        })
+    Ok(results.map(|Items { list, is_cut }| {
+        let mut result = json!({
+            "results": list,
+            "truncated": is_cut,
+            "stats": {"k_requested": search.k, "k_returned": list.len(), "index": index},
+        });
+        if is_cut {
+            result["hint"] = REST_OF_HITS.into();
+        }
+        result
     }))
 }
 
@@ -134,20 +168,31 @@ pub(super) fn by_ids(stores: &Snapshots<'_>, request: &Request, visible: &[usize
         Task::Keys(ids) => (ids, key),
         Task::Search(..) => (&[], key),
     };
-    let mut missing: Vec<_> = ids.iter().collect();
-    let pairs = ids
-        .iter()
-        .flat_map(|id| visible.iter().map(move |at| (id, *at)));
-    let found = pairs.filter_map(|(id, at)| {
+    let mut found_at = Vec::new();
+    let pairs = (0..ids.len()).flat_map(|place| visible.iter().map(move |at| (place, *at)));
+    let found = pairs.filter_map(|(place, at)| {
         let found = stores.on(at, |store| {
-            find(store, &request.sources[at], id, request.shown)
+            find(store, &request.sources[at], &ids[place], request.shown)
         });
-        let found = found.transpose()?;
-        missing.retain(|other| *other != id);
-        Some(found)
+        found.transpose().inspect(|_| found_at.push(place))
     });
-    let list = collect(found, request.max_bytes)?;
-    Ok(list.map(|list| json!({request.list_name(): list, "missing": missing, "truncated": false})))
+    let items = collect(found, request.max_bytes)?;
+    Ok(items.map(|Items { list, is_cut }| {
+        // The last item that was found is either left out, or in the list with a part of its body.
+        let done = match found_at.last() {
+            Some(last) if is_cut => last + usize::from(list.len() == found_at.len()),
+            _ => ids.len(),
+        };
+        let missing = (0..done).filter(|place| !found_at.contains(place));
+        let missing: Vec<_> = missing.map(|place| &ids[place]).collect();
+        let mut result =
+            json!({request.list_name(): list, "missing": missing, "truncated": is_cut});
+        if is_cut {
+            result["omitted"] = ids[done..].into();
+            result["hint"] = REST_OF_IDS.into();
+        }
+        result
+    }))
 }
 
 fn chunk(

@@ -201,6 +201,31 @@ fn without_the_model_words_answer_and_say_so() {
 }
 
 #[test]
+fn a_large_result_is_cut_and_names_the_rest() {
+    let mut sources = Sources::new();
+    let ask = json!({"doc_ids": ["t:9", "t:1", "t:8", "t:2", "t:3"]});
+    let first = sources.call(GET_DOCS, ask.clone()).unwrap()["docs"][0].take();
+    sources.max_bytes = first.to_string().len() + 1;
+    let cut = sources.call(GET_DOCS, ask.clone()).unwrap();
+    assert_eq!(cut["docs"], json!([first]));
+    assert_eq!(
+        json!([cut["truncated"], cut["missing"], cut["omitted"]]),
+        json!([true, ["t:9", "t:8"], ["t:2", "t:3"]])
+    );
+
+    sources.max_bytes -= 1;
+    let cut = sources.call(GET_DOCS, ask).unwrap();
+    assert_eq!(cut["docs"][0]["body"], "the disk ");
+    assert_eq!(cut["docs"][0]["body_truncated"], true);
+    assert_eq!(cut["omitted"], json!(["t:8", "t:2", "t:3"]));
+
+    sources.max_bytes = 250;
+    let cut = sources.call(SEARCH_FTS, json!({"query": "disk"})).unwrap();
+    assert_eq!(cut["stats"]["k_returned"], 1);
+    assert!(cut["truncated"] == true && cut["hint"].is_string(), "{cut}");
+}
+
+#[test]
 fn what_does_not_fit_is_refused_by_name() {
     let mut sources = Sources::new();
     sources.max_bytes = 100;

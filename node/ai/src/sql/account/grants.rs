@@ -14,7 +14,9 @@ const READING_PRIVILEGES: [&str; 13] = [
     "BINLOG MONITOR", "SLAVE MONITOR", "REPLICA MONITOR",
 ];
 
-/// The first attribute, role or privilege by which the session's user can write or signal.
+/// The first attribute, role or privilege by which the session's user can write or signal. A
+/// privilege is of no use in a schema that is closed to the user, or on a view that cannot be
+/// written: `event` is the statement's bit in `pg_relation_is_updatable`.
 const PGSQL: &str = "
 SELECT 1, CASE WHEN rolsuper THEN 'SUPERUSER' WHEN rolcreatedb THEN 'CREATEDB' ELSE 'CREATEROLE' END
 FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolcreatedb OR rolcreaterole)
@@ -24,11 +26,14 @@ WHERE pg_has_role(oid, 'MEMBER') AND (rolsuper OR rolname IN ('pg_write_all_data
   'pg_execute_server_program', 'pg_read_server_files', 'pg_write_server_files', 'pg_signal_backend'))
 UNION ALL
 (SELECT 3, p || ' on ' || c.oid::regclass::text
- FROM pg_class c, unnest(ARRAY['INSERT', 'UPDATE', 'DELETE', 'TRUNCATE']) p
+ FROM pg_class c, (VALUES ('INSERT', 8), ('UPDATE', 4), ('DELETE', 16), ('TRUNCATE', 0)) w(p, event)
  WHERE c.relkind IN ('r', 'p', 'v', 'f') AND c.relpersistence <> 't'
-   AND c.relnamespace <> 'pg_catalog'::regnamespace
-   AND CASE WHEN p IN ('INSERT', 'UPDATE') THEN has_any_column_privilege(c.oid, p)
-       ELSE has_table_privilege(c.oid, p) END
+   AND c.relnamespace <> 'pg_catalog'::regnamespace AND has_schema_privilege(c.relnamespace, 'USAGE')
+   AND CASE
+     WHEN NOT CASE WHEN p IN ('INSERT', 'UPDATE') THEN has_any_column_privilege(c.oid, p)
+       ELSE has_table_privilege(c.oid, p) END THEN false
+     WHEN c.relkind = 'v' THEN pg_relation_is_updatable(c.oid, true) & event <> 0
+     ELSE true END
  LIMIT 1)
 ORDER BY 1 LIMIT 1";
 

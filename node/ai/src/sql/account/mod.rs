@@ -23,11 +23,19 @@ const AFTER_PASS: Duration = Duration::from_secs(3600);
 /// First and longest pause after a check that did not pass.
 const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
+/// The server on which an account has passed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Server {
+    /// What its `version()` says.
+    pub version: String,
+    /// The zone of the account's sessions.
+    pub time_zone: String,
+}
+
 /// What a check has found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Verdict {
-    /// With the server's version.
-    Usable(String),
+    Usable(Server),
     /// With one of the privileges.
     CanWrite(String),
     /// With the error.
@@ -112,11 +120,11 @@ impl Accounts {
         self.entries.lock().iter().filter_map(check).collect()
     }
 
-    /// The version of the server on which the target's account has passed.
+    /// The server on which the target's account has passed.
     #[must_use]
-    pub fn server_version(&self, target_id: &str) -> Option<String> {
+    pub fn server(&self, target_id: &str) -> Option<Server> {
         match self.entries.lock().get(target_id)?.verdict.borrow().clone() {
-            Some(Verdict::Usable(version)) => Some(version),
+            Some(Verdict::Usable(server)) => Some(server),
             _ => None,
         }
     }
@@ -214,7 +222,10 @@ async fn check(target: &Target) -> Verdict {
         {
             return Ok(Verdict::CanWrite(privilege));
         }
-        Ok::<_, ToolError>(Verdict::Usable(connection.server_version().into()))
+        Ok::<_, ToolError>(Verdict::Usable(Server {
+            version: connection.server_version().into(),
+            time_zone: connection.time_zone().into(),
+        }))
     };
     let verdict = verdict.await;
     verdict.unwrap_or_else(|error| Verdict::CannotConnect(error.message))

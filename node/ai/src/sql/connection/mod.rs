@@ -3,9 +3,11 @@
 
 mod failure;
 mod mysql;
+mod mysql_session;
 mod mysql_types;
 mod pages;
 mod pgsql;
+mod pgsql_session;
 mod socket;
 
 use std::time::Duration;
@@ -17,8 +19,9 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::failure::{Failure, shortened};
+use self::mysql_session::{MysqlSession, Purpose};
 pub use self::pages::{Syntax, Writer};
-use super::dialect::{dialect, is_schema_allowed, quote};
+use super::dialect::{dialect, is_schema_allowed};
 use super::read_only::{schema_forbidden, too_much};
 use super::rows::{Collector, MAX_WARNINGS, Reading, RowSet};
 use crate::mcp::{ErrorCode, ToolError};
@@ -79,11 +82,11 @@ pub struct Connection {
     target: Target,
     family: Family,
     version: String,
-    schema: Option<String>,
+    path: Vec<String>,
+    time_zone: String,
     limit: Duration,
     deadline: Instant,
-    /// The `sql_select_limit` of a MySQL session, once its settings are made.
-    select_limit: Option<usize>,
+    mysql_session: Option<MysqlSession>,
 }
 
 impl Connection {
@@ -108,10 +111,11 @@ impl Connection {
             target: target.clone(),
             family: Family::of(dialect(target), ""),
             version: String::new(),
-            schema: None,
+            path: Vec::new(),
+            time_zone: String::new(),
             limit,
             deadline: Instant::now() + limit,
-            select_limit: None,
+            mysql_session: None,
         };
         match timeout(limit.min(CONNECT_TIME), connection.begin(schema)).await {
             Ok(begun) => begun.map_err(|failure| failure.into_error(limit))?,
@@ -136,7 +140,17 @@ impl Connection {
 
     /// The schema of unqualified names.
     pub(super) fn current_schema(&self) -> Option<&str> {
-        self.schema.as_deref()
+        self.path.first().map(String::as_str)
+    }
+
+    /// The schemas in which an unqualified name is looked up, in order.
+    pub(super) fn path(&self) -> &[String] {
+        &self.path
+    }
+
+    /// The zone in which the session began, in words for a model.
+    pub(super) fn time_zone(&self) -> &str {
+        &self.time_zone
     }
 
     pub(super) fn target(&self) -> &Target {
@@ -182,7 +196,7 @@ impl Connection {
                 all_text: false,
                 ..DESCRIPTION
             });
-            match self.idle_client(usize::MAX).await? {
+            match self.idle_client(Purpose::Tool(usize::MAX)).await? {
                 Client::Mysql(client) => {
                     let prepared = client.prepare(sql, Some(&mut collector)).await?;
                     collector.result.parameters = prepared.parameters;
@@ -220,9 +234,10 @@ impl Connection {
                 let Target { socket, id, .. } = &self.target;
                 Client::Mysql(mysql::Client::connect(socket, id, schema).await?)
             }
-            Dialect::Pgsql => Client::Pgsql(self.connect_pgsql(schema).await?),
+            Dialect::Pgsql => Client::Pgsql(pgsql_session::connect(&self.target).await?),
         };
-        match self.client.insert(client) {
+        let client = self.client.insert(client);
+        match client {
             Client::Mysql(client) => {
                 // DDL commits first and then runs under the session's mode, so both are needed.
                 client.execute("SET SESSION TRANSACTION READ ONLY").await?;
@@ -236,54 +251,26 @@ impl Connection {
             }
         }
         let row = Texts(collector.result.rows.pop().unwrap_or_default());
-        (self.version, self.schema) = (row.text(0), row.optional(1));
-        self.family = Family::of(self.dialect(), &self.version);
+        (self.version, self.path) = (row.text(0), Vec::from_iter(row.optional(1)));
+        self.family = Family::of(dialect(&self.target), &self.version);
+        let (target, timer) = (&self.target, self.limit + SERVER_TIMER_DELAY);
+        match client {
+            // The demo's database has no settings.
+            _ if self.family == Family::Sqlite => self.time_zone = "UTC".into(),
+            Client::Mysql(client) => {
+                let session =
+                    MysqlSession::read(client, self.family, &target.time_zone, timer).await?;
+                self.time_zone.clone_from(&session.time_zone);
+                // A timeout's error names the limit that has held.
+                self.limit = self.limit.min(session.lower_limit.unwrap_or(Duration::MAX));
+                self.mysql_session = Some(session);
+            }
+            Client::Pgsql(client) => {
+                (self.time_zone, self.path) =
+                    pgsql_session::configure(client, target, schema, timer).await?;
+            }
+        }
         Ok(())
-    }
-
-    async fn connect_pgsql(&self, schema: Option<&str>) -> Result<pgsql::Client, Failure> {
-        let time = (self.limit + SERVER_TIMER_DELAY).as_millis().to_string();
-        // Extensions usually have their operators in `public`.
-        let has_public = is_schema_allowed(&self.target, "public");
-        let path = [schema, has_public.then_some("public")];
-        let path = path
-            .iter()
-            .flatten()
-            .map(|name| quote(Dialect::Pgsql, name));
-        let path = path.collect::<Vec<_>>().join(", ");
-        let mut parameters = vec![
-            ("user", self.target.id.as_str()),
-            ("application_name", "quorumsql-mcp"),
-            // The read-only check reads texts in this mode.
-            ("client_encoding", "UTF8"),
-            ("standard_conforming_strings", "on"),
-            ("default_transaction_read_only", "on"),
-            ("statement_timeout", &time),
-            ("DateStyle", "ISO"),
-            ("TimeZone", "UTC"),
-            ("bytea_output", "hex"),
-            ("extra_float_digits", "3"),
-        ];
-        if !self.target.default_schema.is_empty() {
-            parameters.push(("database", &self.target.default_schema));
-        }
-        if schema.is_some() || !has_public {
-            parameters.push(("search_path", &path));
-        }
-        pgsql::Client::connect(&self.target.socket, &parameters).await
-    }
-
-    /// The settings of a MySQL session. Its `sql_mode` is the one that the read-only check assumes.
-    fn mysql_settings(&self, select_limit: usize) -> String {
-        let time = self.limit + SERVER_TIMER_DELAY;
-        let own = match self.family {
-            Family::Mariadb => format!("'', max_statement_time = {:.3}", time.as_secs_f64()),
-            _ => format!(
-                "'ONLY_FULL_GROUP_BY', max_execution_time = {}",
-                time.as_millis()
-            ),
-        };
-        format!("SET sql_mode = {own}, time_zone = '+00:00', sql_select_limit = {select_limit}")
     }
 
     /// Returns the result, and whether MySQL has warnings about it.
@@ -297,7 +284,7 @@ impl Connection {
         let rows = reading.max_rows.saturating_add(1);
         let mut collector = Collector::new(reading);
         let mut has_warnings = false;
-        match self.idle_client(rows).await? {
+        match self.idle_client(Purpose::Tool(rows)).await? {
             Client::Mysql(client) => {
                 has_warnings = client.query(sql, parameters, &mut collector).await? > 0;
             }
@@ -306,16 +293,13 @@ impl Connection {
         Ok((collector.result, has_warnings))
     }
 
-    /// The client, ready for a statement of which at most `rows` are wanted.
-    async fn idle_client(&mut self, rows: usize) -> Result<&mut Client, Failure> {
-        let needs_settings = self.dialect() == Dialect::Mysql && self.select_limit != Some(rows);
-        let settings = needs_settings.then(|| self.mysql_settings(rows));
+    /// The client, ready for a statement.
+    async fn idle_client(&mut self, purpose: Purpose) -> Result<&mut Client, Failure> {
         let is_idle = !self.is_busy();
         let client = self.client.as_mut().filter(|_| is_idle);
         let client = client.ok_or_else(|| ToolError::internal("an earlier result is unread"))?;
-        if let (Client::Mysql(client), Some(settings)) = (&mut *client, settings) {
-            client.execute(&settings).await?;
-            self.select_limit = Some(rows);
+        if let (Client::Mysql(client), Some(session)) = (&mut *client, &mut self.mysql_session) {
+            session.prepare(client, purpose).await?;
         }
         Ok(client)
     }

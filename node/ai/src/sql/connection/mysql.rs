@@ -26,7 +26,8 @@ const CAPABILITIES: Capabilities = Capabilities::LONG_PASSWORD
     .with(Capabilities::SECURE_CONNECTION)
     .with(Capabilities::PLUGIN_AUTH);
 
-/// `utf8mb4_general_ci`, which every server has.
+/// A collation that every server has, and its number.
+pub(super) const LOGIN_COLLATION: &str = "utf8mb4_general_ci";
 const UTF8MB4: u8 = 45;
 
 /// How much of a packet that is no row is kept.

@@ -7,7 +7,7 @@ use quorumsql_wire::sql::Dialect;
 use tokio::time::{timeout, timeout_at};
 
 use super::failure::Failure;
-use super::{Client, Connection, DESCRIPTION, Family, Texts, mysql, pgsql};
+use super::{Client, Connection, DESCRIPTION, Family, Purpose, Texts, mysql, pgsql};
 use crate::mcp::ToolError;
 use crate::sql::dialect::{dialect, quote};
 use crate::sql::raw::Page;
@@ -84,7 +84,7 @@ impl Connection {
         let (deadline, limit) = (self.deadline, self.limit);
         let mut collector = Collector::for_page();
         let run = async {
-            match self.idle_client(usize::MAX).await? {
+            match self.idle_client(Purpose::Ingest).await? {
                 Client::Mysql(client) => client.query(sql, &[], &mut collector).await.map(drop),
                 Client::Pgsql(client) => client.query(sql, &[], usize::MAX, &mut collector).await,
             }

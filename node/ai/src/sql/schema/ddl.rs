@@ -8,6 +8,9 @@ use crate::sql::dialect::quote;
 /// Most characters of a comment.
 const MAX_COMMENT_CHARS: usize = 200;
 
+/// Most labels of an enum.
+const MAX_LABELS: usize = 50;
+
 /// PostgreSQL's long names of types, and the short ones that it takes too.
 const SHORT_TYPES: [(&str, &str); 3] = [
     ("character varying", "varchar"),
@@ -62,6 +65,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn column(&self, column: &Column) -> String {
         let mut text = format!("{} {}", self.name(&column.name), self.short_type(column));
+        text += &labels(&column.enum_labels);
         if self.table.primary_key() == [&column.name] {
             text += " PRIMARY KEY";
         } else {
@@ -138,6 +142,16 @@ impl Writer<'_> {
         } else {
             quote(self.dialect, name)
         }
+    }
+}
+
+fn labels(all: &[String]) -> String {
+    let literal = |label: &String| format!("'{}'", label.replace('\'', "''"));
+    let shown: Vec<_> = all.iter().take(MAX_LABELS).map(literal).collect();
+    match all.len() {
+        0 => String::new(),
+        1..=MAX_LABELS => format!(" ENUM({})", shown.join(",")),
+        _ => format!(" ENUM({},…)", shown.join(",")),
     }
 }
 

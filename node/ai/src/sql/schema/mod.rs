@@ -245,6 +245,7 @@ fn column(row: &Texts, family: Family) -> Column {
         charset: row.optional(8),
         collation: row.optional(9),
         comment: row.optional(10),
+        enum_labels: serde_json::from_str(&row.text(11)).unwrap_or_default(),
     }
 }
 

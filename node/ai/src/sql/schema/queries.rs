@@ -7,7 +7,8 @@ use crate::sql::connection::Family;
 pub(in crate::sql) enum Part {
     /// Kind, engine, rows, data bytes, index bytes, created, updated, comment.
     Tables,
-    /// Name, type, base type, nullable, default, extra, character set, collation, comment.
+    /// Name, type, base type, nullable, default, extra, character set, collation, comment, and
+    /// on PostgreSQL the labels of an enum as JSON.
     Columns,
     /// A row for each column: name, unique, primary, method, cardinality, predicate, column,
     /// prefix, descending.
@@ -171,15 +172,22 @@ fn pgsql(part: Part) -> &'static str {
              WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p') AND NOT c.relispartition
                AND has_any_column_privilege(c.oid, 'SELECT') AND {filter}"
         }
+        // Domains and arrays have the labels of the enum that they are made of.
         Part::Columns => {
-            "SELECT n.nspname, c.relname, a.attname, format_type(a.atttypid, a.atttypmod),
+            "WITH RECURSIVE enums(id, labels) AS (
+               SELECT enumtypid, array_to_json((array_agg(enumlabel ORDER BY enumsortorder))[1:500])
+               FROM pg_enum GROUP BY enumtypid
+               UNION ALL
+               SELECT t.oid, labels FROM enums JOIN pg_type t ON greatest(typbasetype, typelem) = id)
+             SELECT n.nspname, c.relname, a.attname, format_type(a.atttypid, a.atttypmod),
                format_type(a.atttypid, NULL), NOT a.attnotnull, pg_get_expr(d.adbin, d.adrelid),
                CASE WHEN a.attidentity <> '' THEN 'identity'
                  WHEN a.attgenerated <> '' THEN 'generated' END,
-               NULL, NULL, col_description(c.oid, a.attnum)
+               NULL, NULL, col_description(c.oid, a.attnum), e.labels
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
              JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
              LEFT JOIN pg_attrdef d ON d.adrelid = c.oid AND d.adnum = a.attnum
+             LEFT JOIN enums e ON e.id = a.atttypid
              WHERE c.relkind IN ('r', 'v', 'm', 'f', 'p') AND NOT c.relispartition
                AND has_column_privilege(c.oid, a.attnum, 'SELECT') AND {filter}
              ORDER BY a.attnum"
@@ -195,18 +203,31 @@ fn pgsql(part: Part) -> &'static str {
              LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[k]
              WHERE i.indisvalid AND NOT c.relispartition AND {filter} ORDER BY x.relname, k"
         }
+        // Partitions are not listed, so their keys count for their table, each kind once. Columns
+        // are compared by name, since a partition may have them in another order.
         Part::ForeignKeys => {
-            "SELECT n.nspname, c.relname, o.conname, a.attname, pn.nspname, p.relname, pa.attname,
-               o.confupdtype, o.confdeltype
-             FROM pg_constraint o JOIN pg_class c ON c.oid = o.conrelid
-             JOIN pg_namespace n ON n.oid = c.relnamespace
-             JOIN pg_class p ON p.oid = o.confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace
-             CROSS JOIN unnest(o.conkey, o.confkey) WITH ORDINALITY k(child, parent, place)
-             JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = k.child
-             JOIN pg_attribute pa ON pa.attrelid = p.oid AND pa.attnum = k.parent
-             WHERE o.contype = 'f' AND o.conparentid = 0
-               AND has_any_column_privilege(c.oid, 'SELECT') AND {filter}
-             ORDER BY o.conname, k.place"
+            "SELECT nspname, relname, name, k.child, parent_schema, parent_table, k.parent,
+               confupdtype, confdeltype
+             FROM (
+               SELECT n.nspname, c.relname, pn.nspname AS parent_schema, p.relname AS parent_table,
+                 CASE WHEN h.relispartition THEN h.relname || '.' ELSE '' END || o.conname AS name,
+                 o.confupdtype, o.confdeltype, x.children, x.parents, h.relispartition,
+                 row_number() OVER (PARTITION BY c.oid, p.oid, x.children, x.parents
+                   ORDER BY h.relispartition, h.relname, o.conname) AS nth
+               FROM pg_constraint o JOIN pg_class h ON h.oid = o.conrelid
+               JOIN pg_class c ON c.oid = coalesce(pg_partition_root(h.oid)::oid, h.oid)
+               JOIN pg_namespace n ON n.oid = c.relnamespace
+               JOIN pg_class p ON p.oid = o.confrelid JOIN pg_namespace pn ON pn.oid = p.relnamespace
+               CROSS JOIN LATERAL (
+                 SELECT array_agg(a.attname ORDER BY place), array_agg(pa.attname ORDER BY place)
+                 FROM unnest(o.conkey, o.confkey) WITH ORDINALITY k(child, parent, place)
+                 JOIN pg_attribute a ON a.attrelid = h.oid AND a.attnum = k.child
+                 JOIN pg_attribute pa ON pa.attrelid = p.oid AND pa.attnum = k.parent
+               ) x(children, parents)
+               WHERE o.contype = 'f' AND o.conparentid = 0
+                 AND has_any_column_privilege(c.oid, 'SELECT') AND {filter}
+             ) o CROSS JOIN unnest(children, parents) WITH ORDINALITY k(child, parent, place)
+             WHERE nth = 1 OR NOT relispartition ORDER BY name, k.place"
         }
         Part::Checks => {
             "SELECT n.nspname, c.relname, o.conname, pg_get_expr(o.conbin, c.oid, true)

@@ -65,9 +65,9 @@ pub struct Table {
     pub data_bytes: Option<u64>,
     /// Size of the indexes.
     pub index_bytes: Option<u64>,
-    /// Time of creation in UTC (MySQL).
+    /// Time of creation in the session's zone (MySQL).
     pub created: Option<String>,
-    /// Time of the last change in UTC (MySQL).
+    /// Time of the last change in the session's zone (MySQL).
     pub updated: Option<String>,
     /// Comment.
     pub comment: Option<String>,
@@ -133,6 +133,9 @@ pub struct Column {
     pub collation: Option<String>,
     /// Comment.
     pub comment: Option<String>,
+    /// The first 500 labels of a PostgreSQL enum. MySQL has them in `column_type`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub enum_labels: Vec<String>,
 }
 
 impl Column {

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::connect;
-use super::result::{compact, count_within, list, page};
-use super::subject::{Subject, find, open_schema};
-use crate::mcp::{Call, Output, ToolError, cut};
+use super::result::{compact, page};
+use super::subject::{Subject, find_table, open_schema};
+use crate::mcp::{Call, Output, ToolError, count_within, cut};
 use crate::sql::dialect::any_glob;
 use crate::sql::read_only::too_much;
 use crate::sql::rows::json_bytes;
@@ -61,7 +61,7 @@ pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
 
 pub(super) async fn list_columns(call: &Call) -> Result<Output, ToolError> {
     let subject = Subject::open(call, &[Part::Columns, Part::Indexes]).await?;
-    Ok(list(call, "columns", columns(&subject.table)))
+    Ok(Output::list(call, "columns", columns(&subject.table)))
 }
 
 pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
@@ -134,7 +134,7 @@ pub(super) async fn get_constraints(call: &Call) -> Result<Output, ToolError> {
         Some(_) => vec![Subject::open(call, &parts).await?.table],
     };
     let all = tables.iter().flat_map(constraints).collect();
-    Ok(list(call, "constraints", all))
+    Ok(Output::list(call, "constraints", all))
 }
 
 /// `suggest_joins` and `find_reference_candidates`: the relationships of some tables, or of a
@@ -144,7 +144,7 @@ pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
     let named = call.arguments.texts("tables").into_iter();
     let tables = named
         .chain(call.arguments.text("table"))
-        .map(|name| find("table", name, &schema.tables, |table| &table.name))
+        .map(|name| find_table(&schema, name))
         .collect::<Result<Vec<_>, _>>()?;
     let is_named = |name: &str| tables.is_empty() || tables.iter().any(|table| table.name == name);
     let is_wanted = |one: &Relationship| match call.arguments.text("column") {
@@ -160,7 +160,7 @@ pub(super) async fn relationships(call: &Call) -> Result<Output, ToolError> {
         .chain(infer_relationships(std::slice::from_ref(&schema)))
         .filter(is_wanted)
         .map(|one| one.to_json());
-    Ok(list(call, "relationships", found.collect()))
+    Ok(Output::list(call, "relationships", found.collect()))
 }
 
 /// The beginning of a comment, for a list.
@@ -178,6 +178,7 @@ fn columns(table: &Table) -> Vec<Value> {
             "ordinal": ordinal,
             "type": column.column_type,
             "base_type": column.base_type,
+            "enum_labels": column.enum_labels,
             "nullable": column.nullable,
             "default": column.default,
             "extra": column.extra,

@@ -13,7 +13,7 @@ pub use self::by_key::{KeyedTable, RowReader};
 use super::Connection;
 use super::read_only::MAX_STATEMENT_BYTES;
 use crate::mcp::{
-    Call, Effect, Handler, Kind, Parameter, Resource, Scope, TargetUse, Tool, ToolError,
+    Call, Effect, Handler, Kind, OFFSET, Parameter, Resource, Scope, TargetUse, Tool, ToolError,
 };
 
 const SCHEMA: Parameter = Parameter::optional("schema", Kind::NAME);
@@ -54,14 +54,14 @@ pub const TOOLS: &[Tool] = &[
     tool(
         "list_schemas",
         Scope::QueryMeta,
-        "Schemas of a target, and the default one that other tools use without `schema`.",
+        "Schemas, and the default one.",
         &[PAGE_SIZE, PAGE_TOKEN],
         |call| Box::pin(describe::list_schemas(call)),
     ),
     tool(
         "list_tables",
         Scope::QueryMeta,
-        "Tables and views, with estimated rows and sizes.",
+        "Tables and views, with sizes.",
         &[
             SCHEMA,
             Parameter::optional("name_filter", Kind::NAME).about("like order*"),
@@ -75,14 +75,13 @@ pub const TOOLS: &[Tool] = &[
         "list_columns",
         Scope::QueryMeta,
         "Columns of a table.",
-        &[SCHEMA, TABLE],
+        &[SCHEMA, TABLE, OFFSET],
         |call| Box::pin(describe::list_columns(call)),
     ),
     tool(
         "describe_table",
         Scope::QueryMeta,
-        "Without `table`: the whole schema as compact DDL; start here. With it: columns, \
-         indexes, and foreign keys in both directions.",
+        "A table's columns, indexes and keys. Without table, the whole schema as DDL: start here.",
         &[SCHEMA, ANY_TABLE, PAGE_TOKEN],
         |call| Box::pin(describe::describe_table(call)),
     ),
@@ -90,14 +89,14 @@ pub const TOOLS: &[Tool] = &[
         "get_constraints",
         Scope::QueryMeta,
         "Keys and checks of a table or schema.",
-        &[SCHEMA, ANY_TABLE],
+        &[SCHEMA, ANY_TABLE, OFFSET],
         |call| Box::pin(describe::get_constraints(call)),
     ),
     tool(
         "suggest_joins",
         Scope::QueryMeta,
-        "Join columns of tables, from foreign keys and names.",
-        &[SCHEMA, Parameter::optional("tables", NAMES)],
+        "Join columns of tables.",
+        &[SCHEMA, Parameter::optional("tables", NAMES), OFFSET],
         |call| Box::pin(describe::relationships(call)),
     ),
     tool(
@@ -110,9 +109,7 @@ pub const TOOLS: &[Tool] = &[
     tool(
         "run_sql_readonly",
         Scope::QuerySql,
-        "Runs one SELECT or SHOW in the target's dialect. `params` fill ? (MySQL) or $1 \
-         (PostgreSQL). Decimals and huge integers come as strings. If `truncated`, filter or \
-         aggregate.",
+        "Runs one SELECT or SHOW. params fill ? (MySQL) or $1 (PostgreSQL).",
         &[
             SQL,
             SCHEMA,
@@ -130,7 +127,7 @@ pub const TOOLS: &[Tool] = &[
     tool(
         "explain_sql",
         Scope::QuerySql,
-        "Plan and estimated cost of a SELECT, without running it.",
+        "Plan and cost of a SELECT.",
         &[
             SQL,
             SCHEMA,
@@ -143,14 +140,14 @@ pub const TOOLS: &[Tool] = &[
     tool(
         "prepare_query",
         Scope::QuerySql,
-        "Checks a statement without running it, and gives its columns.",
+        "Checks a statement without running it.",
         &[SQL, SCHEMA],
         |call| Box::pin(run::prepare_query(call)),
     ),
     tool(
         "sample_rows",
         Scope::QuerySql,
-        "A few rows of a table (20).",
+        "Up to 100 rows.",
         &[
             SCHEMA,
             TABLE,
@@ -165,7 +162,7 @@ pub const TOOLS: &[Tool] = &[
     tool(
         "sample_distinct",
         Scope::QuerySql,
-        "A column's most frequent values, counted in up to 100,000 rows.",
+        "A column's top values in a sample.",
         &[
             SCHEMA,
             TABLE,
@@ -178,18 +175,19 @@ pub const TOOLS: &[Tool] = &[
     tool(
         "table_profile",
         Scope::QuerySql,
-        "Nulls, distinct values and ranges by column. quick reads statistics; full scans the table.",
+        "Column statistics. full scans the table.",
         &[
             SCHEMA,
             TABLE,
             Parameter::optional("mode", Kind::Choice(&["quick", "full"])),
+            OFFSET,
         ],
         |call| Box::pin(profile::table_profile(call)),
     ),
     tool(
         "column_profile",
         Scope::QuerySql,
-        "Nulls, range and top values of a column, from up to 100,000 rows.",
+        "A column's nulls, range and top values in a sample.",
         &[
             SCHEMA,
             TABLE,
@@ -215,11 +213,13 @@ pub const RESOURCES: &[Resource] = &[Resource {
 
 /// Opens the call's connection, in the schema that it names.
 async fn connect(call: &Call) -> Result<Connection, ToolError> {
-    let schema = call
-        .arguments
+    Connection::open(call.target()?, named_schema(call), call.limits.time).await
+}
+
+fn named_schema(call: &Call) -> Option<&str> {
+    call.arguments
         .text("schema")
-        .filter(|name| !name.is_empty());
-    Connection::open(call.target()?, schema, call.limits.time).await
+        .filter(|name| !name.is_empty())
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::result::{compact, list};
+use super::result::compact;
 use super::run::select;
 use super::sample::{MAX_SCANNED_ROWS, frequent_values};
 use super::subject::Subject;
@@ -44,7 +44,7 @@ pub(super) async fn table_profile(call: &Call) -> Result<Output, ToolError> {
     let time_span = time.map(|(column, profile)| {
         json!({"column": column.name, "min": profile["min"], "max": profile["max"]})
     });
-    let mut output = list(call, "columns", profiles.into_iter().map(compact).collect());
+    let mut output = Output::list(call, "columns", profiles.into_iter().map(compact).collect());
     output.value["rows_est"] = subject.table.rows_est.into();
     output.value["rows_exact"] = rows_exact.into();
     output.value["time_span"] = time_span.into();

@@ -4,14 +4,20 @@ use std::collections::{BTreeSet, HashSet};
 
 use serde_json::{Value, json};
 
-use crate::mcp::{Call, Output, ToolError};
+use crate::mcp::{Call, Output, ToolError, count_within};
+use crate::sql::Connection;
 use crate::sql::rows::{RowSet, Truncation, json_bytes};
 
 /// Items of a page, unless the caller says otherwise.
 const PAGE_SIZE: usize = 50;
 
 /// A result's rows in `format`: `rows`, `objects` or `csv`.
-pub(super) fn row_set(call: &Call, result: RowSet, format: &str) -> Result<Output, ToolError> {
+pub(super) fn row_set(
+    call: &Call,
+    connection: &Connection,
+    result: RowSet,
+    format: &str,
+) -> Result<Output, ToolError> {
     let names: Vec<_> = result.fields.iter().map(|field| &*field.name).collect();
     let named = |places: &BTreeSet<usize>| -> Value {
         let found = places.iter().filter_map(|at| names.get(*at));
@@ -24,13 +30,30 @@ pub(super) fn row_set(call: &Call, result: RowSet, format: &str) -> Result<Outpu
         "lossy_columns": named(&result.lossy_columns),
         "warnings": result.warnings,
         "target_id": call.target()?.id,
+        "time_zone": connection.time_zone(),
         "elapsed_ms": elapsed.as_millis() as u64,
     }));
     let (mut rows, mut truncation) = (result.rows, result.truncation);
-    if format == "objects" && !fit_objects(&names, &mut rows, call.limits.bytes)? {
+    let keys = if format == "objects" {
+        key_bytes(&names)?
+    } else {
+        0
+    };
+    let size = |row: &Vec<Value>| keys + row.iter().map(|v| json_bytes(v) + 1).sum::<usize>();
+    // The description of a wide table is itself a good part of the result.
+    let room = call
+        .limits
+        .bytes
+        .saturating_sub(json_bytes(&value["columns"]));
+    let fitting = count_within(rows.iter().map(size), room).max(1);
+    if fitting < rows.len() {
+        rows.truncate(fitting);
         truncation = Some(Truncation::Bytes);
     }
     let count = rows.len();
+    if let Some(hint) = hint(call, count, truncation, !result.cut_columns.is_empty()) {
+        value["hint"] = hint.into();
+    }
     value["row_count"] = count.into();
     value["truncated"] = truncation.is_some().into();
     value["truncated_reason"] = match truncation {
@@ -62,22 +85,41 @@ pub(super) fn columns(result: &RowSet) -> Value {
         .collect()
 }
 
-/// Drops the rows that exceed `max_bytes` once each repeats the names. Says whether all fit.
-fn fit_objects(
-    names: &[&str],
-    rows: &mut Vec<Vec<Value>>,
-    max_bytes: usize,
-) -> Result<bool, ToolError> {
+/// The bytes that each row takes for the names, as an object.
+fn key_bytes(names: &[&str]) -> Result<usize, ToolError> {
     if names.iter().collect::<HashSet<_>>().len() < names.len() {
         let expected = "rows or csv, since two columns have one name";
         return Err(ToolError::argument("format", expected));
     }
-    let keys = json_bytes(&json!(names));
-    let size = |row: &Vec<Value>| keys + row.iter().map(|v| json_bytes(v) + 1).sum::<usize>();
-    let fitting = count_within(rows.iter().map(size), max_bytes);
-    let all_fit = fitting == rows.len();
-    rows.truncate(fitting);
-    Ok(all_fit)
+    Ok(json_bytes(&json!(names)))
+}
+
+/// How to get what a result of `count` rows lacks.
+fn hint(
+    call: &Call,
+    count: usize,
+    truncation: Option<Truncation>,
+    has_cut_values: bool,
+) -> Option<String> {
+    let rest = format!("filter, aggregate, or page with ORDER BY and LIMIT {count} OFFSET {count}");
+    Some(match truncation {
+        Some(_) if call.arguments.text("sql").is_none() => {
+            "for other rows, give where, or fewer columns".into()
+        }
+        Some(Truncation::Rows) if count < call.limits.rows => {
+            format!(
+                "there are more rows: raise max_rows (up to {}), {rest}",
+                call.limits.rows
+            )
+        }
+        Some(Truncation::Rows) => format!("there are more rows: {rest}"),
+        Some(Truncation::Bytes) if count == 0 => {
+            "one row is too large: select fewer columns, or parts of them with SUBSTRING".into()
+        }
+        Some(Truncation::Bytes) => format!("there are more rows: select fewer columns, {rest}"),
+        None if has_cut_values => "select the rest of a long value with SUBSTRING".into(),
+        None => return None,
+    })
 }
 
 /// RFC 4180. NULL is an empty field, and the empty string is `""`.
@@ -96,27 +138,6 @@ fn csv(names: &[&str], rows: &[Vec<Value>]) -> String {
     let header: Vec<Value> = names.iter().map(|name| (*name).into()).collect();
     let line = |row: &Vec<Value>| row.iter().map(field).collect::<Vec<_>>().join(",") + "\n";
     std::iter::once(&header).chain(rows).map(line).collect()
-}
-
-/// How many of the first `sizes` fit into `max_bytes` together.
-pub(super) fn count_within(sizes: impl Iterator<Item = usize>, max_bytes: usize) -> usize {
-    let sums = sizes.scan(0, |sum, size| {
-        *sum += size;
-        Some(*sum)
-    });
-    sums.take_while(|sum| *sum <= max_bytes).count()
-}
-
-/// `{key: items}` with as many items as the limit on bytes allows.
-pub(super) fn list(call: &Call, key: &str, mut items: Vec<Value>) -> Output {
-    let count = count_within(items.iter().map(json_bytes), call.limits.bytes);
-    let is_cut = count < items.len();
-    items.truncate(count);
-    let mut value = json!({ key: items });
-    if is_cut {
-        value["truncated"] = true.into();
-    }
-    Output::data(value).rows(count, is_cut)
 }
 
 /// The page that the call asks for, of `items` that are sorted by their `name`. The token is the

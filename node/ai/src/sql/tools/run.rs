@@ -28,7 +28,12 @@ pub(super) async fn run_sql_readonly(call: &Call) -> Result<Output, ToolError> {
     let mut connection = connect(call).await?;
     let parameters = arguments.list("params");
     let result = execute(call, &mut connection, statement, parameters, reading).await?;
-    let mut output = row_set(call, result, arguments.text("format").unwrap_or("rows"))?;
+    let mut output = row_set(
+        call,
+        &connection,
+        result,
+        arguments.text("format").unwrap_or("rows"),
+    )?;
     if call.rewritten {
         output.value["executed_sql"] = statement.text.into();
     }

@@ -61,7 +61,7 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
     let limit = arguments.count("limit").unwrap_or(DEFAULT_ROWS);
     let sql = format!("{query} LIMIT {limit}");
     let result = select(call, &mut subject.connection, &sql, limit).await?;
-    row_set(call, result, "rows")
+    row_set(call, &subject.connection, result, "rows")
 }
 
 pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {

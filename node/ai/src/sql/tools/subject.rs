@@ -1,7 +1,11 @@
 //! The schema or table that a call is about. Callers' names are looked up in the server's own
 //! lists, and only what is found there goes into a statement, quoted.
 
-use super::connect;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::named_schema;
 use crate::mcp::{Call, ErrorCode, ToolError};
 use crate::sql::connection::Connection;
 use crate::sql::dialect::{is_schema_allowed, quote};
@@ -13,6 +17,13 @@ const MAX_SIMILAR: usize = 10;
 
 /// MySQL's errors for a database that does not exist, or that the account may not use.
 const UNKNOWN_DATABASE: [u16; 2] = [1044, 1049];
+
+/// The table is not in the default schema, there is no default, or that schema is closed.
+const NO_SUCH_TABLE: [ErrorCode; 3] = [
+    ErrorCode::NotFound,
+    ErrorCode::InvalidArgument,
+    ErrorCode::Forbidden,
+];
 
 /// A table that a call has named, with the connection on which it was found.
 pub(super) struct Subject {
@@ -26,7 +37,7 @@ pub(super) async fn open_schema(
     call: &Call,
     parts: &[Part],
 ) -> Result<(Connection, Schema), ToolError> {
-    let (mut connection, name) = connect_to_schema(call).await?;
+    let (mut connection, name) = connect_to_schema(call, named_schema(call)).await?;
     let schema = read_tables(&mut connection, &name, None, parts).await?;
     if schema.tables.is_empty() {
         check_schema(&mut connection, &name).await?;
@@ -35,21 +46,48 @@ pub(super) async fn open_schema(
 }
 
 impl Subject {
-    /// Reads the call's table, with `parts`.
+    /// Reads the call's table, with `parts`. A table that is called `a.b` goes before `b` in `a`.
     pub(super) async fn open(call: &Call, parts: &[Part]) -> Result<Self, ToolError> {
-        let wanted = call.arguments.required_text("table")?;
-        let (mut connection, schema) = connect_to_schema(call).await?;
-        let mut found = read_tables(&mut connection, &schema, Some(wanted), parts).await?;
+        let (named, wanted) = (named_schema(call), call.arguments.required_text("table")?);
+        match (
+            Self::find(call, named, wanted, parts).await,
+            parse_name(wanted),
+        ) {
+            (Err(error), Some((schema, table))) if NO_SUCH_TABLE.contains(&error.code) => {
+                let schema = schema.as_deref().or(named);
+                call.check_other_spelling(schema, &table)?;
+                Self::find(call, schema, &table, parts).await
+            }
+            (found, _) => found,
+        }
+    }
+
+    /// Looks in the schema `named`, or else along the session's path.
+    async fn find(
+        call: &Call,
+        named: Option<&str>,
+        wanted: &str,
+        parts: &[Part],
+    ) -> Result<Self, ToolError> {
+        let (mut connection, first) = connect_to_schema(call, named).await?;
+        let mut found = read_tables(&mut connection, &first, Some(wanted), parts).await?;
+        let further = connection.path().iter().skip(1).filter(|_| named.is_none());
+        let mut further = Vec::from_iter(further.cloned()).into_iter();
+        while let Some(schema) = further.next().filter(|_| found.tables.is_empty()) {
+            found = read_tables(&mut connection, &schema, Some(wanted), parts).await?;
+        }
         if found.tables.is_empty() {
-            check_schema(&mut connection, &schema).await?;
-            let all = read_tables(&mut connection, &schema, None, &[]).await?;
+            check_schema(&mut connection, &first).await?;
+            let all = read_tables(&mut connection, &first, None, &[]).await?;
             let table = find("table", wanted, &all.tables, |table| &table.name)?;
-            found = read_tables(&mut connection, &schema, Some(&table.name), parts).await?;
+            found = read_tables(&mut connection, &first, Some(&table.name), parts).await?;
+        } else if found.name != first {
+            call.check_other_spelling(Some(&found.name), wanted)?;
         }
         let table = find("table", wanted, &found.tables, |table| &table.name)?.clone();
         Ok(Self {
             connection,
-            schema,
+            schema: found.name,
             table,
         })
     }
@@ -71,8 +109,35 @@ impl Subject {
     }
 }
 
+/// The table of `schema` that is called `wanted`, with or without that schema's name.
+pub(super) fn find_table<'a>(schema: &'a Schema, wanted: &str) -> Result<&'a Table, ToolError> {
+    let by_name = |name: &str| find("table", name, &schema.tables, |table| &table.name);
+    by_name(wanted).or_else(|error| match parse_name(wanted) {
+        Some((of, table)) if of.as_ref().is_none_or(|of| *of == schema.name) => by_name(&table),
+        _ => Err(error),
+    })
+}
+
+/// The schema and the table of a name that is qualified or quoted, as in a statement.
+fn parse_name(text: &str) -> Option<(Option<String>, String)> {
+    static NAME: LazyLock<Regex> = LazyLock::new(|| {
+        let part = r#"((?:"[^"]*")+|(?:`[^`]*`)+|[^."`]+)"#;
+        Regex::new(&format!(r"^(?:{part}\.)?{part}$")).expect("a constant pattern")
+    });
+    let unquoted = |part: &str| match part.get(..1) {
+        Some(quote @ ("\"" | "`")) => part[1..part.len() - 1].replace(&quote.repeat(2), quote),
+        _ => part.to_owned(),
+    };
+    let parts = NAME.captures(text)?;
+    let (schema, table) = (
+        parts.get(1).map(|it| unquoted(it.as_str())),
+        unquoted(&parts[2]),
+    );
+    (table != text).then_some((schema, table))
+}
+
 /// The item called `wanted`, or the only one whose name differs from that just in case.
-pub(super) fn find<'a, T>(
+fn find<'a, T>(
     what: &str,
     wanted: &str,
     items: &'a [T],
@@ -94,12 +159,12 @@ pub(super) fn find<'a, T>(
     }
 }
 
-async fn connect_to_schema(call: &Call) -> Result<(Connection, String), ToolError> {
-    let named = call
-        .arguments
-        .text("schema")
-        .filter(|name| !name.is_empty());
-    let connection = connect(call).await.map_err(|error| {
+async fn connect_to_schema(
+    call: &Call,
+    named: Option<&str>,
+) -> Result<(Connection, String), ToolError> {
+    let opened = Connection::open(call.target()?, named, call.limits.time).await;
+    let connection = opened.map_err(|error| {
         let errno = error.details.get("errno");
         match named {
             Some(name)
