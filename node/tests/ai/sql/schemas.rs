@@ -225,7 +225,7 @@ fn qualified_names(servers: &Servers<'_>, target: &str) {
     let change_rules = |sql| {
         servers
             .lab
-            .admin(1, &format!("{sql}; LOAD MCP QUERY RULES TO RUNTIME"))
+            .admin(1, &format!("{sql}; LOAD MCP QUERY RULES TO RUNTIME FORCE"))
     };
     change_rules(
         "INSERT INTO mcp_query_rules (rule_id, active, schemaname, error_msg) VALUES (77, 1, 'shop', 'no')",
