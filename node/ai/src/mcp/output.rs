@@ -69,11 +69,14 @@ impl Output {
         let hint = if names.contains(&OFFSET.name) && self.rows > 0 {
             let next = arguments.count(OFFSET.name).unwrap_or(0) as u64 + self.rows;
             format!("for the rest, call again with offset {next}")
+        } else if arguments.count("limit") == Some(self.rows as usize) {
+            // The caller has all that it asked for.
+            return self;
         } else if names.is_empty() {
             "for the rest, an admin must raise max_rows or max_bytes".into()
         } else {
             format!(
-                "for the rest, ask in parts by {}; or have an admin raise max_rows or max_bytes",
+                "for the rest, change the arguments ({}), or have an admin raise max_rows or max_bytes",
                 names.join(", ")
             )
         };

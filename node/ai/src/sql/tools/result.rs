@@ -11,6 +11,9 @@ use crate::sql::rows::{RowSet, Truncation, json_bytes};
 /// Items of a page, unless the caller says otherwise.
 const PAGE_SIZE: usize = 50;
 
+/// What a value counts at least against `max_bytes`: a digit and its comma are two tokens.
+const MIN_VALUE_BYTES: usize = 4;
+
 /// A result's rows in `format`: `rows`, `objects` or `csv`.
 pub(super) fn row_set(
     call: &Call,
@@ -39,7 +42,8 @@ pub(super) fn row_set(
     } else {
         0
     };
-    let size = |row: &Vec<Value>| keys + row.iter().map(|v| json_bytes(v) + 1).sum::<usize>();
+    let counted = |value: &Value| (json_bytes(value) + 1).max(MIN_VALUE_BYTES);
+    let size = |row: &Vec<Value>| keys + row.iter().map(counted).sum::<usize>();
     // The description of a wide table is itself a good part of the result.
     let room = call
         .limits
