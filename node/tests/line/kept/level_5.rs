@@ -37,7 +37,7 @@ fn a_data_directory_of_level_5_keeps_its_rows_history_tokens_and_indexes() {
     let refused = run(async { admin(&host).await.query_drop(OF_LEVEL_6).await });
     assert!(refused.is_err_and(|error| error.to_string().contains("upgrade finalize")));
     // Masking must not name a secret column of a later level.
-    let masked = ctl(&host, &["sql", "SELECT * FROM genai_endpoints"]);
+    let masked = ctl(&host, &["sql", "-e", "SELECT * FROM genai_endpoints"]);
     assert!(masked.status.success(), "{masked:?}");
     assert_eq!(layout(&state), before, "one can go back");
     drop(node);
