@@ -186,6 +186,26 @@ except Exception as error:
 PYTHON
 }
 
+# multilingual_model small|whole: a model with a Unigram tokenizer, beside the embedding model.
+multilingual_model() {
+    local folder=$QUORUMSQL_MODEL/multilingual-$1
+    [ -e "$folder/tokenizer.json" ] && return
+    say "downloading a multilingual model ($1)"
+    mkdir -p "$folder"
+    if [ "$1" = whole ]; then
+        pip_install "$QUORUMSQL_PYTHON" --no-compile onnx==1.24.0 safetensors==0.8.0
+    else
+        ln -sf ../model.onnx "$folder/model.onnx"
+    fi
+    fetch_from "Hugging Face" "a multilingual model" \
+        "$QUORUMSQL_PYTHON" deploy/programs/multilingual_model.py "$folder" "$1"
+}
+
+install_unigram_tokenizer() { multilingual_model small; }
+
+# 470 MB, for --long.
+install_multilingual_model() { multilingual_model whole; }
+
 # The official conformance suite of MCP, for --long. It needs a newer Node.js than Debian 12 has.
 install_mcp_conformance() {
     has_micromamba || die "--long needs micromamba, for Node.js 22"

@@ -27,9 +27,10 @@ install_first_tier() { side_by_side "${first_tier_lanes[@]}"; }
 
 install_all_tiers() {
     install_first_tier &&
-        side_by_side debian_programs other_servers_and_clients python_programs go_clients java_programs node_programs &&
+        side_by_side debian_programs other_servers_and_clients python_programs go_clients java_programs node_programs \
+            install_unigram_tokenizer &&
         if [ -n "${QUORUMSQL_LONG:-}" ]; then
-            side_by_side install_patroni install_long_applications install_mcp_conformance
+            side_by_side install_patroni install_long_applications install_mcp_conformance install_multilingual_model
         fi
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::{directory, words};
+use crate::certificates::{Authority, Validity};
 use crate::own_file;
 use crate::process::{Process, connects, free_port};
 
@@ -17,6 +18,9 @@ pub struct Embeddings {
     process: Option<Process>,
     port: u16,
     dir: TempDir,
+    folder: PathBuf,
+    max_tokens: usize,
+    pooling: &'static str,
 }
 
 impl Embeddings {
@@ -46,11 +50,33 @@ impl Embeddings {
     /// Starts it and waits until it listens.
     #[must_use]
     pub fn start() -> Self {
+        Self::start_with(Self::folder(), 256, "mean")
+    }
+
+    /// Starts it with the model in `folder`. `pooling` is `mean` or `cls`.
+    #[must_use]
+    pub fn start_with(folder: PathBuf, max_tokens: usize, pooling: &'static str) -> Self {
         let mut server = Self {
             process: None,
             port: free_port(),
             dir: directory("embeddings"),
+            folder,
+            max_tokens,
+            pooling,
         };
+        let authority = Authority::new("models");
+        let own = authority.issue(&["127.0.0.1"], Validity::Long);
+        server.write("server.pem", &(own.certificate + &own.key));
+        server.write(
+            "ca.pem",
+            &format!("\u{feff}{}", authority.pem.replace('\n', "\r\n")),
+        );
+        server.write("key", "azure-key\n");
+        server.write(
+            "proxy",
+            &format!("http://ann:secret@127.0.0.1:{}\n", server.port),
+        );
+        server.fail_for(None);
         server.restart();
         server
     }
@@ -59,6 +85,34 @@ impl Embeddings {
     #[must_use]
     pub fn base_url(&self) -> String {
         format!("http://127.0.0.1:{}/v1", self.port)
+    }
+
+    /// The `base_url` of a deployment of Azure OpenAI, over HTTPS.
+    #[must_use]
+    pub fn azure_url(&self) -> String {
+        let path = "openai/deployments/small?api-version=2024-10-21";
+        format!("https://127.0.0.1:{}/{path}", self.port)
+    }
+
+    /// The path of `ca.pem` (saved as on Windows), `key` or `proxy`, for [`Self::azure_url`].
+    #[must_use]
+    pub fn file(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.file(name), text).expect("a writable directory");
+    }
+
+    /// Has it answer 500 to each request that has `word` in a text.
+    pub fn fail_for(&self, word: Option<&str>) {
+        self.write("poison", word.unwrap_or_default());
+    }
+
+    /// Whether a client has used it as a proxy.
+    #[must_use]
+    pub fn was_proxy(&self) -> bool {
+        self.dir.path().join("tunnel").exists()
     }
 
     /// All texts that it was asked for since its first start, oldest first.
@@ -81,14 +135,15 @@ impl Embeddings {
     pub fn restart(&mut self) {
         self.stop();
         let python = std::env::var("QUORUMSQL_PYTHON").expect("deploy/test sets QUORUMSQL_PYTHON");
-        let (folder, texts) = (Self::folder(), self.dir.path().join("texts"));
         let argv = words(&[
             &python,
             "-c",
             SERVER,
-            &folder.to_string_lossy(),
+            &self.folder.to_string_lossy(),
             &self.port.to_string(),
-            &texts.to_string_lossy(),
+            &self.dir.path().to_string_lossy(),
+            &self.max_tokens.to_string(),
+            self.pooling,
         ]);
         let mut process = Process::start("embeddings", None, &argv, &self.dir.path().join("log"));
         let address = format!("127.0.0.1:{}", self.port);

@@ -34,6 +34,7 @@ const FURTHER_PARTS: &[Part] = &[
     ("rag_refusals", ingest::refusals::check),
     #[cfg(feature = "local-model")]
     ("rag_models", ingest::models::check),
+    ("rag_endpoints", ingest::endpoints::check),
     ("rag_changes", ingest::changes::check),
     #[cfg(feature = "local-model")]
     ("rag_demo", control::demo),

@@ -101,7 +101,7 @@ pub(super) fn vectors(body: &[u8], count: usize) -> Result<Vec<Vec<f32>>, Fault>
     let mut vectors = vec![None; count];
     for (position, item) in data.into_iter().enumerate() {
         if let Some(place) = vectors.get_mut(item.index.unwrap_or(position)) {
-            *place = item.embedding.into_vector();
+            *place = item.embedding.into_vector().filter(|it| !it.is_empty());
         }
     }
     let vectors: Option<_> = vectors.into_iter().collect();

@@ -113,11 +113,8 @@ impl Folders {
         purpose: Purpose,
     ) -> Result<Vectors, EmbedError> {
         let (folder, _) = self.loaded(call, path).await?;
-        let recipe = call
-            .model
-            .recipe
-            .clone()
-            .unwrap_or_else(Recipe::of_plain_folder);
+        let recipe = call.model.recipe.clone().filter(|it| it.max_tokens > 0);
+        let recipe = recipe.unwrap_or_else(Recipe::of_plain_folder);
         call.counters.calls.fetch_add(1, Ordering::Relaxed);
         let mut vectors = Vec::new();
         for text in texts {
@@ -348,6 +345,6 @@ mod tests {
         }
         let load = |left| Loaded::new(folder.path(), Arc::new(Semaphore::new(left))).err();
         assert!(matches!(load(85), Some(Defect::TooLarge(90, 85))));
-        assert!(matches!(load(90), Some(Defect::Damaged(TOKENS_FILE, _))));
+        assert!(matches!(load(90), Some(Defect::Unreadable(TOKENS_FILE, _))));
     }
 }

@@ -275,7 +275,6 @@ impl Embedder {
             }
         };
         for vector in &mut vectors {
-            vector.take_if(|values| values.is_empty());
             check_dimension(call.model, vector.as_deref())?;
             vector.take_if(|values| !has_direction(values));
         }

@@ -22,7 +22,7 @@ type Reply = Response<Full<Bytes>>;
 
 /// A service, and a client of it.
 struct Mock {
-    /// The bodies, each with the header `authorization` as a further field.
+    /// The bodies, each with its key's header, and its address if it was sent to a proxy.
     requests: Arc<Mutex<Vec<Value>>>,
     config: RagConfig,
     model: Model,
@@ -47,10 +47,17 @@ impl Mock {
             let shared = shared.clone();
             async move {
                 let (head, body) = request.into_parts();
-                assert_eq!(head.uri, "/v1/embeddings");
+                assert_eq!(head.uri.path(), "/v1/embeddings");
                 let mut body: Value =
                     serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap();
-                body["authorization"] = head.headers["authorization"].to_str().unwrap().into();
+                for name in ["authorization", "x-key"] {
+                    if let Some(value) = head.headers.get(name) {
+                        body[name] = value.to_str().unwrap().into();
+                    }
+                }
+                if head.uri.host().is_some() {
+                    body["proxied"] = head.uri.to_string().into();
+                }
                 let texts: Vec<String> = serde_json::from_value(body["input"].clone()).unwrap();
                 let mut requests = shared.0.lock();
                 requests.push(body);
@@ -189,14 +196,93 @@ async fn a_query_is_tried_once_and_remembered() {
 
 #[tokio::test]
 async fn a_refused_text_does_not_cost_the_others_their_vectors() {
-    let mock = Mock::start(|_, texts| match texts.iter().any(|text| text == "bad") {
-        true => failure(400, "too many tokens"),
-        false => success(texts),
-    })
-    .await;
-    let vectors = mock.embed(&["a", "bb", "bad", "dddd", "e"], LONG).await;
-    let expected = [vector(1.0), vector(2.0), None, vector(4.0), vector(1.0)];
-    assert_eq!(vectors.unwrap(), expected);
+    // With 200, the answer is no list of embeddings.
+    for status in [200, 400, 403, 424, 500, 502, 504] {
+        let mock = Mock::start(
+            move |_, texts| match texts.iter().any(|text| text == "bad") {
+                true => failure(status, "NaN"),
+                false => success(texts),
+            },
+        )
+        .await;
+        let vectors = mock
+            .embed(&["a", "bb", "bad", "dddd", "e"], Duration::ZERO)
+            .await;
+        let expected = [vector(1.0), vector(2.0), None, vector(4.0), vector(1.0)];
+        assert_eq!(vectors.unwrap(), expected, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn no_text_is_blamed_for_a_failing_service() {
+    type Case = (fn(usize) -> bool, bool);
+    let cases: [Case; 3] = [
+        (|_| true, false),
+        (|number| number != 1, false),
+        (|number| number % 2 == 0, true),
+    ];
+    for (fails, recovers) in cases {
+        let mock = Mock::start(move |number, texts| match fails(number) {
+            true => failure(500, "oops"),
+            false => success(texts),
+        })
+        .await;
+        let vectors = mock.embed(&["a", "bb"], Duration::ZERO).await;
+        assert_eq!(
+            vectors.ok(),
+            recovers.then(|| vec![vector(1.0), vector(2.0)])
+        );
+    }
+}
+
+#[tokio::test]
+async fn plain_http_goes_through_a_proxy_with_its_query_and_header() {
+    let mut mock = Mock::start(|_, texts| success(texts)).await;
+    let Location::Url(own) = mock.config.endpoints[0].location.clone() else {
+        panic!("no service");
+    };
+    let row = ai::Endpoint {
+        id: "mock".into(),
+        base_url: format!("{own}/?tenant=a/"),
+        http_proxy: own.replace("/v1", ""),
+        api_key: KEY.into(),
+        api_key_header: "X-Key".into(),
+        ..ai::Endpoint::default()
+    };
+    mock.config.endpoints[0] = Arc::new(Endpoint::parse(&row).unwrap());
+    mock.embed(&["a"], LONG).await.unwrap();
+    let request = mock.requests.lock().remove(0);
+    assert_eq!(request["proxied"], format!("{own}/embeddings?tenant=a/"));
+    assert_eq!(
+        (&request["x-key"], request.get("authorization")),
+        (&json!(KEY), None)
+    );
+    let base_url = format!("{own}?API-Key={KEY}");
+    let refusal = Endpoint::parse(&ai::Endpoint { base_url, ..row }).unwrap_err();
+    assert!(refusal.ends_with("a key belongs in api_key_ref"));
+}
+
+#[test]
+fn a_model_has_another_id_exactly_if_its_stored_vectors_would_differ() {
+    let id = |change: fn(&mut Recipe)| {
+        let mut recipe = Recipe::of_plain_folder();
+        change(&mut recipe);
+        let model = Model {
+            id: "m/2/requested".into(),
+            ..Model::default()
+        };
+        let model = model.with_recipe(recipe, &Recipe::of_plain_folder());
+        assert!(model.requests_dimension());
+        model.id
+    };
+    assert_eq!(id(|it| it.query_prefix = "q".into()), "m/2/requested");
+    let ids = [
+        id(|_| {}),
+        id(|it| it.passage_prefix = "p".into()),
+        id(|it| it.pooling = 1),
+        id(|it| it.max_tokens = 512),
+    ];
+    assert_eq!(std::collections::HashSet::from(ids).len(), 4);
 }
 
 #[tokio::test]

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 use super::cursor::{Pass, Place};
 use super::document::{Change, Mapper, Row, Skip, is_tombstone};
 use super::*;
-use crate::rag::batch::{Document, Model};
+use crate::rag::batch::{Document, Model, Recipe};
 use crate::rag::config::{Chunking, Unit};
+use crate::rag::embed::Window;
 use crate::sql::{Cell, ValueKind};
 
 fn chunking(chunk_size: usize, overlap: usize, min_chunk_size: usize) -> Chunking {
@@ -65,6 +66,47 @@ fn chunks_cover_every_sign_within_their_size() {
         assert_eq!(covered, body.trim_end().len());
         let overlaps = ranges.windows(2).any(|two| two[1].start < two[0].end);
         assert_eq!(overlaps, overlap > 0);
+    }
+}
+
+#[test]
+fn chunks_fit_the_window_with_title_and_prefix_unless_they_are_kept() {
+    let recipe = Recipe {
+        max_tokens: 64,
+        passage_prefix: "passage: ".into(),
+        ..Recipe::default()
+    };
+    let model = Model {
+        recipe: Some(recipe),
+        ..Model::default()
+    };
+    let (window, mapper) = (
+        Window::of(&model, None).unwrap(),
+        mapper(ValueKind::Text, None),
+    );
+    for text in ["The replica lags behind. ", "数据库已满", "0x1F,"] {
+        let body = text.repeat(100);
+        let [kept, fitted] = [false, true].map(|cuts| {
+            let fit = chunks::Fit {
+                window: window.clone(),
+                cuts,
+            };
+            match mapper
+                .map(&row(cell(&body), Cell::Null), Vec::new(), Some(&fit))
+                .unwrap()
+            {
+                Change::Put(document, _) => document,
+                other => panic!("{other:?}"),
+            }
+        });
+        assert!(matches!(&kept.chunks[..], [only] if only.is_truncated));
+        let mut covered = 0;
+        for chunk in &fitted.chunks {
+            assert!(!chunk.is_truncated && window.holds(&fitted.title, fitted.text(chunk)));
+            assert!(chunk.start <= covered + 1);
+            covered = chunk.end;
+        }
+        assert_eq!(covered as usize, body.trim_end().len());
     }
 }
 

@@ -149,7 +149,10 @@ impl Task {
         } else {
             let most = texts_of_batch(&self.definition.source, &wanted);
             let (texts, is_all) = self.lacking(&wanted, most, true).await?;
-            match self.embed(&wanted, &texts, self.patience()).await {
+            match self
+                .embed(&wanted, &texts, self.batch_size(), self.patience())
+                .await
+            {
                 Ok(count) if is_all && count == texts.inputs.len() => {}
                 Ok(_) => self.embedding.ask_for_fill(),
                 Err(error) => self.embedding.schedule.fail(&error),
@@ -169,7 +172,9 @@ impl Task {
         };
         let most = texts_of_batch(&self.definition.source, &former);
         let (texts, _) = self.lacking(&former, most, false).await?;
-        let outcome = self.embed(&former, &texts, Duration::ZERO).await;
+        let outcome = self
+            .embed(&former, &texts, self.batch_size(), Duration::ZERO)
+            .await;
         self.embedding.former_failed_at = outcome.is_err().then(Instant::now);
         Ok(())
     }
@@ -244,7 +249,9 @@ impl Task {
             };
         }
         self.reporter.enter(State::Embedding);
-        let outcome = self.embed(&model, &texts, self.patience()).await;
+        let outcome = self
+            .embed(&model, &texts, self.batch_size(), self.patience())
+            .await;
         self.embedding.has_filled = true;
         let count = outcome?;
         self.embedding.schedule.succeed(Some(Duration::ZERO));
@@ -265,7 +272,8 @@ impl Task {
         let (texts, _) = texts_and_keys(page.await?);
         let (before, mut count) = (self.reporter.progress().embedded, 0);
         if !texts.inputs.is_empty() {
-            count = self.embed(model, &texts, self.patience()).await?;
+            // Singly, so that texts for which the service hangs do not add up their timeouts.
+            count = self.embed(model, &texts, 1, self.patience()).await?;
             self.commit().await?;
         }
         let has_succeeded = self.reporter.progress().embedded > before;
@@ -358,6 +366,7 @@ impl Task {
         &mut self,
         model: &Model,
         texts: &Texts,
+        batch_size: usize,
         patience: Duration,
     ) -> Result<usize, EmbedError> {
         let (worker, definition) = (self.worker.clone(), self.definition.clone());
@@ -383,7 +392,7 @@ impl Task {
                 && (begun == 0 || Instant::now() < deadline)
             {
                 let rest = &open.inputs[begun..];
-                let inputs = &rest[..embed::request_length(rest, self.batch_size(), model)];
+                let inputs = &rest[..embed::request_length(rest, batch_size, model)];
                 requests.push(request(&worker.rag.embedder, call, begun, inputs));
                 begun += inputs.len();
             }

@@ -85,7 +85,11 @@ impl Sources {
             match step.unwrap() {
                 Step::Done(result) => return result,
                 Step::Embed(models) => {
-                    embeddings.extend(models.into_iter().map(|it| (it, self.embedding.clone())));
+                    let embed = |model: Model| match model.endpoint.as_str() {
+                        "broken" => (model, Err("HTTP 500".into())),
+                        _ => (model, self.embedding.clone()),
+                    };
+                    embeddings.extend(models.into_iter().map(embed));
                 }
             }
         }
@@ -223,6 +227,23 @@ fn a_large_result_is_cut_and_names_the_rest() {
     let cut = sources.call(SEARCH_FTS, json!({"query": "disk"})).unwrap();
     assert_eq!(cut["stats"]["k_returned"], 1);
     assert!(cut["truncated"] == true && cut["hint"].is_string(), "{cut}");
+}
+
+#[test]
+fn a_broken_endpoint_does_not_fail_the_search_of_other_sources() {
+    let mut sources = Sources::new();
+    let model = Model {
+        id: "other".into(),
+        dim: 2,
+        endpoint: "broken".into(),
+        ..Model::default()
+    };
+    sources.all[1] = source(2, "mail", "t", Some(model), Batch::default());
+    let found = sources
+        .call(SEARCH_VECTOR, json!({"query_text": "full"}))
+        .unwrap();
+    assert_eq!(chunk_ids(&found), ["t:2#0", "t:1#0"]);
+    assert_eq!(found["degraded_reasons"][0], "HTTP 500");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 pub(super) mod access;
 pub(super) mod changes;
+pub(super) mod endpoints;
 #[cfg(feature = "local-model")]
 pub(super) mod models;
 pub(super) mod refusals;

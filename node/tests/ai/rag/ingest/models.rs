@@ -54,6 +54,15 @@ pub(in super::super) fn check(lab: &mut Lab) {
         nearest(lab, node, "no space left").ok()
     });
     assert_eq!(found, "s71:2");
+
+    // The end of a text is searched, too, although it is beyond the model's window.
+    lab.load_rag("UPDATE genai_endpoints SET max_tokens = 32");
+    lab.on_mariadb(
+        "INSERT INTO hints VALUES (4, CONCAT(REPEAT('Sign in here. ', 7), '\n\nDogs are welcome.'))",
+    );
+    let sql = "SELECT chunks, embedded, truncated FROM stats_rag_sources";
+    lab.await_rows(node, sql, &[&["5", "5", "0"]]);
+    assert_eq!(nearest(lab, node, "may I bring my pet?").unwrap(), "s71:4");
     lab.load_rag(CLEAR);
 }
 

@@ -1,0 +1,103 @@
+//! An endpoint as Azure has it, behind a proxy, that fails for one text.
+
+use quorumsql_harness::process::wait_for;
+use quorumsql_harness::servers::Embeddings;
+use serde_json::{Value, json};
+
+use super::super::control::ctl;
+use super::super::lab::insert;
+use super::{CLEAR, Content, await_content, await_error, source, stats};
+use crate::lab::{Lab, PATIENCE};
+
+/// A source with the default chunks, and one that states their size.
+const FITTED: i64 = 72;
+const STATED: i64 = 73;
+
+pub(in super::super) fn check(lab: &mut Lab) {
+    let model = Embeddings::start();
+    model.fail_for(Some("poison"));
+    lab.on_mariadb(
+        "CREATE TABLE leaflets (id INT PRIMARY KEY, body TEXT); INSERT INTO leaflets VALUES (1, 'poison'), \
+         (2, CONCAT(REPEAT('Visitors sign in at the desk. ', 12), '\n\nDogs are welcome.'))",
+    );
+    let row = json!({
+        "endpoint_id": "azure", "base_url": model.azure_url(), "max_rps": 10_000, "timeout_ms": 90_000,
+        "api_key_ref": format!("file:{}", model.file("key")), "max_tokens": 64,
+        "query_prefix": "query: ", "passage_prefix": "passage: ",
+    });
+    let mut columns = json!({"embedding_json": {"endpoint": "azure", "dim": Embeddings::DIM}});
+    let fitted = source(FITTED, "docs", "leaflets", &columns);
+    columns["chunking_json"] = json!({"chunk_size": 4000});
+    let stated = source(STATED, "docs", "leaflets", &columns);
+    lab.load_rag(&format!(
+        "{}; {fitted}; {stated}",
+        insert("genai_endpoints", &row)
+    ));
+    await_error(lab, FITTED, "certificate");
+
+    lab.load_rag(&format!(
+        "UPDATE genai_endpoints SET tls_ca = '{}'",
+        model.file("ca.pem")
+    ));
+    let sql = "SELECT chunks > 2, chunks - embedded, truncated, refused_chunks, last_error \
+               FROM stats_rag_sources ORDER BY source_id";
+    lab.await_rows(
+        2,
+        sql,
+        &[
+            &["1", "1", "0", "s72:1#0", ""],
+            &["0", "1", "1", "s73:1#0", ""],
+        ],
+    );
+    let status = ctl(&lab.demo, 2, "status").out;
+    assert!(
+        status.contains("s73: the model has refused s73:1#0\ns73: 1 chunks are truncated"),
+        "{status}"
+    );
+    let found = search(lab, "pets");
+    assert_eq!(
+        found["degraded_reasons"][1],
+        "s73 has vectors for 1 of 2 chunks"
+    );
+    for text in ["passage: poison", "query: pets"] {
+        assert!(model.texts().contains(&text.into()), "{text}");
+    }
+
+    assert!(!model.was_proxy());
+    lab.load_rag(&format!(
+        "UPDATE genai_endpoints SET http_proxy = 'file:{}'",
+        model.file("proxy")
+    ));
+    model.fail_for(None);
+    let run = ctl(&lab.demo, 2, "ingest --full");
+    assert_eq!(run.code, 0, "{}", run.error);
+    wait_for("all vectors", PATIENCE, || {
+        (search(lab, "pets")["degraded"] == false).then_some(())
+    });
+    assert!(model.was_proxy());
+    assert_eq!(stats(lab, FITTED)["refused_chunks"], json!([]));
+
+    another_prefix_replaces_all_vectors(lab);
+    lab.load_rag(CLEAR);
+}
+
+fn another_prefix_replaces_all_vectors(lab: &Lab) {
+    let old = await_content(lab, (1, STATED), &vec![2], Content::vector_counts);
+    lab.load_rag("UPDATE genai_endpoints SET passage_prefix = NULL");
+    let id = format!("azure/{}", Embeddings::DIM);
+    let models = |content: &Content| content.vectors.keys().cloned().collect::<Vec<_>>();
+    let new = await_content(lab, (1, STATED), &vec![id.clone()], models);
+    for (text, vector) in old.vectors.values().flatten() {
+        assert_ne!(*vector, new.vectors[&id][text]);
+    }
+}
+
+fn search(lab: &Lab, text: &str) -> Value {
+    lab.call(
+        2,
+        &lab.ann,
+        "rag.search_vector",
+        json!({"query_text": text}),
+    )
+    .unwrap()
+}
