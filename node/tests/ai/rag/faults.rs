@@ -269,7 +269,8 @@ fn deny_one_of_two_sources(lab: &Lab) {
     lab.load_rag(&sources.join("; "));
     await_docs(lab, 1, "denied", 1);
     await_docs(lab, 1, "granted", 1);
-    lab.on_postgres("REVOKE SELECT ON denied FROM agent");
+    // Only the pooled connections are left to find the denial.
+    lab.on_postgres("ALTER ROLE agent CONNECTION LIMIT 0; REVOKE SELECT ON denied FROM agent");
 }
 
 fn a_restored_cluster_indexes_anew(lab: &mut Lab, node: usize) {

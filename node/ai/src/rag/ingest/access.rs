@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Cursor, Definition, IngestError, State, Status, table};
 use crate::rag::replica::{self, AccessRecord};
+use crate::sql::Connection;
 use crate::worker::Worker;
 
 /// The longest pause between two checks, and the same while the source is hidden.
@@ -24,6 +25,9 @@ const FRESH_TIME: Duration = Duration::from_secs(1);
 /// The most statements in a record: one for each definition since the last complete pass.
 const MAX_STATEMENTS: usize = 16;
 const MAX_REASON_CHARS: usize = 400;
+/// Stands for the server's address if a pooled connection has answered.
+const POOL: &str = "a pooled connection";
+const POOL_TIME: Duration = Duration::from_secs(10);
 
 /// The servers' answers to one statement, from the best to the worst.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -191,7 +195,7 @@ impl Access {
                 record.statements = vec![sql.clone()];
             }
             let is_new = !record.statements.contains(sql);
-            worst = match self.ask(target, sql).await {
+            worst = match self.ask(target, sql, &record.denial).await {
                 // A misspelt name in a new definition says nothing about the indexed rows.
                 Verdict::Missing(_) if is_new && record.statements.is_empty() => Verdict::Unknown,
                 Verdict::Missing(_) if is_new => Verdict::Granted,
@@ -208,7 +212,7 @@ impl Access {
         }
         for sql in &record.statements {
             if worst <= Verdict::Unknown && present.as_ref() != Some(sql) {
-                worst = worst.max(self.ask(target, sql).await);
+                worst = worst.max(self.ask(target, sql, &record.denial).await);
             }
         }
         match worst {
@@ -219,7 +223,7 @@ impl Access {
         is_denied
     }
 
-    async fn ask(&self, target: &Target, sql: &str) -> Verdict {
+    async fn ask(&self, target: &Target, sql: &str, denial: &str) -> Verdict {
         let request = AccessRequest {
             target_id: target.id.clone(),
             protocol: target.protocol,
@@ -228,8 +232,44 @@ impl Access {
         let answers = AccessClient::new(self.worker.channel.clone())
             .check(request)
             .await;
-        answers.map_or(Verdict::Unknown, |all| Verdict::of(&all.get_ref().answers))
+        let answers = answers
+            .map(|all| all.into_inner().answers)
+            .unwrap_or_default();
+        match Verdict::of(&answers) {
+            Verdict::Unknown if answers.iter().any(is_full) => match ask_pool(target, sql).await {
+                // A pooled connection does not see a lock, so it lifts only its own denials.
+                Verdict::Granted if !denial.is_empty() && !denial.starts_with(POOL) => {
+                    Verdict::Unknown
+                }
+                verdict => verdict,
+            },
+            verdict => verdict,
+        }
     }
+}
+
+/// Whether the server or the account has no room for another connection.
+fn is_full(answer: &AccessAnswer) -> bool {
+    matches!(answer.errno, 1040 | 1203 | 1226) || answer.sqlstate == "53300"
+}
+
+async fn ask_pool(target: &Target, sql: &str) -> Verdict {
+    let page = async {
+        Connection::open(target, None, POOL_TIME)
+            .await?
+            .page(sql)
+            .await
+    };
+    let Err(error) = page.await else {
+        return Verdict::Granted;
+    };
+    let detail = |name: &str| error.details.get(name).cloned().unwrap_or_default();
+    Verdict::of_answer(&AccessAnswer {
+        address: POOL.into(),
+        errno: detail("errno").as_u64().unwrap_or(0) as u32,
+        sqlstate: detail("sqlstate").as_str().unwrap_or("HY000").into(),
+        message: error.message.clone(),
+    })
 }
 
 #[cfg(test)]
