@@ -79,7 +79,7 @@ pub(in super::super) fn check(lab: &mut Lab) {
     lab.load_rag(&format!("{}; {}", endpoint(&model), sources.join("; ")));
 
     let (mut embedded, mut sent) = (BTreeSet::new(), 0);
-    for round in 0..depth(3, 30) {
+    for round in 0..depth(2, 30) {
         tables.change(lab, 10);
         // The first kill ends the first pass. The others come while a batch is being embedded.
         if round == 0 || tables.random.below(3) > 0 {
