@@ -4,10 +4,11 @@ use quorumsql_proto::ai;
 use serde_json::{Value, json};
 
 use super::cursor::{Pass, Place};
-use super::document::{Change, Mapper, Row, Skip, is_tombstone, key_text};
+use super::document::{Change, Mapper, Row, Skip, is_tombstone};
 use super::*;
-use crate::rag::batch::{Document, Model};
+use crate::rag::batch::{Document, Model, Recipe};
 use crate::rag::config::{Chunking, Unit};
+use crate::rag::embed::Window;
 use crate::sql::{Cell, ValueKind};
 
 fn chunking(chunk_size: usize, overlap: usize, min_chunk_size: usize) -> Chunking {
@@ -69,6 +70,47 @@ fn chunks_cover_every_sign_within_their_size() {
 }
 
 #[test]
+fn chunks_fit_the_window_with_title_and_prefix_unless_they_are_kept() {
+    let recipe = Recipe {
+        max_tokens: 64,
+        passage_prefix: "passage: ".into(),
+        ..Recipe::default()
+    };
+    let model = Model {
+        recipe: Some(recipe),
+        ..Model::default()
+    };
+    let (window, mapper) = (
+        Window::of(&model, None).unwrap(),
+        mapper(ValueKind::Text, None),
+    );
+    for text in ["The replica lags behind. ", "数据库已满", "0x1F,"] {
+        let body = text.repeat(100);
+        let [kept, fitted] = [false, true].map(|cuts| {
+            let fit = chunks::Fit {
+                window: window.clone(),
+                cuts,
+            };
+            match mapper
+                .map(&row(cell(&body), Cell::Null), Vec::new(), Some(&fit))
+                .unwrap()
+            {
+                Change::Put(document, _) => document,
+                other => panic!("{other:?}"),
+            }
+        });
+        assert!(matches!(&kept.chunks[..], [only] if only.is_truncated));
+        let mut covered = 0;
+        for chunk in &fitted.chunks {
+            assert!(!chunk.is_truncated && window.holds(&fitted.title, fitted.text(chunk)));
+            assert!(chunk.start <= covered + 1);
+            covered = chunk.end;
+        }
+        assert_eq!(covered as usize, body.trim_end().len());
+    }
+}
+
+#[test]
 fn too_many_chunks_and_a_huge_one_are_refused() {
     let lines = |count| "fifteen letters\n".repeat(count);
     assert_eq!(split(&lines(2000), &chunking(16, 0, 0)).len(), 2000);
@@ -121,7 +163,7 @@ fn row(body: Cell, stars: Cell) -> Row {
 }
 
 fn map(mapper: &Mapper, row: &Row) -> Result<Document, Skip> {
-    match mapper.map(row, mapper.row_hash(row)).unwrap() {
+    match mapper.map(row, mapper.row_hash(row), None).unwrap() {
         Change::Put(document, _) => Ok(document),
         Change::Skip(_, reason) => Err(reason),
         Change::Delete => panic!("a row is no deletion"),
@@ -174,7 +216,7 @@ fn vectors_are_read_from_a_column() {
     let read = |kind, value| {
         let mut row = row(cell("Text"), Cell::Null);
         row.cells.push(value);
-        match mapper(ValueKind::Text, Some(kind)).map(&row, Vec::new())? {
+        match mapper(ValueKind::Text, Some(kind)).map(&row, Vec::new(), None)? {
             Change::Put(_, vector) => Ok::<_, String>(vector.unwrap()),
             other => panic!("{other:?}"),
         }
@@ -197,12 +239,7 @@ fn vectors_are_read_from_a_column() {
 }
 
 #[test]
-fn keys_and_tombstones_are_read() {
-    assert_eq!(
-        key_text(cell(b"\xff\0"), ValueKind::Binary).unwrap(),
-        "FF00"
-    );
-    assert_eq!(key_text(cell(b"\xff"), ValueKind::Text), None);
+fn tombstones_are_read() {
     for live in ["0", "0.00", "", "\0", "f", "No", "0000-00-00 00:00:00"] {
         assert!(!is_tombstone(&cell(live)), "{live}");
     }
@@ -274,7 +311,7 @@ fn a_model_with_vectors_stays_until_its_successor_has_all() {
             ..Model::default()
         })
     };
-    let plan = |wanted, has_vectors| vectors::plan_models(model("old"), wanted, has_vectors);
+    let plan = |wanted, has_vectors| layout::plan_models(model("old"), wanted, has_vectors);
     assert_eq!(plan(model("new"), true), (model("old"), model("new")));
     assert_eq!(plan(model("new"), false), (model("new"), None));
     assert_eq!(plan(model("old"), true), (model("old"), None));
@@ -287,5 +324,42 @@ fn the_stored_hash_stays_what_it_is() {
     assert_eq!(
         hex(&digest([&b"a"[..], b"bc"])),
         "9A8ACCA1B6C6C0BEFD3FBC756AED625D"
+    );
+}
+
+/// Written at feature level 5, for a `TIMESTAMP` of MariaDB in New York, in the hour that repeats.
+const CURSOR_OF_LEVEL_5: &str = r#"{"synced_ms":1798524301278,"error":"",
+    "mark":"2025-11-02 06:06:39","position":null,"shape":"612466FD00C30124F24D4E92C0042B0A",
+    "filter":"CE0BD0BD8FEDE710031F92E326BC2F79","pass":null,"reconciled_ms":1798524301942,
+    "expects_deletions":false,"refusal":""}"#;
+
+#[test]
+fn a_cursor_of_level_5_fits_its_source_and_names_the_same_moment() {
+    use crate::sql::{Syntax, key::Column};
+    let doc_map =
+        json!({"body": {"concat": [{"col": "body"}]}, "metadata": {"pick": ["price", "team"]}});
+    let row = ai::RagSource {
+        name: "a".into(),
+        target_id: "db".into(),
+        table_name: "t".into(),
+        pk_column: "at".into(),
+        doc_map_json: doc_map.to_string(),
+        watermark_json: r#"{"column": "ch"}"#.into(),
+        ..ai::RagSource::default()
+    };
+    let target = ai::Target {
+        id: "db".into(),
+        default_schema: "demo".into(),
+        ..ai::Target::default()
+    };
+    let config = RagConfig::new(&ai::Rag::default(), &[target.into()]);
+    let definition = Definition::new(&Source::parse(&row, &[]).unwrap().into(), &config);
+    let cursor = Cursor::decode(CURSOR_OF_LEVEL_5.as_bytes());
+    assert!(definition.has_read_all(&cursor));
+    let mark = Column::new(Syntax::Mysql, "ch".into(), ValueKind::Timestamp);
+    let range = watermark::overlapping(&mark, cursor.mark.as_deref(), 60);
+    assert!(
+        range.contains("UNIX_TIMESTAMP(ch), 0) >= 1762063539.0"),
+        "{range}"
     );
 }

@@ -4,6 +4,7 @@
 //! it holds, never on the order in which they came and went. All methods block.
 
 mod apply;
+mod bigrams;
 mod matrix;
 mod rank;
 mod read;
@@ -151,6 +152,7 @@ impl Store {
     pub fn open(path: &Path, flat_max_bytes: u64) -> Result<Self, Error> {
         let mut writer = Connection::open(path)?;
         writer.busy_timeout(Duration::from_secs(10))?;
+        apply::add_functions(&writer)?;
         // Batches that a power failure takes from the file are applied again.
         writer.execute_batch(
             "PRAGMA page_size = 8192; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
@@ -161,6 +163,7 @@ impl Store {
             0 => lay_out(&mut writer)?,
             other => return Err(Error::Damaged(format!("it has version {other}"))),
         }
+        extend_layout(&writer)?;
         let (position, layout) = read_state(&writer)?;
         let matrix = Matrix::load(&writer, layout.active.as_ref(), flat_max_bytes)?;
         Ok(Self {
@@ -251,6 +254,20 @@ fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()
         "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
              content_rowid = 'id', tokenize = '{tokenizer}')"
     ))
+}
+
+/// Builds that do not know these additions still read and write the file, so [`VERSION`] stays.
+fn extend_layout(connection: &Connection) -> rusqlite::Result<()> {
+    let sql = "SELECT 1 FROM pragma_table_info('chunks') WHERE name = 'is_truncated'";
+    if !connection.prepare(sql)?.exists([])? {
+        connection.execute_batch(
+            "BEGIN; ALTER TABLE chunks ADD COLUMN is_truncated INTEGER NOT NULL DEFAULT 0;
+             CREATE INDEX truncated_chunks ON chunks (id) WHERE is_truncated;
+             CREATE INDEX refused_vectors ON vectors (model, text_hash) WHERE length(vector) = 0;
+             COMMIT",
+        )?;
+    }
+    Ok(())
 }
 
 fn lay_out(connection: &mut Connection) -> rusqlite::Result<()> {

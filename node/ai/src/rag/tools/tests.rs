@@ -24,7 +24,7 @@ impl Sources {
             id: "m".into(),
             dim: 2,
             endpoint: "e".into(),
-            name: String::new(),
+            ..Model::default()
         };
         let notes = Batch {
             documents: vec![
@@ -85,7 +85,11 @@ impl Sources {
             match step.unwrap() {
                 Step::Done(result) => return result,
                 Step::Embed(models) => {
-                    embeddings.extend(models.into_iter().map(|it| (it, self.embedding.clone())));
+                    let embed = |model: Model| match model.endpoint.as_str() {
+                        "broken" => (model, Err("HTTP 500".into())),
+                        _ => (model, self.embedding.clone()),
+                    };
+                    embeddings.extend(models.into_iter().map(embed));
                 }
             }
         }
@@ -141,7 +145,7 @@ fn a_hit_has_its_origin_its_ranks_and_the_parts_that_were_asked_for() {
         "score": score, "score_fused": score, "rank_fts": 1, "rank_vec": 2, "score_vec": 0.6,
     });
     assert_eq!(result["results"], json!([expected]));
-    assert_eq!(result["degraded"], false);
+    assert_eq!(result["degraded"], true);
     assert_eq!(result["stats"]["index"]["kind"], "flat");
 }
 
@@ -174,7 +178,10 @@ fn without_the_model_words_answer_and_say_so() {
     assert_eq!(chunk_ids(&found), ["t:2#0", "t:1#0"]);
     assert_eq!(
         found["degraded_reasons"],
-        json!(["mail is indexed by words only"])
+        json!([
+            "mail is indexed by words only",
+            "notes has vectors for 2 of 3 chunks"
+        ])
     );
 
     sources.embedding = Err("HTTP 503".into());
@@ -198,6 +205,48 @@ fn without_the_model_words_answer_and_say_so() {
 }
 
 #[test]
+fn a_large_result_is_cut_and_names_the_rest() {
+    let mut sources = Sources::new();
+    let ask = json!({"doc_ids": ["t:9", "t:1", "t:8", "t:2", "t:3"]});
+    let first = sources.call(GET_DOCS, ask.clone()).unwrap()["docs"][0].take();
+    sources.max_bytes = first.to_string().len() + 1;
+    let cut = sources.call(GET_DOCS, ask.clone()).unwrap();
+    assert_eq!(cut["docs"], json!([first]));
+    assert_eq!(
+        json!([cut["truncated"], cut["missing"], cut["omitted"]]),
+        json!([true, ["t:9", "t:8"], ["t:2", "t:3"]])
+    );
+
+    sources.max_bytes -= 1;
+    let cut = sources.call(GET_DOCS, ask).unwrap();
+    assert_eq!(cut["docs"][0]["body"], "the disk ");
+    assert_eq!(cut["docs"][0]["body_truncated"], true);
+    assert_eq!(cut["omitted"], json!(["t:8", "t:2", "t:3"]));
+
+    sources.max_bytes = 250;
+    let cut = sources.call(SEARCH_FTS, json!({"query": "disk"})).unwrap();
+    assert_eq!(cut["stats"]["k_returned"], 1);
+    assert!(cut["truncated"] == true && cut["hint"].is_string(), "{cut}");
+}
+
+#[test]
+fn a_broken_endpoint_does_not_fail_the_search_of_other_sources() {
+    let mut sources = Sources::new();
+    let model = Model {
+        id: "other".into(),
+        dim: 2,
+        endpoint: "broken".into(),
+        ..Model::default()
+    };
+    sources.all[1] = source(2, "mail", "t", Some(model), Batch::default());
+    let found = sources
+        .call(SEARCH_VECTOR, json!({"query_text": "full"}))
+        .unwrap();
+    assert_eq!(chunk_ids(&found), ["t:2#0", "t:1#0"]);
+    assert_eq!(found["degraded_reasons"][0], "HTTP 500");
+}
+
+#[test]
 fn what_does_not_fit_is_refused_by_name() {
     let mut sources = Sources::new();
     sources.max_bytes = 100;
@@ -215,6 +264,7 @@ fn what_does_not_fit_is_refused_by_name() {
         (SEARCH_FTS, filtered(json!({"tag": "x"})), "INVALID_ARGUMENT: filters: there is no parameter tag"),
         (SEARCH_FTS, filtered(json!({"created_after": "May"})), "INVALID_ARGUMENT: created_after"),
         (SEARCH_FTS, filtered(json!({"source_ids": [9]})), "NOT_FOUND: there is no source 9"),
+        (SEARCH_FTS, filtered(json!({"metadata": {"taem": null}})), "INVALID_ARGUMENT: filters: no searched source has the metadata field taem"),
         (SEARCH_VECTOR, json!({}), "INVALID_ARGUMENT: query_text"),
         (SEARCH_VECTOR, json!({"query_embedding": one(2)}), "INVALID_ARGUMENT: query_embedding"),
         (SEARCH_VECTOR, json!({"query_embedding": one(1), "filters": {"source_ids": [1]}}),
