@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::fs;
 
 use anyhow::{Result, ensure};
+use quorumsql_harness::own_file;
 
 use super::lab::{Lab, NODES, eventually};
 use super::servers::ROLES;
@@ -32,7 +33,7 @@ pub(super) struct Descriptors {
 
 pub(super) fn descriptors(lab: &Lab) -> Result<Vec<Descriptors>> {
     const ESTABLISHED: &str = "01";
-    let table = fs::read_to_string("/proc/net/tcp")?;
+    let table = own_file::read_to_string("/proc/net/tcp")?;
     let rows = table.lines().map(|line| line.split_ascii_whitespace());
     let socket = |mut row: std::str::SplitAsciiWhitespace<'_>| {
         row.nth(3).filter(|&state| state == ESTABLISHED)?;
