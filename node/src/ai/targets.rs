@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use quorumsql_dataplane::config::{HostgroupId, Placement, Protocol, RuntimeConfig, TlsMode};
 use quorumsql_dataplane::private::Target;
 use quorumsql_host::user_file;
@@ -190,12 +190,12 @@ pub(super) fn password(stored: &str) -> Result<String, String> {
 fn only_line(path: &Path) -> anyhow::Result<String> {
     // Opening a pipe would wait for ever.
     ensure!(path.metadata()?.is_file(), "it is not a regular file");
-    let line = user_file::read_secret(path)?;
-    ensure!(
-        (1..=MAX_PASSWORD_BYTES).contains(&line.len()) && !line.contains('\n'),
-        "the file must have one line of up to {MAX_PASSWORD_BYTES} bytes"
-    );
-    Ok(line)
+    let text = user_file::read_secret(path)?;
+    let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+    match (lines.next(), lines.next()) {
+        (Some(line), None) if line.len() <= MAX_PASSWORD_BYTES => Ok(line.into()),
+        _ => bail!("the file must have one line of up to {MAX_PASSWORD_BYTES} bytes"),
+    }
 }
 
 /// What a LOAD says of a target.

@@ -176,7 +176,7 @@ async fn no_other_listener_knows_a_target(lab: &Lab) {
 
 fn a_target_that_cannot_be_used_says_why(lab: &Lab) {
     let file = lab.demo.node_dir(1).join("password");
-    fs::write(&file, "\u{feff}agent\r\n").unwrap();
+    fs::write(&file, "\u{feff}agent\r\n \r\n").unwrap();
     let key = lab.data_dir(1).join("tls/server-key.pem");
     let (file, key) = (file.display(), key.display());
     let warnings = lab.admin(
