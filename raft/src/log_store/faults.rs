@@ -4,7 +4,7 @@
 //! it last ten seconds, or until the file says something else.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
     thread,

@@ -13,7 +13,7 @@ mod node;
 mod power;
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::Write,
     path::Path,
     process::{Child, Command, Stdio},
