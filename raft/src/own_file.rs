@@ -1,8 +1,11 @@
 //! Reads what this crate has written: the data directory, and backups.
 #![expect(clippy::disallowed_methods, reason = "no user gives us these files")]
 
+use std::io::Read as _;
 use std::path::Path;
 use std::{fs, io};
+
+const MAX_PEM_BYTES: u64 = 16 << 20;
 
 /// Opens a file or a directory for reading.
 pub(crate) fn open(path: impl AsRef<Path>) -> io::Result<fs::File> {
@@ -17,4 +20,17 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 /// The whole text of a file, as it is.
 pub(crate) fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
     fs::read_to_string(path)
+}
+
+/// A file of `tls/`, which an operator may have replaced or appended to. The limit is that of
+/// `node/host`, which this crate cannot use.
+pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
+    let mut pem = String::new();
+    open(path)?
+        .take(MAX_PEM_BYTES + 1)
+        .read_to_string(&mut pem)?;
+    if pem.len() as u64 > MAX_PEM_BYTES {
+        return Err(io::Error::other("the file is larger than 16 MiB"));
+    }
+    Ok(pem.replace('\u{feff}', ""))
 }

@@ -180,9 +180,7 @@ impl Authority {
 /// An operator may append an authority of their own, and with it a byte order mark.
 fn read(layout: &Layout, name: &str) -> Result<String, StartError> {
     let path = layout.tls().join(name);
-    own_file::read_to_string(&path)
-        .map(|pem| pem.replace('\u{feff}', ""))
-        .map_err(|e| StartError::Tls(format!("{}: {e}", path.display())))
+    own_file::read_pem(&path).map_err(|e| StartError::Tls(format!("{}: {e}", path.display())))
 }
 
 fn write(layout: &Layout, name: &str, text: &str, mode: u32) -> io::Result<()> {

@@ -106,11 +106,11 @@ impl PgsqlSession {
                 _ if unit.effects.intersects(LOOKS) => false,
                 _ if unit.class == StatementClass::Transaction(Transaction::Savepoint) => false,
                 TransactionStatus::Idle => {
+                    let takes_one_snapshot = unit.text.as_deref().is_some_and(raises_isolation);
                     matches!(unit.class, StatementClass::Transaction(_))
                         && unit.is_verified
                         && !unit.may_read_numbers
-// Ours would take the snapshot.
-&& !unit.text.as_deref().is_some_and(|text| raises_isolation(text))
+                        && !takes_one_snapshot
                 }
                 TransactionStatus::InTransaction => {
                     matches!(
