@@ -17,7 +17,7 @@ use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 
 use crate::raw::{PLAIN, Raw};
-use crate::support::{Proxy, READER, Setup, WRITER, block_on, rule, run, text};
+use crate::support::{Proxy, READER, Setup, WRITER, block_on, error, rule, run, text};
 
 const SCHEMA: &str =
     "USE demo; CREATE TABLE t (id INT PRIMARY KEY, v INT); CREATE TABLE log (a INT);
@@ -102,6 +102,7 @@ fn to_its_client_the_proxy_is_one_server() {
         a_refused_read_runs_on_the_source(&proxy, replica).await;
         a_cursor_ties_nobody_to_a_replica(&proxy);
         a_transaction_ties_nobody_to_a_replica(&proxy).await;
+        a_failed_set_ties_nobody_to_a_replica(&proxy).await;
         a_session_reads_its_own_writes(&proxy, replica).await;
         rules_and_hints_ask_for_current_data(&proxy, replica).await;
         only_replicas_that_have_the_write_are_used(source, replica, slow).await;
@@ -160,6 +161,14 @@ async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &MariaDb) {
         (prepared.unwrap(), counters(proxy).refused_reads),
         (Some(13), before + 2)
     );
+}
+
+async fn a_failed_set_ties_nobody_to_a_replica(proxy: &Proxy) {
+    let mut client = proxy.client().await;
+    run(&mut client, &["SET autocommit = 0"]).await;
+    let set = format!("/* hostgroup={READER} */ SET time_zone = 'nowhere'");
+    assert_eq!(error(&mut client, &set).await, 1298);
+    run(&mut client, &["UPDATE t SET v = v + 1", "ROLLBACK"]).await;
 }
 
 fn a_cursor_ties_nobody_to_a_replica(proxy: &Proxy) {

@@ -289,10 +289,12 @@ impl MysqlSession {
         let affinity = &mut state.affinity;
         let autocommit = server.state.settings.autocommit;
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
-        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
-        let may_be_open = failed == Failed::Yes
-            && !autocommit
-            && (affinity.transaction || unit.schema().is_none());
+        // An error has no status, and with autocommit off a transaction may have begun. A USE or a
+        // SET without tables begins none, and must not tie the session to the reader that ran it.
+        let is_setting =
+            unit.schema().is_some() || sent.class == StatementClass::Set && !unit.facts.names_table;
+        let may_be_open =
+            failed == Failed::Yes && !autocommit && (affinity.transaction || !is_setting);
         let is_open = server.state.in_transaction() || may_be_open;
         if is_open && (!affinity.transaction || sent.ends_transaction()) {
             self.session.transaction_began.set(self.ctx.ticker().now());
