@@ -69,8 +69,8 @@ pub(crate) struct Ticket {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Span {
     Statement,
-    /// From the prepare with which a transaction opens to the end of that statement's first
-    /// execution, which cannot be made to wait.
+    /// From a prepare or Bind in a transaction to the end of that statement's first execution,
+    /// which cannot be made to wait; or until the client is silent for [`Ticket::EXECUTION_LIMIT`].
     Execution,
     /// The BEGIN is of a class that may be shed, and none of the later statements can be made to
     /// wait.
@@ -177,6 +177,9 @@ fn needs_room(facts: &StatementFacts) -> bool {
 }
 
 impl Ticket {
+    /// How long a slot waits for a silent client to execute what it has prepared.
+    pub(crate) const EXECUTION_LIMIT: Duration = Duration::from_millis(500);
+
     /// `None` = the statement needs no admission.
     pub(crate) fn new(
         config: &WorkloadConfig,
@@ -233,7 +236,19 @@ impl Ticket {
 
     /// Whether its slot serves all of its transaction's statements of `class`.
     pub(crate) fn covers(&self, class: Class) -> bool {
-        self.span == Span::Transaction && self.class == class
+        self.outlasts_statement() && self.class == class
+    }
+
+    /// Whether its slot is kept for a statement that has not run yet.
+    pub(crate) fn awaits_execution(&self) -> bool {
+        self.span == Span::Execution
+    }
+
+    /// Its statement is bound now, and executed by a later batch.
+    pub(crate) fn keep_for_execution(&mut self) {
+        if self.span == Span::Statement {
+            self.span = Span::Execution;
+        }
     }
 
     /// Takes over the slot that the transaction has `kept` since this statement was prepared.

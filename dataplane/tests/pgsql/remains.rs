@@ -101,6 +101,40 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
         assert_eq!(outcome, expected.map_err(String::from), "{sql}");
         client.batch_execute("ROLLBACK TO a; COMMIT").await.unwrap();
     }
+    let isolation = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
+    for (steps, last, expected) in [
+        (["BEGIN", "SAVEPOINT a", "RELEASE a"], isolation, Ok(())),
+        (
+            ["BEGIN READ ONLY", "SAVEPOINT a", "RELEASE a"],
+            "DELETE FROM t",
+            Err("25006"),
+        ),
+        (
+            ["BEGIN", "SELECT 1/0", "SELECT 1"],
+            "ROLLBACK; SELECT lastval()",
+            Err("55000"),
+        ),
+        (
+            ["BEGIN", "EXECUTE __qsql_1", "SELECT 1"],
+            "ROLLBACK; SELECT lastval()",
+            Err("55000"),
+        ),
+    ] {
+        let (client, other) = (plane.client().await, plane.client().await);
+        other
+            .batch_execute("INSERT INTO t DEFAULT VALUES")
+            .await
+            .unwrap();
+        for step in steps {
+            let _may_fail = client.batch_execute(step).await;
+        }
+        let outcome = client
+            .batch_execute(last)
+            .await
+            .map_err(|error| told(&error).0);
+        assert_eq!(outcome, expected.map_err(String::from), "{steps:?}");
+        client.batch_execute("ROLLBACK").await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ pub(crate) async fn check(lab: &Lab<'_>) {
     for form in FORMS {
         first_statements_wait(lab, form).await;
     }
+    a_prepare_alone_keeps_no_place(lab).await;
     a_deferred_transaction_is_a_transaction(lab).await;
     a_refused_first_statement_leaves_its_transaction_open(lab).await;
 }
@@ -37,6 +38,14 @@ async fn first_statements_wait(lab: &Lab<'_>, form: Form) {
     assert!(done.iter().all(|(rows, _)| rows == "1,2,3"));
     lab.await_admin(1, LIMIT, "0,0").await;
     lab.await_admin(1, USED, "5").await;
+}
+
+async fn a_prepare_alone_keeps_no_place(lab: &Lab<'_>) {
+    let mut client = lab.client(1).await;
+    client.query("BEGIN").await.unwrap();
+    let search = client.prepare(lab.nearest()).await.unwrap();
+    lab.await_admin(1, LIMIT, "0,0").await;
+    assert_eq!(client.execute(&search, &[]).await.unwrap().len(), 3);
 }
 
 async fn a_deferred_transaction_is_a_transaction(lab: &Lab<'_>) {

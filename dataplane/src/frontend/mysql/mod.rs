@@ -358,6 +358,8 @@ impl MysqlSession {
         let may_give_back = !affinity.hard() || !affinity.transaction && self.has_unchecked_locks();
         if self.held.is_some() && may_give_back {
             TICK
+        } else if (self.transaction_slot.as_deref()).is_some_and(Ticket::awaits_execution) {
+            Ticket::EXECUTION_LIMIT
         } else if self.state.is_in_transaction() {
             variables.max_transaction_idle_time
         } else {
@@ -372,6 +374,14 @@ impl MysqlSession {
     /// Nothing came in time: a soft hold ends, or the session does.
     #[cold]
     fn on_idle_expired(&mut self) -> Next {
+        if self
+            .transaction_slot
+            .take_if(|slot| slot.awaits_execution())
+            .is_some()
+        {
+            self.session.timer.arm(self.idle_limit());
+            return Next::Wait;
+        }
         if self.has_unchecked_locks() && !self.state.affinity.transaction {
             return self.ask_for_locks_when_due();
         }

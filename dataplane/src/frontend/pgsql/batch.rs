@@ -8,7 +8,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::StatementClass;
+use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::batch_route::opens_read_only;
 use super::begin::tag_of;
@@ -23,6 +23,7 @@ use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::{Action, attempts, rewrite};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
+use crate::workload::Ticket;
 
 /// What stands in the input up to the end of the batch.
 #[derive(Default)]
@@ -33,6 +34,9 @@ struct BatchFacts {
     others: Vec<Rc<StatementText>>,
     /// It names a statement that only the server knows, or goes on behind what has come.
     has_unknown: bool,
+    has_execute: bool,
+    /// The place among the session's portals of the last one that it executes.
+    portal: Option<usize>,
 }
 
 impl PgsqlSession {
@@ -100,13 +104,20 @@ impl PgsqlSession {
             first,
             others,
             has_unknown,
+            has_execute,
+            portal,
         } = self.look_ahead(config, input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else {
-            return Continue(Unit {
+            let mut unit = Unit {
                 effects: unit.effects,
                 ..self.unknown_unit(config)
-            });
+            };
+            if let Some((at, rows)) = portal.zip(config.pgsql.workload.as_ref()) {
+                let portal = &self.state.portals[at];
+                unit.ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
+            }
+            return Continue(unit);
         };
         let is_read_only = !has_unknown && opens_read_only(&first, &others);
         let sent_as = if is_read_only {
@@ -154,7 +165,7 @@ impl PgsqlSession {
         unit.sets_context = [&first]
             .into_iter()
             .chain(&others)
-            .any(|text| text.scanned.sets_context());
+            .any(|text| text.scanned.sets_context() && (has_unknown || !sets_locally(text)));
         (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
         if runs {
             unit.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
@@ -176,6 +187,13 @@ impl PgsqlSession {
                 self.delay_by_all(config, &mut unit, &others);
                 self.admit_by_all(config, &mut unit, &others);
             }
+        }
+        if let Some(ticket) = unit
+            .ticket
+            .as_mut()
+            .filter(|_| !has_execute && !has_unknown)
+        {
+            ticket.keep_for_execution();
         }
         for text in [&first].into_iter().chain(&others) {
             unit.note_text(&text.scanned);
@@ -215,11 +233,12 @@ impl PgsqlSession {
                     Some(bind.statement)
                 }
                 Continue(FrontendMessage::Describe(Target::Statement, name)) => Some(name),
-                Continue(
-                    FrontendMessage::Describe(..)
-                    | FrontendMessage::Execute { .. }
-                    | FrontendMessage::Close(..),
-                ) => None,
+                Continue(FrontendMessage::Execute { portal, .. }) => {
+                    facts.has_execute = true;
+                    facts.portal = (self.state.portals.iter()).position(|it| *it.name == *portal);
+                    None
+                }
+                Continue(FrontendMessage::Describe(..) | FrontendMessage::Close(..)) => None,
                 _ => break,
             };
             if let Some(name) = name {
@@ -306,6 +325,12 @@ impl PgsqlSession {
             .and_then(|server| server.conn.due.statement(name));
         pending.unwrap_or_else(|| self.state.statements.get(name))
     }
+}
+
+/// Whether all that a text sets ends with its transaction. No later batch depends on that.
+fn sets_locally(text: &StatementText) -> bool {
+    let changes = &text.scanned.changes;
+    !changes.is_empty() && (changes.iter()).all(|change| matches!(change, SessionChange::Local(_)))
 }
 
 impl BatchFacts {

@@ -25,6 +25,16 @@ pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {
     }
 }
 
+/// The command tag of a text that is nothing but COMMIT or ROLLBACK.
+pub(super) fn plain_end(facts: &KnownStatement) -> Option<&'static str> {
+    let text = facts
+        .digest_text
+        .strip_suffix(b";")
+        .unwrap_or(&facts.digest_text);
+    let is_it = |tag: &&str| text.eq_ignore_ascii_case(tag.as_bytes()) && facts.statements == 1;
+    ["COMMIT", "ROLLBACK"].into_iter().find(is_it)
+}
+
 impl PgsqlSession {
     /// The BEGIN that is kept for the first statement; `None` = a server must answer it.
     #[inline(never)]
@@ -69,12 +79,10 @@ impl PgsqlSession {
             class,
             effects: begin.facts.effects,
             begins: true,
-            text: Some(Rc::clone(&facts)),
             writes: !class.is_plain_read(),
             multiplex: begin.multiplex,
             is_verified: first.is_verified,
             freezes_settings: first.freezes_settings,
-            may_read_numbers: first.may_read_numbers,
             ..Unit::default()
         };
         self.send_to_server(config, unit);

@@ -12,6 +12,7 @@ use crate::frontend::commit::CANCEL_LIMIT;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
+use crate::workload::Ticket;
 
 /// Time for which a sequence's state keeps a connection
 /// (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).
@@ -37,6 +38,8 @@ pub(super) enum Deadline {
     Cancel,
     /// The client says nothing, and a transaction is open.
     Transaction,
+    /// The same, while a slot is kept for a statement that it has prepared.
+    Execution,
     /// The client says nothing, and only a sequence keeps its connection.
     Sequence,
 }
@@ -75,6 +78,11 @@ impl PgsqlSession {
             }
             Some(server) if !server.conn.due.is_empty() => Deadline::Query,
             Some(server)
+                if (server.transaction.slot.as_deref()).is_some_and(Ticket::awaits_execution) =>
+            {
+                Deadline::Execution
+            }
+            Some(server)
                 if server.conn.status != TransactionStatus::Idle || !server.conn.due.is_idle() =>
             {
                 Deadline::Transaction
@@ -95,6 +103,7 @@ impl PgsqlSession {
                 (config.pgsql).query_timeout(server.unit.timeout, server.conn.hostgroup())
             }),
             (Deadline::Transaction, _) => variables.max_transaction_idle_time,
+            (Deadline::Execution, _) => Ticket::EXECUTION_LIMIT,
             (Deadline::Sequence, _) => SEQUENCE_LIMIT,
             _ => variables.wait_timeout,
         };
@@ -113,6 +122,13 @@ impl PgsqlSession {
             }
             Deadline::Cancel => {
                 return self.lose("the server did not answer a cancel request".into());
+            }
+            Deadline::Execution => {
+                self.deadline = Deadline::New;
+                if let Some(server) = &mut self.server {
+                    server.transaction.slot = None;
+                }
+                return Ok(());
             }
             Deadline::Sequence => {
                 self.deadline = Deadline::New;

@@ -358,6 +358,9 @@ impl PgsqlSession {
                 || server.conn.status == backend::TransactionStatus::InTransaction
         };
         if self.server.as_deref().is_some_and(must_fail) {
+            if !self.is_in_batch() {
+                self.discard_foreign_numbers();
+            }
             // It fails where the client's message would have stood: such a statement never exists.
             self.write_to_server(|out| match ends_unit {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),

@@ -13,7 +13,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::PgsqlSession;
-use super::begin::tag_of;
+use super::begin::{plain_end, tag_of};
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
@@ -124,6 +124,12 @@ impl PgsqlSession {
                 self.or_refuse(run, header)?
             }
         };
+        if self.begin.is_some()
+            && let Some(tag) = plain_end(&facts)
+        {
+            self.begin = None;
+            return Break(self.answer_here(config, &facts, None, tag, header));
+        }
         if DeferredBegin::is_wanted(&config.pgsql, facts.class) {
             let text = (rewritten.as_deref().unwrap_or(sql), &facts);
             if let Some(begin) = self.deferred_begin(config, text, &mut run) {

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 
 use quorumsql_wire::sql::{Effects, StatementClass};
@@ -192,9 +191,6 @@ impl PgsqlSession {
             unit = self.admit(config, unit, header)?;
         }
         self.pass_fence(&mut unit, header)?;
-        if self.would_read_foreign_numbers(&unit) {
-            return Break(self.refuse(&ErrorFields::failed_transaction(), header));
-        }
         if let Some(server) = self
             .server
             .as_mut()
@@ -224,7 +220,7 @@ impl PgsqlSession {
                 self.align();
             } else if self.begin.is_some() {
                 self.send_begin(config, &unit);
-            } else {
+            } else if !self.begin_without_foreign_numbers(&unit) {
                 self.send_to_server(config, unit);
                 return Continue(());
             }

@@ -1,15 +1,15 @@
 //! Sequence state (`currval`, `lastval`), which a server connection keeps of whoever made it: a session sees its latest there, or none.
 //!
 //! Each unit that may take a number leaves a stamp, with the connection and with the session. They are equal only where the session's latest state is.
-//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. Where a
-//! trigger can look at it out of sight, that is done when the transaction begins. A failed transaction takes no statement of ours,
-//! so it is done before a savepoint, too.
+//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. So does
+//! each transaction, from its first statement on: later, our statement could take its snapshot too early, or be refused because it has failed.
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
-use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::PgsqlSession;
+use super::begin::plain_end;
 use super::mirror::raises_isolation;
 use super::run::Unit;
 use crate::config::Protocol;
@@ -18,8 +18,8 @@ use crate::rules::Multiplex;
 
 use crate::session::pgsql::pins::Pin;
 
-/// The stamp of a state that several sessions have made.
-const MIXED: u64 = u64::MAX;
+/// A server that reports this parameter knows `COMMIT AND CHAIN`.
+const SINCE_VERSION_14: &str = "in_hot_standby";
 
 /// What a session knows of its sequence state.
 #[derive(Clone, Copy, Debug, Default)]
@@ -52,18 +52,52 @@ impl Sequences {
     }
 }
 
+impl Unit {
+    fn only_begins(&self) -> bool {
+        self.begins && matches!(self.class, StatementClass::Transaction(_))
+    }
+
+    fn only_ends(&self) -> bool {
+        self.text.as_deref().and_then(plain_end).is_some()
+    }
+
+    fn takes_snapshot(&self) -> bool {
+        use StatementClass::{LockingRead, Read, Write};
+        matches!(self.class, Read | LockingRead | Write)
+    }
+}
+
 impl PgsqlSession {
-    /// Whether a unit ends a failed transaction and may then read another session's numbers.
+    /// Makes the connection forget the numbers that are not the session's latest; `false` = it has none.
+    pub(super) fn discard_foreign_numbers(&mut self) -> bool {
+        let Some(server) = &mut self.server else {
+            return false;
+        };
+        let stamp = server.conn.state.sequences;
+        let discards = stamp != 0 && !self.state.sequences.are_at(stamp);
+        if discards {
+            server.conn.state.sequences = 0;
+            self.send_own_statement("DISCARD SEQUENCES");
+        }
+        discards
+    }
+
+    /// Prepares a transaction that has had only its BEGIN for a `first` statement that expects it
+    /// to have no snapshot, such as SET TRANSACTION. Our DISCARD takes one, so the transaction
+    /// begins anew. `true` = the statement waits for that.
     #[inline]
-    pub(super) fn would_read_foreign_numbers(&self, unit: &Unit) -> bool {
-        self.server.as_ref().is_some_and(|server| {
-            let stamp = server.conn.state.sequences;
-            let reads = Effects::LAST_INSERT_ID | Effects::EXECUTE_TEXT;
-            server.conn.status == TransactionStatus::Failed
-                && stamp != 0
-                && !self.state.sequences.are_at(stamp)
-                && (unit.effects.intersects(reads) || unit.pin == Some(Pin::Hidden))
-        })
+    pub(super) fn begin_without_foreign_numbers(&mut self, first: &Unit) -> bool {
+        let is_empty = self.server.as_ref().is_some_and(|server| {
+            server.conn.status == TransactionStatus::InTransaction && server.unit.only_begins()
+        });
+        let begins_anew = is_empty
+            && !first.takes_snapshot()
+            && !first.only_ends()
+            && self.discard_foreign_numbers();
+        if begins_anew {
+            self.send_own_statement("COMMIT AND CHAIN");
+        }
+        begins_anew
     }
 
     /// A unit begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
@@ -89,41 +123,26 @@ impl PgsqlSession {
                 | StatementClass::Set
                 | StatementClass::Empty
         );
-        if is_read && !unit.begins && !unit.effects.intersects(LOOKS) {
-            return;
-        }
-        if server.conn.state.sequences != 0
-            && !self.state.sequences.are_at(server.conn.state.sequences)
-        {
-            // The other client may still ask for its number. Within a transaction, a statement of ours would fail or come too early for some.
-            let can_wait = match server.conn.status {
-                TransactionStatus::Failed => {
-                    if !matches!(unit.class, StatementClass::Transaction(_)) {
-                        server.conn.state.sequences = MIXED;
-                    }
-                    true
+        let uses_sequences = unit.effects.intersects(LOOKS)
+            || !is_read && !matches!(unit.class, StatementClass::Transaction(_));
+        match server.conn.status {
+            TransactionStatus::Idle if uses_sequences || unit.begins => {
+                // The client before may still ask for its number, so an empty transaction leaves it.
+                let can_wait = unit.only_begins()
+                    && self.begin.is_none()
+                    && !unit.text.as_deref().is_some_and(raises_isolation)
+                    && server.conn.state.reported(SINCE_VERSION_14).is_some();
+                if !can_wait {
+                    self.discard_foreign_numbers();
                 }
-                _ if unit.effects.intersects(LOOKS) => false,
-                _ if unit.class == StatementClass::Transaction(Transaction::Savepoint) => false,
-                TransactionStatus::Idle => {
-                    let takes_one_snapshot = unit.text.as_deref().is_some_and(raises_isolation);
-                    matches!(unit.class, StatementClass::Transaction(_))
-                        && unit.is_verified
-                        && !unit.may_read_numbers
-                        && !takes_one_snapshot
-                }
-                TransactionStatus::InTransaction => {
-                    matches!(
-                        unit.class,
-                        StatementClass::Transaction(_) | StatementClass::Ddl
-                    ) || unit.effects.contains(Effects::TRANSACTION_SETTING)
-                }
-            };
-            if can_wait {
-                return;
             }
-            server.conn.state.sequences = 0;
-            self.send_own_statement("DISCARD SEQUENCES");
+            TransactionStatus::InTransaction if !unit.only_ends() => {
+                self.discard_foreign_numbers();
+            }
+            _ => {}
+        }
+        if !uses_sequences {
+            return;
         }
         let Some(server) = &mut self.server else {
             return;
@@ -131,9 +150,6 @@ impl PgsqlSession {
         let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
         self.state.sequences.are_read |= reads;
         // What asks for a number may take one, too, by a column's default.
-        if matches!(unit.class, StatementClass::Transaction(_)) {
-            return;
-        }
         self.state.sequences.latest += 1;
         server.conn.state.sequences = self.state.sequences.latest;
         let delay = config

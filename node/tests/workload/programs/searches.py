@@ -20,9 +20,16 @@ async def by_asyncpg():
         return await connection.fetchval(search)
 
 
+async def by_cursor():
+    connection = await asyncpg.connect(url)
+    async with connection.transaction():
+        cursor = await connection.cursor(search)
+        return (await cursor.fetchrow())[0]
+
+
 async def main():
     threads = [asyncio.to_thread(by_psycopg) for _ in range(2)]
-    print(await asyncio.gather(*threads, by_asyncpg(), by_asyncpg()))
+    print(await asyncio.gather(*threads, by_asyncpg(), by_cursor()))
 
 
 asyncio.run(main())
