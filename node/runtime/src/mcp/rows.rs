@@ -211,11 +211,25 @@ fn time_zone(row: &Row<'_>) -> Result<String, String> {
     }
     let zone = row.text("time_zone")?;
     let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || "/_+-:".contains(sign);
-    if zone.len() <= MAX_NAME && zone.chars().all(is_allowed) {
+    if zone.len() <= MAX_NAME && zone.chars().all(is_allowed) && is_name_or_offset(&zone) {
         return Ok(zone);
     }
     let form = "must be empty, a name such as UTC or Europe/Paris, or an offset such as +05:30";
     Err(row.error("time_zone", form))
+}
+
+/// PostgreSQL reads other forms with a number as POSIX does: `UTC+3` is west of Greenwich.
+fn is_name_or_offset(zone: &str) -> bool {
+    match zone.strip_prefix(['+', '-']) {
+        Some(offset) => offset.split(':').all(|part| part.parse::<u8>().is_ok()),
+        None => {
+            !zone.contains(|sign: char| sign.is_ascii_digit())
+                || zone
+                    .strip_prefix("Etc/GMT")
+                    .is_some_and(|hours| hours.parse::<i8>().is_ok())
+                || matches!(zone, "EST5EDT" | "CST6CDT" | "MST7MDT" | "PST8PDT")
+        }
+    }
 }
 
 /// The active rows of `mcp_query_rules`, by id.
@@ -269,4 +283,19 @@ fn rule(row: &Row<'_>) -> Result<ai::Rule, String> {
         return Err(row.error("replace_pattern", "needs a match_pattern"));
     }
     Ok(rule)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_name_or_offset;
+
+    #[test]
+    fn a_zone_in_posix_form_is_refused() {
+        for zone in ["", "UTC", "America/Port-au-Prince", "Etc/GMT+3", "-05:30"] {
+            assert!(is_name_or_offset(zone), "{zone}");
+        }
+        for zone in ["UTC+3", "GMT-03:00", "UTC3", "05:30", "Europe/Paris+1"] {
+            assert!(!is_name_or_offset(zone), "{zone}");
+        }
+    }
 }

@@ -36,7 +36,7 @@ fn rows_and_bytes(servers: &Servers<'_>, target: &str) {
     let wide = format!("SELECT repeat('x', 8000) {ENDLESS}");
     let cut = servers.run(target, json!({"sql": wide}));
     assert_eq!(extent(&cut), json!([4, "bytes"]));
-    assert!(cut["hint"].as_str().unwrap().contains("OFFSET 4"));
+    assert!(cut["hint"].as_str().unwrap().contains("OFFSET by 4"));
     await_running(servers, target, 0);
 }
 

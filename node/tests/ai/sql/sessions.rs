@@ -82,6 +82,14 @@ fn search_path(servers: &Servers<'_>) {
         servers.rows("abroad", sql),
         json!([["{shop,extensions}", true]])
     );
+    servers.root(
+        "pg",
+        "CREATE FUNCTION extensions.payroll() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+    );
+    assert_eq!(
+        servers.rows("abroad", "SELECT current_schemas(false)"),
+        json!([["{shop}"]])
+    );
     servers.root("pg", "DROP SCHEMA extensions CASCADE");
 }
 

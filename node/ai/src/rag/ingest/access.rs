@@ -2,7 +2,8 @@
 //! all nodes while it may not.
 //!
 //! The verdict has a task and a feed of its own, so that it waits neither for a long pass nor for a
-//! store. Only a server's answer changes it: an outage, a restart or a new leader does not.
+//! store. Only a server's answer or the loss of the login changes it: an outage, a restart or a new
+//! leader does not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,8 @@ const MAX_REASON_CHARS: usize = 400;
 /// Stands for the server's address if a pooled connection has answered.
 const POOL: &str = "a pooled connection";
 const POOL_TIME: Duration = Duration::from_secs(10);
+/// A target's skip reasons that an outage or a failover produces.
+const OUTAGES: [&str; 2] = ["hostgroup has no servers", "hostgroup has a writer"];
 
 /// The servers' answers to one statement, from the best to the worst.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -78,6 +81,8 @@ struct Outcome {
     denial: String,
     /// Whether the present definition is denied, and not just a former one.
     stops_reading: bool,
+    /// Why the verdict is not stored, and so has no effect on searches; empty if it is.
+    failure: String,
 }
 
 /// One source's access check.
@@ -126,15 +131,25 @@ impl Access {
     /// Fails while the account is denied. Its pooled connections might still read.
     pub(super) fn admit(&self) -> Result<(), IngestError> {
         let outcome = self.outcome.lock();
+        if outcome.stops_reading && outcome.denial.is_empty() {
+            return Err(IngestError::Source(outcome.failure.clone()));
+        }
         if outcome.stops_reading {
             return Err(IngestError::Denied(outcome.denial.clone()));
         }
         Ok(())
     }
 
-    /// Adds a denial to the source's status.
+    /// Adds a denial, or the failure to store a verdict, to the source's status.
     pub(super) fn report(&self, status: &mut Status) {
         let outcome = self.outcome.lock().clone();
+        if !status.last_error.contains(&outcome.failure) {
+            status.last_error = match status.last_error.as_str() {
+                "" => outcome.failure,
+                other => format!("{}; {other}", outcome.failure),
+            };
+            status.state = State::Failed;
+        }
         if outcome.denial.is_empty() {
             return;
         }
@@ -165,10 +180,15 @@ impl Access {
         let (stored, head) = replica.access(source.id).await?;
         let cursor = Cursor::decode(&head.unwrap_or_default().cursor);
         let mut record = stored.clone();
-        let mut stops_reading = false;
-        if let Ok(target) = &self.definition.reader {
-            stops_reading = self.judge(target, &cursor, &mut record).await;
-        }
+        let stops_reading = match &self.definition.reader {
+            Ok(target) => self.judge(target, &cursor, &mut record).await,
+            Err(reason) if OUTAGES.iter().any(|outage| reason.ends_with(outage)) => false,
+            Err(_) if !cursor.has_begun() => false,
+            Err(reason) => {
+                record.denial = reason.chars().take(MAX_REASON_CHARS).collect();
+                true
+            }
+        };
         let mut written = Ok(());
         if record != stored {
             written = replica.set_access(source.id, &record).await;
@@ -179,8 +199,21 @@ impl Access {
                 reason => tracing::warn!(source = source.name, reason, "the documents are hidden"),
             }
         }
+        let failure = match &written {
+            Ok(()) => String::new(),
+            Err(error) if stored.denial.is_empty() && !record.denial.is_empty() => format!(
+                "the documents can still be found, because a denial cannot be stored: {error}; {}",
+                record.denial
+            ),
+            Err(error) => format!("the result of an access check cannot be stored: {error}"),
+        };
         *self.outcome.lock() = Outcome {
-            denial: record.denial,
+            denial: if written.is_ok() {
+                record.denial
+            } else {
+                stored.denial
+            },
+            failure,
             stops_reading,
         };
         written
@@ -196,6 +229,12 @@ impl Access {
             }
             let is_new = !record.statements.contains(sql);
             worst = match self.ask(target, sql, &record.denial).await {
+                // An older build has recorded no statement that could vouch for its documents.
+                missing @ Verdict::Missing(_)
+                    if record.statements.is_empty() && cursor.has_begun() =>
+                {
+                    missing
+                }
                 // A misspelt name in a new definition says nothing about the indexed rows.
                 Verdict::Missing(_) if is_new && record.statements.is_empty() => Verdict::Unknown,
                 Verdict::Missing(_) if is_new => Verdict::Granted,

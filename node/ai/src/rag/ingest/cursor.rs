@@ -73,6 +73,11 @@ impl Cursor {
         position.or_else(|| self.mark.clone()).unwrap_or_default()
     }
 
+    /// Whether the table was ever read, so that the index may have documents.
+    pub(super) fn has_begun(&self) -> bool {
+        self.synced_ms > 0 || !self.shape.is_empty()
+    }
+
     /// What does not fit is left out, so that a successor reads more rows again.
     pub(super) fn encode(&self) -> Vec<u8> {
         let omissions: [fn(&mut Self); 4] = [

@@ -10,6 +10,8 @@ use super::{IngestError, now_ms};
 const SMALL_SOURCE_KEYS: usize = 10_000;
 /// So many deletions are never suspicious, however small the table is.
 const FEW_DELETIONS: u64 = 10;
+/// The pause between comparisons of a table that can hide rows without moving a watermark.
+const PRIVACY_PAUSE_MS: u64 = 60_000;
 
 /// Why `missing` of `total` documents must not be deleted: the table may be empty or a wrong one.
 pub(super) fn refusal(missing: u64, total: u64, max_fraction: f64) -> Option<String> {
@@ -31,7 +33,11 @@ impl Task {
     }
 
     /// Whether a pass by watermark ends with a comparison.
-    pub(super) async fn is_comparison_due(&mut self) -> Result<bool, IngestError> {
+    pub(super) async fn is_comparison_due(&mut self, table: &Table) -> Result<bool, IngestError> {
+        let age_ms = now_ms().abs_diff(self.index.cursor.reconciled_ms);
+        if age_ms >= PRIVACY_PAUSE_MS && table.may_hide_rows().await? {
+            return Ok(true);
+        }
         if self.definition.source.watermark.reconcile.is_none() {
             return Ok(false);
         }
@@ -110,7 +116,7 @@ impl Task {
         let refusal = refusal(missing, total, max_fraction);
         if refusal.is_some()
             && !self.index.cursor.expects_deletions
-            && !table.may_hide_rows(missing == total).await?
+            && !table.may_hide_rows().await?
         {
             return Ok(refusal);
         }

@@ -317,7 +317,7 @@ impl Task {
             self.index.cursor.pass = Some(pass.clone());
             self.commit_if_overdue().await?;
         }
-        if self.is_comparison_due().await? {
+        if self.is_comparison_due(table).await? {
             self.delete_missing(table, None).await?;
         }
         self.end_pass(pass);

@@ -233,16 +233,16 @@ impl Table {
     }
 
     /// Whether rows that seem gone may have been made private, by row-level security or by the
-    /// condition of a view. A view that has lost all rows counts as emptied.
-    pub(super) async fn may_hide_rows(&self, are_all_gone: bool) -> Result<bool, IngestError> {
+    /// condition of a view.
+    pub(super) async fn may_hide_rows(&self) -> Result<bool, IngestError> {
         let text = |text: &str| self.syntax.text(text);
         let sql = match self.syntax {
             Syntax::Pgsql => format!(
                 "SELECT 1 FROM pg_catalog.pg_class WHERE oid = {}::regclass AND \
-                 (pg_catalog.row_security_active(oid) OR relkind IN ('v', 'm') AND NOT {are_all_gone})",
+                 (pg_catalog.row_security_active(oid) OR relkind IN ('v', 'm'))",
                 text(&self.name)
             ),
-            Syntax::Mysql if !are_all_gone => format!(
+            Syntax::Mysql => format!(
                 "SELECT 1 FROM information_schema.TABLES \
                  WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND TABLE_TYPE = 'VIEW'",
                 self.source

@@ -287,7 +287,33 @@ impl Task {
         Ok(())
     }
 
+    /// Why the next model must not replace the active one, whose vectors would be dropped.
+    async fn switch_refusal(&mut self) -> Result<Option<String>, IngestError> {
+        let Some(Model { id, name, .. }) = self.index.layout.next.clone() else {
+            return Ok(None);
+        };
+        let counts = self
+            .index
+            .read(move |it| Ok((it.refused_count(&id)?, it.coverage()?)));
+        let (refused, (embedded, chunks)) = counts.await?;
+        let accepted = chunks.saturating_sub(refused);
+        Ok((accepted < refused && accepted < embedded).then(|| {
+            format!(
+                "the new model {name} has refused {refused} of {chunks} chunks, so searches keep \
+                 the old one: mend it and run `quorumsql ctl rag ingest --full`, or point back"
+            )
+        }))
+    }
+
     async fn end_fill(&mut self) -> Result<(), IngestError> {
+        if let Some(refusal) = self.switch_refusal().await? {
+            if self.by_hand.is_some() {
+                return Err(EmbedError::Configuration(refusal).into());
+            }
+            // Nothing is due until the refused texts are tried again.
+            self.embedding.schedule.error = refusal;
+            return Ok(());
+        }
         if let Some(next) = self.index.layout.next.take() {
             let (source, model) = (self.definition.source.name.clone(), next.name.clone());
             self.index.layout.active = Some(next);

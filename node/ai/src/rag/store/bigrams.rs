@@ -9,6 +9,8 @@ use std::collections::HashSet;
 
 use icu_segmenter::WordSegmenter;
 
+use crate::rag::search::MAX_TERMS;
+
 /// The longest beginning of a Korean word that is searched, in syllables.
 const MAX_STEM_CHARS: usize = 8;
 /// The first character of a plane for private use.
@@ -80,7 +82,7 @@ pub(super) fn indexed(text: &str) -> Cow<'_, str> {
     tokens.into()
 }
 
-/// The distinct words of an FTS5 query that has only quoted terms.
+/// The first [`MAX_TERMS`] distinct words of an FTS5 query that has only quoted terms.
 fn words(query: &str) -> Vec<&str> {
     let terms = query.split('"').skip(1).step_by(2);
     let all = terms.flat_map(|term| runs(term, is_unspaced));
@@ -97,6 +99,7 @@ fn words(query: &str) -> Vec<&str> {
     }
     let mut seen = HashSet::new();
     words.retain(|word| seen.insert(*word));
+    words.truncate(MAX_TERMS);
     words
 }
 
@@ -209,6 +212,12 @@ mod tests {
         // A replaced text leaves nothing behind that would change a score.
         apply(&scratch, true, &TEXTS[..4]);
         assert_eq!(search(&scratch, "网络")[0].cost, hit.cost);
+    }
+
+    #[test]
+    fn a_query_without_blanks_is_capped() {
+        let text: String = ('\u{4E00}'..).take(2700).collect();
+        assert_eq!(super::words(&format!("\"{text}\"")).len(), super::MAX_TERMS);
     }
 
     #[test]

@@ -281,6 +281,14 @@ impl Snapshot<'_> {
         all(&self.connection, sql, [&model.id], |row| Ok(row.get(0)?))
     }
 
+    /// The number of chunks that a model has refused.
+    pub fn refused_count(&self, model_id: &str) -> Result<u64, Error> {
+        let sql = "SELECT count(*) FROM vectors INDEXED BY refused_vectors
+                   CROSS JOIN chunks USING (text_hash) WHERE model = ?1 AND length(vector) = 0";
+        let counts = all(&self.connection, sql, [model_id], |row| unsigned(row, 0))?;
+        Ok(counts.iter().sum())
+    }
+
     /// The number of chunks with a vector of the active model, and of all chunks. Unlike
     /// [`Self::counts`], it is cheap enough for every search.
     pub fn coverage(&self) -> Result<(u64, u64), Error> {

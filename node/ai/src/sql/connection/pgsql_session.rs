@@ -24,7 +24,8 @@ SELECT pg_catalog.set_config('TimeZone', coalesce($1, pg_catalog.current_setting
     pg_catalog.current_setting('statement_timeout')::interval), 0)::int)::text, true),
   pg_catalog.set_config('DateStyle', 'ISO', true)";
 
-/// Each schema of the path, and whether the account can read a table there that is no extension's.
+/// Each schema of the path, and whether the account can read a table or call a function there that
+/// is no extension's.
 const PATH: &str = "
 SELECT p.name, EXISTS (
   SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -32,6 +33,11 @@ SELECT p.name, EXISTS (
     AND pg_catalog.has_any_column_privilege(c.oid, 'SELECT')
     AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d
       WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e'))
+OR p.name <> 'pg_catalog' AND EXISTS (
+  SELECT FROM pg_catalog.pg_proc f JOIN pg_catalog.pg_namespace n ON n.oid = f.pronamespace
+  WHERE n.nspname = p.name AND pg_catalog.has_function_privilege(f.oid, 'EXECUTE')
+    AND NOT EXISTS (SELECT FROM pg_catalog.pg_depend d
+      WHERE d.classid = f.tableoid AND d.objid = f.oid AND d.deptype = 'e'))
 FROM pg_catalog.unnest(pg_catalog.current_schemas(false)) WITH ORDINALITY p(name, place)
 ORDER BY p.place";
 
@@ -78,7 +84,7 @@ pub(super) async fn configure(
     Ok((zone, path))
 }
 
-/// The path without the tables that the target's lists close, if it has any. A schema of extensions
+/// The path without the schemas that the target's lists close, if it has any. A schema of extensions
 /// stays: without its operators, a `citext` would silently be compared as a `text`.
 async fn narrowed_path(client: &mut Client, target: &Target) -> Result<Option<String>, Failure> {
     if target.schemas_allow.is_empty() && target.schemas_deny.is_empty() {

@@ -105,7 +105,9 @@ fn hint(
     truncation: Option<Truncation>,
     has_cut_values: bool,
 ) -> Option<String> {
-    let rest = format!("filter, aggregate, or page with ORDER BY and LIMIT {count} OFFSET {count}");
+    let rest = format!(
+        "filter, aggregate, or page with ORDER BY and LIMIT {count}, raising OFFSET by {count}"
+    );
     Some(match truncation {
         Some(_) if call.arguments.text("sql").is_none() => {
             "for other rows, give where, or fewer columns".into()

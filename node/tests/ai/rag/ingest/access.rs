@@ -54,6 +54,8 @@ pub(in super::super) fn check(lab: &mut Lab) {
     private_rows_leave_however_many(lab);
     a_locked_account_hides_all(lab);
     a_revoked_column_hides_until_the_index_has_lost_it(lab);
+    a_view_may_lose_all_rows(lab);
+    a_lost_login_hides_all(lab);
     lab.load_rag(CLEAR);
     remove_targets(lab, "clerk");
 }
@@ -91,6 +93,27 @@ fn private_rows_leave_however_many(lab: &Lab) {
     );
     await_sources(lab, "m3", &[]);
     await_sources(lab, "m33", &SOURCES.map(|it| it.0));
+}
+
+fn a_view_may_lose_all_rows(lab: &Lab) {
+    lab.load_rag("DELETE FROM rag_sources WHERE source_id NOT IN (83, 86, 87)");
+    on_both(lab, "UPDATE memos SET is_public = 1");
+    await_sources(lab, "m3", &[83, 86]);
+    on_both(lab, "UPDATE memos SET is_public = 0");
+    await_sources(lab, "m3", &[]);
+}
+
+fn a_lost_login_hides_all(lab: &Lab) {
+    for (password, expected) in [("env:NO_SUCH_PASSWORD", &[][..]), ("clerk", &[87][..])] {
+        lab.admin(
+            1,
+            &format!(
+                "UPDATE mcp_auth_profiles SET db_password = '{password}' \
+             WHERE auth_profile_id = 'clerk'; LOAD MCP PROFILES TO RUNTIME WAIT ALL"
+            ),
+        );
+        await_sources(lab, "harmless", expected);
+    }
 }
 
 fn a_locked_account_hides_all(lab: &Lab) {

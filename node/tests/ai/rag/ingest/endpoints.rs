@@ -78,7 +78,19 @@ pub(in super::super) fn check(lab: &mut Lab) {
     assert_eq!(stats(lab, FITTED)["refused_chunks"], json!([]));
 
     another_prefix_replaces_all_vectors(lab);
+    a_model_that_refuses_all_replaces_nothing(lab, &model);
     lab.load_rag(CLEAR);
+}
+
+fn a_model_that_refuses_all_replaces_nothing(lab: &Lab, model: &Embeddings) {
+    // Both texts have this letter. The probe and the prefix do not.
+    model.fail_for(Some("i"));
+    lab.load_rag(&format!(
+        "DELETE FROM rag_sources WHERE source_id = {FITTED}; \
+         UPDATE genai_endpoints SET passage_prefix = 'text: '"
+    ));
+    await_error(lab, STATED, "has refused 2 of 2 chunks");
+    lab.await_rows(2, "SELECT embedded FROM stats_rag_sources", &[&["2"]]);
 }
 
 fn another_prefix_replaces_all_vectors(lab: &Lab) {
