@@ -32,6 +32,8 @@ pub(crate) struct DeferredBegin {
     /// Milliseconds that the first statement waits in its place.
     pub(super) delay: u32,
     pub(super) ticket: Option<Box<Ticket>>,
+    /// PostgreSQL: the node has refused a statement, so the server's transaction must fail too.
+    pub(super) has_failed: bool,
 }
 
 impl DeferredBegin {
@@ -68,6 +70,7 @@ impl DeferredBegin {
             multiplex: run.multiplex,
             delay: attempts::delay(actions, &side.variables),
             ticket: run.ticket.take(),
+            has_failed: false,
         }))
     }
 

@@ -93,6 +93,20 @@ async fn a_refused_first_statement_leaves_its_transaction_open(lab: &Lab<'_>) {
         let count = "SELECT count(*) FROM accounts";
         assert_eq!(client.values(Form::Text, count).await, "10");
     }
+    for form in FORMS {
+        client.query("START TRANSACTION READ ONLY").await.unwrap();
+        client.run(form, lab.nearest()).await.unwrap_err();
+        let error = client.run(form, "ROLLBACK TO a").await.unwrap_err();
+        assert_eq!(error.code, lab.pick("1305", "3B001"));
+        client.query("ROLLBACK").await.unwrap();
+
+        client.query("START TRANSACTION READ ONLY").await.unwrap();
+        client.run(form, lab.nearest()).await.unwrap_err();
+        client.run(form, "ROLLBACK AND CHAIN").await.unwrap();
+        let error = client.query("DELETE FROM accounts").await.unwrap_err();
+        assert_eq!(error.code, lab.pick("1792", "25006"));
+        client.query("ROLLBACK").await.unwrap();
+    }
     let copy = format!("CREATE TABLE found AS {}", lab.nearest());
     assert_eq!(client.query(&copy).await.unwrap_err().code, lab.limited());
     drop(lock);

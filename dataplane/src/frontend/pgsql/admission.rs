@@ -121,7 +121,7 @@ impl PgsqlSession {
             && !self.is_in_batch()
             && self.status() == TransactionStatus::Idle
         {
-            self.lost = Some(LostTransaction::refused(error));
+            self.lost = Some(LostTransaction::refused(error, None));
         }
     }
 

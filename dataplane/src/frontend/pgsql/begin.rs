@@ -42,6 +42,10 @@ impl PgsqlSession {
         DeferredBegin::new((Dialect::Pgsql, &config.pgsql), text, run)
     }
 
+    pub(super) fn has_failed_begin(&self) -> bool {
+        self.begin.as_ref().is_some_and(|begin| begin.has_failed)
+    }
+
     /// Makes `unit` the first of a deferred transaction, if there is one.
     #[inline]
     pub(super) fn follow_begin(&self, mut unit: Unit) -> Unit {
@@ -62,7 +66,11 @@ impl PgsqlSession {
         let Some(begin) = &self.begin else {
             return;
         };
-        let (sql, facts) = (begin.sql.clone(), Rc::clone(&begin.facts));
+        let (mut sql, facts) = (begin.sql.to_string(), Rc::clone(&begin.facts));
+        if begin.has_failed {
+            // The line break ends a comment.
+            sql += "\n;EXECUTE __qsql_poison";
+        }
         let class = facts.class;
         let unit = Unit {
             hostgroup: first.hostgroup,

@@ -18,6 +18,7 @@ use super::run::Unit;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
+use crate::frontend::begin::DeferredBegin;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::Unfinished;
 
@@ -30,15 +31,18 @@ pub(super) struct LostTransaction {
     is_told: bool,
     /// No server has had it. COMMIT then rolls it back, as behind any other error.
     is_refused: bool,
+    /// The deferred BEGIN of a refused transaction.
+    begin: Option<Box<DeferredBegin>>,
 }
 
 impl LostTransaction {
     /// A transaction whose first statement has failed here, with this error.
-    pub(super) fn refused(error: &ErrorFields) -> Box<Self> {
+    pub(super) fn refused(error: &ErrorFields, begin: Option<Box<DeferredBegin>>) -> Box<Self> {
         Box::new(Self {
             error: error.clone(),
             is_told: true,
             is_refused: true,
+            begin,
         })
     }
 }
@@ -135,6 +139,7 @@ impl PgsqlSession {
                 error: fields.clone(),
                 is_told: unfinished.is_some(),
                 is_refused: false,
+                begin: None,
             }));
         }
         match unfinished {
@@ -198,6 +203,21 @@ impl PgsqlSession {
         let begins_another = facts
             .as_ref()
             .is_some_and(|facts| facts.effects.contains(Effects::CHAIN));
+        // Only a plain COMMIT or ROLLBACK is imitated. A server answers other ways out of the failure.
+        let needs_server = facts.as_ref().is_some_and(|facts| match facts.first {
+            StatementClass::Transaction(Transaction::Savepoint) => true,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
+                begins_another || facts.statements > 1
+            }
+            _ => false,
+        });
+        if needs_server
+            && let Some(mut begin) = self.lost.as_mut().and_then(|lost| lost.begin.take())
+        {
+            begin.has_failed = true;
+            (self.lost, self.begin) = (None, Some(begin));
+            return self.on_message(header, input);
+        }
         // A server takes the ROLLBACK with a warning, and runs the rest.
         let rolls_back_first = facts.as_ref().is_some_and(|facts| {
             facts.statements > 1

@@ -373,8 +373,8 @@ impl PgsqlSession {
                 ..PendingResponse::new(expects)
             });
         } else {
-            if self.begin.take().is_some() {
-                self.lost = Some(LostTransaction::refused(fields));
+            if let Some(begin) = self.begin.take() {
+                self.lost = Some(LostTransaction::refused(fields, Some(begin)));
             }
             self.write_error(fields, ends_unit);
             if !ends_unit {

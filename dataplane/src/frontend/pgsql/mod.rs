@@ -469,7 +469,7 @@ impl PgsqlSession {
     /// Status that a ReadyForQuery of ours must carry.
     fn status(&self) -> TransactionStatus {
         match &self.server {
-            _ if self.lost.is_some() => TransactionStatus::Failed,
+            _ if self.lost.is_some() || self.has_failed_begin() => TransactionStatus::Failed,
             _ if self.begin.is_some() => TransactionStatus::InTransaction,
             Some(server) => server.conn.status,
             None => TransactionStatus::Idle,

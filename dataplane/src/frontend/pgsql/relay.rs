@@ -350,6 +350,8 @@ impl PgsqlSession {
         command: OnSuccess,
         fields: ErrorFields,
     ) -> Result<(), Box<dyn Error>> {
+        let is_meant_to_fail =
+            self.has_failed_begin() && fields.code == sqlstate::INVALID_SQL_STATEMENT_NAME;
         let Some(server) = &mut self.server else {
             return Ok(());
         };
@@ -369,6 +371,7 @@ impl PgsqlSession {
                 server.end_reading();
                 server.pins.add(Pin::Set);
             }
+            OnSuccess::Begin if is_meant_to_fail => self.begin = None,
             OnSuccess::Begin if self.phase.waiting().is_some() => self.fail_front(&fields),
             OnSuccess::Unpin => {}
             // What was sent behind it must not run without it.
