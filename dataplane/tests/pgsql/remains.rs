@@ -71,6 +71,10 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
     transactions_do_not_notice_the_numbers_of_others(&plane).await;
 }
 
+#[allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
     for (sql, expected) in [
         ("SELECT nextval('t_id_seq')", Err("25P02")),
