@@ -20,6 +20,8 @@ use super::steps::{Action, FAILING, Script, Step};
 const LOST: [&str; 8] = [
     "1213", "1290", "2013", "40001", "08006", "08007", "57P01", CLOSED,
 ];
+/// Ends an error of docs/errors.md that no server has.
+const CANNOT_PREPARE_AGAIN: &str = "a parameter which SET LOCAL has set";
 /// Errors that promise that nothing was committed.
 const ROLLED_BACK: [&str; 3] = ["1213", "1290", "40001"];
 /// A node gives up a connection whose server takes so long for a cancel or for the node's own
@@ -162,6 +164,13 @@ impl<'a> Session<'a> {
             } else {
                 End::InDoubt
             }));
+        }
+        if seen
+            .lines
+            .iter()
+            .any(|line| line.ends_with(CANNOT_PREPARE_AGAIN))
+        {
+            return Ok(ControlFlow::Break(End::InDoubt));
         }
         let is_report = step.statements.iter().any(|sql| sql.contains("AS report"));
         let is_limited = seen

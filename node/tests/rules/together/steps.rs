@@ -275,7 +275,7 @@ impl Script {
         let is_healthy = transaction != Transaction::Failed;
         let protocol = self.protocol;
         let endless = |alias| sleep(protocol, alias, FOR_EVER);
-        let (action, statements) = match self.random.below(200) {
+        let (action, mut statements) = match self.random.below(200) {
             0..3 if is_healthy => (Action::Cancel, vec![endless("report")]),
             3..7 if is_idle => (Action::CancelLate, vec![self.of(&SLOW_READS)]),
             7 if is_healthy && self.has_timeouts => (Action::TimeOut, vec![endless("overdue")]),
@@ -297,6 +297,14 @@ impl Script {
             26..50 => (Action::Compare, self.batch(transaction)),
             _ => (Action::Compare, vec![self.any(transaction)]),
         };
+        // PostgreSQL only warns of a BEGIN within a transaction. Drivers neither send two in a row,
+        // nor change the isolation level by one.
+        for sql in statements.iter_mut().skip(is_idle.into()) {
+            if sql.starts_with("BEGIN") {
+                *sql = "BEGIN".into();
+            }
+        }
+        statements.dedup_by(|sql, before| sql == before && BEGINS.both.contains(&sql.as_str()));
         // The firewall judges a text as a whole, and cannot list every combination.
         if self.has_firewall && form == Form::Text {
             form = Form::Pipeline;
