@@ -1,7 +1,7 @@
 //! Comment hints that act on one server. `dataplane/tests/*/split.rs` have those about replicas.
 
 use crate::client::{FORMS, Form};
-use crate::lab::Lab;
+use crate::lab::{Lab, Server};
 
 pub(crate) async fn check(lab: &Lab) {
     a_hint_sets_what_a_rule_sets(lab).await;
@@ -40,6 +40,15 @@ async fn a_hint_sets_what_a_rule_sets(lab: &Lab) {
             .run(form, &format!("/* query_timeout=1 */ {sleeps}"))
             .await;
         assert!(late.unwrap_err().message.contains("query_timeout exceeded"));
+    }
+    // MySQL 9 answers an interrupted SLEEP() with a row.
+    if !matches!(lab.server, Server::Mysql9(_)) {
+        let second = format!("/* query_timeout=200 */ BEGIN; {sleeps}");
+        let error = client.query(&second).await.unwrap_err();
+        assert!(
+            error.message.contains("query_timeout exceeded"),
+            "{error:?}"
+        );
     }
 }
 

@@ -1,10 +1,10 @@
 //! A server's answer to the client: bounded memory, one write per read, rows unseen.
 
 use quorumsql_io::Chunk;
-use quorumsql_wire::mysql::{ResponseScanner, error_code};
+use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code};
 
 use super::kill::KillTarget;
-use super::lost::LossCause;
+use super::lost::{LossCause, TIMED_OUT};
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
@@ -67,6 +67,9 @@ impl MysqlSession {
                 .copy_of(&chunk[scanned.forward..scanned.end])
         });
         chunk.truncate(scanned.forward);
+        if running.is_overdue {
+            running.report_timeout(&mut chunk);
+        }
         if let Some(mirrored) = &mut running.unit.mirrored {
             mirrored.on_bytes(&chunk);
         }
@@ -170,6 +173,27 @@ impl MysqlSession {
 }
 
 impl RunningCommand {
+    /// Replaces the server's 1317 at the end of `chunk` by the error of a timeout. In a text of
+    /// several statements, it follows results that the client has to get.
+    #[cold]
+    fn report_timeout(&self, chunk: &mut Chunk) {
+        let (Some(error), Some(sequence)) =
+            (&self.scanner.answer().error, self.scanner.last_sequence())
+        else {
+            return;
+        };
+        let [interrupted, timed_out] =
+            [error, &ErrPacket::new(error_code::QUERY_TIMEOUT, TIMED_OUT)].map(|error| {
+                let mut bytes = Vec::new();
+                PacketWriter::new(&mut bytes, sequence).packet(|out| error.encode(out));
+                bytes
+            });
+        if error.code == error_code::INTERRUPTED.code && chunk.ends_with(&interrupted) {
+            chunk.truncate(chunk.len() - interrupted.len());
+            chunk.extend_from_slice(&timed_out);
+        }
+    }
+
     /// The server refuses to prepare one statement more: those of this connection that nobody needs, to be closed for it.
     fn spare_statements(&mut self) -> Vec<u32> {
         let error = self.scanner.answer().error.as_ref();
