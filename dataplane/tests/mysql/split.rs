@@ -103,6 +103,7 @@ fn to_its_client_the_proxy_is_one_server() {
         a_cursor_ties_nobody_to_a_replica(&proxy);
         a_transaction_ties_nobody_to_a_replica(&proxy).await;
         a_failed_set_ties_nobody_to_a_replica(&proxy).await;
+        an_implicit_begin_ties_nobody_to_a_replica(&proxy).await;
         a_session_reads_its_own_writes(&proxy, replica).await;
         rules_and_hints_ask_for_current_data(&proxy, replica).await;
         only_replicas_that_have_the_write_are_used(source, replica, slow).await;
@@ -169,6 +170,20 @@ async fn a_failed_set_ties_nobody_to_a_replica(proxy: &Proxy) {
     let set = format!("/* hostgroup={READER} */ SET time_zone = 'nowhere'");
     assert_eq!(error(&mut client, &set).await, 1298);
     run(&mut client, &["UPDATE t SET v = v + 1", "ROLLBACK"]).await;
+}
+
+async fn an_implicit_begin_ties_nobody_to_a_replica(proxy: &Proxy) {
+    for (autocommit, sql) in [(0, "SAVEPOINT a"), (1, "COMMIT AND CHAIN")] {
+        let (set, begin) = (
+            format!("SET autocommit = {autocommit}"),
+            format!("/* hostgroup={READER} */ {sql}"),
+        );
+        run(
+            &mut proxy.client().await,
+            &[&set, &begin, "UPDATE t SET v = v + 1", "ROLLBACK"],
+        )
+        .await;
+    }
 }
 
 fn a_cursor_ties_nobody_to_a_replica(proxy: &Proxy) {

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use quorumsql_wire::sql::{ACCESS_MODE, Dialect, StatementClass, Transaction};
+use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Transaction};
 
 use super::MysqlSession;
 use super::run::PendingCommand;
@@ -68,6 +68,20 @@ impl MysqlSession {
         ties.writes = !sent.class.is_plain_read();
         unit.read = Default::default();
         self.session.transaction_began.set(self.ctx.ticker().now());
+    }
+
+    /// Whether a statement that is meant for an open transaction would begin one: `COMMIT AND CHAIN`,
+    /// or a savepoint with autocommit off. Writes may follow, so it is routed as a BEGIN.
+    #[inline]
+    pub(super) fn may_begin_implicitly(&self, facts: &KnownStatement) -> bool {
+        let may_begin = match facts.class {
+            StatementClass::Transaction(Transaction::Savepoint) => !self.state.settings.autocommit,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
+                facts.command.as_deref() != Some(&MysqlCommand::EndTransaction)
+            }
+            _ => false,
+        };
+        may_begin && !self.state.is_in_transaction()
     }
 
     /// Routes the read that opens a transaction of a read-only session as

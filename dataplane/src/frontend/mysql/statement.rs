@@ -495,7 +495,9 @@ impl SessionFacts for Sender<'_> {
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
         };
-        if input.read_opens_transaction {
+        if session.may_begin_implicitly(facts) {
+            input.class = StatementClass::Transaction(Transaction::Begin { read_only: false });
+        } else if input.read_opens_transaction {
             session.route_as_read_only(side, &mut input);
         }
         input
