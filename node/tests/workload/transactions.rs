@@ -109,12 +109,13 @@ async fn a_refused_first_statement_leaves_its_transaction_open(lab: &Lab<'_>) {
         assert_eq!(error.code, lab.pick("1305", "3B001"));
         client.query("ROLLBACK").await.unwrap();
 
-        client.query("START TRANSACTION READ ONLY").await.unwrap();
+        client.query("BEGIN").await.unwrap();
         client.run(form, lab.nearest()).await.unwrap_err();
         client.run(form, "ROLLBACK AND CHAIN").await.unwrap();
-        let error = client.query("DELETE FROM accounts").await.unwrap_err();
-        assert_eq!(error.code, lab.pick("1792", "25006"));
+        client.query("DELETE FROM accounts").await.unwrap();
         client.query("ROLLBACK").await.unwrap();
+        let count = "SELECT count(*) FROM accounts";
+        assert_eq!(client.values(Form::Text, count).await, "10");
     }
     let copy = format!("CREATE TABLE found AS {}", lab.nearest());
     assert_eq!(client.query(&copy).await.unwrap_err().code, lab.limited());

@@ -1,4 +1,5 @@
 """Prints what drivers make of the errors that a node raises in the server's place. Arguments: host and port."""
+
 import asyncio
 import sys
 
@@ -13,7 +14,13 @@ ADD_COLUMN = "ALTER TABLE growing ADD {} int; DEALLOCATE ALL"
 
 
 def show(result: PGresult) -> None:
-    print([result.error_field(field) for field in DiagnosticField if field != DiagnosticField.SOURCE_LINE])
+    print(
+        [
+            result.error_field(field)
+            for field in DiagnosticField
+            if field != DiagnosticField.SOURCE_LINE
+        ]
+    )
 
 
 async def asyncpg_prepares_again(admin: psycopg.Connection) -> None:
