@@ -1,6 +1,7 @@
 //! Messages of a batch that go to a server. Statements have our names there, not the client's.
 
 use std::cell::Cell;
+use std::num::NonZeroU32;
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
@@ -296,7 +297,7 @@ impl PgsqlSession {
         server.unit.last_limit = limit;
         server.conn.due.push(PendingResponse {
             timer,
-            limit,
+            limit: limit.and_then(|limit| NonZeroU32::new(limit.as_millis().try_into().ok()?)),
             on_success,
             is_logged,
             mirrored,

@@ -7,6 +7,7 @@
 //! A client's unit (a Query, or a batch up to its Sync) is sent when all before it is answered; commands of our own may stand before it.
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -43,8 +44,8 @@ pub(crate) struct PendingResponse {
     pub(crate) audience: Audience,
     pub(crate) on_success: OnSuccess,
     pub(crate) timer: Option<StatementTimer>,
-    /// How long the statement of an Execute may run.
-    pub(crate) limit: Option<Duration>,
+    /// Milliseconds for which the statement of an Execute may run.
+    pub(crate) limit: Option<NonZeroU32>,
     /// It ends the oldest execution of the session's trace.
     pub(crate) is_logged: bool,
     /// What is kept of the answer, if its statement is to be copied.
@@ -226,7 +227,8 @@ impl PendingResponses {
 
     /// The time limit of the first statement of a batch that has not ended.
     pub(crate) fn limit(&self) -> Option<Duration> {
-        self.due.iter().find_map(|response| response.limit)
+        let millis = self.due.iter().find_map(|response| response.limit)?;
+        Some(Duration::from_millis(millis.get().into()))
     }
 
     /// Whether a deferred BEGIN is on its way.

@@ -89,7 +89,7 @@ fn mysql_refuses_files_locks_and_comments_that_run() {
         ("SHOW TABLES WHERE sleep(1)", "function sleep"),
         ("SELECT LAST_INSERT_ID(5)", "function last_insert_id"),
         ("SELECT * FROM t LOCK IN SHARE MODE", "clause LOCK IN SHARE MODE"),
-        ("SELECT * FROM t WHERE a = 1.e1LOCK IN SHARE MODE", "PARSE_ERROR"),
+        ("SELECT * FROM t WHERE a = 1.e1LOCK IN SHARE MODE", "clause LOCK IN SHARE MODE"),
         ("SELECT sleep 1.0e(1)", "PARSE_ERROR"),
         ("SELECT 1.0e3, 1e3, 2024_sales.email, 1 e FROM 2024_sales", "ok"),
         ("SELECT NEXT VALUE FOR s", "clause NEXT VALUE FOR"),
