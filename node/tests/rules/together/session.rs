@@ -155,9 +155,6 @@ impl<'a> Session<'a> {
         let is_slow = previous_step_at.elapsed() >= NODES_PATIENCE;
         let expects_loss = self.has_met_switchover() || self.has_timed_out;
         if has_any(&seen, &LOST) && (expects_loss || is_slow) {
-            if !expects_loss {
-                println!("a slow step has lost its server: {step:?} {seen:?}");
-            }
             let is_certain = is_single && has_any(&seen, &ROLLED_BACK);
             return Ok(ControlFlow::Break(if is_certain {
                 End::RolledBack
