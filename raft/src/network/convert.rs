@@ -170,7 +170,8 @@ pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
         pb::entry::Payload::Membership(membership) => {
             EntryPayload::Membership(membership_from(membership)?)
         }
-        pb::entry::Payload::Data(data) => EntryPayload::Normal(Payload(data)),
+        // The log keeps entries in memory. A slice would keep its whole receive buffer, 8 KiB or more.
+        pb::entry::Payload::Data(data) => EntryPayload::Normal(Payload(data.to_vec().into())),
     };
     Ok(Entry { log_id, payload })
 }
@@ -404,5 +405,17 @@ mod tests {
         assert!(append_request_from(request(vec![blank(5), blank(6)])).is_ok());
         assert!(append_request_from(request(vec![blank(5), blank(7)])).is_err());
         assert!(append_request_from(request(vec![blank(6)])).is_err());
+    }
+
+    #[test]
+    fn an_entry_does_not_keep_its_receive_buffer() {
+        let buffer = bytes::Bytes::from(vec![7; 8192]);
+        let entry = entry_from(pb::Entry {
+            log_id: Some(pb::LogId::default()),
+            payload: Some(pb::entry::Payload::Data(buffer.slice(..2))),
+        })
+        .unwrap();
+        assert!(buffer.is_unique());
+        assert!(matches!(entry.payload, EntryPayload::Normal(Payload(data)) if data[..] == [7, 7]));
     }
 }
