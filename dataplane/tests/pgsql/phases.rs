@@ -475,6 +475,8 @@ async fn a_server_that_stands_still() {
     );
     ask(&mut raw, "rollback").await;
     assert_eq!(read(&mut raw, 1).await.0, "CZI");
+    // One request for each of the five statements, and ignored ones are repeated.
+    fake.cancelled(6).await;
     for sql in [
         "insert hang",
         "update hang",

@@ -112,6 +112,9 @@ impl PgsqlSession {
                 return self.cancel_statement(self.timeout_text());
             }
             Deadline::Cancel => {
+                // A server ignores a request that comes before it has read the statement, and a
+                // closed connection does not stop the statement either.
+                self.cancel_statement(self.timeout_text())?;
                 return self.lose("the server did not answer a cancel request".into());
             }
             Deadline::Sequence => {

@@ -2,6 +2,7 @@
 //! databases of the same names, and direct clients in databases of their own.
 
 use anyhow::{Result, anyhow};
+use quorumsql_harness::depth;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::{MariaDb, Postgres};
 
@@ -105,6 +106,9 @@ fn start_postgres() -> [Postgres; 3] {
         "max_wal_size=128MB",
         "wal_retrieve_retry_interval=100ms",
         "max_standby_streaming_delay=-1",
+        // A starved server may miss all cancel requests for an endless statement. Only the long
+        // run reports such a statement.
+        &format!("client_connection_check_interval={}s", depth(30, 0)),
     ];
     let [primary, separate] = [(); 2].map(|()| Postgres::start(&settings));
     for server in [&primary, &separate] {
