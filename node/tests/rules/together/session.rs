@@ -202,6 +202,8 @@ impl<'a> Session<'a> {
                 self.expect_error(&seen, protocol.pick("1317", "57014"))
                     .await?;
             }
+            // An interrupted SLEEP() may return 1 without an error. No other client may get that row.
+            Action::CancelLate if step.statements[0].contains("SLEEP") => {}
             _ => self.compare(step, &seen).await?,
         }
         Ok(ControlFlow::Continue(()))
