@@ -6,7 +6,7 @@ use std::rc::Rc;
 use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Transaction};
 
 use super::MysqlSession;
-use super::run::PendingCommand;
+use super::run::Request;
 use crate::config::{Protocol, ProtocolConfig};
 use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::route::{Affinity, RouteInput};
@@ -28,10 +28,11 @@ impl MysqlSession {
         text: (&[u8], &Rc<KnownStatement>),
         run: &mut Run,
     ) -> bool {
-        let ties = &self.state.affinity;
+        let affinity = &self.state.affinity;
         // A BEGIN also commits, and unlocks tables.
-        let ends_something = self.state.is_in_transaction() || ties.needs_commit || ties.tables;
-        let leaves_held = ties.hard() && !run.destination.on_held;
+        let ends_something =
+            self.state.is_in_transaction() || affinity.needs_commit || affinity.tables;
+        let leaves_held = affinity.hard() && !run.destination.on_held;
         if ends_something || leaves_held || self.default_hostgroup.is_fixed() {
             return false;
         }
@@ -39,34 +40,34 @@ impl MysqlSession {
         self.state.begin.is_some()
     }
 
-    /// Makes `unit` the first command of a deferred transaction, if there is one. Returns the
+    /// Makes `request` the first command of a deferred transaction, if there is one. Returns the
     /// delay of the BEGIN.
     #[inline]
-    pub(super) fn follow_begin(&self, unit: &mut PendingCommand) -> u32 {
+    pub(super) fn follow_begin(&self, request: &mut Request) -> u32 {
         let Some(begin) = &self.state.begin else {
             return 0;
         };
-        (unit.hostgroup, unit.read) = (begin.hostgroup, begin.read);
-        unit.on_held = self.held.as_ref().is_some_and(|held| {
+        (request.hostgroup, request.read) = (begin.hostgroup, begin.read);
+        request.on_held = self.held.as_ref().is_some_and(|held| {
             self.state.affinity.hard() || begin.on_held && held.is_current() && !held.is_retired()
         });
-        let (own, runs) = (unit.ticket.take(), unit.command.runs());
-        let of_begin = (begin.ticket.as_deref()).filter(|_| !unit.traits.ends_transaction());
-        unit.ticket = Ticket::of_first_statement(of_begin, own, runs);
+        let (own, runs) = (request.ticket.take(), request.command.runs());
+        let of_begin = (begin.ticket.as_deref()).filter(|_| !request.traits.ends_transaction());
+        request.ticket = Ticket::of_first_statement(of_begin, own, runs);
         begin.delay
     }
 
     /// The connection of the first command has run the deferred BEGIN, if there is one.
-    pub(super) fn on_begun(&mut self, unit: &mut PendingCommand) {
+    pub(super) fn on_begun(&mut self, request: &mut Request) {
         let Some(begin) = self.state.begin.take() else {
             return;
         };
         let sent = StatementTraits::new(&begin.facts, begin.multiplex);
-        let ties = &mut self.state.affinity;
-        ties.in_transaction(true);
-        ties.after(sent, Failed::No, self.state.settings.autocommit);
-        ties.writes = !sent.class.is_plain_read();
-        unit.read = Default::default();
+        let affinity = &mut self.state.affinity;
+        affinity.in_transaction(true);
+        affinity.after(sent, Failed::No, self.state.settings.autocommit);
+        affinity.writes = !sent.class.is_plain_read();
+        request.read = Default::default();
         self.session.transaction_began.set(self.ctx.ticker().now());
     }
 

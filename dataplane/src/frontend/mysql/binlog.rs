@@ -12,7 +12,7 @@ use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter};
 use super::MysqlSession;
 use super::fast_forward::code_of;
 use super::lost::LOST;
-use super::packet::Request;
+use super::packet::CommandPacket;
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::{Mysql, ServerLogin};
 use crate::config::{HostgroupId, Protocol};
@@ -28,7 +28,7 @@ const REPLICA: &str = "registered replica";
 impl MysqlSession {
     /// COM_REGISTER_SLAVE, COM_BINLOG_DUMP and COM_BINLOG_DUMP_GTID. A reader says what it wants in
     /// user variables, so they go to the connection that it is pinned to, if it has one.
-    pub(super) async fn replicate(&mut self, request: Request) -> Next {
+    pub(super) async fn replicate(&mut self, request: CommandPacket) -> Next {
         let sequence = request.sequence;
         if let Some(held) = self.held.take_if(|_| !self.state.affinity.hard()) {
             self.state.affinity.drop_soft();
@@ -112,7 +112,7 @@ impl MysqlSession {
     async fn register_replica(
         &mut self,
         mut server: PooledConnection<Mysql>,
-        request: &Request,
+        request: &CommandPacket,
     ) -> Next {
         let answer = {
             let call = pin!(server.call(ResponseKind::Simple, request.payload()));
@@ -130,7 +130,7 @@ impl MysqlSession {
         }
     }
 
-    async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &Request) -> Next {
+    async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &CommandPacket) -> Next {
         self.parked.clear();
         server.send(&request.raw);
         server.cells().queries.add(1);

@@ -10,7 +10,7 @@ use quorumsql_wire::sql::Effects;
 
 use super::execute::put_execute;
 use super::lost::TIMED_OUT;
-use super::run::{PendingCommand, ServerCommand};
+use super::run::{Request, ServerCommand};
 use super::{MysqlSession, Task};
 use crate::cache::{
     CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
@@ -19,7 +19,7 @@ use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::stats::digests::RowCounts;
 
-impl PendingCommand {
+impl Request {
     /// The error for a command whose time is over.
     pub(super) fn timeout_error(&self) -> (ErrorCode, &'static str) {
         timeout_error(
@@ -40,15 +40,15 @@ impl MysqlSession {
     #[inline(never)]
     pub(super) fn cached_read(
         &self,
-        unit: &PendingCommand,
+        request: &Request,
         policy: CachePolicy,
     ) -> Option<Box<CachedRead>> {
-        let payload = unit.request.payload();
+        let payload = request.packet.payload();
         // The catalog does not tell which stored functions write. Stored packets count from 1.
         if !self.has_no_state()
             || self.held.is_some()
-            || unit.traits.effects.contains(Effects::CALLS_UNKNOWN)
-            || unit.request.sequence != 1
+            || request.traits.effects.contains(Effects::CALLS_UNKNOWN)
+            || request.packet.sequence != 1
             || payload.len() > CacheKey::MAX_STATEMENT
         {
             return None;
@@ -65,7 +65,7 @@ impl MysqlSession {
             &self.state.settings,
             self.capabilities.0,
         );
-        let (key, sql) = match unit.command {
+        let (key, sql) = match request.command {
             ServerCommand::Query => (CacheKey::of((session, payload)), payload),
             ServerCommand::Execute { id, types_follow } => {
                 let statement = self.state.statements.get(id)?;
@@ -107,20 +107,24 @@ impl MysqlSession {
 
     /// Answers a judged command from the cache, or sends it on its way.
     #[inline(never)]
-    pub(super) fn run_cached(&mut self, mut unit: PendingCommand) -> Next {
-        unit.cache.take_if(|_| unit.pin.is_some());
-        let limit = unit.time_limit();
-        match unit.cache.as_mut().map(|read| read.step(&self.ctx, limit)) {
-            Some(CacheStep::Hit(result)) => self.send_cached(&unit, &result),
-            Some(CacheStep::Wait) => self.begin(Task::AwaitResult(unit)),
-            Some(CacheStep::Run) | None => self.dispatch(unit),
+    pub(super) fn run_cached(&mut self, mut request: Request) -> Next {
+        request.cache.take_if(|_| request.pin.is_some());
+        let limit = request.time_limit();
+        match request
+            .cache
+            .as_mut()
+            .map(|read| read.step(&self.ctx, limit))
+        {
+            Some(CacheStep::Hit(result)) => self.send_cached(&request, &result),
+            Some(CacheStep::Wait) => self.begin(Task::AwaitResult(request)),
+            Some(CacheStep::Run) | None => self.dispatch(request),
             Some(CacheStep::RunFor(millis)) => {
-                unit.timeout = Some(millis);
-                self.dispatch(unit)
+                request.timeout = Some(millis);
+                self.dispatch(request)
             }
             Some(CacheStep::TimedOut(kind)) => {
                 let (code, text) = timeout_error(kind);
-                self.fail(unit, |client, sequence| {
+                self.fail(request, |client, sequence| {
                     client.send_error(sequence, code, text)
                 })
             }
@@ -128,17 +132,17 @@ impl MysqlSession {
     }
 
     /// Waits for an equal statement of another session.
-    pub(super) async fn await_result(&mut self, unit: PendingCommand) -> Next {
-        let Some(wait) = unit.cache.as_ref().and_then(|read| read.wait(&self.ctx)) else {
-            return self.dispatch(unit);
+    pub(super) async fn await_result(&mut self, request: Request) -> Next {
+        let Some(wait) = request.cache.as_ref().and_then(|read| read.wait(&self.ctx)) else {
+            return self.dispatch(request);
         };
         match self.session.watch(&mut self.link, pin!(wait)).await {
-            Ok(()) => self.run_cached(unit),
-            Err(interruption) => self.on_interrupted_wait(unit, interruption),
+            Ok(()) => self.run_cached(request),
+            Err(interruption) => self.on_interrupted_wait(request, interruption),
         }
     }
 
-    fn send_cached(&mut self, unit: &PendingCommand, result: &CachedResult) -> Next {
+    fn send_cached(&mut self, request: &Request, result: &CachedResult) -> Next {
         self.link.send_bytes(&result.bytes);
         let stats = self.ctx.stats(Protocol::Mysql);
         stats.bytes_sent.add(result.bytes.len() as u64);
@@ -148,14 +152,14 @@ impl MysqlSession {
             sent: result.rows,
         };
         self.session.log.with(|trace| trace.stop(rows));
-        if let Some(started) = unit.started {
-            let (config, origin) = (&unit.config, &self.state.origin);
+        if let Some(started) = request.started {
+            let (config, origin) = (&request.config, &self.state.origin);
             self.ctx.count(
                 config,
                 Protocol::Mysql,
                 origin,
                 None,
-                (&unit.facts, unit.workload),
+                (&request.facts, request.workload),
                 started,
                 rows,
             );

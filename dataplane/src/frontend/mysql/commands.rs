@@ -7,7 +7,7 @@ use quorumsql_wire::mysql::command::{has_no_response, refusal};
 use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::run::ServerCommand;
 use super::{MysqlSession, Task};
 use crate::config::{MAX_PACKET, Protocol};
@@ -29,7 +29,7 @@ impl MysqlSession {
         let limit = self.max_packet(&config);
         match self.commands.next(limit, self.ctx.chunks()) {
             Ok(None) => None,
-            Ok(Some(request)) => Some(self.begin_command(request, config)),
+            Ok(Some(packet)) => Some(self.begin_command(packet, config)),
             Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
             Err(_) => Some(self.end()),
         }
@@ -56,16 +56,16 @@ impl MysqlSession {
         self.end()
     }
 
-    pub(super) fn begin_command(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+    pub(super) fn begin_command(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
         self.session.forget_kill_query();
         if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End
         {
             return Next::End;
         }
-        let sequence = request.sequence;
-        let Ok(command) = Command::decode(request.payload()) else {
+        let sequence = packet.sequence;
+        let Ok(command) = Command::decode(packet.payload()) else {
             self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
-            if request
+            if packet
                 .payload()
                 .first()
                 .copied()
@@ -80,11 +80,11 @@ impl MysqlSession {
             );
         };
         match command {
-            Command::Query(_) => self.on_query(request, config),
+            Command::Query(_) => self.on_query(packet, config),
             Command::Execute { statement, .. } | Command::BulkExecute { statement, .. } => {
-                self.execute(request, self.state.statements.resolve(statement), config)
+                self.execute(packet, self.state.statements.resolve(statement), config)
             }
-            Command::Prepare(_) => self.prepare(request, config),
+            Command::Prepare(_) => self.prepare(packet, config),
             Command::CloseStatement(id) => self.close_statement(id),
             Command::SendLongData {
                 statement,
@@ -100,8 +100,8 @@ impl MysqlSession {
                     Next::Wait
                 }
             }
-            Command::ResetStatement(id) => self.reset_statement(request, id),
-            Command::Fetch { statement, .. } => self.fetch(request, statement),
+            Command::ResetStatement(id) => self.reset_statement(packet, id),
+            Command::Fetch { statement, .. } => self.fetch(packet, statement),
             Command::FieldList { table, .. } => {
                 if let Err(refusal) = self.pass_firewall(&config, &[b"COM_FIELD_LIST ", table]) {
                     return self.send_error(sequence, error_code::NOT_ALLOWED, refusal.to_string());
@@ -110,7 +110,7 @@ impl MysqlSession {
                     class: StatementClass::Neutral,
                     ..StatementFacts::new()
                 };
-                self.run_without_rules(request, ServerCommand::FieldList, facts)
+                self.run_without_rules(packet, ServerCommand::FieldList, facts)
             }
             Command::Quit => {
                 self.audit(AuditEvent::Quit);
@@ -122,19 +122,19 @@ impl MysqlSession {
                     class: StatementClass::Neutral,
                     ..StatementFacts::new()
                 };
-                self.run_without_rules(request, ServerCommand::Ping, facts)
+                self.run_without_rules(packet, ServerCommand::Ping, facts)
             }
             Command::Ping => self.send_ok(sequence, ""),
             Command::InitDb(name) => {
                 let name = String::from_utf8_lossy(name).into_owned();
-                self.init_db(request, name)
+                self.init_db(packet, name)
             }
             Command::SetOption(_) | Command::ChangeUser(_) | Command::Refresh(_)
                 if self.session.is_private.get() =>
             {
-                self.refuse_command(&request)
+                self.refuse_command(&packet)
             }
-            Command::Refresh(flags) => self.refresh(request, flags, &config),
+            Command::Refresh(flags) => self.refresh(packet, flags, &config),
             Command::SetOption(option) if option <= 1 => {
                 self.state.settings.multi_statements = option == 0;
                 self.send_eof(sequence)
@@ -144,7 +144,7 @@ impl MysqlSession {
                 self.send_payload(sequence, text.as_bytes())
             }
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
-            Command::ChangeUser(_) => self.begin(Task::ChangeUser(request)),
+            Command::ChangeUser(_) => self.begin(Task::ChangeUser(packet)),
             Command::ProcessKill(id) => match self.pass_firewall(&config, &[b"COM_PROCESS_KILL"]) {
                 Ok(()) => self.begin(Task::Kill {
                     id,
@@ -159,31 +159,31 @@ impl MysqlSession {
             Command::Other(binlog::DUMP | binlog::DUMP_GTID | binlog::REGISTER_REPLICA)
                 if !self.session.is_private.get() =>
             {
-                self.begin(Task::Replicate(request))
+                self.begin(Task::Replicate(packet))
             }
             // As a server answers an option that it does not know.
             Command::SetOption(_) => self.send_error(
-                request.sequence,
+                packet.sequence,
                 error_code::UNKNOWN_COMMAND,
                 "Unknown command",
             ),
-            Command::Other(_) => self.refuse_command(&request),
+            Command::Other(_) => self.refuse_command(&packet),
         }
     }
 
     #[cold]
-    fn refuse_command(&mut self, request: &Request) -> Next {
+    fn refuse_command(&mut self, packet: &CommandPacket) -> Next {
         self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
-        let text = refusal(request.payload()[0]);
-        self.send_error(request.sequence, error_code::UNKNOWN_COMMAND, text)
+        let text = refusal(packet.payload()[0]);
+        self.send_error(packet.sequence, error_code::UNKNOWN_COMMAND, text)
     }
 
     /// COM_REFRESH. Like FLUSH, it commits an open transaction.
     #[cold]
-    fn refresh(&mut self, request: Request, flags: u8, config: &Snapshot) -> Next {
+    fn refresh(&mut self, packet: CommandPacket, flags: u8, config: &Snapshot) -> Next {
         /// RESET REPLICA and RESET MASTER. They destroy data, and no query rule could stop them.
         const RESETS: u8 = 64 | 128;
-        let sequence = request.sequence;
+        let sequence = packet.sequence;
         if flags & RESETS != 0 {
             let text = "quorumsql does not support COM_REFRESH with REFRESH_MASTER or REFRESH_SLAVE: use the RESET statement";
             return self.send_error(sequence, error_code::NOT_SUPPORTED, text);
@@ -195,7 +195,7 @@ impl MysqlSession {
         if let Some(text) = self.state.transaction_lost.take() {
             return self.send_error(sequence, error_code::DEADLOCK, String::from(text));
         }
-        self.run_without_rules(request, ServerCommand::Query, StatementFacts::new())
+        self.run_without_rules(packet, ServerCommand::Query, StatementFacts::new())
     }
 
     /// Asks the firewall about a command that has no SQL text, by the parts of its name.

@@ -13,7 +13,7 @@ use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, WireError};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::MysqlSession;
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::run::ServerCommand;
 use crate::backend::mysql::Backend;
 use crate::backend::mysql::align::AlignError;
@@ -37,17 +37,17 @@ const LONG_DATA_PIECE: usize = 512 << 10;
 impl MysqlSession {
     /// COM_STMT_PREPARE: prepared on a connection of the hostgroup that the rules choose, under an id of our own.
     #[cold]
-    pub(super) fn prepare(&mut self, mut request: Request, config: Rc<Snapshot>) -> Next {
+    pub(super) fn prepare(&mut self, mut packet: CommandPacket, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).prepares.add(1);
-        let facts = self.scan_prepared(&config, &mut request);
-        let sql = &request.payload()[1..];
+        let facts = self.scan_prepared(&config, &mut packet);
+        let sql = &packet.payload()[1..];
         let Some(id) = self
             .state
             .statements
             .next_id(sql.len() + facts.written_len())
         else {
             let text = "Can't create more than max_prepared_stmt_count statements in this session";
-            return self.send_error(request.sequence, error_code::MAX_PREPARED, text);
+            return self.send_error(packet.sequence, error_code::MAX_PREPARED, text);
         };
         let settings = &self.state.settings;
         let text = self.texts.borrow_mut().intern(StatementText::new(
@@ -56,7 +56,7 @@ impl MysqlSession {
             &settings.variables,
         ));
         self.statement(
-            request,
+            packet,
             ServerCommand::Prepare { id, text },
             Some(facts),
             config,
@@ -64,12 +64,12 @@ impl MysqlSession {
     }
 
     /// COM_STMT_EXECUTE and COM_STMT_BULK_EXECUTE: routed anew each time.
-    pub(super) fn execute(&mut self, request: Request, id: u32, config: Rc<Snapshot>) -> Next {
+    pub(super) fn execute(&mut self, packet: CommandPacket, id: u32, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).executes.add(1);
         let Some(statement) = self.state.statements.get_mut(id) else {
-            return self.unknown_statement(id, request.sequence);
+            return self.unknown_statement(id, packet.sequence);
         };
-        let checked = check_execute(&request, statement, &self.state.long_data);
+        let checked = check_execute(&packet, statement, &self.state.long_data);
         let (bound, variables) = (&mut statement.bound, &self.state.settings.variables);
         if bound.text.variables != *variables {
             // Under other settings it is another statement, in the schema in which it was prepared.
@@ -82,12 +82,12 @@ impl MysqlSession {
         let facts = Rc::clone(&statement.scan);
         let next = match checked {
             Ok(types_follow) => self.statement(
-                request,
+                packet,
                 ServerCommand::Execute { id, types_follow },
                 Some(facts),
                 config,
             ),
-            Err((code, text)) => self.send_error(request.sequence, code, text),
+            Err((code, text)) => self.send_error(packet.sequence, code, text),
         };
         if next == Next::Wait && self.is_idle() {
             self.state.long_data.forget(id);
@@ -102,9 +102,9 @@ impl MysqlSession {
     }
 
     /// COM_STMT_FETCH: on the connection that the cursor is open on.
-    pub(super) fn fetch(&mut self, mut request: Request, id: u32) -> Next {
+    pub(super) fn fetch(&mut self, mut packet: CommandPacket, id: u32) -> Next {
         if self.state.statements.get(id).is_none() {
-            return self.unknown_statement(id, request.sequence);
+            return self.unknown_statement(id, packet.sequence);
         }
         let Some(cursor) = self
             .held
@@ -112,19 +112,19 @@ impl MysqlSession {
             .and_then(|held| held.state.prepared.cursor(id))
         else {
             return self.send_error(
-                request.sequence,
+                packet.sequence,
                 NO_OPEN_CURSOR,
                 format!("The statement ({id}) has no open cursor."),
             );
         };
-        request.set_statement(cursor);
-        self.run_without_rules(request, ServerCommand::Fetch { id }, StatementFacts::new())
+        packet.set_statement(cursor);
+        self.run_without_rules(packet, ServerCommand::Fetch { id }, StatementFacts::new())
     }
 
     /// COM_STMT_RESET: long data are here, a cursor is on its connection.
-    pub(super) fn reset_statement(&mut self, mut request: Request, id: u32) -> Next {
+    pub(super) fn reset_statement(&mut self, mut packet: CommandPacket, id: u32) -> Next {
         if self.state.statements.get(id).is_none() {
-            return self.unknown_statement(id, request.sequence);
+            return self.unknown_statement(id, packet.sequence);
         }
         self.state.long_data.forget(id);
         let Some(cursor) = self
@@ -132,11 +132,11 @@ impl MysqlSession {
             .as_ref()
             .and_then(|held| held.state.prepared.cursor(id))
         else {
-            return self.send_ok(request.sequence, "");
+            return self.send_ok(packet.sequence, "");
         };
-        request.set_statement(cursor);
+        packet.set_statement(cursor);
         self.run_without_rules(
-            request,
+            packet,
             ServerCommand::CloseCursor { id },
             StatementFacts::new(),
         )
@@ -161,7 +161,7 @@ impl MysqlSession {
 /// there. Returns the sequence id with which the server answers.
 pub(super) fn send_execute(
     server: &mut Backend,
-    request: &mut Request,
+    packet: &mut CommandPacket,
     statement: &ClientStatement,
     long_data: &LongData,
     types_follow: bool,
@@ -173,12 +173,12 @@ pub(super) fn send_execute(
         .unwrap_or_default();
     if types_follow
         && long_data.of(statement.bound.id).next().is_none()
-        && request.set_statement(server_id)
+        && packet.set_statement(server_id)
     {
-        server.send(&request.raw);
-        return request.sequence;
+        server.send(&packet.raw);
+        return packet.sequence;
     }
-    let mut bytes = Vec::with_capacity(request.raw.len() + statement.types.len() + 16);
+    let mut bytes = Vec::with_capacity(packet.raw.len() + statement.types.len() + 16);
     for (parameter, data) in long_data.of(statement.bound.id) {
         let pieces = data.chunks(LONG_DATA_PIECE);
         for piece in pieces.chain(data.is_empty().then_some(&[][..])) {
@@ -195,7 +195,7 @@ pub(super) fn send_execute(
         server.link.send_bytes(&std::mem::take(&mut bytes));
     }
     let mut packets = PacketWriter::new(&mut bytes, 0);
-    packets.packet(|out| put_execute(request.payload(), server_id, statement, types_follow, out));
+    packets.packet(|out| put_execute(packet.payload(), server_id, statement, types_follow, out));
     let answer_sequence = packets.sequence();
     server.send(&bytes);
     answer_sequence
@@ -244,7 +244,7 @@ async fn prepare_here(server: &mut Backend, text: &StatementText) -> Result<u32,
 /// Checks an execution before anything is sent, and remembers its types. Tells whether it carries all that a server needs to know
 /// of them.
 fn check_execute(
-    request: &Request,
+    packet: &CommandPacket,
     statement: &mut ClientStatement,
     long_data: &LongData,
 ) -> Result<bool, (ErrorCode, String)> {
@@ -254,8 +254,8 @@ fn check_execute(
             "Incorrect arguments to mysqld_stmt_execute".to_owned(),
         )
     };
-    let Ok(Command::Execute { body, .. }) = Command::decode(request.payload()) else {
-        return check_bulk(request, statement, long_data).ok_or_else(wrong);
+    let Ok(Command::Execute { body, .. }) = Command::decode(packet.payload()) else {
+        return check_bulk(packet, statement, long_data).ok_or_else(wrong);
     };
     let body = ExecuteBody::decode(body, statement.parameters).map_err(|_| wrong())?;
     if let Some(types) = body.types {
@@ -282,11 +282,11 @@ fn check_execute(
 /// The same for a bulk execution, which takes no long data.
 #[cold]
 fn check_bulk(
-    request: &Request,
+    packet: &CommandPacket,
     statement: &mut ClientStatement,
     long_data: &LongData,
 ) -> Option<bool> {
-    let Ok(Command::BulkExecute { body, .. }) = Command::decode(request.payload()) else {
+    let Ok(Command::BulkExecute { body, .. }) = Command::decode(packet.payload()) else {
         return None;
     };
     let body = BulkBody::decode(body, statement.parameters).ok()?;

@@ -5,8 +5,8 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Trans
 
 use super::kill::CONNECTION_KILLED;
 use super::lost::{LOST, LossCause};
-use super::relay::RunningCommand;
-use super::run::PendingCommand;
+use super::relay::RunningRequest;
+use super::run::Request;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::{HostgroupId, Protocol};
@@ -53,7 +53,7 @@ pub(super) enum Remedy {
     Unknown { cause: &'static str, is_start: bool },
 }
 
-impl PendingCommand {
+impl Request {
     /// Whether its server may commit something while it runs.
     pub(super) fn may_commit(&self, session: &SessionState) -> bool {
         let in_transaction = session.affinity.transaction || !session.settings.autocommit;
@@ -64,24 +64,24 @@ impl PendingCommand {
     }
 }
 
-impl RunningCommand {
+impl RunningRequest {
     /// Looks at an error, or at the answer to a write, and reports what it says of the server. `is_start` = the
     /// client has read nothing of the answer.
     pub(super) fn remedy(&mut self, session: &SessionState, is_start: bool) -> Option<Remedy> {
         let Self {
             server,
-            unit,
+            request,
             scanner,
             ..
         } = self;
-        let (answer, sent, affinity) = (scanner.answer(), unit.traits, &session.affinity);
+        let (answer, sent, affinity) = (scanner.answer(), request.traits, &session.affinity);
         let may_have_succeeded = if sent.is_single_plain() {
             scanner.is_done() && answer.error.is_none()
         } else {
             answer.status.is_some()
         };
         if may_have_succeeded
-            && unit.may_commit(session)
+            && request.may_commit(session)
             && let Some(cause) = doubt(server, self.commit.as_ref())
         {
             return Some(Remedy::Unknown { cause, is_start });
@@ -93,7 +93,7 @@ impl RunningCommand {
         }
         let is_read_only = Symptom::of(error) == Some(Symptom::ReadOnly)
             || error.code == error_code::READ_ONLY_TRANSACTION.code;
-        if let Some(writer) = unit.read.after_refusal().filter(|_| is_read_only) {
+        if let Some(writer) = request.read.after_refusal().filter(|_| is_read_only) {
             let is_unnoticed = is_start && server.state.kills.is_empty();
             return is_unnoticed.then_some(Remedy::RunOnWriter(writer));
         }
@@ -104,7 +104,7 @@ impl RunningCommand {
         }
         server.suspect();
         let is_refused = symptom == Symptom::ReadOnly;
-        if !is_only_result || is_refused && !unit.config.mysql.is_writer(unit.hostgroup) {
+        if !is_only_result || is_refused && !request.config.mysql.is_writer(request.hostgroup) {
             return None;
         }
         if affinity.hard() {
@@ -124,8 +124,8 @@ impl RunningCommand {
                 .effects
                 .intersects(Effects::FOUND_ROWS | Effects::READS_CLIENT);
         let may_repeat = server.state.kills.is_empty()
-            && (sent.may_run_again() && unit.has_retry(Failure::Lost)
-                || is_refused && is_single_write && unit.has_retry(Failure::Refused));
+            && (sent.may_run_again() && request.has_retry(Failure::Lost)
+                || is_refused && is_single_write && request.has_retry(Failure::Refused));
         may_repeat.then(|| Remedy::RunAgain(server.avoid_refusing()))
     }
 }
@@ -137,9 +137,9 @@ impl MysqlSession {
         let Phase::Running(running) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return Next::Wait;
         };
-        let RunningCommand {
+        let RunningRequest {
             mut server,
-            mut unit,
+            mut request,
             scanner,
             ..
         } = *running;
@@ -152,34 +152,34 @@ impl MysqlSession {
         match remedy {
             Remedy::RunAgain(avoid) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on another connection");
-                unit.repeats += 1;
-                (unit.on_held, unit.avoid) = (false, Some(avoid));
+                request.repeats += 1;
+                (request.on_held, request.avoid) = (false, Some(avoid));
                 // It is asked for its LAST_INSERT_ID(), and closed.
                 self.state.last_insert_id = self.state.known_insert_id();
                 server.state.is_ones_own = true;
                 let code = scanner.answer().error.as_ref().map(|error| error.code);
                 let task = if code == Some(CONNECTION_KILLED) && !server.is_cut() {
-                    Task::RunUnlessKilled(unit, server.server())
+                    Task::RunUnlessKilled(request, server.server())
                 } else {
-                    Task::Run(unit, None)
+                    Task::Run(request, None)
                 };
                 self.held = Some(server);
                 self.begin(task)
             }
             Remedy::RunOnWriter(writer) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on the writer");
-                self.on_refusal(&mut unit, writer);
+                self.on_refusal(&mut request, writer);
                 // The rest of its answer may be unread.
                 server.state.is_ones_own = true;
                 self.held = Some(server);
-                self.begin(Task::Run(unit, None))
+                self.begin(Task::Run(request, None))
             }
-            Remedy::GiveUp => self.lose(server, unit, LossCause::Server(error), None),
-            Remedy::TimedOut => self.lose(server, unit, LossCause::TimedOut, None),
+            Remedy::GiveUp => self.lose(server, request, LossCause::Server(error), None),
+            Remedy::TimedOut => self.lose(server, request, LossCause::TimedOut, None),
             Remedy::Unknown { cause, is_start } => {
                 tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {cause}");
                 if is_start {
-                    let _ = self.fail(unit, |client, sequence| {
+                    let _ = self.fail(request, |client, sequence| {
                         client.send_error(sequence, error_code::SERVER_LOST, LOST)
                     });
                 }
@@ -217,33 +217,38 @@ impl MysqlSession {
     }
 
     /// Notes whether a command writes; returns the error text if a fence keeps it from its hostgroup.
-    pub(super) fn fenced(&mut self, unit: &PendingCommand) -> Option<String> {
+    pub(super) fn fenced(&mut self, request: &Request) -> Option<String> {
         let affinity = &mut self.state.affinity;
         affinity.writes &= affinity.transaction;
         let changes_server = matches!(
-            unit.facts.command.as_deref(),
+            request.facts.command.as_deref(),
             Some(MysqlCommand::Set(MysqlSet::Global))
         );
-        let may_write = unit.command.runs()
+        let may_write = request.command.runs()
             && (changes_server
-                || fence::may_write(unit.traits.class, unit.traits.effects, affinity.writes));
+                || fence::may_write(
+                    request.traits.class,
+                    request.traits.effects,
+                    affinity.writes,
+                ));
         affinity.writes |= may_write;
-        self.ctx.fenced(Protocol::Mysql, unit.hostgroup, may_write)
+        self.ctx
+            .fenced(Protocol::Mysql, request.hostgroup, may_write)
     }
 
     /// Refuses a fenced command. An open transaction is rolled back by closing its connection.
     #[cold]
     pub(super) fn refuse_fenced(
         &mut self,
-        unit: PendingCommand,
+        request: Request,
         server: Option<PooledConnection<Mysql>>,
         text: String,
     ) -> Next {
         let ends = matches!(
-            unit.traits.class,
+            request.traits.class,
             StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
         );
-        let next = self.fail(unit, |client, sequence| {
+        let next = self.fail(request, |client, sequence| {
             client.send_error(sequence, error_code::READ_ONLY, text.clone())
         });
         if !self.state.affinity.transaction {

@@ -7,7 +7,7 @@
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 
 use super::MysqlSession;
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::run::ServerCommand;
 use crate::backend::mysql::Mysql;
 use crate::config::{RuntimeConfig, UserSharing, Variables};
@@ -59,12 +59,12 @@ impl MysqlSession {
     pub(super) fn is_observed(
         &self,
         variables: &Variables,
-        request: &Request,
+        packet: &CommandPacket,
         command: &ServerCommand,
     ) -> bool {
         let fits = |limit| match command.statement(&self.state) {
             Some(bound) => bound.text.sql.len() <= limit,
-            None => request.payload().len() <= limit,
+            None => packet.payload().len() <= limit,
         };
         !self.default_hostgroup.is_fixed()
             || !self.is_fast_forward()

@@ -37,9 +37,11 @@ impl MysqlSession {
             Phase::Idle => self.held.as_ref(),
             Phase::Running(running) => Some(&running.server),
             Phase::Dialogue(task) => match &**task {
-                Task::Ask(running, _) | Task::Upload(running, _) => Some(&running.server),
-                Task::AskForLocks(server) | Task::GiveBack(server) => Some(server),
-                Task::Run(unit, server) => server.as_ref().filter(|_| unit.on_held),
+                Task::QuerySessionState(running, _) | Task::Upload(running, _) => {
+                    Some(&running.server)
+                }
+                Task::QueryLocks(server) | Task::GiveBack(server) => Some(server),
+                Task::Run(request, server) => server.as_ref().filter(|_| request.on_held),
                 Task::ChangeUser(_) | Task::Replicate(_) => None,
                 _ => self.held.as_ref().filter(|_| self.state.affinity.hard()),
             },

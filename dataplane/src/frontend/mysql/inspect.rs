@@ -22,9 +22,9 @@ impl MysqlSession {
 impl Inspect for MysqlSession {
     fn summary(&self) -> SessionSummary {
         let hostgroup = if let Phase::Dialogue(task) = &self.phase
-            && let Task::Run(unit, _) | Task::AwaitTurn(unit) = &**task
+            && let Task::Run(request, _) | Task::AwaitTurn(request) = &**task
         {
-            Some(unit.hostgroup)
+            Some(request.hostgroup)
         } else {
             self.connection().map(PooledConnection::hostgroup)
         };
@@ -35,8 +35,8 @@ impl Inspect for MysqlSession {
         SessionSummary {
             hostgroup,
             running: match &self.phase {
-                Phase::Running(running) if running.unit.command.runs() => {
-                    Some(running.unit.workload)
+                Phase::Running(running) if running.request.command.runs() => {
+                    Some(running.request.workload)
                 }
                 _ => None,
             },
@@ -52,7 +52,7 @@ impl Inspect for MysqlSession {
 
     fn describe(&self, row: &mut SessionRow) {
         row.command = match &self.phase {
-            Phase::Running(running) => match running.unit.command {
+            Phase::Running(running) => match running.request.command {
                 ServerCommand::Prepare { .. } => "Prepare",
                 ServerCommand::Execute { .. } => "Execute",
                 _ => "Query",
@@ -62,7 +62,7 @@ impl Inspect for MysqlSession {
         if self.is_fast_forward() {
             row.command = crate::frontend::tunnel::FAST_FORWARD;
         }
-        let (Some(server), ties) = (self.connection(), &self.state.affinity) else {
+        let (Some(server), affinity) = (self.connection(), &self.state.affinity) else {
             return;
         };
         row.server = Some(ConnectionEnds {
@@ -71,13 +71,16 @@ impl Inspect for MysqlSession {
             id: Some(server.state.thread_id),
         });
         row.held = server.held_for();
-        row.pins = ties.tickets.causes().collect();
+        row.pins = affinity.tickets.causes().collect();
         let flags = [
-            (ties.tables, 0x10),
-            (ties.locks, 0x40),
-            (ties.state || ties.by_rule || ties.hidden.is_some(), 0x80),
-            (ties.found_rows, 0x200),
-            (ties.warnings, 0x1000),
+            (affinity.tables, 0x10),
+            (affinity.locks, 0x40),
+            (
+                affinity.state || affinity.by_rule || affinity.hidden.is_some(),
+                0x80,
+            ),
+            (affinity.found_rows, 0x200),
+            (affinity.warnings, 0x1000),
         ];
         row.status_flags = Some(
             flags

@@ -7,8 +7,8 @@ use quorumsql_wire::mysql::error_code;
 use tokio::sync::oneshot;
 
 use super::lost::LOST;
-use super::packet::Request;
-use super::run::PendingCommand;
+use super::packet::CommandPacket;
+use super::run::Request;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::{Backend, Mysql};
@@ -38,7 +38,7 @@ impl MysqlSession {
         id: u32,
         query_only: bool,
         sequence: u8,
-        rest: Option<Request>,
+        rest: Option<CommandPacket>,
     ) -> Next {
         let (shared, user) = (self.ctx.shared(), &self.identity.user.name);
         let (session, outcome) = match Box::pin(shared.kill_by_id(id, user, query_only)).await {
@@ -104,11 +104,7 @@ impl MysqlSession {
 
     /// A KILL on the server looks like its loss, but whoever sent it does not want the read again.
     /// It is taken for one if the server still takes logins and has run any KILL.
-    pub(super) async fn run_unless_killed(
-        &mut self,
-        unit: PendingCommand,
-        server: &Server,
-    ) -> Next {
+    pub(super) async fn run_unless_killed(&mut self, request: Request, server: &Server) -> Next {
         let asked = Box::pin(async {
             let login = Mysql::connect(&self.ctx, server, &self.key, &self.server_login);
             let mut other = login.await.ok()?;
@@ -117,11 +113,11 @@ impl MysqlSession {
             has_killed
         });
         if self.ctx.ticker().guard(RESET_LIMIT, asked).await != Ok(Some(true)) {
-            return self.begin(Task::Run(unit, None));
+            return self.begin(Task::Run(request, None));
         }
         self.held = None;
         self.state.affinity.drop_soft();
-        self.fail(unit, |client, sequence| {
+        self.fail(request, |client, sequence| {
             client.send_error(sequence, error_code::SERVER_LOST, LOST)
         })
     }

@@ -7,8 +7,8 @@ use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
 
-use super::relay::RunningCommand;
-use super::run::PendingCommand;
+use super::relay::RunningRequest;
+use super::run::Request;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::{Mysql, Product, Traces};
 use crate::frontend::drive::Next;
@@ -22,15 +22,11 @@ const MAX_PARAMETER: usize = 256;
 impl MysqlSession {
     /// A statement has run in a session that may have locks.
     #[cold]
-    pub(super) fn follow_locks(
-        &mut self,
-        server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
-    ) {
-        let effects = unit.traits.effects;
+    pub(super) fn follow_locks(&mut self, server: &mut PooledConnection<Mysql>, request: &Request) {
+        let effects = request.traits.effects;
         let names = effects
             .contains(Effects::LOCK)
-            .then(|| self.lock_names(unit));
+            .then(|| self.lock_names(request));
         let named = &mut self.state.affinity.named;
         named.has_unchecked_locks |= effects.intersects(Effects::LOCK | Effects::MAY_UNPIN);
         if let Some(names) = names {
@@ -44,8 +40,8 @@ impl MysqlSession {
         if !named.locks.iter().all(|name| is_plain(name)) {
             // Under another character set, SQL mode or schema, the expression may name another lock.
             named.has_other_locks |= effects.contains(Effects::MULTI)
-                || unit.schema().is_some()
-                || unit.changes().is_some_and(|set| {
+                || request.schema().is_some()
+                || request.changes().is_some_and(|set| {
                     set.sql_mode || !set.variables.is_empty() || !set.computed.is_empty()
                 });
             // The reset makes sure that no lock reaches the next client.
@@ -54,15 +50,15 @@ impl MysqlSession {
     }
 
     /// The names that a query or an execution gives to GET_LOCK; `None` = not all are known.
-    fn lock_names(&self, unit: &PendingCommand) -> Option<Vec<Box<str>>> {
+    fn lock_names(&self, request: &Request) -> Option<Vec<Box<str>>> {
         let mut options = ScanOptions::MYSQL;
-        if self.text_mode(unit.request.payload(), &mut options) != Encoding::Plain {
+        if self.text_mode(request.packet.payload(), &mut options) != Encoding::Plain {
             return None;
         }
-        let Some(bound) = unit.command.statement(&self.state) else {
-            return lock_names(unit.sql()?, &options, |_| None);
+        let Some(bound) = request.command.statement(&self.state) else {
+            return lock_names(request.sql()?, &options, |_| None);
         };
-        let Ok(Command::Execute { body, .. }) = Command::decode(unit.request.payload()) else {
+        let Ok(Command::Execute { body, .. }) = Command::decode(request.packet.payload()) else {
             return None;
         };
         let (statement, settings) = (self.state.statements.get(bound.id)?, &self.state.settings);
@@ -100,12 +96,12 @@ impl MysqlSession {
 
     /// Whether to ask right behind a command. The question must not replace warnings or a count that
     /// the client is about to read. MariaDB keeps its warnings, since the question names no table.
-    pub(super) fn must_ask_for_locks(&self, running: &RunningCommand) -> bool {
+    pub(super) fn must_ask_for_locks(&self, running: &RunningRequest) -> bool {
         let (affinity, server) = (&self.state.affinity, &running.server.state);
         self.has_unchecked_locks()
             && !affinity.found_rows
             && (!affinity.warnings || server.product == Product::Mariadb)
-            && running.unit.command.runs()
+            && running.request.command.runs()
             && server.kills.is_empty()
     }
 
@@ -118,7 +114,7 @@ impl MysqlSession {
             .take_if(|held| is_due || may_yield && held.is_wanted())
         {
             self.state.affinity.drop_soft();
-            return self.begin(Task::AskForLocks(held));
+            return self.begin(Task::QueryLocks(held));
         }
         self.session.timer.arm(TICK);
         Next::Wait

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::{Command, ErrPacket, error_code};
 
 use super::MysqlSession;
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::run::ServerCommand;
 use crate::config::Variables;
 use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement};
@@ -30,7 +30,7 @@ impl MysqlSession {
     pub(super) fn log_statement(
         &self,
         variables: &Variables,
-        (request, command): (&Request, &ServerCommand),
+        (packet, command): (&CommandPacket, &ServerCommand),
         facts: &Rc<KnownStatement>,
         rule: Option<bool>,
     ) {
@@ -42,7 +42,7 @@ impl MysqlSession {
             _ => (EventKind::Query, None),
         };
         let prepared = command.statement(&self.state).map(|bound| &*bound.text.sql);
-        let sql = prepared.unwrap_or_else(|| &request.payload()[1..]);
+        let sql = prepared.unwrap_or_else(|| &packet.payload()[1..]);
         let statement = Statement::new(
             &self.ctx,
             &self.session,
@@ -55,15 +55,15 @@ impl MysqlSession {
             return;
         };
         statement.id = id;
-        statement.bind(|| self.parameters(request, id?));
+        statement.bind(|| self.parameters(packet, id?));
         self.session.log.plan(&self.ctx, statement);
         self.session.log.with(|trace| {
             trace.start_planned(kind);
         });
     }
 
-    fn parameters(&self, request: &Request, id: u32) -> Option<String> {
-        let Ok(Command::Execute { body, .. }) = Command::decode(request.payload()) else {
+    fn parameters(&self, packet: &CommandPacket, id: u32) -> Option<String> {
+        let Ok(Command::Execute { body, .. }) = Command::decode(packet.payload()) else {
             return None;
         };
         let statement = self.state.statements.get(id)?;

@@ -4,8 +4,8 @@ use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
 use super::kill::KillTarget;
-use super::relay::RunningCommand;
-use super::run::{PendingCommand, ServerCommand};
+use super::relay::RunningRequest;
+use super::run::{Request, ServerCommand};
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
@@ -52,7 +52,7 @@ impl From<Interruption> for LossCause {
     }
 }
 
-impl PendingCommand {
+impl Request {
     /// A server's BEGIN, SET or USE does not fail, so clients send on without waiting for it (Node.js drivers do). Those statements would each
     /// commit on their own, or in the wrong schema: the session ends with the error.
     fn must_succeed(&self, affinity: &ConnectionAffinity) -> bool {
@@ -69,13 +69,13 @@ impl MysqlSession {
     #[cold]
     pub(super) fn fail(
         &mut self,
-        unit: PendingCommand,
+        request: Request,
         tell: impl FnOnce(&mut Self, u8) -> Next,
     ) -> Next {
         self.state.note_counts(None, None);
-        self.end_unit(&unit, RowCounts::default());
-        let next = tell(self, unit.request.sequence);
-        if unit.must_succeed(&self.state.affinity) && self.state.begin.is_none() {
+        self.end_request(&request, RowCounts::default());
+        let next = tell(self, request.packet.sequence);
+        if request.must_succeed(&self.state.affinity) && self.state.begin.is_none() {
             Next::End
         } else {
             next
@@ -87,10 +87,10 @@ impl MysqlSession {
     pub(super) fn fail_on(
         &mut self,
         server: PooledConnection<Mysql>,
-        unit: PendingCommand,
+        request: Request,
         tell: impl FnOnce(&mut Self, u8) -> Next,
     ) -> Next {
-        if self.fail(unit, tell) == Next::End {
+        if self.fail(request, tell) == Next::End {
             Next::End
         } else {
             self.keep_or_release(server)
@@ -100,23 +100,23 @@ impl MysqlSession {
     /// A command's wait for the catalog is interrupted. The connection in hand stays as it is.
     pub(super) fn on_interrupted_wait(
         &mut self,
-        unit: PendingCommand,
+        request: Request,
         interruption: Interruption,
     ) -> Next {
         match interruption {
             // Sending it finds out what that means.
-            Interruption::Signal(Signal::ServerGone | Signal::Stalled) => self.run(unit),
-            _ => self.on_no_connection(unit, NoConnection::Interrupted(interruption)),
+            Interruption::Signal(Signal::ServerGone | Signal::Stalled) => self.run(request),
+            _ => self.on_no_connection(request, NoConnection::Interrupted(interruption)),
         }
     }
 
     /// There is no connection for it.
-    pub(super) fn on_no_connection(&mut self, unit: PendingCommand, reason: NoConnection) -> Next {
+    pub(super) fn on_no_connection(&mut self, request: Request, reason: NoConnection) -> Next {
         self.ctx.stats(Protocol::Mysql).acquire_failed.add(1);
         let mut error = match reason {
             NoConnection::Unavailable(error) => error,
             NoConnection::Interrupted(Interruption::Signal(Signal::KillQuery)) => {
-                return self.fail(unit, |client, sequence| {
+                return self.fail(request, |client, sequence| {
                     client.send_error(sequence, error_code::INTERRUPTED, INTERRUPTED)
                 });
             }
@@ -125,8 +125,8 @@ impl MysqlSession {
         self.ctx.shared().pins.explain(Protocol::Mysql, &mut error);
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
         // Of a write, 2013 would say that the outcome is unknown.
-        let is_lost_read = unit.repeats > 0 && unit.traits.only_reads();
-        self.fail(unit, |client, sequence| match error {
+        let is_lost_read = request.repeats > 0 && request.traits.only_reads();
+        self.fail(request, |client, sequence| match error {
             _ if is_lost_read => client.send_error(sequence, error_code::SERVER_LOST, LOST),
             AcquireError::Refused(refused) => client.send_payload(sequence, &refused.raw),
             AcquireError::Timeout { ref cause, .. } => client.send_error(
@@ -167,13 +167,13 @@ impl MysqlSession {
     pub(super) fn on_loss(&mut self, loss: LossCause) -> Next {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Running(running) => {
-                let RunningCommand {
+                let RunningRequest {
                     server,
-                    unit,
+                    request,
                     scanner,
                     ..
                 } = *running;
-                self.lose(server, unit, loss, Some(&scanner))
+                self.lose(server, request, loss, Some(&scanner))
             }
             phase => {
                 self.phase = phase;
@@ -189,15 +189,16 @@ impl MysqlSession {
     pub(super) fn lose(
         &mut self,
         server: PooledConnection<Mysql>,
-        mut unit: PendingCommand,
+        mut request: Request,
         loss: LossCause,
         answer: Option<&ResponseScanner>,
     ) -> Next {
-        let commit = (answer.is_some() && unit.may_commit(&self.state)).then(CommitWatch::default);
+        let commit =
+            (answer.is_some() && request.may_commit(&self.state)).then(CommitWatch::default);
         self.state.last_insert_id = self.state.known_insert_id();
         let affinity = std::mem::take(&mut self.state.affinity);
-        let (sent, autocommit) = (unit.traits, self.state.settings.autocommit);
-        let ran = answer.is_some() && unit.command.runs();
+        let (sent, autocommit) = (request.traits, self.state.settings.autocommit);
+        let ran = answer.is_some() && request.command.runs();
         let told = answer.and_then(ResponseScanner::last_sequence);
         // What was scanned has been sent, or will be before anything else, unless there was nonsense behind it. Half a packet, or who knows
         // how much, cannot be followed by an error.
@@ -206,14 +207,14 @@ impl MysqlSession {
         let cause = match loss {
             LossCause::ClientGone => {
                 let is_killed = self.session.interrupt().is_some();
-                if is_killed || unit.config.mysql.variables.kills_on_disconnect {
+                if is_killed || request.config.mysql.variables.kills_on_disconnect {
                     self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
                 }
                 return Next::End;
             }
             LossCause::TimedOut => {
                 self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
-                Some(unit.timeout_error())
+                Some(request.timeout_error())
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {
@@ -235,15 +236,16 @@ impl MysqlSession {
                 // What was held back from a server that is out of service has not had its attempt.
                 let is_attempt = answer.is_some() || !server.is_cut();
                 let failure = answer.map_or(Failure::Unsent, |_| Failure::Lost);
-                let may_run = (answer.is_none() || told.is_none() && unit.is_harmless(autocommit))
-                    && (!is_attempt || unit.has_retry(failure));
+                let may_run = (answer.is_none()
+                    || told.is_none() && request.is_harmless(autocommit))
+                    && (!is_attempt || request.has_retry(failure));
                 if may_run && !affinity.hard() && !affinity.untold_id {
-                    unit.repeats += u32::from(is_attempt);
-                    (unit.on_held, unit.avoid) = (false, Some(server.avoid_lost()));
+                    request.repeats += u32::from(is_attempt);
+                    (request.on_held, request.avoid) = (false, Some(server.avoid_lost()));
                     return self.begin(if ran && sent.may_run_again() && !server.is_cut() {
-                        Task::RunUnlessKilled(unit, server.server())
+                        Task::RunUnlessKilled(request, server.server())
                     } else {
-                        Task::Run(unit, None)
+                        Task::Run(request, None)
                     });
                 }
                 None
@@ -255,16 +257,17 @@ impl MysqlSession {
         };
         let rolled_back = server.rollback_text();
         drop(server);
-        let sequence = told.map_or(unit.request.sequence, |last| last.wrapping_add(1));
-        let ends_transaction = unit.facts.command.as_deref() == Some(&MysqlCommand::EndTransaction);
-        self.end_unit(&unit, RowCounts::default());
+        let sequence = told.map_or(request.packet.sequence, |last| last.wrapping_add(1));
+        let ends_transaction =
+            request.facts.command.as_deref() == Some(&MysqlCommand::EndTransaction);
+        self.end_request(&request, RowCounts::default());
         if is_cut {
             return Next::End;
         }
         let is_rolled_back =
             (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
         let goes_on = !affinity.is_irreplaceable()
-            && !unit.must_succeed(&affinity)
+            && !request.must_succeed(&affinity)
             && (is_rolled_back
                 || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
         let next = match cause {
@@ -275,7 +278,7 @@ impl MysqlSession {
             None if is_rolled_back && goes_on => {
                 // The error of a prepare or a ping may never reach the application.
                 self.state.transaction_lost =
-                    (!unit.command.runs()).then(|| rolled_back.as_str().into());
+                    (!request.command.runs()).then(|| rolled_back.as_str().into());
                 self.send_error(sequence, error_code::DEADLOCK, rolled_back)
             }
             None => self.send_error(sequence, error_code::SERVER_LOST, LOST),
@@ -290,7 +293,7 @@ impl MysqlSession {
     }
 }
 
-impl PendingCommand {
+impl Request {
     /// Whether nothing comes of it if it runs twice: a plain read, a BEGIN or a prepare.
     fn is_harmless(&self, autocommit: bool) -> bool {
         let only_begins = matches!(

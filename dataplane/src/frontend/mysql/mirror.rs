@@ -11,13 +11,13 @@ use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
 
 use super::MysqlSession;
 use super::execute::put_execute;
-use super::run::{PendingCommand, ServerCommand};
+use super::run::{Request, ServerCommand};
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::settings::Settings;
 use crate::backend::mysql::{Backend, Mysql};
 use crate::config::{Protocol, Server};
-use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
+use crate::mirror::{self, Capture, Client, MAX_STATEMENT, Tally};
 use crate::pipeline::mirror::MirrorPlan;
 use crate::pool::Dialect as _;
 use crate::sharing::ClientLogin;
@@ -58,9 +58,9 @@ impl Mirrored {
 impl MysqlSession {
     /// Begins to follow a command of which the rules want a copy.
     #[cold]
-    pub(super) fn begin_mirror(&self, unit: &mut PendingCommand, plan: Rc<MirrorPlan>) {
-        let (payload, state) = (unit.request.payload(), &self.state);
-        let (has_long_data, has_cursor) = match unit.command {
+    pub(super) fn begin_mirror(&self, request: &mut Request, plan: Rc<MirrorPlan>) {
+        let (payload, state) = (request.packet.payload(), &self.state);
+        let (has_long_data, has_cursor) = match request.command {
             ServerCommand::Query => (false, false),
             ServerCommand::Execute { id, .. } => (
                 state.long_data.of(id).next().is_some(),
@@ -77,8 +77,8 @@ impl MysqlSession {
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
             || payload.len() > MAX_STATEMENT;
-        let capture = Capture::begin(&self.ctx, Protocol::Mysql, plan, &unit.facts, cannot);
-        unit.mirrored = capture.map(|mut capture| {
+        let capture = Capture::begin(&self.ctx, Protocol::Mysql, plan, &request.facts, cannot);
+        request.mirrored = capture.map(|mut capture| {
             if has_cursor {
                 capture.tally.forgo_comparison();
             }
@@ -93,26 +93,26 @@ impl MysqlSession {
     #[cold]
     pub(super) fn end_mirror(
         &self,
-        unit: &mut PendingCommand,
+        request: &mut Request,
         server: Server,
         answer: &ServerResponse,
     ) {
-        let Some(Mirrored { mut capture, .. }) = unit.mirrored.take().map(|boxed| *boxed) else {
+        let Some(Mirrored { mut capture, .. }) = request.mirrored.take().map(|boxed| *boxed) else {
             return;
         };
         note_answer(&mut capture.tally, answer);
-        let copy = self.copy_of(unit, &capture.plan);
+        let copy = self.copy_of(request, &capture.plan);
         let client = Client {
             origin: Arc::clone(&self.state.origin),
             key: self.key.clone(),
             login: self.server_login.clone(),
             server,
-            leaves_state: unit.pin.is_some(),
+            leaves_state: request.pin.is_some(),
         };
         capture.submit(&self.ctx, client, copy);
     }
 
-    fn copy_of(&self, unit: &PendingCommand, plan: &MirrorPlan) -> MysqlCopy {
+    fn copy_of(&self, request: &Request, plan: &MirrorPlan) -> MysqlCopy {
         let mut copy = MysqlCopy {
             settings: Settings {
                 autocommit: true,
@@ -121,8 +121,8 @@ impl MysqlSession {
             prepare: None,
             command: Vec::new(),
         };
-        let payload = unit.request.payload();
-        if let ServerCommand::Execute { id, types_follow } = unit.command
+        let payload = request.packet.payload();
+        if let ServerCommand::Execute { id, types_follow } = request.command
             && let Some(statement) = self.state.statements.get(id)
         {
             let text = &statement.bound.text;
@@ -147,7 +147,7 @@ fn note_answer(tally: &mut Tally, answer: &ServerResponse) {
     }
 }
 
-impl Request for MysqlCopy {
+impl mirror::Request for MysqlCopy {
     type Dialect = Mysql;
 
     fn bytes(&self) -> usize {

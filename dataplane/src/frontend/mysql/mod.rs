@@ -75,8 +75,8 @@ use crate::worker::session::{SessionGuard, Signal};
 use crate::workload::Ticket;
 use lost::LossCause;
 use packet::CommandReader;
-use relay::RunningCommand;
-use run::PendingCommand;
+use relay::RunningRequest;
+use run::Request;
 
 /// How long a question of our own, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);
@@ -133,7 +133,7 @@ enum Phase {
     /// There is none.
     Idle,
     /// A server answers it.
-    Running(Box<RunningCommand>),
+    Running(Box<RunningRequest>),
     /// Something takes several waits.
     Dialogue(Box<Task>),
 }
@@ -141,23 +141,23 @@ enum Phase {
 /// What takes several waits.
 enum Task {
     /// Runs a command on this connection, or one of the pool.
-    Run(PendingCommand, Option<PooledConnection<Mysql>>),
+    Run(Request, Option<PooledConnection<Mysql>>),
     /// Runs a read again that has lost its connection to this server, unless it was killed there.
-    RunUnlessKilled(PendingCommand, Server),
+    RunUnlessKilled(Request, Server),
     /// Waits so many milliseconds, and runs a command.
-    Delay(PendingCommand, u32),
+    Delay(Request, u32),
     /// Waits for the catalog by which a command is judged.
-    AwaitCatalog(PendingCommand, Rc<View>),
+    AwaitCatalog(Request, Rc<View>),
     /// Waits for the result of another session's equal statement.
-    AwaitResult(PendingCommand),
+    AwaitResult(Request),
     /// Waits until the workload limits have room for a command.
-    AwaitTurn(PendingCommand),
+    AwaitTurn(Request),
     /// Asks a server what its answer could not tell.
-    Ask(Box<RunningCommand>, SessionChanges),
+    QuerySessionState(Box<RunningRequest>, SessionChanges),
     /// Passes a file of the client on to the server.
-    Upload(Box<RunningCommand>, UploadScanner),
+    Upload(Box<RunningRequest>, UploadScanner),
     /// Asks a server whether the session still has a lock.
-    AskForLocks(PooledConnection<Mysql>),
+    QueryLocks(PooledConnection<Mysql>),
     /// Gives a connection back on which something may be left.
     GiveBack(PooledConnection<Mysql>),
     Kill {
@@ -165,16 +165,16 @@ enum Task {
         query_only: bool,
         sequence: u8,
         /// The statements behind it in its text.
-        rest: Option<packet::Request>,
+        rest: Option<packet::CommandPacket>,
     },
     ShowProcesses {
         full: bool,
         sequence: u8,
     },
-    ChangeUser(packet::Request),
+    ChangeUser(packet::CommandPacket),
     ResetSession(u8),
     /// A command of a replica.
-    Replicate(packet::Request),
+    Replicate(packet::CommandPacket),
     End,
 }
 
@@ -202,7 +202,7 @@ impl Session for MysqlSession {
     fn needs(&mut self) -> Needs<'_, Mysql> {
         let may_drain = !self.state.is_in_transaction();
         let reads_ahead =
-            matches!(&self.phase, Phase::Running(running) if running.unit.is_recorded());
+            matches!(&self.phase, Phase::Running(running) if running.request.is_recorded());
         let (input, server) = match &mut self.phase {
             Phase::Running(running) => (
                 Input::Closing,
@@ -252,17 +252,19 @@ impl Session for MysqlSession {
         };
         // The large and rare ones have boxes of their own: each wait at a full pool copies this future.
         let next = match *task {
-            Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
-            Task::RunUnlessKilled(unit, server) => {
-                Box::pin(self.run_unless_killed(unit, &server)).await
+            Task::Run(request, server) => self.prepare_and_send(request, server).await,
+            Task::RunUnlessKilled(request, server) => {
+                Box::pin(self.run_unless_killed(request, &server)).await
             }
-            Task::Delay(unit, millis) => self.delay(unit, millis).await,
-            Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
-            Task::AwaitResult(unit) => self.await_result(unit).await,
-            Task::AwaitTurn(unit) => self.await_turn(unit).await,
-            Task::Ask(running, changed) => Box::pin(self.ask_for_changes(running, changed)).await,
+            Task::Delay(request, millis) => self.delay(request, millis).await,
+            Task::AwaitCatalog(request, view) => self.await_catalog(request, view).await,
+            Task::AwaitResult(request) => self.await_result(request).await,
+            Task::AwaitTurn(request) => self.await_turn(request).await,
+            Task::QuerySessionState(running, changed) => {
+                Box::pin(self.query_session_state(running, changed)).await
+            }
             Task::Upload(running, upload) => Box::pin(self.upload(running, upload)).await,
-            Task::AskForLocks(server) => self.ask_for_locks(server).await,
+            Task::QueryLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {
                 id,
@@ -271,9 +273,9 @@ impl Session for MysqlSession {
                 rest,
             } => self.kill(id, query_only, sequence, rest).await,
             Task::ShowProcesses { full, sequence } => self.show_processes(full, sequence).await,
-            Task::ChangeUser(request) => Box::pin(self.change_user(&request)).await,
+            Task::ChangeUser(packet) => Box::pin(self.change_user(&packet)).await,
             Task::ResetSession(sequence) => Box::pin(self.reset_session(sequence)).await,
-            Task::Replicate(request) => Box::pin(self.replicate(request)).await,
+            Task::Replicate(packet) => Box::pin(self.replicate(packet)).await,
             Task::End => {
                 self.give_up_connection().await;
                 return Next::End;

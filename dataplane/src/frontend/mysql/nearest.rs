@@ -20,7 +20,7 @@ use super::MysqlSession;
 use super::kill::KillTarget;
 use super::lost::{INTERRUPTED, LossCause, TIMED_OUT};
 use super::relay::KILLS;
-use super::run::{PendingCommand, ServerCommand};
+use super::run::{Request, ServerCommand};
 use crate::backend::mysql::Mysql;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::rows::Selected;
@@ -67,7 +67,7 @@ impl From<BrokenBackend> for Failure {
     }
 }
 
-impl PendingCommand {
+impl Request {
     /// It compares vectors, in a hostgroup whose servers cannot.
     #[inline]
     pub(super) fn may_need_index(&self) -> bool {
@@ -86,29 +86,25 @@ impl PendingCommand {
 }
 
 impl MysqlSession {
-    /// Sends a command for which [`PendingCommand::may_need_index`] holds, rewritten if it can be.
-    pub(super) async fn send_nearest(
-        &mut self,
-        mut server: Server,
-        mut unit: PendingCommand,
-    ) -> Next {
-        self.session.timer.arm(unit.time_limit());
-        let failure = match self.rewrite_nearest(&mut server, &unit).await {
-            Ok(None) => return self.send_to_server(server, unit),
+    /// Sends a command for which [`Request::may_need_index`] holds, rewritten if it can be.
+    pub(super) async fn send_nearest(&mut self, mut server: Server, mut request: Request) -> Next {
+        self.session.timer.arm(request.time_limit());
+        let failure = match self.rewrite_nearest(&mut server, &request).await {
+            Ok(None) => return self.send_to_server(server, request),
             Ok(Some(sql)) => {
-                unit.request.set_text(&sql);
-                unit.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
-                return self.send_to_server(server, unit);
+                request.packet.set_text(&sql);
+                request.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
+                return self.send_to_server(server, request);
             }
             Err(failure) => failure,
         };
         let (code, text) = match failure {
-            Failure::Lost(cause) => return self.lose(server, unit, cause, None),
+            Failure::Lost(cause) => return self.lose(server, request, cause, None),
             Failure::Server(payload) => {
                 self.follow_transaction(&server);
-                let hostgroups = &unit.config.mysql.hostgroups;
-                self.state.affinity.warnings |= hostgroups.of(unit.hostgroup).handle_warnings;
-                return self.fail_on(server, unit, |client, sequence| {
+                let hostgroups = &request.config.mysql.hostgroups;
+                self.state.affinity.warnings |= hostgroups.of(request.hostgroup).handle_warnings;
+                return self.fail_on(server, request, |client, sequence| {
                     client.send_payload(sequence, &payload)
                 });
             }
@@ -117,7 +113,7 @@ impl MysqlSession {
             Failure::TimedOut => (error_code::QUERY_TIMEOUT, TIMED_OUT.into()),
         };
         self.follow_transaction(&server);
-        self.fail_on(server, unit, |client, sequence| {
+        self.fail_on(server, request, |client, sequence| {
             client.send_error(sequence, code, text)
         })
     }
@@ -137,9 +133,9 @@ impl MysqlSession {
     async fn rewrite_nearest(
         &mut self,
         server: &mut Server,
-        unit: &PendingCommand,
+        request: &Request,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let (sql, mut options) = (&unit.request.payload()[1..], ScanOptions::MYSQL);
+        let (sql, mut options) = (&request.packet.payload()[1..], ScanOptions::MYSQL);
         let plain = self.text_mode(sql, &mut options).plain(sql);
         let index = self.ctx.shared().vector_index.get().map(Arc::clone);
         let (Some(shape), Some(index)) = (nearest_rows(&plain, &options), index) else {
@@ -151,8 +147,8 @@ impl MysqlSession {
         let Some(indexed) = self.await_index(described).await? else {
             return Ok(None);
         };
-        let (wanted, search) = self.search_of(unit, &shape, &indexed)?;
-        let key_type = self.check_rights(server, unit, &indexed).await?;
+        let (wanted, search) = self.search_of(request, &shape, &indexed)?;
+        let key_type = self.check_rights(server, request, &indexed).await?;
         let rewriter = Rewriter::new(sql, &shape, &indexed.key, key_type);
         let found = self.find_rows(server, &*index, &rewriter, search, wanted);
         let mut rows = found.await?;
@@ -167,11 +163,11 @@ impl MysqlSession {
     /// How many rows the statement wants, and the first question for them.
     fn search_of(
         &self,
-        unit: &PendingCommand,
+        request: &Request,
         shape: &NearestRows,
         indexed: &Indexed,
     ) -> Result<(usize, Search), Refusal> {
-        if !unit.command.runs() {
+        if !request.command.runs() {
             return Err(Refusal::Prepared);
         }
         if self.state.affinity.transaction && self.state.affinity.has_written {
@@ -196,7 +192,7 @@ impl MysqlSession {
     async fn check_rights(
         &mut self,
         server: &mut Server,
-        unit: &PendingCommand,
+        request: &Request,
         indexed: &Indexed,
     ) -> Result<KeyType, Failure> {
         let check = indexed.rights_check();
@@ -204,7 +200,7 @@ impl MysqlSession {
             return Err(Refusal::Names.into());
         }
         // A client has all rights to a temporary table, and may give it the indexed table's name.
-        if unit.on_held {
+        if request.on_held {
             let is_denied = |payload: &[u8]| {
                 ErrPacket::decode(payload).is_ok_and(|error| SHOW_DENIED.contains(&error.code))
             };

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
 use quorumsql_wire::mysql::{PacketWriter, WireError};
 
 /// A command as it came, headers included.
-pub(super) struct Request {
+pub(super) struct CommandPacket {
     /// The packet, all parts, as it can be forwarded.
     pub(super) raw: Chunk,
     /// The payload, where it came in several parts.
@@ -19,7 +19,7 @@ pub(super) struct Request {
     pub(super) server_sequence: u8,
 }
 
-impl Request {
+impl CommandPacket {
     /// A COM_QUERY of one packet for the rest of a text, whose answer goes on with `sequence`.
     pub(super) fn rest(sql: &[u8], sequence: u8) -> Self {
         let mut raw = Vec::new();
@@ -70,7 +70,7 @@ impl CommandReader {
         &mut self,
         limit: usize,
         chunks: &ChunkPool,
-    ) -> Result<Option<Request>, WireError> {
+    ) -> Result<Option<CommandPacket>, WireError> {
         let Some(chunk) = self.kept.take() else {
             return Ok(None);
         };
@@ -84,7 +84,7 @@ impl CommandReader {
         } else {
             None
         };
-        Ok(Some(Request {
+        Ok(Some(CommandPacket {
             raw: self.split(chunk, consumed, chunks),
             joined,
             sequence,

@@ -5,7 +5,7 @@ use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code
 
 use super::kill::KillTarget;
 use super::lost::{LossCause, TIMED_OUT};
-use super::run::{PendingCommand, ServerCommand};
+use super::run::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
@@ -17,9 +17,9 @@ use crate::pool::PooledConnection;
 pub(super) const KILLS: usize = 3;
 
 /// A command that a server is answering.
-pub(super) struct RunningCommand {
+pub(super) struct RunningRequest {
     pub(super) server: PooledConnection<Mysql>,
-    pub(super) unit: PendingCommand,
+    pub(super) request: Request,
     pub(super) scanner: ResponseScanner,
     /// Bytes of the server that are not scanned yet, or must be read together with those behind them.
     pub(super) kept: Option<Chunk>,
@@ -50,8 +50,8 @@ impl MysqlSession {
                 &error.code,
                 &error.message,
             );
-            let (class, hostgroup) = (running.unit.workload, running.unit.hostgroup);
-            if running.unit.started.is_some() {
+            let (class, hostgroup) = (running.request.workload, running.request.hostgroup);
+            if running.request.started.is_some() {
                 let cells = self.ctx.class_cells(Protocol::Mysql, class, hostgroup);
                 cells.errors.add(1);
             }
@@ -70,10 +70,10 @@ impl MysqlSession {
         if running.is_overdue {
             running.report_timeout(&mut chunk);
         }
-        if let Some(mirrored) = &mut running.unit.mirrored {
+        if let Some(mirrored) = &mut running.request.mirrored {
             mirrored.on_bytes(&chunk);
         }
-        if let Some(read) = &mut running.unit.cache {
+        if let Some(read) = &mut running.request.cache {
             read.record(&self.ctx, &chunk);
         }
         let is_done = running.scanner.is_done();
@@ -83,8 +83,9 @@ impl MysqlSession {
             Vec::new()
         };
         // The slot is free before the client can send its next statement by another session.
-        if running.unit.ticket.is_some() && is_done {
-            let for_transaction = (running.unit.ticket.take()).filter(|it| it.outlasts_statement());
+        if running.request.ticket.is_some() && is_done {
+            let for_transaction =
+                (running.request.ticket.take()).filter(|it| it.outlasts_statement());
             self.transaction_slot = self.transaction_slot.take().or(for_transaction);
         }
         if spare.is_empty() && !chunk.is_empty() {
@@ -113,14 +114,14 @@ impl MysqlSession {
         if spare.is_empty() {
             return self.on_answer(running);
         }
-        let RunningCommand {
+        let RunningRequest {
             mut server,
-            mut unit,
+            mut request,
             ..
         } = *running;
         server.close_statements(spare);
-        unit.repeats += 1;
-        self.send_to_server(server, unit)
+        request.repeats += 1;
+        self.send_to_server(server, request)
     }
 
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
@@ -129,10 +130,10 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
-        if let Some(read) = &mut running.unit.cache {
+        if let Some(read) = &mut running.request.cache {
             read.abandon();
         }
-        if running.unit.may_commit(&self.state)
+        if running.request.may_commit(&self.state)
             && running.commit.get_or_insert_default().is_waiting()
         {
             return self.on_loss(LossCause::Server(UNACKNOWLEDGED.into()));
@@ -159,7 +160,7 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
-        if !running.unit.may_commit(&self.state) {
+        if !running.request.may_commit(&self.state) {
             return self.on_loss(LossCause::TimedOut);
         }
         if std::mem::replace(&mut running.is_overdue, true) {
@@ -172,7 +173,7 @@ impl MysqlSession {
     }
 }
 
-impl RunningCommand {
+impl RunningRequest {
     /// Replaces the server's 1317 at the end of `chunk` by the error of a timeout. In a text of
     /// several statements, it follows results that the client has to get.
     #[cold]
@@ -197,9 +198,9 @@ impl RunningCommand {
     /// The server refuses to prepare one statement more: those of this connection that nobody needs, to be closed for it.
     fn spare_statements(&mut self) -> Vec<u32> {
         let error = self.scanner.answer().error.as_ref();
-        let is_full = matches!(self.unit.command, ServerCommand::Prepare { .. })
+        let is_full = matches!(self.request.command, ServerCommand::Prepare { .. })
             && error.is_some_and(|error| error.code == error_code::MAX_PREPARED.code);
-        if is_full && self.unit.repeats == 0 {
+        if is_full && self.request.repeats == 0 {
             self.server.state.prepared.take_all()
         } else {
             Vec::new()

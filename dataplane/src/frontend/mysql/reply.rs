@@ -9,7 +9,7 @@ use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
 use quorumsql_wire::sql::{Encoding, MysqlCommand, MysqlSet, SessionValue, StatementFacts};
 
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::run::ServerCommand;
 use super::show::tls_status;
 use super::{MysqlSession, Task};
@@ -219,9 +219,9 @@ impl MysqlSession {
         &mut self,
         facts: &StatementFacts,
         sent_as: &ServerCommand,
-        request: &Request,
+        packet: &CommandPacket,
     ) -> Next {
-        let sequence = request.sequence;
+        let sequence = packet.sequence;
         let format = match sent_as {
             ServerCommand::Execute { .. } => RowFormat::Binary,
             _ => RowFormat::Text,
@@ -263,8 +263,9 @@ impl MysqlSession {
                 query_only,
                 rest,
             }) => {
-                let sql = &request.payload()[1..];
-                let rest = rest.map(|start| Request::rest(&sql[start..], sequence.wrapping_add(1)));
+                let sql = &packet.payload()[1..];
+                let rest =
+                    rest.map(|start| CommandPacket::rest(&sql[start..], sequence.wrapping_add(1)));
                 self.begin(Task::Kill {
                     id,
                     query_only,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorumsql_io::driver;
 
-use super::packet::Request;
-use super::run::PendingCommand;
+use super::packet::CommandPacket;
+use super::run::Request;
 use super::{MysqlSession, Task};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
@@ -16,7 +16,7 @@ use crate::pipeline::rewrite::{self, Preparer};
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 
-impl PendingCommand {
+impl Request {
     /// Whether its rules let it go to one more connection after `failure`.
     pub(super) fn has_retry(&self, failure: Failure) -> bool {
         let variables = self.config.variables(Protocol::Mysql);
@@ -33,9 +33,9 @@ impl MysqlSession {
     pub(super) fn scan_prepared(
         &self,
         config: &Snapshot,
-        request: &mut Request,
+        packet: &mut CommandPacket,
     ) -> Rc<KnownStatement> {
-        let written = &request.payload()[1..];
+        let written = &packet.payload()[1..];
         let facts = self.scan(config, written);
         let preparer = Preparer {
             ctx: &self.ctx,
@@ -53,30 +53,31 @@ impl MysqlSession {
             return facts;
         };
         let facts = rewrite::remember(&self.scan(config, &sql), written, facts);
-        request.set_text(&sql);
+        packet.set_text(&sql);
         facts
     }
 
     /// Runs a command that has just been planned, behind its delay.
     #[inline]
-    pub(super) fn run_planned(&mut self, mut unit: PendingCommand) -> Next {
-        let begin_delay = self.follow_begin(&mut unit);
-        if unit.needs_new_connection() && !self.state.affinity.hard() {
-            unit.on_held = false;
+    pub(super) fn run_planned(&mut self, mut request: Request) -> Next {
+        let begin_delay = self.follow_begin(&mut request);
+        if request.needs_new_connection() && !self.state.affinity.hard() {
+            request.on_held = false;
         }
-        let variables = unit.config.variables(Protocol::Mysql);
-        let delay = attempts::delay(unit.actions.as_deref(), variables).saturating_add(begin_delay);
-        if delay > 0 && unit.command.runs() {
-            return self.begin(Task::Delay(unit, delay));
+        let variables = request.config.variables(Protocol::Mysql);
+        let delay =
+            attempts::delay(request.actions.as_deref(), variables).saturating_add(begin_delay);
+        if delay > 0 && request.command.runs() {
+            return self.begin(Task::Delay(request, delay));
         }
-        self.run(unit)
+        self.run(request)
     }
 
-    pub(super) async fn delay(&mut self, unit: PendingCommand, millis: u32) -> Next {
+    pub(super) async fn delay(&mut self, request: Request, millis: u32) -> Next {
         let sleep = pin!(driver::sleep(Duration::from_millis(millis.into())));
         match self.session.watch(&mut self.link, sleep).await {
-            Ok(()) => self.run(unit),
-            Err(interruption) => self.on_interrupted_wait(unit, interruption),
+            Ok(()) => self.run(request),
+            Err(interruption) => self.on_interrupted_wait(request, interruption),
         }
     }
 }

@@ -12,8 +12,8 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges};
 use super::execute::{prepare_again, send_execute};
 use super::lost::{LOST, LossCause};
 use super::mirror::Mirrored;
-use super::packet::Request;
-use super::relay::RunningCommand;
+use super::packet::CommandPacket;
+use super::relay::RunningRequest;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
@@ -41,9 +41,9 @@ const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the se
      put both into one transaction or one text";
 
 /// A client's command for a server, and what is known of it.
-pub(super) struct PendingCommand {
+pub(super) struct Request {
     pub(super) command: ServerCommand,
-    pub(super) request: Request,
+    pub(super) packet: CommandPacket,
     /// What its text says.
     pub(super) facts: Rc<KnownStatement>,
     pub(super) traits: StatementTraits,
@@ -75,7 +75,7 @@ pub(super) struct PendingCommand {
     pub(super) cache: Option<Box<CachedRead>>,
 }
 
-impl PendingCommand {
+impl Request {
     /// Its answer is collected for the query cache.
     pub(super) fn is_recorded(&self) -> bool {
         self.cache.as_deref().is_some_and(CachedRead::is_recording)
@@ -190,53 +190,54 @@ impl ServerCommand {
 impl MysqlSession {
     /// Runs a command on a server, if the workload limits let it.
     #[inline]
-    pub(super) fn dispatch(&mut self, unit: PendingCommand) -> Next {
-        if unit.ticket.is_some() {
-            return self.admit(unit);
+    pub(super) fn dispatch(&mut self, request: Request) -> Next {
+        if request.ticket.is_some() {
+            return self.admit(request);
         }
-        self.dispatch_admitted(unit)
+        self.dispatch_admitted(request)
     }
 
     /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
-    pub(super) fn dispatch_admitted(&mut self, unit: PendingCommand) -> Next {
-        if let Some(changes) = unit
+    pub(super) fn dispatch_admitted(&mut self, request: Request) -> Next {
+        if let Some(changes) = request
             .changes()
-            .filter(|changes| unit.hostgroup_ignores(changes))
+            .filter(|changes| request.hostgroup_ignores(changes))
         {
             // The session keeps it for other hostgroups.
             self.state.apply(changes);
-            self.end_unit(&unit, RowCounts::default());
-            return self.send_ok(unit.request.sequence, "");
+            self.end_request(&request, RowCounts::default());
+            return self.send_ok(request.packet.sequence, "");
         }
-        if !matches!(unit.command, ServerCommand::Prepare { .. }) {
-            self.state.affinity.before(&unit.traits);
+        if !matches!(request.command, ServerCommand::Prepare { .. }) {
+            self.state.affinity.before(&request.traits);
         }
-        let server = if unit.on_held {
+        let server = if request.on_held {
             self.held.take()
-        } else if self.held.is_none() && !unit.read.must_wait && !unit.needs_new_connection() {
-            let request = pool::ConnectionRequest {
-                since: unit.read.since,
-                ..self.pool_request(unit.hostgroup)
+        } else if self.held.is_none() && !request.read.must_wait && !request.needs_new_connection()
+        {
+            let wanted = pool::ConnectionRequest {
+                since: request.read.since,
+                ..self.pool_request(request.hostgroup)
             };
-            self.pool.acquire_now(&unit.config, &request)
+            self.pool.acquire_now(&request.config, &wanted)
         } else {
             None
         };
         let Some(mut server) = server else {
-            return self.begin(Task::Run(unit, None));
+            return self.begin(Task::Run(request, None));
         };
-        let is_ready = |server: &Backend| self.is_ready(server, &unit);
+        let is_ready = |server: &Backend| self.is_ready(server, &request);
         // One of the pool has just been looked at.
-        let is_fit = if unit.on_held {
+        let is_fit = if request.on_held {
             server.is_quiet() && is_ready(&server)
         } else {
             is_ready(&server)
                 || server.prefer(|other| is_ready(other) && Mysql::fits(other, &self.server_login))
         };
-        if is_fit && !unit.may_need_index() {
-            self.send_to_server(server, unit)
+        if is_fit && !request.may_need_index() {
+            self.send_to_server(server, request)
         } else {
-            self.begin(Task::Run(unit, Some(server)))
+            self.begin(Task::Run(request, Some(server)))
         }
     }
 
@@ -256,27 +257,31 @@ impl MysqlSession {
     }
 
     /// Whether a connection lacks nothing for a command.
-    fn is_ready(&self, server: &Backend, unit: &PendingCommand) -> bool {
+    fn is_ready(&self, server: &Backend, request: &Request) -> bool {
         server.state.settings == self.state.settings
             && self.state.begin.is_none()
-            && unit
+            && request
                 .command
                 .statement(&self.state)
                 .is_none_or(|statement| server.state.prepared.has(statement))
-            && self.lost_insert_id(server, unit).is_none()
-            && !unit.has_lost(Effects::NEXTVAL)
-            && !unit.may_read_counts_of_others()
+            && self.lost_insert_id(server, request).is_none()
+            && !request.has_lost(Effects::NEXTVAL)
+            && !request.may_read_counts_of_others()
     }
 
     /// `LAST_INSERT_ID()`, if the command may need it and its connection may not have it.
-    fn lost_insert_id(&self, server: &Backend, unit: &PendingCommand) -> Option<u64> {
-        let (id, sent) = (self.state.last_insert_id, &unit.traits);
+    fn lost_insert_id(&self, server: &Backend, request: &Request) -> Option<u64> {
+        let (id, sent) = (self.state.last_insert_id, &request.traits);
         let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID)
             || sent.is_opaque()
             || sent.hides_insert_id();
         // Setting it would take the counts away.
-        let needs_counts = unit.on_held && sent.effects.contains(Effects::FOUND_ROWS);
-        (id != 0 && unit.command.runs() && !server.state.has_insert_id && needs_it && !needs_counts)
+        let needs_counts = request.on_held && sent.effects.contains(Effects::FOUND_ROWS);
+        (id != 0
+            && request.command.runs()
+            && !server.state.has_insert_id
+            && needs_it
+            && !needs_counts)
             .then_some(id)
     }
 
@@ -284,125 +289,128 @@ impl MysqlSession {
     /// confirmed.
     pub(super) async fn prepare_and_send(
         &mut self,
-        mut unit: PendingCommand,
+        mut request: Request,
         mut at_hand: Option<PooledConnection<Mysql>>,
     ) -> Next {
-        if !unit.on_held
+        if !request.on_held
             && let Some(held) = self.held.take()
         {
             // It was kept for a few statements only, and this one goes elsewhere.
             self.state.affinity.drop_soft();
             if Box::pin(self.give_back(held)).await == Next::End {
-                let _ = self.fail(unit, |client, sequence| {
+                let _ = self.fail(request, |client, sequence| {
                     client.send_error(sequence, error_code::SERVER_LOST, LOST)
                 });
                 return Next::End;
             }
         }
         let is_setting = matches!(
-            unit.facts.command.as_deref(),
+            request.facts.command.as_deref(),
             Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
         );
-        let will_keep = unit.traits.multiplex == Some(Multiplex::Pin)
+        let will_keep = request.traits.multiplex == Some(Multiplex::Pin)
             || self.is_fast_forward()
             || self.state.begin.is_some();
         if is_setting && at_hand.is_none() && !will_keep {
-            unit.hostgroup = self
+            request.hostgroup = self
                 .ctx
-                .stand_in(Protocol::Mysql, unit.hostgroup)
-                .unwrap_or(unit.hostgroup);
+                .stand_in(Protocol::Mysql, request.hostgroup)
+                .unwrap_or(request.hostgroup);
         }
-        if let Some(text) = self.fenced(&unit) {
-            return self.refuse_fenced(unit, at_hand, text);
+        if let Some(text) = self.fenced(&request) {
+            return self.refuse_fenced(request, at_hand, text);
         }
         let mut unfit = None;
         let mut server = loop {
             let mut server = match at_hand.take() {
                 Some(server) => server,
-                None => match self.acquire(&mut unit, unfit.take()).await {
+                None => match self.acquire(&mut request, unfit.take()).await {
                     Ok(server) => server,
-                    Err(reason) => return self.on_no_connection(unit, reason),
+                    Err(reason) => return self.on_no_connection(request, reason),
                 },
             };
             self.session.log.enter(logs::Phase::Connect);
-            if unit.read.writer == Some(server.hostgroup()) {
-                unit.move_to_writer(server.hostgroup());
-            } else if unit.read.fallback == Some(server.hostgroup()) {
-                (unit.hostgroup, unit.read.fallback) = (server.hostgroup(), None);
+            if request.read.writer == Some(server.hostgroup()) {
+                request.move_to_writer(server.hostgroup());
+            } else if request.read.fallback == Some(server.hostgroup()) {
+                (request.hostgroup, request.read.fallback) = (server.hostgroup(), None);
             }
             // It may have given up its place while it waited.
-            match self.enter(&mut unit) {
+            match self.enter(&mut request) {
                 Entry::Run => {}
                 entry => {
                     server.release();
-                    return self.on_entry(unit, entry);
+                    return self.on_entry(request, entry);
                 }
             }
             // Behind a wait at a full pool it has most often just served a client like this one.
-            let is_plain = !unit.on_held && !unit.may_need_index();
-            if is_plain && self.is_ready(&server, &unit) && server.is_quiet() {
-                return self.send_to_server(server, unit);
+            let is_plain = !request.on_held && !request.may_need_index();
+            if is_plain && self.is_ready(&server, &request) && server.is_quiet() {
+                return self.send_to_server(server, request);
             }
             // Close connections that cannot take the session's settings; the pool then opens a new
             // one.
-            if unit.on_held || Box::pin(self.can_have(&mut server, &unit)).await {
+            if request.on_held || Box::pin(self.can_have(&mut server, &request)).await {
                 break server;
             }
             unfit = Some(server);
         };
-        let aligned = Box::pin(self.align(&mut server, &unit)).await;
+        let aligned = Box::pin(self.align(&mut server, &request)).await;
         if matches!(aligned, Ok(Ok(()))) {
-            self.on_begun(&mut unit);
+            self.on_begun(&mut request);
         }
         match aligned {
-            Ok(Ok(())) if unit.may_need_index() => Box::pin(self.send_nearest(server, unit)).await,
-            Ok(Ok(())) => self.send_to_server(server, unit),
+            Ok(Ok(())) if request.may_need_index() => {
+                Box::pin(self.send_nearest(server, request)).await
+            }
+            Ok(Ok(())) => self.send_to_server(server, request),
             // A new schema or table may not have arrived on a reader yet.
-            Ok(Err(AlignError::Refused(_))) if unit.read.may_rerun => {
-                self.prepare_on_writer(server, unit)
+            Ok(Err(AlignError::Refused(_))) if request.read.may_rerun => {
+                self.prepare_on_writer(server, request)
             }
             Ok(Err(AlignError::Refused(payload))) => {
-                self.fail_on(server, unit, |client, sequence| {
+                self.fail_on(server, request, |client, sequence| {
                     client.send_payload(sequence, &payload)
                 })
             }
             Ok(Err(AlignError::Broken(error))) => {
-                self.lose(server, unit, LossCause::Server(error.to_string()), None)
+                self.lose(server, request, LossCause::Server(error.to_string()), None)
             }
-            Err(loss) => self.lose(server, unit, loss, None),
+            Err(loss) => self.lose(server, request, loss, None),
         }
     }
 
     /// A connection of the pool, perhaps in place of an `unfit` one.
     async fn acquire(
         &mut self,
-        unit: &mut PendingCommand,
+        request: &mut Request,
         unfit: Option<PooledConnection<Mysql>>,
     ) -> Result<PooledConnection<Mysql>, NoConnection> {
-        let request = pool::ConnectionRequest {
+        let wanted = pool::ConnectionRequest {
             holder: self.session.holder(),
             key: &self.key,
             login: &self.server_login,
-            hostgroup: unit.hostgroup,
-            avoid: unit.avoid,
-            since: unit.read.since,
+            hostgroup: request.hostgroup,
+            avoid: request.avoid,
+            since: request.read.since,
             log: Some(&self.session.log),
         };
-        let (pool, config) = (&self.pool, &unit.config);
-        let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == unit.hostgroup);
-        let is_new = unit.needs_new_connection();
+        let (pool, config) = (&self.pool, &request.config);
+        let unfit =
+            unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == request.hostgroup);
+        let is_new = request.needs_new_connection();
         let acquire = pin!(async {
             match unfit {
                 None => {
-                    consistency::acquire_for(&self.ctx, pool, config, request, unit.read, is_new)
+                    consistency::acquire_for(&self.ctx, pool, config, wanted, request.read, is_new)
                         .await
                 }
-                Some(unfit) => Box::pin(pool.acquire_instead(config, request, unfit)).await,
+                Some(unfit) => Box::pin(pool.acquire_instead(config, wanted, unfit)).await,
             }
         });
-        let has_spare = || pool.has_spare(unit.hostgroup);
+        let has_spare = || pool.has_spare(request.hostgroup);
         let acquired = pin!(waits::for_connection(
-            unit.ticket.as_deref_mut(),
+            request.ticket.as_deref_mut(),
             has_spare,
             acquire
         ));
@@ -411,13 +419,13 @@ impl MysqlSession {
 
     /// Whether a connection of the pool can be brought to the session's settings, perhaps after a change to another idle one, or a reset. What
     /// others have taken from sequences on it is none of the session's, and goes with a reset only.
-    async fn can_have(&self, server: &mut PooledConnection<Mysql>, unit: &PendingCommand) -> bool {
+    async fn can_have(&self, server: &mut PooledConnection<Mysql>, request: &Request) -> bool {
         let mut goal = self.state.settings.clone();
-        if let Some(schema) = unit.schema() {
+        if let Some(schema) = request.schema() {
             schema.clone_into(&mut goal.schema);
         }
         let can_become = |server: &Backend| server.state.settings.can_become(&goal);
-        let is_fit = !unit.has_lost(Effects::NEXTVAL)
+        let is_fit = !request.has_lost(Effects::NEXTVAL)
             && (can_become(server)
                 || server
                     .prefer(|other| can_become(other) && Mysql::fits(other, &self.server_login)));
@@ -428,21 +436,21 @@ impl MysqlSession {
     async fn align(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
     ) -> Result<Result<(), AlignError>, LossCause> {
         if !server.is_quiet() {
             return Ok(Err(BrokenBackend::Closed.into()));
         }
-        let (insert_id, settings) = (self.lost_insert_id(server, unit), &self.state.settings);
-        let statement = unit.command.statement(&self.state);
+        let (insert_id, settings) = (self.lost_insert_id(server, request), &self.state.settings);
+        let statement = request.command.statement(&self.state);
         let mut steps = pin!(async {
             server
                 .align(
                     settings,
-                    unit.changes().is_some() || unit.schema().is_some(),
+                    request.changes().is_some() || request.schema().is_some(),
                 )
                 .await?;
-            if unit.may_read_counts_of_others() {
+            if request.may_read_counts_of_others() {
                 server.select_row("SELECT 1 LIMIT 1").await?;
             }
             if let Some(id) = insert_id {
@@ -465,7 +473,7 @@ impl MysqlSession {
             }
             Ok(())
         });
-        let (ticker, limit) = (self.ctx.ticker(), unit.time_limit());
+        let (ticker, limit) = (self.ctx.ticker(), request.time_limit());
         let mut is_stopped = false;
         let watched = loop {
             match ticker
@@ -476,7 +484,7 @@ impl MysqlSession {
                 .await
             {
                 // It waits for the statement: here it would cost the transaction.
-                Ok(Err(Interruption::Signal(Signal::KillQuery))) if unit.on_held => {
+                Ok(Err(Interruption::Signal(Signal::KillQuery))) if request.on_held => {
                     is_stopped = true
                 }
                 watched => break watched,
@@ -494,38 +502,39 @@ impl MysqlSession {
     pub(super) fn send_to_server(
         &mut self,
         mut server: PooledConnection<Mysql>,
-        mut unit: PendingCommand,
+        mut request: Request,
     ) -> Next {
         // The fence first: a lease is renewed only when the placement that closes a writer is in force.
-        if let Some(text) = self.fenced(&unit) {
-            return self.refuse_fenced(unit, Some(server), text);
+        if let Some(text) = self.fenced(&request) {
+            return self.refuse_fenced(request, Some(server), text);
         }
         if server.is_cut() {
-            return self.lose(server, unit, LossCause::out_of_service(), None);
+            return self.lose(server, request, LossCause::out_of_service(), None);
         }
-        self.state.affinity.has_selected &= unit.on_held;
-        let lacks_select =
-            unit.facts.needs_select && unit.command.runs() && !self.state.affinity.has_selected;
-        if unit.has_lost(Effects::FOUND_ROWS) || lacks_select {
-            return self.fail_on(server, unit, |client, sequence| {
+        self.state.affinity.has_selected &= request.on_held;
+        let lacks_select = request.facts.needs_select
+            && request.command.runs()
+            && !self.state.affinity.has_selected;
+        if request.has_lost(Effects::FOUND_ROWS) || lacks_select {
+            return self.fail_on(server, request, |client, sequence| {
                 client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST)
             });
         }
-        if let Some(read) = &mut unit.cache {
-            read.on_sent(&self.ctx, &unit.config.mysql, server.row());
+        if let Some(read) = &mut request.cache {
+            read.on_sent(&self.ctx, &request.config.mysql, server.row());
         }
         self.session.log.with(|trace| trace.sent_to(server.row()));
-        if let Some(mirrored) = &mut unit.mirrored {
+        if let Some(mirrored) = &mut request.mirrored {
             mirrored.start_clock();
         }
-        let sequence = unit.request.sequence;
-        let mut answer_sequence = unit.request.server_sequence;
-        match &unit.command {
+        let sequence = request.packet.sequence;
+        let mut answer_sequence = request.packet.server_sequence;
+        match &request.command {
             ServerCommand::Execute { id, types_follow } => {
                 if let Some(statement) = self.state.statements.get(*id) {
                     answer_sequence = send_execute(
                         &mut server,
-                        &mut unit.request,
+                        &mut request.packet,
                         statement,
                         &self.state.long_data,
                         *types_follow,
@@ -539,32 +548,35 @@ impl MysqlSession {
                     );
                 }
             }
-            _ => server.send(&unit.request.raw),
+            _ => server.send(&request.packet.raw),
         }
         self.ctx.stats(Protocol::Mysql).forwarded.add(1);
         server.cells().queries.add(1);
-        server.cells().bytes_sent.add(unit.request.raw.len() as u64);
+        server
+            .cells()
+            .bytes_sent
+            .add(request.packet.raw.len() as u64);
         if let Some(error) = server.link().take_send_error() {
             // The connection had died: the command was not whole at the server.
-            return self.lose(server, unit, LossCause::Server(error.to_string()), None);
+            return self.lose(server, request, LossCause::Server(error.to_string()), None);
         }
         let mut scanner = ResponseScanner::new(
-            unit.command.response(),
+            request.command.response(),
             server.state.capabilities,
             self.capabilities,
         )
         .with_file_requests()
         .with_sequence_shift(sequence.wrapping_sub(answer_sequence));
-        if let ServerCommand::Prepare { id, .. } = unit.command {
+        if let ServerCommand::Prepare { id, .. } = request.command {
             scanner = scanner.with_statement(id);
         }
-        if unit.command.runs() {
-            server.begin_write(unit.traits.class);
+        if request.command.runs() {
+            server.begin_write(request.traits.class);
         }
-        self.session.timer.arm(unit.time_limit());
-        self.phase = Phase::Running(Box::new(RunningCommand {
+        self.session.timer.arm(request.time_limit());
+        self.phase = Phase::Running(Box::new(RunningRequest {
             server,
-            unit,
+            request,
             scanner,
             kept: None,
             commit: None,

@@ -4,7 +4,7 @@ use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::sql::SettingChanges;
 
-use super::run::PendingCommand;
+use super::run::Request;
 use crate::backend::mysql::Backend;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
@@ -12,7 +12,7 @@ use crate::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
 /// What a server has selected behind a SET: the computed variables, then `sql_mode` if it is asked.
 pub(super) type SetValues = Vec<Option<String>>;
 
-impl PendingCommand {
+impl Request {
     /// Whether it is a SET behind which the server must be asked, or told to report again.
     pub(super) fn has_open_settings(&self) -> bool {
         self.changes().is_some_and(|set| {

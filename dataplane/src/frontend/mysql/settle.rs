@@ -8,8 +8,8 @@ use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
 use quorumsql_wire::mysql::{Status, error_code};
 use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Transaction};
 
-use super::relay::RunningCommand;
-use super::run::{PendingCommand, ServerCommand};
+use super::relay::RunningRequest;
+use super::run::{Request, ServerCommand};
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
 use crate::config::{ConnectionSetup, Protocol};
@@ -45,66 +45,64 @@ fn needs_status_query(
 }
 
 /// Whether a text has changed its session in a way that cannot be repeated on another connection, beyond what its effects say.
-fn has_unknown_state(
-    unit: &PendingCommand,
-    answer: &ServerResponse,
-    changed: SessionChanges,
-) -> bool {
-    let effects = unit.traits.effects;
+fn has_unknown_state(request: &Request, answer: &ServerResponse, changed: SessionChanges) -> bool {
+    let effects = request.traits.effects;
     // A SET among several statements is not always reported: a USE beside it hides it, and it may turn the reports off.
     let is_changed = changed.untracked || effects.contains(Effects::SESSION_SETTING);
     // What follows the definition of a routine is read as its body, so only the number of results shows that it has run.
-    let has_run_more = answer.further_results >= unit.facts.statements.max(1)
+    let has_run_more = answer.further_results >= request.facts.statements.max(1)
         && !effects.contains(Effects::CALLS_UNKNOWN);
     // Of several SETs, some have run before the error.
     let is_half_set = effects.contains(Effects::SESSION_SETTING)
-        && unit.changes().is_some()
+        && request.changes().is_some()
         && answer.error.is_some();
-    is_changed && !unit.traits.tells_all() || has_run_more || is_half_set
+    is_changed && !request.traits.tells_all() || has_run_more || is_half_set
 }
 
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
 /// transaction begins: for MyISAM, and after an error.
-fn may_open_table(unit: &PendingCommand) -> bool {
-    unit.facts.writes || unit.facts.selects && unit.facts.names_table
+fn may_open_table(request: &Request) -> bool {
+    request.facts.writes || request.facts.selects && request.facts.names_table
 }
 
 impl MysqlSession {
     /// The answer is whole. What it cannot tell, the server is asked.
-    pub(super) fn on_answer(&mut self, mut running: Box<RunningCommand>) -> Next {
-        let RunningCommand {
+    pub(super) fn on_answer(&mut self, mut running: Box<RunningRequest>) -> Next {
+        let RunningRequest {
             server,
-            unit,
+            request,
             scanner,
             ..
         } = &mut *running;
-        if unit.mirrored.is_some() {
-            self.end_mirror(unit, server.server(), scanner.answer());
+        if request.mirrored.is_some() {
+            self.end_mirror(request, server.server(), scanner.answer());
         }
         let changed = server.state.on_answer(scanner.answer());
         self.log_answer(scanner.answer());
-        let must_ask = needs_status_query(&server.state, unit.traits, scanner.answer())
-            || unit.has_open_settings() && scanner.answer().error.is_none();
-        if must_ask && !matches!(unit.command, ServerCommand::Prepare { .. }) {
+        let must_ask = needs_status_query(&server.state, request.traits, scanner.answer())
+            || request.has_open_settings() && scanner.answer().error.is_none();
+        if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
-            return self.begin(Task::Ask(running, changed));
+            return self.begin(Task::QuerySessionState(running, changed));
         }
         self.settle(running, changed, &[])
     }
 
     /// Asks the server for what a SET has computed, or by a ping, whose answer has the status and what has changed.
-    pub(super) async fn ask_for_changes(
+    pub(super) async fn query_session_state(
         &mut self,
-        mut running: Box<RunningCommand>,
+        mut running: Box<RunningRequest>,
         mut changed: SessionChanges,
     ) -> Next {
         let has_failed = running.scanner.answer().error.is_some();
-        let is_set = running.unit.has_open_settings() && !has_failed;
-        let RunningCommand { server, unit, .. } = &mut *running;
+        let is_set = running.request.has_open_settings() && !has_failed;
+        let RunningRequest {
+            server, request, ..
+        } = &mut *running;
         let asked = Box::pin(async {
             if is_set {
-                let values = unit.read_settings(server).await.ok()?;
+                let values = request.read_settings(server).await.ok()?;
                 return Some((values, SessionChanges::default()));
             }
             let told = server.call(ResponseKind::Simple, &[byte::PING]).await;
@@ -113,11 +111,16 @@ impl MysqlSession {
         let Ok(Some((values, told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
             self.state.affinity.transaction |= has_failed || server.state.in_transaction();
             self.state.affinity.state |= is_set;
-            self.end_unit(&running.unit, RowCounts::default());
+            self.end_request(&running.request, RowCounts::default());
             return self.lose_held();
         };
         // What a statement has set for itself is over, and its report nobody else's.
-        let is_own = running.unit.traits.effects.contains(Effects::CALLS_UNKNOWN) || has_failed;
+        let is_own = running
+            .request
+            .traits
+            .effects
+            .contains(Effects::CALLS_UNKNOWN)
+            || has_failed;
         changed.untracked |= told.untracked && is_own;
         self.settle(running, changed, &values)
     }
@@ -125,19 +128,19 @@ impl MysqlSession {
     /// Takes over what the answer says, and decides whether the connection is kept. `values` are those that were read behind a SET.
     fn settle(
         &mut self,
-        mut running: Box<RunningCommand>,
+        mut running: Box<RunningRequest>,
         changed: SessionChanges,
         values: &[Option<String>],
     ) -> Next {
-        let RunningCommand {
+        let RunningRequest {
             server,
-            unit,
+            request,
             scanner,
             ..
         } = &mut *running;
         let answer = scanner.answer();
         let (sent, failed) = (
-            unit.traits,
+            request.traits,
             if answer.error.is_some() {
                 Failed::Yes
             } else {
@@ -145,23 +148,23 @@ impl MysqlSession {
             },
         );
         if failed == Failed::No {
-            self.note_settings(server, unit, answer, values);
+            self.note_settings(server, request, answer, values);
         }
-        let enters_schema = changed.schema || failed == Failed::No && unit.schema().is_some();
+        let enters_schema = changed.schema || failed == Failed::No && request.schema().is_some();
         let ends_transaction = matches!(
             sent.class,
             StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
         );
         if failed == Failed::No && ends_transaction && sent.effects.contains(Effects::HIDDEN) {
             // `COMMIT RELEASE`: the server closes the connection behind its answer, and the session goes with it.
-            self.end_unit(&running.unit, RowCounts::default());
+            self.end_request(&running.request, RowCounts::default());
             return Next::End;
         }
-        if !matches!(unit.command, ServerCommand::Prepare { .. }) {
-            let untracked = changed.untracked && self.is_pinned_by_report(server, unit);
+        if !matches!(request.command, ServerCommand::Prepare { .. }) {
+            let untracked = changed.untracked && self.is_pinned_by_report(server, request);
             self.note_affinity(
                 server,
-                unit,
+                request,
                 answer,
                 failed,
                 SessionChanges {
@@ -169,18 +172,18 @@ impl MysqlSession {
                     ..changed
                 },
             );
-            self.note_insert_id(server, unit, answer, failed);
+            self.note_insert_id(server, request, answer, failed);
         }
-        self.note_prepared(server, unit, answer);
-        self.note_stored_code(server, unit, answer);
-        if let Some(read) = &mut unit.cache {
+        self.note_prepared(server, request, answer);
+        self.note_stored_code(server, request, answer);
+        if let Some(read) = &mut request.cache {
             self.store_result(read, answer);
         }
         let rows = RowCounts {
             affected: answer.rows_affected,
             sent: answer.rows,
         };
-        self.end_unit(&running.unit, rows);
+        self.end_request(&running.request, rows);
         if enters_schema {
             let schema = &running.server.state.settings.schema;
             if self.is_locked_out(schema) {
@@ -197,27 +200,27 @@ impl MysqlSession {
             self.audit(AuditEvent::InitDb);
         }
         if self.must_ask_for_locks(&running) {
-            return self.begin(Task::AskForLocks(running.server));
+            return self.begin(Task::QueryLocks(running.server));
         }
         self.keep_or_release(running.server)
     }
 
     /// A command is over: its time is counted, and its long data are used up.
-    pub(super) fn end_unit(&mut self, unit: &PendingCommand, rows: RowCounts) {
+    pub(super) fn end_request(&mut self, request: &Request, rows: RowCounts) {
         self.session.log.with(|trace| trace.stop(rows));
-        if let ServerCommand::Execute { id, .. } = unit.command {
+        if let ServerCommand::Execute { id, .. } = request.command {
             self.state.long_data.forget(id);
         }
         if self.state.affinity.writes {
-            self.note_write(unit);
+            self.note_write(request);
         }
-        if let Some(started) = unit.started {
+        if let Some(started) = request.started {
             self.ctx.count(
-                &unit.config,
+                &request.config,
                 Protocol::Mysql,
                 &self.state.origin,
-                Some(unit.hostgroup),
-                (&unit.facts, unit.workload),
+                Some(request.hostgroup),
+                (&request.facts, request.workload),
                 started,
                 rows,
             );
@@ -228,18 +231,18 @@ impl MysqlSession {
     fn note_settings(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         answer: &ServerResponse,
         values: &[Option<String>],
     ) {
         // Not every server tells what a USE has done.
-        if let Some(schema) = unit.schema() {
+        if let Some(schema) = request.schema() {
             schema.clone_into(&mut server.state.settings.schema);
         }
-        let Some(set) = unit.changes() else {
+        let Some(set) = request.changes() else {
             return;
         };
-        let (changes, is_all) = &unit.settings_behind(set, answer, values);
+        let (changes, is_all) = &request.settings_behind(set, answer, values);
         self.state.affinity.state |= !is_all;
         // An ignored variable is never set back: only a reset mends it.
         let spoils = |setup: &ConnectionSetup| {
@@ -265,19 +268,19 @@ impl MysqlSession {
     fn note_affinity(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         answer: &ServerResponse,
         failed: Failed,
         changed: SessionChanges,
     ) {
-        let (sent, state) = (unit.traits, &mut self.state);
-        if unit.command.runs() {
+        let (sent, state) = (request.traits, &mut self.state);
+        if request.command.runs() {
             let given = answer.last_rows.filter(|_| failed == Failed::No);
             state.note_counts(
                 (failed == Failed::No && given.is_none()).then_some(answer.affected),
                 given,
             );
-            let (selects, calls) = (unit.facts.selects, sent.class == StatementClass::Call);
+            let (selects, calls) = (request.facts.selects, sent.class == StatementClass::Call);
             state.affinity.has_selected |=
                 failed == Failed::No && (selects || calls && answer.further_results > 0);
             if sent.effects.contains(Effects::CALC_FOUND_ROWS)
@@ -291,8 +294,8 @@ impl MysqlSession {
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
         // An error has no status, and with autocommit off a transaction may have begun. A USE or a
         // SET without tables begins none, and must not tie the session to the reader that ran it.
-        let is_setting =
-            unit.schema().is_some() || sent.class == StatementClass::Set && !unit.facts.names_table;
+        let is_setting = request.schema().is_some()
+            || sent.class == StatementClass::Set && !request.facts.names_table;
         let may_be_open =
             failed == Failed::Yes && !autocommit && (affinity.transaction || !is_setting);
         let is_open = server.state.in_transaction() || may_be_open;
@@ -318,17 +321,17 @@ impl MysqlSession {
             && !server.state.in_transaction()
             && server.state.product == Product::Mysql
             && sent.is_single_plain()
-            && may_open_table(unit);
-        let is_unknown = has_unknown_state(unit, answer, changed);
+            && may_open_table(request);
+        let is_unknown = has_unknown_state(request, answer, changed);
         affinity.state |= is_unknown;
         // A schema that others have left on the connection is not to be seen behind a USE that fails.
-        affinity.warnings |= unit.schema().is_none()
+        affinity.warnings |= request.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
-            && unit
+            && request
                 .config
                 .mysql
                 .hostgroups
-                .of(unit.hostgroup)
+                .of(request.hostgroup)
                 .handle_warnings;
         server.state.is_ones_own |= affinity.state
             && sent
@@ -338,10 +341,10 @@ impl MysqlSession {
             server.state.leave(Traces::OfSession);
         }
         if affinity.state {
-            self.follow_names(server, unit, failed, is_unknown);
+            self.follow_names(server, request, failed, is_unknown);
         }
         if self.state.affinity.locks {
-            self.follow_locks(server, unit);
+            self.follow_locks(server, request);
         }
     }
 
@@ -349,11 +352,11 @@ impl MysqlSession {
     fn note_insert_id(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         answer: &ServerResponse,
         failed: Failed,
     ) {
-        let (sent, affinity) = (unit.traits, &mut self.state.affinity);
+        let (sent, affinity) = (request.traits, &mut self.state.affinity);
         // INSERT … RETURNING tells no id, nor does what runs inside of a procedure.
         let returned = sent.class == StatementClass::Write && answer.rows > 0;
         let hides_id = returned || sent.hides_insert_id();
@@ -368,7 +371,7 @@ impl MysqlSession {
             server.state.leave(Traces::OfStatement);
         }
         if (returned || answer.affected > 0 && answer.insert_id > 0) && failed == Failed::No {
-            affinity.insert_id = unit
+            affinity.insert_id = request
                 .config
                 .variables(Protocol::Mysql)
                 .auto_increment_delay_multiplex;
@@ -379,13 +382,13 @@ impl MysqlSession {
     fn note_prepared(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         answer: &ServerResponse,
     ) {
         let code = answer.error.as_ref().map(|error| error.code);
         let status = answer.status.unwrap_or_default();
         let prepared = &mut server.state.prepared;
-        match &unit.command {
+        match &request.command {
             ServerCommand::Prepare { id, text } => {
                 let Some(answer) = answer.prepared else {
                     return;
@@ -396,7 +399,7 @@ impl MysqlSession {
                 let statement = ClientStatement::new(
                     *id,
                     Arc::clone(text),
-                    Rc::clone(&unit.facts).kept(),
+                    Rc::clone(&request.facts).kept(),
                     answer.parameters,
                 );
                 self.state.statements.insert(ClientStatement {
@@ -416,7 +419,7 @@ impl MysqlSession {
                 self.state.affinity.note_cursor(*id, opened);
             }
             ServerCommand::Fetch { id } | ServerCommand::CloseCursor { id } => {
-                let is_over = matches!(unit.command, ServerCommand::CloseCursor { .. });
+                let is_over = matches!(request.command, ServerCommand::CloseCursor { .. });
                 if is_over || status.contains(Status::LAST_ROW_SENT) || code.is_some() {
                     prepared.close_cursor(*id);
                     self.state.affinity.note_cursor(*id, false);

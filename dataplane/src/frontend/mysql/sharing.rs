@@ -6,7 +6,7 @@ use std::rc::Rc;
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::run::PendingCommand;
+use super::run::Request;
 use super::{MysqlSession, Task};
 use crate::backend::mysql::{Mysql, Traces};
 use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig};
@@ -30,50 +30,54 @@ pub(super) struct Parked {
 }
 
 impl MysqlSession {
-    fn view(&self, unit: &PendingCommand) -> Option<Rc<View>> {
-        let side = (Protocol::Mysql, &*unit.config.mysql);
+    fn view(&self, request: &Request) -> Option<Rc<View>> {
+        let side = (Protocol::Mysql, &*request.config.mysql);
         self.sharing
-            .view(&self.ctx, side, unit.hostgroup, &self.key.parts().user)
+            .view(&self.ctx, side, request.hostgroup, &self.key.parts().user)
     }
 
     /// The schema whose tables and routines a command means.
-    fn schema_of<'a>(&'a self, unit: &PendingCommand) -> &'a str {
-        let prepared = unit.command.statement(&self.state);
+    fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
+        let prepared = request.command.statement(&self.state);
         prepared.map_or(&self.state.settings.schema, |bound| &bound.text.schema)
     }
 
     /// Runs a command, when the catalog is known by which it is judged.
-    pub(super) fn run(&mut self, mut unit: PendingCommand) -> Next {
+    pub(super) fn run(&mut self, mut request: Request) -> Next {
         // These run no stored code, and do not wait for a writer.
-        let is_plain = matches!(unit.traits.class, StatementClass::Set | StatementClass::Use)
-            && !unit
-                .traits
-                .effects
-                .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
-        if unit.command.runs()
+        let is_plain = matches!(
+            request.traits.class,
+            StatementClass::Set | StatementClass::Use
+        ) && !request
+            .traits
+            .effects
+            .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+        if request.command.runs()
             && !is_plain
-            && unit.traits.multiplex != Some(Multiplex::AssumeStateless)
+            && request.traits.multiplex != Some(Multiplex::AssumeStateless)
         {
-            match self.view(&unit) {
+            match self.view(&request) {
                 Some(view) => {
-                    if unit.traits.is_opaque() {
-                        view.ask_for_calls(self.schema_of(&unit), &unit.facts);
+                    if request.traits.is_opaque() {
+                        view.ask_for_calls(self.schema_of(&request), &request.facts);
                     }
                     let login = || {
                         ClientLogin::Mysql(self.key.parts().user.clone(), self.server_login.clone())
                     };
                     if !view.is_ready(&self.ctx, login) {
-                        return self.begin(Task::AwaitCatalog(unit, view));
+                        return self.begin(Task::AwaitCatalog(request, view));
                     }
-                    self.judge(&mut unit, &view);
+                    self.judge(&mut request, &view);
                 }
-                None => unit.pin = (self.sharing.mode == UserSharing::Never).then_some(pins::USER),
+                None => {
+                    request.pin = (self.sharing.mode == UserSharing::Never).then_some(pins::USER)
+                }
             }
         }
-        self.run_judged(unit)
+        self.run_judged(request)
     }
 
-    pub(super) async fn await_catalog(&mut self, mut unit: PendingCommand, view: Rc<View>) -> Next {
+    pub(super) async fn await_catalog(&mut self, mut request: Request, view: Rc<View>) -> Next {
         let ctx = Rc::clone(&self.ctx);
         match self
             .session
@@ -81,52 +85,52 @@ impl MysqlSession {
             .await
         {
             Ok(()) => {
-                self.judge(&mut unit, &view);
-                self.run_judged(unit)
+                self.judge(&mut request, &view);
+                self.run_judged(request)
             }
-            Err(interruption) => self.on_interrupted_wait(unit, interruption),
+            Err(interruption) => self.on_interrupted_wait(request, interruption),
         }
     }
 
     #[inline]
-    fn judge(&mut self, unit: &mut PendingCommand, view: &View) {
+    fn judge(&mut self, request: &mut Request, view: &View) {
         self.server_login.born = self.server_login.born.max(view.oldest_connection());
-        let schema = self.schema_of(unit);
-        let calls = if unit.traits.is_opaque() {
-            view.judge_calls(schema, &unit.facts)
+        let schema = self.schema_of(request);
+        let calls = if request.traits.is_opaque() {
+            view.judge_calls(schema, &request.facts)
         } else {
             Judgement::default()
         };
-        unit.pin = view.catalog().judge(schema, &unit.facts, calls).pin;
+        request.pin = view.catalog().judge(schema, &request.facts, calls).pin;
         // Vector functions only read, and these are proved to leave nothing in the session.
-        if unit.facts.calls_only_vectors && unit.pin.is_none() {
-            unit.traits.effects = unit.traits.effects.without(Effects::CALLS_UNKNOWN);
+        if request.facts.calls_only_vectors && request.pin.is_none() {
+            request.traits.effects = request.traits.effects.without(Effects::CALLS_UNKNOWN);
         }
     }
 
     #[inline]
-    fn run_judged(&mut self, mut unit: PendingCommand) -> Next {
-        if !unit.on_held && (self.state.affinity.hidden.is_some() || !self.parked.is_empty()) {
-            self.change_domain(&mut unit);
+    fn run_judged(&mut self, mut request: Request) -> Next {
+        if !request.on_held && (self.state.affinity.hidden.is_some() || !self.parked.is_empty()) {
+            self.change_domain(&mut request);
         }
         // No session is tied to a reader.
-        let side = &unit.config.mysql;
-        if unit.pin.is_some()
+        let side = &request.config.mysql;
+        if request.pin.is_some()
             && !self.state.affinity.hard()
             && side.variables.routing_guard != GuardMode::Off
             && !self.default_hostgroup.is_fixed()
         {
-            let writer = (unit.read.writer).unwrap_or(side.writer_of(unit.hostgroup));
-            unit.move_to_writer(writer);
-            unit.on_held = self
+            let writer = (request.read.writer).unwrap_or(side.writer_of(request.hostgroup));
+            request.move_to_writer(writer);
+            request.on_held = self
                 .held
                 .as_ref()
-                .is_some_and(|held| held.hostgroup() == unit.hostgroup && held.is_current());
+                .is_some_and(|held| held.hostgroup() == request.hostgroup && held.is_current());
         }
-        if unit.cache.is_some() {
-            return self.run_cached(unit);
+        if request.cache.is_some() {
+            return self.run_cached(request);
         }
-        self.dispatch(unit)
+        self.dispatch(request)
     }
 
     /// Whether a statement for `wanted` may leave the connection in hand, to which nothing but stored
@@ -146,10 +150,10 @@ impl MysqlSession {
 
     /// Takes the session's own connection to the command's domain in hand, if it has one.
     #[cold]
-    fn change_domain(&mut self, unit: &mut PendingCommand) {
-        let side = &unit.config.mysql;
+    fn change_domain(&mut self, request: &mut Request) {
+        let side = &request.config.mysql;
         let is_near = |server: &PooledConnection<Mysql>| {
-            side.writer_of(server.hostgroup()) == side.writer_of(unit.hostgroup)
+            side.writer_of(server.hostgroup()) == side.writer_of(request.hostgroup)
         };
         let own = self
             .parked
@@ -178,8 +182,8 @@ impl MysqlSession {
             .filter(|_| self.state.affinity.hidden.is_some())
         {
             held.claim();
-            unit.move_to_writer(held.hostgroup());
-            unit.on_held = true;
+            request.move_to_writer(held.hostgroup());
+            request.on_held = true;
         }
     }
 
@@ -192,29 +196,32 @@ impl MysqlSession {
     pub(super) fn is_pinned_by_report(
         &self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
     ) -> bool {
         let is_verified = |view: Rc<View>| {
             view.catalog()
-                .is_verified(&self.schema_of(unit).to_lowercase())
+                .is_verified(&self.schema_of(request).to_lowercase())
         };
-        let is_proved = unit.pin.is_none() && self.view(unit).is_some_and(is_verified);
-        if unit.traits.class == StatementClass::Call && unit.traits.is_opaque() && is_proved {
+        let is_proved = request.pin.is_none() && self.view(request).is_some_and(is_verified);
+        if request.traits.class == StatementClass::Call && request.traits.is_opaque() && is_proved {
             return false;
         }
-        let side = &unit.config.mysql;
-        let writer = (unit.read.writer).unwrap_or(side.writer_of(server.hostgroup()));
+        let side = &request.config.mysql;
+        let writer = (request.read.writer).unwrap_or(side.writer_of(server.hostgroup()));
         let is_on_reader = writer != server.hostgroup()
             && side.variables.routing_guard != GuardMode::Off
             && !self.default_hostgroup.is_fixed();
-        if !is_on_reader || unit.traits.class != StatementClass::Read || unit.traits.tells_all() {
+        if !is_on_reader
+            || request.traits.class != StatementClass::Read
+            || request.traits.tells_all()
+        {
             return true;
         }
         // No session is tied to a reader. The writer keeps what such a statement leaves from now on.
         server.state.leave(Traces::OfSession);
         if !is_proved {
             let refusals = &self.ctx.shared().refusals[Protocol::Mysql.index()];
-            refusals.add_statement(&self.state.origin, unit.facts.digest);
+            refusals.add_statement(&self.state.origin, request.facts.digest);
         }
         false
     }
@@ -224,28 +231,32 @@ impl MysqlSession {
     pub(super) fn note_stored_code(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         answer: &ServerResponse,
     ) {
-        if let Some(reason) = unit.pin {
+        if let Some(reason) = request.pin {
             let is_refused = answer
                 .error
                 .as_ref()
                 .is_some_and(|error| NOT_CALLED.contains(&error.code));
             let is_missing = || {
-                self.view(unit)
-                    .is_some_and(|view| view.lacks_all(self.schema_of(unit), &unit.facts))
+                self.view(request)
+                    .is_some_and(|view| view.lacks_all(self.schema_of(request), &request.facts))
             };
-            if reason == pins::ROUTINE && is_refused && unit.facts.statements == 1 && is_missing() {
+            if reason == pins::ROUTINE
+                && is_refused
+                && request.facts.statements == 1
+                && is_missing()
+            {
                 server.state.leave(Traces::OfSession);
             } else {
                 self.state.affinity.hidden.get_or_insert(reason);
             }
         }
-        if may_add_code(Protocol::Mysql, &unit.facts) {
+        if may_add_code(Protocol::Mysql, &request.facts) {
             self.ctx.shared().databases.note_ddl(
                 Protocol::Mysql,
-                unit.config.mysql.writer_of(unit.hostgroup),
+                request.config.mysql.writer_of(request.hostgroup),
                 "",
             );
         }
@@ -256,7 +267,7 @@ impl MysqlSession {
                 &self.ctx,
                 (Protocol::Mysql, server.hostgroup()),
                 reasons.iter().copied(),
-                &unit.facts,
+                &request.facts,
             );
         }
     }

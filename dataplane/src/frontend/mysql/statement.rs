@@ -11,8 +11,8 @@ use quorumsql_wire::sql::{
     Transaction,
 };
 
-use super::packet::Request;
-use super::run::{PendingCommand, ServerCommand};
+use super::packet::CommandPacket;
+use super::run::{Request, ServerCommand};
 use super::{MysqlSession, upload};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::begin::DeferredBegin;
@@ -47,14 +47,14 @@ enum LocalAnswer {
 struct Sender<'a> {
     session: &'a MysqlSession,
     command: &'a ServerCommand,
-    request: &'a Request,
+    packet: &'a CommandPacket,
     origin: &'a Arc<Origin>,
 }
 
 impl MysqlSession {
     /// COM_QUERY.
-    pub(super) fn on_query(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
-        self.statement(request, ServerCommand::Query, None, config)
+    pub(super) fn on_query(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
+        self.statement(packet, ServerCommand::Query, None, config)
     }
 
     /// Scans the text of a statement that is prepared.
@@ -73,7 +73,7 @@ impl MysqlSession {
     /// Plans a statement, and answers it or runs it. `scanned` is the scan of a prepared one.
     pub(super) fn statement(
         &mut self,
-        mut request: Request,
+        mut packet: CommandPacket,
         command: ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
         config: Rc<Snapshot>,
@@ -81,25 +81,25 @@ impl MysqlSession {
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
         let is_timed = command.runs() && config.mysql.times_statements();
-        let started = (is_timed && self.is_observed(variables, &request, &command)).then(micros);
+        let started = (is_timed && self.is_observed(variables, &packet, &command)).then(micros);
         let Plan {
             facts,
             mut action,
             rewritten,
             next_flag,
             log,
-        } = self.plan(&config, &request, &command, scanned);
+        } = self.plan(&config, &packet, &command, scanned);
         if let Some(sql) = rewritten {
-            if self.adds_file(&request.payload()[1..], &sql, &facts) {
+            if self.adds_file(&packet.payload()[1..], &sql, &facts) {
                 action = Action::Refuse(RouteError::Rule(upload::REWRITTEN.into()));
             }
-            request.set_text(&sql);
+            packet.set_text(&sql);
         }
         if command.runs() {
             self.state.flag = next_flag;
         }
         if variables.logs.is_some() || self.ctx.exports_spans() || self.ctx.is_tailed() {
-            self.log_statement(variables, (&request, &command), &facts, log);
+            self.log_statement(variables, (&packet, &command), &facts, log);
         }
         self.session
             .activity
@@ -113,7 +113,7 @@ impl MysqlSession {
             }
             action => {
                 let is_counted = command.runs() && !action.is_blocked();
-                let next = self.answer(action, &facts, &request, &command);
+                let next = self.answer(action, &facts, &packet, &command);
                 if is_counted {
                     self.count_answered(&config, &facts, started);
                 }
@@ -129,15 +129,15 @@ impl MysqlSession {
         }
         if DeferredBegin::is_wanted(&config.mysql, facts.class)
             && matches!(command, ServerCommand::Query)
-            && self.defer_begin(&config.mysql, (&request.payload()[1..], &facts), &mut run)
+            && self.defer_begin(&config.mysql, (&packet.payload()[1..], &facts), &mut run)
         {
             self.state.note_counts(Some(0), None);
             self.count_answered(&config, &facts, started);
-            return self.send_ok(request.sequence, "");
+            return self.send_ok(packet.sequence, "");
         }
-        let mut unit = PendingCommand {
+        let mut request = Request {
             command,
-            request,
+            packet,
             traits: StatementTraits::new(&facts, run.multiplex),
             facts,
             hostgroup: run.destination.hostgroup,
@@ -156,27 +156,27 @@ impl MysqlSession {
             cache: None,
         };
         if let Some(policy) = run.cache {
-            unit.cache = self.cached_read(&unit, *policy);
+            request.cache = self.cached_read(&request, *policy);
         }
         if let Some(plan) = run.mirror {
-            self.begin_mirror(&mut unit, plan);
+            self.begin_mirror(&mut request, plan);
         }
         if run.read.may_write {
-            unit.assume_write();
+            request.assume_write();
         }
-        self.run_planned(unit)
+        self.run_planned(request)
     }
 
     #[inline]
     fn plan(
         &self,
         config: &Snapshot,
-        request: &Request,
+        packet: &CommandPacket,
         command: &ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
     ) -> Plan<LocalAnswer> {
         let prepared = command.statement(&self.state).map(|bound| &*bound.text);
-        let sql = prepared.map_or_else(|| &request.payload()[1..], |text| &text.sql);
+        let sql = prepared.map_or_else(|| &packet.payload()[1..], |text| &text.sql);
         // A prepared statement means the tables of the schema in which it was prepared, so it
         // belongs to that schema's servers.
         let former = prepared
@@ -185,7 +185,7 @@ impl MysqlSession {
         let sender = Sender {
             session: self,
             command,
-            request,
+            packet,
             origin: former.as_ref().unwrap_or(&self.state.origin),
         };
         pipeline::plan(&*self.ctx, config, &sender, Text { sql, scanned })
@@ -197,10 +197,10 @@ impl MysqlSession {
         &mut self,
         action: Action<LocalAnswer>,
         facts: &KnownStatement,
-        request: &Request,
+        packet: &CommandPacket,
         command: &ServerCommand,
     ) -> Next {
-        let sequence = request.sequence;
+        let sequence = packet.sequence;
         let lost = self.state.transaction_lost.take_if(|_| command.runs());
         let (code, text) = match action {
             Action::Local(LocalAnswer::TransactionLost) => {
@@ -213,7 +213,7 @@ impl MysqlSession {
                     next
                 };
             }
-            Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, request),
+            Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, packet),
             Action::Local(LocalAnswer::Ended(why)) => return self.end_fast_forward(&why, sequence),
             Action::Answer(text) => return self.send_ok(sequence, &text),
             Action::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
@@ -302,7 +302,7 @@ impl MysqlSession {
     #[cold]
     pub(super) fn run_without_rules(
         &mut self,
-        request: Request,
+        packet: CommandPacket,
         command: ServerCommand,
         facts: StatementFacts,
     ) -> Next {
@@ -317,14 +317,14 @@ impl MysqlSession {
                 destination_for(&config.mysql, &origin, b"", &facts)
             }
             // A connection that is kept for a moment may be a reader's.
-            _ if request.payload()[0] == byte::REFRESH && !self.state.affinity.hard() => None,
+            _ if packet.payload()[0] == byte::REFRESH && !self.state.affinity.hard() => None,
             _ => held,
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
         let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
-        let mut unit = PendingCommand {
+        let mut request = Request {
             command,
-            request,
+            packet,
             facts,
             traits,
             hostgroup,
@@ -342,23 +342,23 @@ impl MysqlSession {
             mirrored: None,
             cache: None,
         };
-        self.follow_begin(&mut unit);
-        self.run(unit)
+        self.follow_begin(&mut request);
+        self.run(request)
     }
 
     /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
     /// they stay.
-    pub(super) fn init_db(&mut self, request: Request, schema: String) -> Next {
+    pub(super) fn init_db(&mut self, packet: CommandPacket, schema: String) -> Next {
         self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
         // A server's answer would say that no transaction is open, and MariaDB's drivers would leave out their COMMIT.
         if let Some(text) = self.state.transaction_lost.take() {
-            let _told = self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
+            let _told = self.send_error(packet.sequence, error_code::DEADLOCK, String::from(text));
             return Next::End;
         }
         if self.is_locked_out(&schema) {
-            return self.refuse_schema(request.sequence, &schema);
+            return self.refuse_schema(packet.sequence, &schema);
         }
-        self.run_without_rules(request, ServerCommand::Query, use_facts(schema))
+        self.run_without_rules(packet, ServerCommand::Query, use_facts(schema))
     }
 
     /// The hostgroup for statements to which no rule gives one.
@@ -436,7 +436,7 @@ impl SessionFacts for Sender<'_> {
 
     #[inline]
     fn reader_facts(&self) -> ReaderFacts {
-        self.session.reader_facts(self.command, self.request)
+        self.session.reader_facts(self.command, self.packet)
     }
 
     #[inline]
@@ -452,26 +452,28 @@ impl SessionFacts for Sender<'_> {
             Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
             _ => &MysqlSet::Untracked,
         };
-        let ties = &session.state.affinity;
+        let affinity = &session.state.affinity;
         let wanted = || {
             rules
                 .destination
                 .unwrap_or_else(|| session.default_hostgroup(config))
         };
-        let asks = || ties.concerns(&traits) && only_asks(facts, traits, ties.routine);
-        let affinity =
-            if ties.hidden.is_some() && session.may_park(side, facts.class, wanted()) && !asks() {
-                Affinity::None
-            } else if ties.beyond_transaction() && !ties.transaction {
-                Affinity::SessionState
-            } else if ties.hard() || matches!(set, MysqlSet::Settings(_)) || asks() {
-                Affinity::Transaction
-            } else {
-                Affinity::None
-            };
+        let asks = || affinity.concerns(&traits) && only_asks(facts, traits, affinity.routine);
+        let tie = if affinity.hidden.is_some()
+            && session.may_park(side, facts.class, wanted())
+            && !asks()
+        {
+            Affinity::None
+        } else if affinity.beyond_transaction() && !affinity.transaction {
+            Affinity::SessionState
+        } else if affinity.hard() || matches!(set, MysqlSet::Settings(_)) || asks() {
+            Affinity::Transaction
+        } else {
+            Affinity::None
+        };
         // A server that takes no new work, or a connection that is retired or has an older `init_connect`, keeps only what cannot run elsewhere.
         let must_stay = || {
-            ties.hard()
+            affinity.hard()
                 || traits
                     .effects
                     .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
@@ -484,7 +486,7 @@ impl SessionFacts for Sender<'_> {
         });
         let held = held.map(|held| HeldConnection {
             hostgroup: held.hostgroup(),
-            affinity,
+            affinity: tie,
         });
         let begin = session.state.begin.as_deref();
         let mut input = RouteInput {
@@ -530,21 +532,25 @@ fn may_be_sent(facts: &StatementFacts, command: &ServerCommand, config: &Snapsho
 #[cold]
 fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine: bool) -> bool {
     const COUNTS: Effects = Effects::SHOW_WARNINGS.with(Effects::FOUND_ROWS);
-    const ASKS: Effects = COUNTS
+    const READS_PREVIOUS_RESULT: Effects = COUNTS
         .with(Effects::LAST_INSERT_ID)
         .with(Effects::USER_VARIABLE);
     // Behind anything but a routine the connection may be a reader's. The id of an insert can be had elsewhere, counts cannot.
     let takes_variable =
         facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
     let pins = !is_behind_routine
-        && (takes_variable || facts.effects.without(ASKS).intersects(Effects::PINS));
+        && (takes_variable
+            || facts
+                .effects
+                .without(READS_PREVIOUS_RESULT)
+                .intersects(Effects::PINS));
     let needs_data = facts.writes || facts.names_table || facts.class == StatementClass::Ddl;
     let may_do_more = pins
         || !traits.only_reads()
             && facts
                 .effects
                 .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
-    facts.effects.intersects(ASKS) && !needs_data && !may_do_more
+    facts.effects.intersects(READS_PREVIOUS_RESULT) && !needs_data && !may_do_more
         || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }
 

@@ -3,7 +3,7 @@
 use quorumsql_wire::sql::{Effects, StatementClass, TableName, TemporaryTables, temporary_tables};
 
 use super::MysqlSession;
-use super::run::{PendingCommand, ServerCommand};
+use super::run::{Request, ServerCommand};
 use crate::backend::mysql::{Mysql, Traces};
 use crate::pool::PooledConnection;
 use crate::session::mysql::affinity::Failed;
@@ -11,9 +11,9 @@ use crate::session::mysql::affinity::Failed;
 /// Temporary tables that are followed.
 const MAX_NAMES: usize = 64;
 
-impl PendingCommand {
+impl Request {
     pub(super) fn sql(&self) -> Option<&[u8]> {
-        matches!(self.command, ServerCommand::Query).then(|| &self.request.payload()[1..])
+        matches!(self.command, ServerCommand::Query).then(|| &self.packet.payload()[1..])
     }
 }
 
@@ -24,7 +24,7 @@ impl MysqlSession {
     pub(super) fn follow_names(
         &mut self,
         server: &mut PooledConnection<Mysql>,
-        unit: &PendingCommand,
+        request: &Request,
         failed: Failed,
         is_unknown: bool,
     ) {
@@ -32,7 +32,7 @@ impl MysqlSession {
             &mut self.state.affinity,
             self.state.settings.schema.as_bytes(),
         );
-        let effects = unit.traits.effects;
+        let effects = request.traits.effects;
         if affinity.named.has_other_state {
             return;
         }
@@ -40,8 +40,8 @@ impl MysqlSession {
         let full = |(own_schema, table): TableName| {
             (Some(own_schema.unwrap_or_else(|| schema.into())), table)
         };
-        let is_ddl = unit.traits.class == StatementClass::Ddl && unit.facts.statements == 1;
-        match unit.sql().filter(|_| is_ddl).and_then(temporary_tables) {
+        let is_ddl = request.traits.class == StatementClass::Ddl && request.facts.statements == 1;
+        match request.sql().filter(|_| is_ddl).and_then(temporary_tables) {
             Some(_) if failed == Failed::Yes => {}
             Some(TemporaryTables::Create(table)) if named.tables.len() < MAX_NAMES => {
                 named.tables.push(full(table))
@@ -55,8 +55,8 @@ impl MysqlSession {
                 }
             }
             _ => {
-                let may_rename = unit.traits.class == StatementClass::Other
-                    || matches!(&*unit.facts.verb(), "ALTER" | "RENAME");
+                let may_rename = request.traits.class == StatementClass::Other
+                    || matches!(&*request.facts.verb(), "ALTER" | "RENAME");
                 named.has_other_state = named.tables.is_empty()
                     || is_unknown
                     || may_rename

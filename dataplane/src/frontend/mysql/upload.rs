@@ -12,8 +12,8 @@ use quorumsql_wire::mysql::{ErrPacket, WireError, error_code};
 use quorumsql_wire::sql::{Effects, ScanOptions, local_files};
 
 use super::lost::LossCause;
-use super::relay::RunningCommand;
-use super::run::PendingCommand;
+use super::relay::RunningRequest;
+use super::run::Request;
 use super::{MysqlSession, Phase, Task};
 use crate::config::Protocol;
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
@@ -44,13 +44,16 @@ impl MysqlSession {
         }
     }
 
-    fn names_file(&self, unit: &PendingCommand, file: &[u8]) -> bool {
-        let sql = match (&unit.facts.written, unit.command.statement(&self.state)) {
+    fn names_file(&self, request: &Request, file: &[u8]) -> bool {
+        let sql = match (
+            &request.facts.written,
+            request.command.statement(&self.state),
+        ) {
             (Some(written), _) => &written.sql,
             (None, Some(prepared)) => &prepared.text.sql,
-            (None, None) => &unit.request.payload()[1..],
+            (None, None) => &request.packet.payload()[1..],
         };
-        unit.facts.effects.contains(Effects::READS_CLIENT)
+        request.facts.effects.contains(Effects::READS_CLIENT)
             && self.files_of(sql).iter().any(|named| named == file)
     }
 
@@ -66,10 +69,10 @@ impl MysqlSession {
         };
         // A server says nothing behind its request until it has the file.
         let is_alone = request.len() == HEADER_LEN + header.length;
-        if !is_alone || !self.names_file(&running.unit, &request[HEADER_LEN + 1..]) {
+        if !is_alone || !self.names_file(&running.request, &request[HEADER_LEN + 1..]) {
             let file = String::from_utf8_lossy(&request[HEADER_LEN + 1..request.len().min(260)]);
             tracing::error!(?file, server = %running.server.address(), "{NOT_NAMED}");
-            self.end_unit(&running.unit, RowCounts::default());
+            self.end_request(&running.request, RowCounts::default());
             let _told = self.send_error(header.sequence, error_code::NOT_ALLOWED, NOT_NAMED);
             return Next::End;
         }
@@ -84,7 +87,7 @@ impl MysqlSession {
     /// Whatever ends the statement before ends the session, whose client is still sending.
     pub(super) async fn upload(
         &mut self,
-        running: Box<RunningCommand>,
+        running: Box<RunningRequest>,
         mut upload: UploadScanner,
     ) -> Next {
         self.phase = Phase::Running(running);
@@ -134,7 +137,7 @@ impl MysqlSession {
     }
 }
 
-impl RunningCommand {
+impl RunningRequest {
     /// Sends what `kept` has of the file.
     fn pass_file(
         &mut self,

@@ -11,7 +11,7 @@ use quorumsql_wire::mysql::{Command, error_code};
 
 use super::MysqlSession;
 use super::login::{first_schema, pool_key};
-use super::packet::Request;
+use super::packet::CommandPacket;
 use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::statement::use_facts;
 use crate::backend::mysql::ServerLogin;
@@ -38,8 +38,8 @@ impl MysqlSession {
     }
 
     /// Logs in anew, always with a fresh scramble. A refusal closes the connection, as a server does.
-    pub(super) async fn change_user(&mut self, request: &Request) -> Next {
-        let Ok(Command::ChangeUser(body)) = Command::decode(request.payload()) else {
+    pub(super) async fn change_user(&mut self, packet: &CommandPacket) -> Next {
+        let Ok(Command::ChangeUser(body)) = Command::decode(packet.payload()) else {
             return Next::End;
         };
         // What it has sent behind the command belongs to the dialogue.
@@ -54,10 +54,7 @@ impl MysqlSession {
             .connect_timeout_client;
         let ticker = self.ctx.ticker().clone();
         match ticker
-            .guard(
-                limit,
-                Box::pin(self.try_change_user(body, request.sequence)),
-            )
+            .guard(limit, Box::pin(self.try_change_user(body, packet.sequence)))
             .await
         {
             Ok(Some(next)) => next,

@@ -1,4 +1,4 @@
-//! A unit under workload limits: it runs, waits without a connection, or is refused.
+//! A request under workload limits: it runs, waits without a connection, or is refused.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
 use super::lost::{LostTransaction, failed_context};
 use super::messages::MessageStep;
-use super::run::Unit;
+use super::run::Request;
 use super::{AttachedServer, End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::logs;
@@ -22,10 +22,10 @@ use crate::session::pgsql::prepared::StatementText;
 use crate::workload::{Class, Entry, Refusal, Standing, Ticket};
 
 impl AttachedServer {
-    /// The unit is answered: its slot is free, unless it is that of the transaction it has begun.
+    /// The request is answered: its slot is free, unless it is that of the transaction it has begun.
     #[inline]
     pub(super) fn end_admission(&mut self) {
-        if let Some(ticket) = self.unit.ticket.take()
+        if let Some(ticket) = self.request.ticket.take()
             && ticket.outlasts_statement()
             && self.conn.status != TransactionStatus::Idle
         {
@@ -56,21 +56,22 @@ impl PgsqlSession {
     pub(super) fn admit_by_all(
         &self,
         config: &Snapshot,
-        unit: &mut Unit,
+        request: &mut Request,
         others: &[Rc<StatementText>],
     ) {
         let Some(rows) = &config.pgsql.workload else {
             return;
         };
         let of_user = self.identity.default_hostgroup.workload_class();
-        let of_begin = unit.ticket.take_if(|_| unit.begins);
+        let of_begin = request.ticket.take_if(|_| request.begins);
         let tickets = others.iter().rev().filter_map(|text| {
             let class = class(of_user, &text.scanned, &self.preview_rules(config, text));
             Ticket::new(rows, class, &text.scanned)
         });
-        let heaviest = (tickets.chain(unit.ticket.take())).max_by_key(|ticket| ticket.weight(rows));
-        unit.ticket = Ticket::of_first_statement(of_begin.as_deref(), heaviest, true);
-        if let Some(ticket) = &mut unit.ticket {
+        let heaviest =
+            (tickets.chain(request.ticket.take())).max_by_key(|ticket| ticket.weight(rows));
+        request.ticket = Ticket::of_first_statement(of_begin.as_deref(), heaviest, true);
+        if let Some(ticket) = &mut request.ticket {
             ticket.may_divert = false;
         }
     }
@@ -88,7 +89,7 @@ impl PgsqlSession {
         };
         let is_covered = |own: &Ticket| own.weight(rows) >= ticket.weight(rows);
         let standing = server.standing(ticket.class());
-        if server.unit.ticket.as_deref().is_some_and(is_covered) || standing == Standing::Free {
+        if server.request.ticket.as_deref().is_some_and(is_covered) || standing == Standing::Free {
             return Ok(());
         }
         let (gate, hostgroup) = ((&self.ctx, Protocol::Pgsql), server.conn.hostgroup());
@@ -97,11 +98,11 @@ impl PgsqlSession {
         {
             return Err(error_of(&refusal));
         }
-        server.unit.ticket = Some(ticket);
+        server.request.ticket = Some(ticket);
         Ok(())
     }
 
-    /// The ticket of a unit without a text: a FunctionCall, or a statement that only the server knows.
+    /// The ticket of a request without a text: a FunctionCall, or a statement that only the server knows.
     pub(super) fn unknown_ticket(&self, config: &Snapshot) -> Option<Box<Ticket>> {
         let rows = config.pgsql.workload.as_ref()?;
         let class = self.identity.default_hostgroup.workload_class();
@@ -114,9 +115,9 @@ impl PgsqlSession {
 
     /// Leaves a transaction failed whose BEGIN is refused together with its first statement, as
     /// pgjdbc sends them. Its session goes on, and nothing runs before the ROLLBACK.
-    pub(super) fn fail_transaction(&mut self, unit: &Unit, error: &ErrorFields) {
-        let has_statement = !matches!(unit.class, StatementClass::Transaction(_));
-        if unit.begins
+    pub(super) fn fail_transaction(&mut self, request: &Request, error: &ErrorFields) {
+        let has_statement = !matches!(request.class, StatementClass::Transaction(_));
+        if request.begins
             && has_statement
             && !self.is_in_batch()
             && self.status() == TransactionStatus::Idle
@@ -125,51 +126,51 @@ impl PgsqlSession {
         }
     }
 
-    /// Shows a unit's ticket. `Break` = the unit waits or is refused.
+    /// Shows a request's ticket. `Break` = the request waits or is refused.
     #[inline(never)]
     pub(super) fn admit(
         &mut self,
         config: &Snapshot,
-        mut unit: Unit,
+        mut request: Request,
         header: Header,
-    ) -> ControlFlow<MessageStep, Unit> {
-        // A session that keeps its connection would otherwise wait for its own last unit.
+    ) -> ControlFlow<MessageStep, Request> {
+        // A session that keeps its connection would otherwise wait for its own last request.
         self.release_config();
-        let Some(ticket) = &mut unit.ticket else {
-            return Continue(unit);
+        let Some(ticket) = &mut request.ticket else {
+            return Continue(request);
         };
         if self.is_held_by_pause() {
             ticket.withdraw();
-            unit.awaits_resume = true;
-            self.phase = Phase::Waiting(Box::new(unit));
+            request.awaits_resume = true;
+            self.phase = Phase::Waiting(Box::new(request));
             return Break(MessageStep::Dialogue);
         }
         let standing = self.server.as_mut().map_or(Standing::Free, |server| {
             ticket.take_over(&mut server.transaction.slot);
             server.standing(ticket.class())
         });
-        ticket.may_divert &= unit.pin.is_none() && self.server.is_none();
+        ticket.may_divert &= request.pin.is_none() && self.server.is_none();
         let gate = (&self.ctx, Protocol::Pgsql);
-        match ticket.enter(gate, &self.identity.origin, unit.hostgroup, standing) {
-            Entry::Run => Continue(unit),
+        match ticket.enter(gate, &self.identity.origin, request.hostgroup, standing) {
+            Entry::Run => Continue(request),
             Entry::Divert(hostgroup) => {
-                unit.read = unit.read.diverted(&config.pgsql, unit.hostgroup);
-                unit.hostgroup = hostgroup;
-                self.admit(config, unit, header)
+                request.read = request.read.diverted(&config.pgsql, request.hostgroup);
+                request.hostgroup = hostgroup;
+                self.admit(config, request, header)
             }
             Entry::Wait => {
                 // It may come from a wait for the pool.
                 self.keep_or_release();
-                self.phase = Phase::Waiting(Box::new(unit));
+                self.phase = Phase::Waiting(Box::new(request));
                 Break(MessageStep::Dialogue)
             }
             Entry::Refuse(refusal) => {
                 let error = error_of(&refusal);
-                self.fail_transaction(&unit, &error);
+                self.fail_transaction(&request, &error);
                 // What is sent behind a BEGIN or SET must not run without it.
                 let is_idle = self.status() == TransactionStatus::Idle;
                 Break(
-                    if unit.sets_context && standing == Standing::Free && is_idle {
+                    if request.sets_context && standing == Standing::Free && is_idle {
                         MessageStep::End(failed_context(&error))
                     } else {
                         self.refuse(&error, header)
@@ -179,15 +180,15 @@ impl PgsqlSession {
         }
     }
 
-    /// The unit at the front waits for admission with this ticket, which it gets back.
+    /// The request at the front waits for admission with this ticket, which it gets back.
     pub(super) async fn await_turn(&mut self, mut ticket: Box<Ticket>) -> Result<(), End> {
         self.guard.log.enter(logs::Phase::Queue);
         let mut turn = Ok(());
         self.wait_for(async { turn = ticket.turn().await }).await?;
         if let Err(refusal) = turn {
             self.fail_front(&error_of(&refusal));
-        } else if let Phase::Waiting(unit) = &mut self.phase {
-            unit.ticket = Some(ticket);
+        } else if let Phase::Waiting(request) = &mut self.phase {
+            request.ticket = Some(ticket);
         }
         Ok(())
     }

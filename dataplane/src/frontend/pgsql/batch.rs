@@ -16,7 +16,7 @@ use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_messa
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
-use super::run::Unit;
+use super::run::Request;
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::frontend::begin::DeferredBegin;
@@ -28,7 +28,7 @@ use crate::workload::Ticket;
 /// What stands in the input up to the end of the batch.
 #[derive(Default)]
 struct BatchFacts {
-    unit: Unit,
+    request: Request,
     /// The statements that it names, each once: most often there is one.
     first: Option<Rc<StatementText>>,
     others: Vec<Rc<StatementText>>,
@@ -98,9 +98,9 @@ impl PgsqlSession {
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> ControlFlow<MessageStep, Unit> {
+    ) -> ControlFlow<MessageStep, Request> {
         let BatchFacts {
-            mut unit,
+            mut request,
             first,
             others,
             has_unknown,
@@ -109,24 +109,24 @@ impl PgsqlSession {
         } = self.look_ahead(config, input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else {
-            let mut unit = Unit {
-                effects: unit.effects,
-                ..self.unknown_unit(config)
+            let mut request = Request {
+                effects: request.effects,
+                ..self.unknown_request(config)
             };
             if let Some((at, rows)) = portal.zip(config.pgsql.workload.as_ref()) {
                 let portal = &self.state.portals[at];
-                unit.ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
+                request.ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
             }
-            return Continue(unit);
+            return Continue(request);
         };
         let is_read_only = !has_unknown && opens_read_only(&first, &others);
         let sent_as = if is_read_only {
-            unit.class = StatementClass::Read;
+            request.class = StatementClass::Read;
             SentAs::Batch(first.scanned.class, first.scanned.effects)
         } else {
-            SentAs::Batch(unit.class, unit.effects)
+            SentAs::Batch(request.class, request.effects)
         };
-        let runs = !unit.only_prepares;
+        let runs = !request.only_prepares;
         if runs {
             self.state.flags.next = 0;
         }
@@ -147,7 +147,7 @@ impl PgsqlSession {
             return Break(MessageStep::Pass(Passing::default()));
         }
         let mut run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
-        if DeferredBegin::is_wanted(&config.pgsql, unit.class)
+        if DeferredBegin::is_wanted(&config.pgsql, request.class)
             && runs
             && let Some(begin) = self.deferred_begin(config, (&first.sql, &first.scanned), &mut run)
         {
@@ -159,36 +159,37 @@ impl PgsqlSession {
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
-        unit.follow(&mut run, &first.scanned);
-        unit.mirror = run.mirror;
-        unit.begins = first.scanned.begins();
-        unit.sets_context = [&first]
+        request.follow(&mut run, &first.scanned);
+        request.mirror = run.mirror;
+        request.begins = first.scanned.begins();
+        request.sets_context = [&first]
             .into_iter()
             .chain(&others)
             .any(|text| text.scanned.sets_context() && (has_unknown || !sets_locally(text)));
-        (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
+        (request.multiplex, request.timeout, request.evaluated) =
+            (run.multiplex, run.timeout, first.id);
         if runs {
-            unit.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
+            request.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
         } else if self.begin.is_none() {
-            unit.ticket = None;
+            request.ticket = None;
         }
-        unit.actions = run.actions;
+        request.actions = run.actions;
         if others.is_empty() {
-            unit.only_sets = unit.class == first.scanned.class && only_sets(&first.scanned);
-            self.place_set(&mut unit, &first.scanned);
+            request.only_sets = request.class == first.scanned.class && only_sets(&first.scanned);
+            self.place_set(&mut request, &first.scanned);
             if let Some(policy) = &run.cache {
-                unit.cache = self.cached_batch(**policy, &first, input);
+                request.cache = self.cached_batch(**policy, &first, input);
             }
         } else {
             if !is_read_only {
-                self.route_by_all(config, &mut unit, &first, &others);
+                self.route_by_all(config, &mut request, &first, &others);
             }
             if runs {
-                self.delay_by_all(config, &mut unit, &others);
-                self.admit_by_all(config, &mut unit, &others);
+                self.delay_by_all(config, &mut request, &others);
+                self.admit_by_all(config, &mut request, &others);
             }
         }
-        if let Some(ticket) = unit
+        if let Some(ticket) = request
             .ticket
             .as_mut()
             .filter(|_| !has_execute && !has_unknown)
@@ -196,9 +197,9 @@ impl PgsqlSession {
             ticket.keep_for_execution();
         }
         for text in [&first].into_iter().chain(&others) {
-            unit.note_text(&text.scanned);
+            request.note_text(&text.scanned);
         }
-        Continue(unit)
+        Continue(request)
     }
 
     /// Collects what the batch does.
@@ -336,10 +337,10 @@ fn sets_locally(text: &StatementText) -> bool {
 impl BatchFacts {
     /// The batch has been seen to its end. One that binds nothing only prepares, which changes no data whatever the statement is.
     fn complete(mut self, has_bound: bool) -> Self {
-        self.unit.only_prepares = !has_bound;
+        self.request.only_prepares = !has_bound;
         if self.others.is_empty() {
-            self.unit.repeat_on = if has_bound {
-                RepeatOn::of(self.unit.class, self.unit.effects)
+            self.request.repeat_on = if has_bound {
+                RepeatOn::of(self.request.class, self.request.effects)
             } else {
                 Some(RepeatOn::Loss)
             };
@@ -348,7 +349,7 @@ impl BatchFacts {
     }
 
     fn add_unknown(&mut self) {
-        (self.unit.class, self.has_unknown) = (StatementClass::Other, true);
+        (self.request.class, self.has_unknown) = (StatementClass::Other, true);
     }
 
     fn add(&mut self, text: &Rc<StatementText>) {
@@ -361,9 +362,9 @@ impl BatchFacts {
         {
             return;
         }
-        self.unit.class = self.unit.class.join(text.scanned.class);
-        self.unit.effects |= text.scanned.effects;
-        self.unit.ends |= text.scanned.ends;
+        self.request.class = self.request.class.join(text.scanned.class);
+        self.request.effects |= text.scanned.effects;
+        self.request.ends |= text.scanned.ends;
         match &self.first {
             None => self.first = Some(Rc::clone(text)),
             Some(_) => self.others.push(Rc::clone(text)),

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Transaction};
 
 use super::PgsqlSession;
-use super::run::Unit;
+use super::run::Request;
 use crate::config::HostgroupId;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::{Action, Run};
@@ -54,19 +54,19 @@ impl Claim {
 }
 
 impl PgsqlSession {
-    /// Routes a batch whose `unit` has the route of its `first` statement. The strongest [`Claim`]
+    /// Routes a batch whose `request` has the route of its `first` statement. The strongest [`Claim`]
     /// chooses the servers, and a reader of them gets the batch only if it may run all of it.
     #[inline(never)]
     pub(super) fn route_by_all(
         &self,
         config: &Snapshot,
-        unit: &mut Unit,
+        request: &mut Request,
         first: &StatementText,
         others: &[Rc<StatementText>],
     ) {
         // A transaction runs where its BEGIN goes, whether that comes alone or not.
-        let is_tied = self.server.is_some() || self.begin.is_some() || unit.begins;
-        if is_tied && unit.read.writer.is_none() {
+        let is_tied = self.server.is_some() || self.begin.is_some() || request.begins;
+        if is_tied && request.read.writer.is_none() {
             return;
         }
         let (side, default) = (&config.pgsql, self.default_hostgroup(config));
@@ -80,26 +80,26 @@ impl PgsqlSession {
                 _ => None,
             })
             .collect();
-        let mut writer = writer_of(unit.hostgroup, unit.read);
+        let mut writer = writer_of(request.hostgroup, request.read);
         let mut strongest = Claim::of(&first.scanned, writer != side.writer_of(default));
         for (facts, run) in plans.iter().filter(|_| !is_tied) {
             let its_writer = writer_of(run.destination.hostgroup, run.read);
             let claim = Claim::of(facts, its_writer != side.writer_of(default));
             if claim > strongest && its_writer != writer {
                 writer = its_writer;
-                unit.move_to_writer(writer);
+                request.move_to_writer(writer);
             }
             strongest = strongest.max(claim);
         }
         for (_, run) in &plans {
             if run.destination.hostgroup == writer {
-                unit.move_to_writer(writer);
-            } else if unit.read.writer.is_some() {
-                unit.read.since = unit.read.since.max(run.read.since);
-                unit.read.must_wait |= run.read.must_wait;
+                request.move_to_writer(writer);
+            } else if request.read.writer.is_some() {
+                request.read.since = request.read.since.max(run.read.since);
+                request.read.must_wait |= run.read.must_wait;
             }
             if run.read.may_write {
-                unit.assume_write();
+                request.assume_write();
             }
         }
     }

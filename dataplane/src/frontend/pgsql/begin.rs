@@ -7,7 +7,7 @@ use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{Dialect, StatementClass, lexemes};
 
 use super::PgsqlSession;
-use super::run::Unit;
+use super::run::Request;
 use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::Run;
 use crate::pipeline::scan::KnownStatement;
@@ -56,23 +56,23 @@ impl PgsqlSession {
         self.begin.as_ref().is_some_and(|begin| begin.has_failed)
     }
 
-    /// Makes `unit` the first of a deferred transaction, if there is one.
+    /// Makes `request` the first of a deferred transaction, if there is one.
     #[inline]
-    pub(super) fn follow_begin(&self, mut unit: Unit) -> Unit {
+    pub(super) fn follow_begin(&self, mut request: Request) -> Request {
         if let Some(begin) = &self.begin {
-            (unit.hostgroup, unit.read) = (begin.hostgroup, begin.read);
-            unit.delay = unit.delay.saturating_add(begin.delay);
-            let only_ends = unit.ends && matches!(unit.class, StatementClass::Transaction(_));
+            (request.hostgroup, request.read) = (begin.hostgroup, begin.read);
+            request.delay = request.delay.saturating_add(begin.delay);
+            let only_ends = request.ends && matches!(request.class, StatementClass::Transaction(_));
             let of_begin = begin.ticket.as_deref().filter(|_| !only_ends);
-            unit.ticket =
-                Ticket::of_first_statement(of_begin, unit.ticket.take(), !unit.only_prepares);
+            request.ticket =
+                Ticket::of_first_statement(of_begin, request.ticket.take(), !request.only_prepares);
         }
-        unit
+        request
     }
 
     /// Sends the deferred BEGIN. `first` waits for its success, or it could commit on its own.
     #[inline(never)]
-    pub(super) fn send_begin(&mut self, config: &Snapshot, first: &Unit) {
+    pub(super) fn send_begin(&mut self, config: &Snapshot, first: &Request) {
         let Some(begin) = &self.begin else {
             return;
         };
@@ -82,7 +82,7 @@ impl PgsqlSession {
             sql += "\n;EXECUTE __qsql_poison";
         }
         let class = facts.class;
-        let unit = Unit {
+        let request = Request {
             hostgroup: first.hostgroup,
             class,
             effects: begin.facts.effects,
@@ -91,9 +91,9 @@ impl PgsqlSession {
             multiplex: begin.multiplex,
             is_verified: first.is_verified,
             freezes_settings: first.freezes_settings,
-            ..Unit::default()
+            ..Request::default()
         };
-        self.send_to_server(config, unit);
+        self.send_to_server(config, request);
         if let Some(server) = &mut self.server {
             server.note_local_settings(&facts, None);
         }

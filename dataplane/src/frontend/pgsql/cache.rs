@@ -1,6 +1,6 @@
-//! The query cache in a PostgreSQL session: the key of a unit, and which answers may be shared.
+//! The query cache in a PostgreSQL session: the key of a request, and which answers may be shared.
 //!
-//! A unit is cached if it is a Query, or a batch that executes one statement once and has arrived
+//! A request is cached if it is a Query, or a batch that executes one statement once and has arrived
 //! whole. The session has no connection then, so it is neither pinned nor in a transaction.
 
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -16,7 +16,7 @@ use quorumsql_wire::sql::Effects;
 use super::deadline::{CANCELLED, QUERY_TIMEOUT};
 use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
-use super::run::Unit;
+use super::run::Request;
 use super::{PgsqlSession, Phase};
 use crate::cache::{
     CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
@@ -30,9 +30,9 @@ use crate::stats::digests::RowCounts;
 
 const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 
-/// A unit that may be answered from the cache.
+/// A request that may be answered from the cache.
 #[derive(Debug)]
-pub(super) struct CachedUnit {
+pub(super) struct CachedRequest {
     pub(super) read: CachedRead,
     facts: Rc<KnownStatement>,
     /// Bytes of its messages.
@@ -40,8 +40,8 @@ pub(super) struct CachedUnit {
     unnamed: Unnamed,
 }
 
-impl CachedUnit {
-    /// The server has failed the unit. Only the text tells a cancel from a timeout; a translated
+impl CachedRequest {
+    /// The server has failed the request. Only the text tells a cancel from a timeout; a translated
     /// one counts as any other error.
     pub(super) fn on_error(&mut self, fields: &ErrorFields) {
         match &*fields.message {
@@ -52,7 +52,7 @@ impl CachedUnit {
     }
 }
 
-/// What a unit does to the client's unnamed statement.
+/// What a request does to the client's unnamed statement.
 #[derive(Debug)]
 enum Unnamed {
     Keeps,
@@ -121,9 +121,9 @@ impl PgsqlSession {
         policy: CachePolicy,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         header: Header,
-    ) -> Option<Box<CachedUnit>> {
+    ) -> Option<Box<CachedRequest>> {
         (sql.len() <= CacheKey::MAX_STATEMENT).then_some(())?;
-        Some(Box::new(CachedUnit {
+        Some(Box::new(CachedRequest {
             read: self.cached_read(policy, (b'Q', sql))?,
             facts: Rc::clone(facts),
             length: header.size(),
@@ -138,7 +138,7 @@ impl PgsqlSession {
         policy: CachePolicy,
         text: &Rc<StatementText>,
         input: &[u8],
-    ) -> Option<Box<CachedUnit>> {
+    ) -> Option<Box<CachedRequest>> {
         let batch = Execution::read(input)?;
         (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
         // A statement that was parsed earlier keeps the meaning that it had then.
@@ -151,7 +151,7 @@ impl PgsqlSession {
             (Some(meaning), Unnamed::Keeps)
         };
         let form = (batch.arguments, batch.describes, batch.limit);
-        Some(Box::new(CachedUnit {
+        Some(Box::new(CachedRequest {
             read: self.cached_read(policy, (b'B', &text.sql, &text.types, meaning, form))?,
             facts: Rc::clone(&text.scanned),
             length: batch.length,
@@ -159,7 +159,11 @@ impl PgsqlSession {
         }))
     }
 
-    fn cached_read(&self, policy: CachePolicy, unit: impl std::hash::Hash) -> Option<CachedRead> {
+    fn cached_read(
+        &self,
+        policy: CachePolicy,
+        request: impl std::hash::Hash,
+    ) -> Option<CachedRead> {
         // Hits must not pile up for a client that sends and does not read.
         let unread = self.link.unsent() + self.output.as_ref().map_or(0, |output| output.len());
         (self.server.is_none() && self.parked.is_empty() && unread <= BACKLOG).then(|| {
@@ -171,42 +175,44 @@ impl PgsqlSession {
                 &state.settings,
                 &state.made_names,
             );
-            let key = CacheKey::of((policy.hostgroup, session, unit));
+            let key = CacheKey::of((policy.hostgroup, session, request));
             let timeout = state.settings.get("statement_timeout");
             let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
             CachedRead::new(Protocol::Pgsql, key, policy, timeout)
         })
     }
 
-    /// Answers a judged unit from the cache, or lets it wait for an equal one. `Continue` = a server
+    /// Answers a judged request from the cache, or lets it wait for an equal one. `Continue` = a server
     /// runs it.
     #[inline(never)]
     pub(super) fn run_cached(
         &mut self,
         config: &Snapshot,
-        mut unit: Unit,
+        mut request: Request,
         header: Header,
-    ) -> ControlFlow<MessageStep, Unit> {
+    ) -> ControlFlow<MessageStep, Request> {
         // The catalog has taken the effect from calls of functions that cannot write.
-        let may_write = unit.effects.contains(Effects::CALLS_UNKNOWN);
-        let has_state = unit.pin.is_some() || unit.may_read_numbers;
-        unit.cache.take_if(|_| may_write || has_state);
-        let Some(cached) = &mut unit.cache else {
-            return Continue(unit);
+        let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
+        let has_state = request.pin.is_some() || request.may_read_numbers;
+        request.cache.take_if(|_| may_write || has_state);
+        let Some(cached) = &mut request.cache else {
+            return Continue(request);
         };
-        let limit = config.pgsql.query_timeout(unit.timeout, unit.hostgroup);
+        let limit = config
+            .pgsql
+            .query_timeout(request.timeout, request.hostgroup);
         match cached.read.step(&self.ctx, limit) {
             CacheStep::Hit(result) => {
-                Break(self.send_cached(config, cached, unit.workload, &result))
+                Break(self.send_cached(config, cached, request.workload, &result))
             }
             CacheStep::Wait => {
-                self.phase = Phase::Waiting(Box::new(unit));
+                self.phase = Phase::Waiting(Box::new(request));
                 Break(MessageStep::Dialogue)
             }
-            CacheStep::Run => Continue(unit),
+            CacheStep::Run => Continue(request),
             CacheStep::RunFor(millis) => {
-                unit.timeout = Some(millis);
-                Continue(unit)
+                request.timeout = Some(millis);
+                Continue(request)
             }
             CacheStep::TimedOut(kind) => {
                 let fields = ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(kind));
@@ -215,19 +221,19 @@ impl PgsqlSession {
         }
     }
 
-    /// The error text for the unit in flight when its time is over.
+    /// The error text for the request in flight when its time is over.
     pub(super) fn timeout_text(&self) -> &'static str {
         let cached = self
             .server
             .as_ref()
-            .and_then(|server| server.unit.cache.as_ref());
+            .and_then(|server| server.request.cache.as_ref());
         timeout_text(cached.map_or(TimeoutKind::Node, |cached| cached.read.timeout_kind()))
     }
 
     fn send_cached(
         &mut self,
         config: &Snapshot,
-        cached: &CachedUnit,
+        cached: &CachedRequest,
         workload: crate::workload::Class,
         result: &CachedResult,
     ) -> MessageStep {
@@ -261,7 +267,7 @@ impl PgsqlSession {
         let Some(server) = self.server.as_deref_mut() else {
             return;
         };
-        let Some(cached) = &mut server.unit.cache else {
+        let Some(cached) = &mut server.request.cache else {
             return;
         };
         for part in parts {
@@ -271,7 +277,7 @@ impl PgsqlSession {
             let has_state = !server.pins.is_empty();
             let check = |bytes: &mut [u8], _: &CachePolicy| rows_of(bytes).filter(|_| !has_state);
             cached.read.finish(&self.ctx, check);
-            server.unit.cache = None;
+            server.request.cache = None;
         }
     }
 }

@@ -13,7 +13,7 @@ use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
-use super::run::Unit;
+use super::run::Request;
 use super::{
     AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown,
 };
@@ -35,15 +35,15 @@ impl PgsqlIdentity {
     fn request<'a>(
         &'a self,
         session: &'a SessionGuard,
-        unit: &Unit,
+        request: &Request,
     ) -> ConnectionRequest<'a, Pgsql> {
         ConnectionRequest {
             holder: session.holder(),
             key: &self.key,
             login: &self.login,
-            hostgroup: unit.hostgroup,
-            avoid: unit.avoid,
-            since: unit.read.since,
+            hostgroup: request.hostgroup,
+            avoid: request.avoid,
+            since: request.read.since,
             log: Some(&session.log),
         }
     }
@@ -51,22 +51,22 @@ impl PgsqlIdentity {
 
 impl PgsqlSession {
     /// Takes an idle connection, if there is one.
-    pub(super) fn take_idle_connection(&mut self, config: &Snapshot, unit: &Unit) {
+    pub(super) fn take_idle_connection(&mut self, config: &Snapshot, request: &Request) {
         if let Some(conn) = self
             .identity
             .pool
-            .acquire_now(config, &self.identity.request(&self.guard, unit))
+            .acquire_now(config, &self.identity.request(&self.guard, request))
         {
-            self.attach(conn, unit.effects);
+            self.attach(conn, request.effects);
         }
     }
 
     fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
-        if let Phase::Waiting(unit) = &mut self.phase {
-            if unit.read.writer == Some(conn.hostgroup()) {
-                unit.move_to_writer(conn.hostgroup());
-            } else if unit.read.fallback == Some(conn.hostgroup()) {
-                (unit.hostgroup, unit.read.fallback) = (conn.hostgroup(), None);
+        if let Phase::Waiting(request) = &mut self.phase {
+            if request.read.writer == Some(conn.hostgroup()) {
+                request.move_to_writer(conn.hostgroup());
+            } else if request.read.fallback == Some(conn.hostgroup()) {
+                (request.hostgroup, request.read.fallback) = (conn.hostgroup(), None);
             }
         }
         let (sequences, login) = (self.state.sequences, &self.identity.login);
@@ -85,7 +85,7 @@ impl PgsqlSession {
             rest: None,
             hides_rest: false,
             output: None,
-            unit: Unit::default(),
+            request: Request::default(),
             exchange: Exchange::Plain,
             cancellation: None,
             awaits_write: false,
@@ -99,55 +99,60 @@ impl PgsqlSession {
         }));
     }
 
-    /// Gets a connection for the unit at the front, or waits until a cancel request cannot hit it any more. A failure is the unit's answer.
+    /// Gets a connection for the request at the front, or waits until a cancel request cannot hit it any more. A failure is the request's answer.
     pub(super) async fn acquire(&mut self) -> Result<(), End> {
-        if let Phase::Waiting(unit) = &mut self.phase {
-            if let Some(terminated) = unit.terminated.take() {
+        if let Phase::Waiting(request) = &mut self.phase {
+            if let Some(terminated) = request.terminated.take() {
                 Box::pin(self.fail_if_ended_on_purpose(*terminated)).await;
                 return Ok(());
             }
-            if unit.delay > 0 {
-                let delay = Duration::from_millis(std::mem::take(&mut unit.delay).into());
+            if request.delay > 0 {
+                let delay = Duration::from_millis(std::mem::take(&mut request.delay).into());
                 return self.wait_for(driver::sleep(delay)).await;
             }
-            if std::mem::take(&mut unit.awaits_resume) {
+            if std::mem::take(&mut request.awaits_resume) {
                 return Box::pin(self.await_resume()).await;
             }
-            if let Some(view) = unit.catalog.clone() {
+            if let Some(view) = request.catalog.clone() {
                 return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
             }
-            if let Some(wait) = unit
+            if let Some(wait) = request
                 .cache
                 .as_ref()
                 .and_then(|cached| cached.read.wait(&self.ctx))
             {
                 return self.wait_for(wait).await;
             }
-            if let Some(ticket) = unit.ticket.take_if(|ticket| ticket.is_waiting()) {
+            if let Some(ticket) = request.ticket.take_if(|ticket| ticket.is_waiting()) {
                 return self.await_turn(ticket).await;
             }
         }
         if let Some(server) = &mut self.server {
-            if let Some(request) = server.conn.cancel.take() {
-                let _is_over = request.await;
+            if let Some(cancel) = server.conn.cancel.take() {
+                let _is_over = cancel.await;
             }
             return Ok(());
         }
         let (config, has_said_goodbye) = (self.config(), self.has_said_goodbye());
-        let Phase::Waiting(unit) = &mut self.phase else {
+        let Phase::Waiting(request) = &mut self.phase else {
             return Ok(());
         };
-        let (pool, request) = (
+        let (pool, wanted) = (
             &self.identity.pool,
-            self.identity.request(&self.guard, unit),
+            self.identity.request(&self.guard, request),
         );
-        let (is_new, effects) = (unit.needs_new_connection(), unit.effects);
+        let (is_new, effects) = (request.needs_new_connection(), request.effects);
         let acquired = {
             let acquire = pin!(consistency::acquire_for(
-                &self.ctx, pool, &config, request, unit.read, is_new
+                &self.ctx,
+                pool,
+                &config,
+                wanted,
+                request.read,
+                is_new
             ));
-            let has_spare = || pool.has_spare(unit.hostgroup);
-            let acquire = waits::for_connection(unit.ticket.as_deref_mut(), has_spare, acquire);
+            let has_spare = || pool.has_spare(request.hostgroup);
+            let acquire = waits::for_connection(request.ticket.as_deref_mut(), has_spare, acquire);
             // What stands before a Terminate is run though the client may be gone.
             if has_said_goodbye {
                 Ok(acquire.await)
@@ -175,7 +180,7 @@ impl PgsqlSession {
         Ok(())
     }
 
-    /// The unit at the front waits for its delay, the catalog by which it is judged, an equal unit,
+    /// The request at the front waits for its delay, the catalog by which it is judged, an equal request,
     /// or admission.
     pub(super) async fn wait_for(&mut self, ready: impl Future<Output = ()>) -> Result<(), End> {
         let ready = pin!(ready);
@@ -193,14 +198,16 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        let unit = self.phase.take_waiting();
-        if let Some(unit) = unit
+        let request = self.phase.take_waiting();
+        if let Some(request) = request
             .as_ref()
             .filter(|_| fields.code == sqlstate::QUERY_CANCELED)
         {
-            self.fail_transaction(unit, fields);
+            self.fail_transaction(request, fields);
         }
-        if unit.is_some_and(|unit| unit.sets_context) && self.status() == TransactionStatus::Idle {
+        if request.is_some_and(|request| request.sets_context)
+            && self.status() == TransactionStatus::Idle
+        {
             self.phase = Phase::Ending(Box::new(fields.clone()));
             return;
         }
@@ -303,7 +310,7 @@ impl PgsqlSession {
     }
 }
 
-/// The client's text for a unit that gets no connection. What stands behind it is in the detail.
+/// The client's text for a request that gets no connection. What stands behind it is in the detail.
 fn acquire_error(reason: &NoConnection) -> ErrorFields {
     match reason {
         NoConnection::Unavailable(AcquireError::Refused(refusal)) => {

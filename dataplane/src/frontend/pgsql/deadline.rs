@@ -61,10 +61,10 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
-        let Some(before) = server.unit.last_limit.take() else {
+        let Some(before) = server.request.last_limit.take() else {
             return;
         };
-        let next = (config.pgsql).query_timeout(server.unit.timeout, server.conn.hostgroup());
+        let next = (config.pgsql).query_timeout(server.request.timeout, server.conn.hostgroup());
         if before != next || next < WHOLE_BATCH_LIMIT {
             self.write_to_server(frontend::flush);
         }
@@ -100,7 +100,7 @@ impl PgsqlSession {
         let variables = config.variables(Protocol::Pgsql);
         let limit = match (deadline, &self.server) {
             (Deadline::Query, Some(server)) => server.conn.due.limit().unwrap_or_else(|| {
-                (config.pgsql).query_timeout(server.unit.timeout, server.conn.hostgroup())
+                (config.pgsql).query_timeout(server.request.timeout, server.conn.hostgroup())
             }),
             (Deadline::Transaction, _) => variables.max_transaction_idle_time,
             (Deadline::Execution, _) => Ticket::EXECUTION_LIMIT,

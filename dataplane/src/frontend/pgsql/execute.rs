@@ -194,7 +194,7 @@ impl PgsqlSession {
         }
         self.server
             .iter_mut()
-            .for_each(|server| server.unit.has_bound = true);
+            .for_each(|server| server.request.has_bound = true);
         self.expect(PendingResponse::new(Expects::Bind));
         let Some(there) = there else {
             return Break(forward(header));
@@ -255,9 +255,9 @@ impl PgsqlSession {
             name: bind.portal.into(),
             text,
             changes,
-            multiplex: server.unit.multiplex,
-            timeout: server.unit.timeout,
-            workload: server.unit.workload,
+            multiplex: server.request.multiplex,
+            timeout: server.request.timeout,
+            workload: server.request.workload,
             logged,
             mirrored: Cell::default(),
         });
@@ -294,7 +294,7 @@ impl PgsqlSession {
         // A BEGIN takes no time, so the limit of the statement behind it runs at once.
         let limit = (!text.scanned.begins())
             .then(|| config.pgsql.query_timeout(timeout, server.conn.hostgroup()));
-        server.unit.last_limit = limit;
+        server.request.last_limit = limit;
         server.conn.due.push(PendingResponse {
             timer,
             limit: limit.and_then(|limit| NonZeroU32::new(limit.as_millis().try_into().ok()?)),
@@ -306,7 +306,7 @@ impl PgsqlSession {
         server.conn.begin_write(text.scanned.class);
         // CALL and DO may commit or roll back what the batch has set, and nothing tells.
         let sets = server
-            .unit
+            .request
             .effects
             .intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
         if sets
@@ -324,7 +324,7 @@ impl PgsqlSession {
         }
     }
 
-    /// Rules for a statement of a batch, once per batch and statement, and what it does to the unit.
+    /// Rules for a statement of a batch, once per batch and statement, and what it does to the request.
     pub(super) fn evaluate_in_batch(
         &mut self,
         config: &Rc<Snapshot>,
@@ -337,19 +337,19 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return Ok(());
         };
-        if server.unit.evaluated == text.id {
+        if server.request.evaluated == text.id {
             self.separate_statements(config);
             return Ok(());
         }
-        server.unit.evaluated = text.id;
-        server.unit.class = server.unit.class.join(facts.class);
-        server.unit.effects |= facts.effects;
-        server.unit.ends |= facts.ends;
+        server.request.evaluated = text.id;
+        server.request.class = server.request.class.join(facts.class);
+        server.request.effects |= facts.effects;
+        server.request.ends |= facts.ends;
         // A batch may stay open for ever, so each new statement is planned under the newest rules.
-        server.unit.config = Some(Rc::clone(config));
+        server.request.config = Some(Rc::clone(config));
         let (sent_as, runs) = (
             SentAs::Batch(facts.class, facts.effects),
-            !server.unit.only_prepares,
+            !server.request.only_prepares,
         );
         let action = self.plan_prepared(config, text, sent_as, runs);
         let Run {
@@ -367,10 +367,10 @@ impl PgsqlSession {
             if server.conn.due.limit().is_none() {
                 self.deadline.end_statement();
             }
-            server.unit.timeout = timeout;
-            server.unit.multiplex = multiplex;
-            server.unit.mirror = mirror;
-            server.unit.workload = class;
+            server.request.timeout = timeout;
+            server.request.multiplex = multiplex;
+            server.request.mirror = mirror;
+            server.request.workload = class;
             server.pins.follow_rule(multiplex);
         }
         self.separate_statements(config);

@@ -15,7 +15,7 @@ use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transac
 use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
-use super::run::Unit;
+use super::run::Request;
 use super::{AttachedServer, End, PgsqlSession, Phase};
 use crate::backend::AckWait;
 use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
@@ -29,13 +29,13 @@ use crate::session::pgsql::pins::PinSet;
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl AttachedServer {
-    /// Whether its server may commit something while the unit runs.
+    /// Whether its server may commit something while the request runs.
     pub(super) fn may_commit(&self) -> bool {
-        let rolls_back = self.unit.class == StatementClass::Transaction(Transaction::Rollback);
+        let rolls_back = self.request.class == StatementClass::Transaction(Transaction::Rollback);
         !rolls_back
-            && (self.unit.ends
+            && (self.request.ends
                 || self.conn.status == TransactionStatus::Idle
-                    && self.unit.may_write()
+                    && self.request.may_write()
                     && !self.is_copying())
     }
 
@@ -52,7 +52,7 @@ impl AttachedServer {
 
     /// Its server is a standby, and the session loses nothing with it but an open transaction.
     pub(super) fn has_transaction_on_standby(&self) -> bool {
-        let is_open = self.conn.status == TransactionStatus::InTransaction && !self.unit.ends;
+        let is_open = self.conn.status == TransactionStatus::InTransaction && !self.request.ends;
         is_open
             && !self.pins.hold_state()
             && self.conn.state.reported("in_hot_standby") == Some("on")
@@ -71,15 +71,15 @@ impl AttachedServer {
         doubt.flatten().map_or(Ok(()), Err)
     }
 
-    /// The unit has ended or failed.
+    /// The request has ended or failed.
     pub(super) fn end_write(&mut self, is_storage_full: bool) {
         self.awaits_write = false;
         self.conn.end_write(is_storage_full);
     }
 
-    /// Somebody has interrupted the wait for a standby: the unit has committed, whatever its text looks like.
+    /// Somebody has interrupted the wait for a standby: the request has committed, whatever its text looks like.
     pub(super) fn unacknowledged(&mut self) -> Box<dyn std::error::Error> {
-        self.unit.ends = true;
+        self.request.ends = true;
         self.end_replay();
         UNACKNOWLEDGED.into()
     }
@@ -94,7 +94,7 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
 
 impl PgsqlSession {
     /// A SET that ties the session to no connection does not wait for a writer.
-    pub(super) fn place_set(&self, unit: &mut Unit, facts: &StatementFacts) {
+    pub(super) fn place_set(&self, request: &mut Request, facts: &StatementFacts) {
         let is_tracked = |change| {
             self.state
                 .settings
@@ -102,45 +102,46 @@ impl PgsqlSession {
                 .apply(change, &self.identity.start)
                 .is_ok()
         };
-        if unit.class == StatementClass::Set
-            && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, unit.hostgroup)
-            && unit.multiplex != Some(Multiplex::Pin)
-            && PinSet::of(unit.effects).is_empty()
+        if request.class == StatementClass::Set
+            && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, request.hostgroup)
+            && request.multiplex != Some(Multiplex::Pin)
+            && PinSet::of(request.effects).is_empty()
             && facts
                 .changes
                 .iter()
                 .all(|change| *change != SessionChange::Unfollowed && is_tracked(change))
         {
-            unit.hostgroup = reader;
+            request.hostgroup = reader;
         }
     }
 
-    /// Notes whether a unit writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
+    /// Notes whether a request writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
     /// connection.
     pub(super) fn pass_fence(
         &mut self,
-        unit: &mut Unit,
+        request: &mut Request,
         header: Header,
     ) -> ControlFlow<MessageStep> {
         let open = self.server.as_ref().filter(|server| {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
-        let has_written = open.is_some_and(|server| server.unit.writes);
+        let has_written = open.is_some_and(|server| server.request.writes);
         // Preparing a write is no write.
-        let may_write = (has_written || unit.begins || unit.repeat_on != Some(RepeatOn::Loss))
-            && fence::may_write(unit.class, unit.effects, has_written);
-        unit.writes = may_write || has_written;
-        unit.only_sets &= !has_written;
+        let may_write =
+            (has_written || request.begins || request.repeat_on != Some(RepeatOn::Loss))
+                && fence::may_write(request.class, request.effects, has_written);
+        request.writes = may_write || has_written;
+        request.only_sets &= !has_written;
         let hostgroup = self
             .server
             .as_ref()
-            .map_or(unit.hostgroup, |server| server.conn.hostgroup());
+            .map_or(request.hostgroup, |server| server.conn.hostgroup());
         let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
             return Continue(());
         };
         let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
         if open.is_none() {
-            return Break(if unit.sets_context {
+            return Break(if request.sets_context {
                 MessageStep::End(failed_context(&fields))
             } else {
                 self.refuse(&fields, header)
@@ -159,12 +160,12 @@ impl PgsqlSession {
         Break(MessageStep::Pass(Passing::default()))
     }
 
-    /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
+    /// Execute, Sync and CopyDone can commit long after their request has passed the fence. The session ends if the lease has ended since.
     pub(super) fn pass_fence_again(&self) -> ControlFlow<MessageStep> {
-        let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else {
+        let Some(server) = self.server.as_ref().filter(|server| server.request.writes) else {
             return Continue(());
         };
-        let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback)
+        let rolls_back = server.request.class == StatementClass::Transaction(Transaction::Rollback)
             || matches!(self.phase, Phase::SkipToSync);
         let refusal = self
             .ctx
@@ -190,7 +191,7 @@ impl PgsqlSession {
             return Ok(());
         };
         server.end_replay();
-        if let Some(cached) = &mut server.unit.cache {
+        if let Some(cached) = &mut server.request.cache {
             cached.read.abandon();
         }
         let may_commit = server.may_commit();

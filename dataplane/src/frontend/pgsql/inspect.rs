@@ -22,10 +22,10 @@ impl Inspect for PgsqlSession {
         SessionSummary {
             hostgroup: server
                 .map(|server| server.conn.hostgroup())
-                .or(self.phase.waiting().map(|unit| unit.hostgroup)),
+                .or(self.phase.waiting().map(|request| request.hostgroup)),
             running: server
                 .filter(|server| server.conn.due.running().is_some())
-                .map(|server| server.unit.workload),
+                .map(|server| server.request.workload),
             in_transaction: self.status() != TransactionStatus::Idle,
             is_pinned: server.is_some_and(|server| !server.pins.is_empty()),
             statements: self.state.statements.len() as u32,
@@ -44,7 +44,7 @@ impl Inspect for PgsqlSession {
         );
         let Some(AttachedServer {
             conn,
-            unit,
+            request,
             pins,
             tickets,
             ..
@@ -53,7 +53,7 @@ impl Inspect for PgsqlSession {
             return;
         };
         if !conn.due.is_empty() {
-            row.command = if unit.text.is_some() {
+            row.command = if request.text.is_some() {
                 "Query"
             } else {
                 "Execute"
@@ -61,7 +61,7 @@ impl Inspect for PgsqlSession {
             row.statement = conn
                 .due
                 .running()
-                .or(unit.text.as_ref())
+                .or(request.text.as_ref())
                 .map(|facts| shown(&facts.digest_text));
         }
         let id = conn.state.key.as_ref().map(|key| key.pid);

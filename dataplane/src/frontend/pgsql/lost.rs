@@ -14,7 +14,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::reply::LocalBatch;
-use super::run::Unit;
+use super::run::Request;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
@@ -47,7 +47,7 @@ impl LostTransaction {
     }
 }
 
-impl Unit {
+impl Request {
     /// Whether its statements may have changed data, which a server commits by itself outside a transaction.
     pub(super) fn may_write(&self) -> bool {
         let reads = matches!(
@@ -102,9 +102,9 @@ impl PgsqlSession {
             return Err(End::Quiet);
         }
         let unfinished = server.conn.due.unfinished();
-        let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback);
+        let rolls_back = server.request.class == StatementClass::Transaction(Transaction::Rollback);
         let in_transaction = server.conn.status != TransactionStatus::Idle
-            || self.begin.take_if(|_| server.unit.begins).is_some();
+            || self.begin.take_if(|_| server.request.begins).is_some();
         if may_commit && unfinished.is_some() {
             return Err(outcome_unknown(cause));
         }
@@ -118,7 +118,7 @@ impl PgsqlSession {
             ));
         }
         let fields = match server.cancellation {
-            _ if in_transaction || server.unit.begins => {
+            _ if in_transaction || server.request.begins => {
                 ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, server.conn.rollback_text())
             }
             Some(cancelled) => ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason),
@@ -144,11 +144,11 @@ impl PgsqlSession {
         }
         match unfinished {
             Some(Unfinished::Query)
-                if rolls_back && !server.unit.effects.contains(Effects::CHAIN) =>
+                if rolls_back && !server.request.effects.contains(Effects::CHAIN) =>
             {
                 self.answer_rollback()
             }
-            Some(_) if server.unit.sets_context && !in_transaction => {
+            Some(_) if server.request.sets_context && !in_transaction => {
                 return Err(failed_context(&fields));
             }
             Some(unfinished) => {
@@ -162,7 +162,7 @@ impl PgsqlSession {
             }
             // Another connection would end so, too.
             None if is_unsent && !is_replaceable => self.fail_front(&fields),
-            // A unit that waited is routed anew.
+            // A request that waited is routed anew.
             None => drop(self.phase.take_waiting()),
         }
         Ok(())

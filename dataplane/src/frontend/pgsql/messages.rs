@@ -199,7 +199,7 @@ impl PgsqlSession {
             b'd' | b'c' | b'f' => Break(self.on_copy_data(header)),
             b'H' => Break(self.on_flush(header)),
             tag if is_copying => self.interrupt_copy(tag),
-            // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
+            // One request at a time: what an answer belongs to, and where the next request goes, is known then.
             _ if !is_in_batch && running.is_some() => Break(MessageStep::Hold),
             _ => self.on_statement_message(header, input),
         }
@@ -259,7 +259,7 @@ impl PgsqlSession {
         else {
             return drop_message(header);
         };
-        if server.unit.has_bound {
+        if server.request.has_bound {
             return forward(header);
         }
         self.write_to_server(frontend::sync);
@@ -292,7 +292,7 @@ impl PgsqlSession {
         Break(MessageStep::Hold)
     }
 
-    /// The unit in flight fails: a Sync that its COPY has kept back is sent.
+    /// The request in flight fails: a Sync that its COPY has kept back is sent.
     pub(super) fn fail_exchange(&mut self) {
         if let Some(Exchange::Copying {
             has_early_sync: true,
@@ -351,7 +351,7 @@ impl PgsqlSession {
             return self.refuse(&ErrorFields::failed_transaction(), header);
         }
         self.log_refusal(fields, header);
-        let ends_unit = matches!(header.tag, b'Q' | b'F');
+        let ends_request = matches!(header.tag, b'Q' | b'F');
         let must_fail = |server: &AttachedServer| {
             server.conn.due.awaits_sync()
                 || server.conn.due.is_beginning()
@@ -362,11 +362,11 @@ impl PgsqlSession {
                 self.discard_foreign_numbers();
             }
             // It fails where the client's message would have stood: such a statement never exists.
-            self.write_to_server(|out| match ends_unit {
+            self.write_to_server(|out| match ends_request {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
             });
-            let expects = if ends_unit {
+            let expects = if ends_request {
                 Expects::Query
             } else {
                 Expects::Describe
@@ -379,8 +379,8 @@ impl PgsqlSession {
             if let Some(begin) = self.begin.take() {
                 self.lost = Some(LostTransaction::refused(fields, Some(begin)));
             }
-            self.write_error(fields, ends_unit);
-            if !ends_unit {
+            self.write_error(fields, ends_request);
+            if !ends_request {
                 self.phase = Phase::SkipToSync;
             }
         }

@@ -17,7 +17,7 @@ use super::settle::rows_of;
 use super::{AttachedServer, PgsqlSession};
 use crate::backend::pgsql::{BackendError, PgBackend, Pgsql, ends_connection, send_cancel};
 use crate::config::{Protocol, Server};
-use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
+use crate::mirror::{self, Capture, Client, MAX_STATEMENT, Tally};
 use crate::pipeline::scan::KnownStatement;
 use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pins::Pin;
@@ -74,17 +74,17 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// Whether the rules want a copy of the unit's latest statement.
+    /// Whether the rules want a copy of the request's latest statement.
     #[inline]
     pub(super) fn wants_copy(&self) -> bool {
         let server = self.server.as_ref();
-        server.is_some_and(|server| server.unit.mirror.is_some())
+        server.is_some_and(|server| server.request.mirror.is_some())
     }
 
     /// Begins to follow that statement.
     fn capture(&mut self, facts: &Rc<KnownStatement>, is_whole: bool) -> Option<Box<Capture>> {
         let server = self.server.as_mut()?;
-        let plan = server.unit.mirror.clone()?;
+        let plan = server.request.mirror.clone()?;
         // A table that is dropped at COMMIT pins nothing.
         let may_have_table = server.transaction.has_ddl;
         let cannot = !is_whole
@@ -103,7 +103,7 @@ impl PgsqlSession {
         written: &[u8],
     ) -> Option<Box<Capture>> {
         let mut capture = self.capture(facts, true)?;
-        let rewritten = self.server.as_ref()?.unit.rewritten.as_ref();
+        let rewritten = self.server.as_ref()?.request.rewritten.as_ref();
         let sent = rewritten.map_or(written, |sql| sql);
         frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
         Some(capture)
@@ -189,7 +189,7 @@ fn note_message(tally: &mut Tally, message: u8, body: &[u8]) {
     }
 }
 
-impl Request for PgsqlCopy {
+impl mirror::Request for PgsqlCopy {
     type Dialect = Pgsql;
 
     fn bytes(&self) -> usize {

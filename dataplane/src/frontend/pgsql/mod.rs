@@ -86,7 +86,7 @@ use messages::ClientInput;
 use repeat::Replay;
 use reply::LocalBatch;
 use rules::StartFlags;
-use run::Unit;
+use run::Request;
 use sequences::Sequences;
 use unread::Unread;
 use worker::PgWorker;
@@ -193,11 +193,11 @@ struct PgsqlIdentity {
 /// What becomes of the client's next message.
 #[derive(Debug, Default)]
 enum Phase {
-    /// It is served, as soon as the unit before it is answered.
+    /// It is served, as soon as the request before it is answered.
     #[default]
     Serving,
-    /// It begins this unit, which waits for a connection with the session's settings.
-    Waiting(Box<Unit>),
+    /// It begins this request, which waits for a connection with the session's settings.
+    Waiting(Box<Request>),
     /// Its batch has failed: everything up to the Sync is thrown away.
     SkipToSync,
     /// Its batch is answered without a server.
@@ -207,20 +207,20 @@ enum Phase {
 }
 
 impl Phase {
-    /// The unit that waits for a connection.
-    fn waiting(&self) -> Option<&Unit> {
-        if let Self::Waiting(unit) = self {
-            Some(unit)
+    /// The request that waits for a connection.
+    fn waiting(&self) -> Option<&Request> {
+        if let Self::Waiting(request) = self {
+            Some(request)
         } else {
             None
         }
     }
 
     /// Ends that wait; any other phase stays.
-    fn take_waiting(&mut self) -> Option<Box<Unit>> {
+    fn take_waiting(&mut self) -> Option<Box<Request>> {
         self.waiting()?;
-        if let Self::Waiting(unit) = std::mem::take(self) {
-            Some(unit)
+        if let Self::Waiting(request) = std::mem::take(self) {
+            Some(request)
         } else {
             None
         }
@@ -236,11 +236,11 @@ struct AttachedServer {
     hides_rest: bool,
     /// Bytes for the server.
     output: Option<Chunk>,
-    /// The unit in flight, or the last one.
-    unit: Unit,
+    /// The request in flight, or the last one.
+    request: Request,
     exchange: Exchange,
     cancellation: Option<Cancellation>,
-    /// The unit in flight is a write to a fence, and has not failed.
+    /// The request in flight is a write to a fence, and has not failed.
     awaits_write: bool,
     pins: PinSet,
     /// The statements that have made them.
@@ -254,7 +254,7 @@ struct AttachedServer {
     transaction: TransactionChanges,
 }
 
-/// The state of the unit in flight. Its error or its ReadyForQuery leads back to `Plain`.
+/// The state of the request in flight. Its error or its ReadyForQuery leads back to `Plain`.
 #[derive(Default)]
 enum Exchange {
     /// Messages and answers are passed on.
@@ -278,7 +278,7 @@ enum Exchange {
     Killed,
 }
 
-/// The unit in flight is being cancelled.
+/// The request in flight is being cancelled.
 #[derive(Default)]
 struct Cancellation {
     /// The text of its error.
@@ -355,7 +355,7 @@ impl Session for PgsqlSession {
         let reads_ahead = self
             .server
             .as_ref()
-            .is_some_and(|server| server.unit.is_recorded());
+            .is_some_and(|server| server.request.is_recorded());
         let held = self.input.bytes.as_ref().map_or(0, |input| input.len());
         let input = if self.input.has_closed {
             Input::Nothing

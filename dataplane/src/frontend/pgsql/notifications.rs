@@ -5,11 +5,11 @@ use std::sync::Arc;
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::run::Unit;
+use super::run::Request;
 use super::{AttachedServer, PgsqlSession};
 use crate::notifiers::Notifiers;
 
-impl Unit {
+impl Request {
     /// Whether it may send notifications or listen to them.
     pub(super) fn may_notify(&self) -> bool {
         self.class != StatementClass::Read || !self.effects.is_empty()
@@ -17,9 +17,9 @@ impl Unit {
 }
 
 impl AttachedServer {
-    /// Such a unit of `session` begins.
+    /// Such a request of `session` begins.
     pub(super) fn note_notifier(&mut self, notifiers: &Arc<Notifiers>, session: u32) {
-        if self.unit.effects.contains(Effects::LISTEN) {
+        if self.request.effects.contains(Effects::LISTEN) {
             self.listens.get_or_insert_with(|| notifiers.listen());
         }
         let state = &mut self.conn.state;

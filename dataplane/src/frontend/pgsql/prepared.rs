@@ -108,7 +108,8 @@ impl PgsqlSession {
             .into_iter()
             .any(|pin| server.pins.has(pin));
         // The server refuses the Parse, as it would have refused the client's message.
-        let will_fail = server.conn.status == TransactionStatus::Failed && !server.unit.has_bound;
+        let will_fail =
+            server.conn.status == TransactionStatus::Failed && !server.request.has_bound;
         let is_set = statement.text.scanned.class == StatementClass::Set;
         let want = if is_plain || is_unknown || will_fail || is_set {
             &have

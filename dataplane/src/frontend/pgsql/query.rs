@@ -18,7 +18,7 @@ use super::messages::{Handled, MessageStep, decode, drop_message, forward, viola
 use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error};
-use super::run::Unit;
+use super::run::Request;
 use super::statement::{SentAs, run_or_error};
 use crate::config::Protocol;
 use crate::frontend::begin::DeferredBegin;
@@ -50,26 +50,26 @@ impl PgsqlSession {
         let Some(text) = self
             .server
             .as_ref()
-            .and_then(|server| server.unit.text.clone())
+            .and_then(|server| server.request.text.clone())
         else {
             return Break(MessageStep::Hold);
         };
         let multiplex = self
             .server
             .as_ref()
-            .and_then(|server| server.unit.multiplex);
+            .and_then(|server| server.request.multiplex);
         let mirrored = self
             .wants_copy()
             .then(|| self.capture_query(&text, sql))
             .flatten();
         let on_success = self.text_effects(config, &text, None, multiplex);
         let timer = (self.server.as_mut())
-            .and_then(|server| server.timer(config, &text, server.unit.workload));
+            .and_then(|server| server.timer(config, &text, server.request.workload));
         self.server
             .iter_mut()
             .for_each(|server| server.conn.begin_write(text.class));
-        let unit = self.server.as_ref().map(|server| &server.unit);
-        let rewritten = unit.and_then(|unit| unit.rewritten.clone());
+        let request = self.server.as_ref().map(|server| &server.request);
+        let rewritten = request.and_then(|request| request.rewritten.clone());
         if text.class == StatementClass::Ddl {
             self.vacate_for(rewritten.as_ref().map_or(sql, |sql| sql));
         }
@@ -92,7 +92,7 @@ impl PgsqlSession {
         config: &Snapshot,
         sql: &[u8],
         header: Header,
-    ) -> ControlFlow<MessageStep, Unit> {
+    ) -> ControlFlow<MessageStep, Request> {
         self.state.flags.current = self.state.flags.next;
         let Plan {
             facts,
@@ -138,7 +138,7 @@ impl PgsqlSession {
                 return Break(self.answer_here(config, &facts, None, tag, header));
             }
         }
-        let mut unit = Unit {
+        let mut request = Request {
             only_sets: only_sets(&facts),
             class: facts.class,
             effects: facts.effects,
@@ -147,26 +147,26 @@ impl PgsqlSession {
             timeout: run.timeout,
             delay: attempts::delay(run.actions.as_deref(), &config.pgsql.variables),
             rewritten: rewritten.map(Rc::new),
-            ..Unit::default()
+            ..Request::default()
         };
-        (unit.begins, unit.sets_context) = (facts.begins(), facts.sets_context());
-        unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
-        unit.follow(&mut run, &facts);
-        unit.mirror = run.mirror;
-        unit.actions = run.actions;
-        self.place_set(&mut unit, &facts);
-        unit.note_text(&facts);
+        (request.begins, request.sets_context) = (facts.begins(), facts.sets_context());
+        request.repeat_on = RepeatOn::of(request.class, request.effects);
+        request.follow(&mut run, &facts);
+        request.mirror = run.mirror;
+        request.actions = run.actions;
+        self.place_set(&mut request, &facts);
+        request.note_text(&facts);
         if let Some(policy) = &run.cache {
-            let sql = unit.rewritten.as_ref().map_or(sql, |sql| sql);
-            unit.cache = self.cached_query(**policy, (sql, &facts), header);
+            let sql = request.rewritten.as_ref().map_or(sql, |sql| sql);
+            request.cache = self.cached_query(**policy, (sql, &facts), header);
         }
         self.name_connections(&facts);
-        unit.text = Some(facts);
-        Continue(unit)
+        request.text = Some(facts);
+        Continue(request)
     }
 
     /// Connections are opened without the client's `application_name`, which is set again before each
-    /// unit. A text that goes on behind a RESET of it needs one that returns to the name by itself.
+    /// request. A text that goes on behind a RESET of it needs one that returns to the name by itself.
     fn name_connections(&mut self, facts: &KnownStatement) {
         if facts.statements < 2 || !facts.writes {
             return;
@@ -216,7 +216,7 @@ impl PgsqlSession {
                         ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, why.to_string())
                     });
             session.or_refuse(allowed, header)?;
-            Continue(session.unknown_unit(config))
+            Continue(session.unknown_request(config))
         })?;
         if let Some(server) = self
             .server

@@ -4,14 +4,14 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-use super::run::Unit;
+use super::run::Request;
 use super::{Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
 use crate::fence::UNSEEN_WRITES;
 use crate::pipeline::Run;
 use crate::pipeline::reader::ReaderFacts;
 
-/// The unit in flight is taken back, and runs on the writer.
+/// The request in flight is taken back, and runs on the writer.
 #[derive(Debug, thiserror::Error)]
 #[error("a reader cannot answer it")]
 pub(super) struct RunOnWriter;
@@ -58,7 +58,7 @@ pub(super) fn describes_sequence(body: &[u8]) -> bool {
     body.starts_with(b"\0\x03last_value\0") && body.windows(8).any(|name| name == b"log_cnt\0")
 }
 
-impl Unit {
+impl Request {
     /// Takes over the plan of its first statement.
     pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts) {
         (self.hostgroup, self.read, self.digest) =
@@ -100,7 +100,7 @@ impl PgsqlSession {
         }
     }
 
-    /// The server has sent an error; `true` = the unit runs on the writer instead.
+    /// The server has sent an error; `true` = the request runs on the writer instead.
     #[cold]
     pub(super) fn on_reader_error(&mut self, fields: &ErrorFields, body: &[u8]) -> bool {
         let role = self.server.as_ref();
@@ -110,7 +110,7 @@ impl PgsqlSession {
             .is_some_and(|refusal| self.on_refusal(refusal))
     }
 
-    /// Remembers what a reader cannot answer; `true` = the unit runs on the writer instead. One
+    /// Remembers what a reader cannot answer; `true` = the request runs on the writer instead. One
     /// that was not sent yet has left its connection; one in flight is to be taken back.
     #[cold]
     pub(super) fn on_refusal(&mut self, refusal: Refusal) -> bool {
@@ -118,18 +118,18 @@ impl PgsqlSession {
             return false;
         };
         let running = server.conn.due.running().map(|facts| facts.digest);
-        let (unit, is_sent) = match &mut self.phase {
-            Phase::Waiting(unit) => (&mut **unit, false),
-            _ => (&mut server.unit, true),
+        let (request, is_sent) = match &mut self.phase {
+            Phase::Waiting(request) => (&mut **request, false),
+            _ => (&mut server.request, true),
         };
-        let Some(writer) = unit.read.after_refusal() else {
+        let Some(writer) = request.read.after_refusal() else {
             return false;
         };
         let refusals = &self.ctx.shared().refusals[Protocol::Pgsql.index()];
         let origin = &self.identity.origin;
         match refusal {
             Refusal::Statement if !is_sent => return false,
-            Refusal::Statement => refusals.add_statement(origin, running.unwrap_or(unit.digest)),
+            Refusal::Statement => refusals.add_statement(origin, running.unwrap_or(request.digest)),
             Refusal::Isolation => refusals.add_account(origin),
             Refusal::Conflict => {}
         }
@@ -137,9 +137,9 @@ impl PgsqlSession {
             return false;
         }
         self.ctx.stats(Protocol::Pgsql).refused_reads.add(1);
-        unit.move_to_writer(writer);
+        request.move_to_writer(writer);
         if refusal == Refusal::Statement {
-            unit.assume_write();
+            request.assume_write();
         }
         if !is_sent {
             self.server = None;
@@ -147,7 +147,7 @@ impl PgsqlSession {
         true
     }
 
-    /// The unit in flight is answered, and may have written on a server of `hostgroup`.
+    /// The request in flight is answered, and may have written on a server of `hostgroup`.
     pub(super) fn note_write(&self, hostgroup: HostgroupId) {
         let (config, own) = (self.config(), &self.identity.default_hostgroup);
         let side = (Protocol::Pgsql, &*config.pgsql);

@@ -109,7 +109,7 @@ impl PgsqlSession {
         if self
             .server
             .as_ref()
-            .is_some_and(|server| server.unit.cache.is_some())
+            .is_some_and(|server| server.request.cache.is_some())
         {
             self.record_result([&edited, &chunk[done..at]]);
         }
@@ -178,7 +178,7 @@ impl PgsqlSession {
                 let is_chained = || {
                     let ends = [Transaction::Commit, Transaction::Rollback];
                     ends.map(StatementClass::Transaction)
-                        .contains(&server.unit.class)
+                        .contains(&server.request.class)
                 };
                 if status == TransactionStatus::Idle && was != status {
                     // By the coarse clock, whose errors cancel out in a sum.
@@ -202,12 +202,12 @@ impl PgsqlSession {
         };
         let is_hidden = server.conn.due.is_own_next();
         if let Some(done) = server.conn.due.take(message)? {
-            let ends_unit = message == tag::READY && done.expects != Expects::OwnCommands;
-            if ends_unit && server.conn.status == TransactionStatus::Idle {
+            let ends_request = message == tag::READY && done.expects != Expects::OwnCommands;
+            if ends_request && server.conn.status == TransactionStatus::Idle {
                 server.conn.traffic().transactions.add(1);
             }
             self.on_success(done);
-            if ends_unit {
+            if ends_request {
                 self.settle();
             }
         }
@@ -280,7 +280,7 @@ impl PgsqlSession {
             let cells = self.ctx.class_cells(Protocol::Pgsql, class, hostgroup);
             cells.errors.add(1);
         }
-        if let Some(cached) = &mut server.unit.cache {
+        if let Some(cached) = &mut server.request.cache {
             cached.on_error(&fields);
         }
         let is_whole = server.conn.scanner.pending() == 0;

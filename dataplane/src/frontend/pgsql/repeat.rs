@@ -1,4 +1,4 @@
-//! Units that run again on another connection: a plain read or a BEGIN whose server is lost, and a single write that a
+//! Requests that run again on another connection: a plain read or a BEGIN whose server is lost, and a single write that a
 //! server has refused because it is read-only; also what a reader refuses (`reader.rs`). All only outside a transaction, and only while the client has read nothing of the answer.
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input. A server keeps what precedes an error (ParseComplete,
@@ -9,14 +9,14 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::Passing;
-use super::run::Unit;
+use super::run::Request;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::pipeline::attempts::Failure;
 
-/// Bytes of the longest unit that is kept.
+/// Bytes of the longest request that is kept.
 const LIMIT: usize = 1 << 20;
 
-/// What must happen to a unit for it to run again.
+/// What must happen to a request for it to run again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum RepeatOn {
     /// Its connection is lost.
@@ -26,7 +26,7 @@ pub(super) enum RepeatOn {
 }
 
 impl RepeatOn {
-    /// For a unit with one statement text; `None` = it never runs again.
+    /// For a request with one statement text; `None` = it never runs again.
     pub(super) fn of(class: StatementClass, effects: Effects) -> Option<Self> {
         match class {
             StatementClass::Read if effects.without(Effects::QUESTIONS).is_empty() => {
@@ -45,7 +45,7 @@ impl RepeatOn {
     }
 }
 
-/// What is needed to take the unit in flight back.
+/// What is needed to take the request in flight back.
 pub(super) struct Replay {
     /// What was taken from the client's input.
     sent: Vec<u8>,
@@ -54,11 +54,11 @@ pub(super) struct Replay {
 }
 
 impl AttachedServer {
-    /// The unit begins: it is kept if it may run again.
+    /// The request begins: it is kept if it may run again.
     pub(super) fn begin_exchange(&mut self) {
         (self.exchange, self.cancellation) = (Exchange::Plain, None);
-        let may_repeat = self.unit.repeat_on.is_some();
-        if (may_repeat || self.unit.read.may_rerun) && self.has_nothing_to_lose() {
+        let may_repeat = self.request.repeat_on.is_some();
+        if (may_repeat || self.request.read.may_rerun) && self.has_nothing_to_lose() {
             self.exchange = Exchange::Repeatable(Replay {
                 sent: Vec::with_capacity(256),
                 prepared: Vec::new(),
@@ -83,15 +83,15 @@ impl AttachedServer {
         }
     }
 
-    /// Whether the unit in flight runs again after `event`.
+    /// Whether the request in flight runs again after `event`.
     pub(super) fn repeats_on(&self, event: RepeatOn) -> bool {
         let failure = match event {
             RepeatOn::Loss => Failure::Lost,
             RepeatOn::Refusal => Failure::Refused,
         };
         matches!(self.exchange, Exchange::Repeatable(_))
-            && self.unit.repeat_on == Some(event)
-            && self.unit.has_retry(failure)
+            && self.request.repeat_on == Some(event)
+            && self.request.has_retry(failure)
     }
 
     fn has_nothing_to_lose(&self) -> bool {
@@ -100,7 +100,7 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// The connection is lost. `true` = the client does not notice: its unit was not sent yet, or may run again.
+    /// The connection is lost. `true` = the client does not notice: its request was not sent yet, or may run again.
     pub(super) fn repeat_after_loss(&mut self, cause: &str) -> bool {
         let Some(server) = &self.server else {
             return false;
@@ -119,12 +119,12 @@ impl PgsqlSession {
         self.server.is_none()
     }
 
-    /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
+    /// Closes the connection, and leaves the session as it was before the request in flight was sent.
     #[cold]
     pub(super) fn repeat(&mut self, cause: &str) {
         let Some(AttachedServer {
             conn,
-            unit,
+            request,
             exchange: Exchange::Repeatable(mut replay),
             ..
         }) = self.server.take().map(|server| *server)
@@ -143,16 +143,16 @@ impl PgsqlSession {
             .for_each(|name| drop(self.state.statements.remove(name)));
         self.state.portals.clear();
         self.guard.log.with(|trace| trace.take_back(true));
-        let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) {
+        let avoid = Some(if request.repeat_on == Some(RepeatOn::Refusal) {
             conn.avoid_refusing()
         } else {
             conn.avoid_lost()
         });
-        self.phase = Phase::Waiting(Box::new(Unit {
-            repeats: unit.repeats + 1,
+        self.phase = Phase::Waiting(Box::new(Request {
+            repeats: request.repeats + 1,
             avoid,
             has_bound: false,
-            ..unit
+            ..request
         }));
     }
 }

@@ -232,7 +232,7 @@ impl PgsqlSession {
             let traffic = server.conn.traffic();
             traffic.query_micros.add(taken);
             // A transaction of several statements is timed as a whole.
-            if server.conn.status == TransactionStatus::Idle && !server.unit.ends {
+            if server.conn.status == TransactionStatus::Idle && !server.request.ends {
                 traffic.transaction_micros.add(taken);
             }
         }
@@ -240,7 +240,7 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Times a statement that is sent now, together with its unit's wait for admission.
+    /// Times a statement that is sent now, together with its request's wait for admission.
     #[inline]
     pub(super) fn timer(
         &mut self,
@@ -249,7 +249,7 @@ impl AttachedServer {
         workload: Class,
     ) -> Option<StatementTimer> {
         let mut timer = timer(config, facts, workload)?;
-        if let Some(ticket) = &mut self.unit.ticket {
+        if let Some(ticket) = &mut self.request.ticket {
             timer.started = timer.started.saturating_sub(ticket.take_wait());
         }
         Some(timer)

@@ -1,25 +1,25 @@
-//! What rules do to a unit beside routing it: another text, a delay, further attempts, and the
+//! What rules do to a request beside routing it: another text, a delay, further attempts, and the
 //! flag of the next.
 
 use std::rc::Rc;
 
 use super::PgsqlSession;
-use super::run::Unit;
+use super::run::Request;
 use crate::config::Protocol;
 use crate::pipeline::attempts::{self, Failure};
 use crate::pipeline::rewrite::Preparer;
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::StatementText;
 
-/// Where the rules start, by `next_query_flagIN`. All statements of a unit start at one flag.
+/// Where the rules start, by `next_query_flagIN`. All statements of a request start at one flag.
 #[derive(Clone, Copy, Default)]
 pub(super) struct StartFlags {
     pub(super) current: u32,
-    /// Of the next unit. One that only prepares statements leaves it as it is.
+    /// Of the next request. One that only prepares statements leaves it as it is.
     pub(super) next: u32,
 }
 
-impl Unit {
+impl Request {
     /// Whether its rules let it go to one more connection after `failure`.
     pub(super) fn has_retry(&self, failure: Failure) -> bool {
         self.config.as_ref().is_some_and(|config| {
@@ -60,7 +60,7 @@ impl PgsqlSession {
     pub(super) fn delay_by_all(
         &self,
         config: &Snapshot,
-        unit: &mut Unit,
+        request: &mut Request,
         others: &[Rc<StatementText>],
     ) {
         let variables = config.variables(Protocol::Pgsql);
@@ -69,7 +69,7 @@ impl PgsqlSession {
         };
         for text in others.iter().filter(may_wait) {
             let actions = self.preview_rules(config, text).actions;
-            unit.delay = unit
+            request.delay = request
                 .delay
                 .max(attempts::delay(actions.as_deref(), variables));
         }

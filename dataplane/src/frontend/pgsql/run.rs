@@ -1,5 +1,5 @@
-//! A unit of work, one Query or one batch, on its way to a server: a connection, the session's
-//! settings on it, and then the unit.
+//! A request, one Query or one batch, on its way to a server: a connection, the session's
+//! settings on it, and then the request.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use quorumsql_wire::pgsql::frame::Header;
 
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::cache::CachedUnit;
+use super::cache::CachedRequest;
 use super::deadline::Deadline;
 use super::messages::MessageStep;
 use super::repeat::RepeatOn;
@@ -30,9 +30,9 @@ use crate::session::pgsql::settings::means_literals;
 use crate::sharing::View;
 use crate::workload::{Class, Ticket};
 
-/// What is known of a unit before it is sent.
+/// What is known of a request before it is sent.
 #[derive(Debug, Default)]
-pub(super) struct Unit {
+pub(super) struct Request {
     pub(super) hostgroup: HostgroupId,
     pub(super) read: ReadRoute,
     /// The workload class of its latest statement.
@@ -40,7 +40,7 @@ pub(super) struct Unit {
     /// Its place under the workload limits, if any may concern it.
     pub(super) ticket: Option<Box<Ticket>>,
     /// Its way through the query cache.
-    pub(super) cache: Option<Box<CachedUnit>>,
+    pub(super) cache: Option<Box<CachedRequest>>,
     /// The digest of its first statement.
     pub(super) digest: u64,
     /// It calls `set_config` and writes nothing.
@@ -49,7 +49,7 @@ pub(super) struct Unit {
     pub(super) effects: Effects,
     /// Its first statement begins a transaction.
     pub(super) begins: bool,
-    /// It decides what the units behind it do, so that the session cannot go on without it.
+    /// It decides what the requests behind it do, so that the session cannot go on without it.
     pub(super) sets_context: bool,
     /// One of its statements ends a transaction.
     pub(super) ends: bool,
@@ -104,7 +104,7 @@ pub(super) struct Unit {
     pub(super) config: Option<Rc<Snapshot>>,
 }
 
-impl Unit {
+impl Request {
     /// Its answer is collected for the query cache.
     pub(super) fn is_recorded(&self) -> bool {
         self.cache
@@ -122,35 +122,36 @@ impl Unit {
 }
 
 impl PgsqlSession {
-    /// The configuration of the unit that waits or is in flight; without one, the newest.
+    /// The configuration of the request that waits or is in flight; without one, the newest.
     pub(super) fn config(&self) -> Rc<Snapshot> {
-        let in_flight = || self.server.as_ref().map(|server| &server.unit);
+        let in_flight = || self.server.as_ref().map(|server| &server.request);
         self.config_of(self.phase.waiting().or_else(in_flight))
     }
 
-    /// The configuration of `unit`; without one, the newest.
-    pub(super) fn config_of(&self, unit: Option<&Unit>) -> Rc<Snapshot> {
-        unit.and_then(|unit| unit.config.clone())
+    /// The configuration of `request`; without one, the newest.
+    pub(super) fn config_of(&self, request: Option<&Request>) -> Rc<Snapshot> {
+        request
+            .and_then(|request| request.config.clone())
             .unwrap_or_else(|| self.ctx.config())
     }
 
-    /// Lets go of the last unit's configuration and of its slot if everything is answered.
+    /// Lets go of the last request's configuration and of its slot if everything is answered.
     pub(super) fn release_config(&mut self) {
         if let Some(server) = &mut self.server
             && server.conn.due.is_empty()
         {
-            (server.unit.config, server.unit.cache) = (None, None);
+            (server.request.config, server.request.cache) = (None, None);
             server.end_admission();
         }
     }
 
-    /// A unit of which nothing is known. It goes to the writer.
-    pub(super) fn unknown_unit(&self, config: &Snapshot) -> Unit {
-        Unit {
+    /// A request of which nothing is known. It goes to the writer.
+    pub(super) fn unknown_request(&self, config: &Snapshot) -> Request {
+        Request {
             hostgroup: config.pgsql.writer_of(self.default_hostgroup(config)),
             class: StatementClass::Other,
             ticket: self.unknown_ticket(config),
-            ..Unit::default()
+            ..Request::default()
         }
     }
 
@@ -161,71 +162,71 @@ impl PgsqlSession {
             .is_some_and(|server| server.conn.due.awaits_sync())
     }
 
-    /// Begins the unit of the message at the front, on a connection that has the session's
+    /// Begins the request of the message at the front, on a connection that has the session's
     /// settings. `Break` = the message waits for that, or does not begin one.
     pub(super) fn run(
         &mut self,
         config: &Rc<Snapshot>,
         header: Header,
-        decide: impl FnOnce(&mut Self) -> ControlFlow<MessageStep, Unit>,
+        decide: impl FnOnce(&mut Self) -> ControlFlow<MessageStep, Request>,
     ) -> ControlFlow<MessageStep> {
-        let mut unit = match self.phase.take_waiting() {
-            Some(unit) => *unit,
+        let mut request = match self.phase.take_waiting() {
+            Some(request) => *request,
             None => {
-                let unit = decide(self)?;
-                self.follow_begin(unit)
+                let request = decide(self)?;
+                self.follow_begin(request)
             }
         };
-        unit.config = Some(Rc::clone(config));
-        if unit.terminated.is_some()
-            || unit.delay > 0
-            || !unit.is_judged && !self.judge(config, &mut unit)
+        request.config = Some(Rc::clone(config));
+        if request.terminated.is_some()
+            || request.delay > 0
+            || !request.is_judged && !self.judge(config, &mut request)
         {
-            self.phase = Phase::Waiting(Box::new(unit));
+            self.phase = Phase::Waiting(Box::new(request));
             return Break(MessageStep::Dialogue);
         }
-        if unit.cache.is_some() {
-            unit = self.run_cached(config, unit, header)?;
+        if request.cache.is_some() {
+            request = self.run_cached(config, request, header)?;
         }
-        if unit.ticket.is_some() {
-            unit = self.admit(config, unit, header)?;
+        if request.ticket.is_some() {
+            request = self.admit(config, request, header)?;
         }
-        self.pass_fence(&mut unit, header)?;
+        self.pass_fence(&mut request, header)?;
         if let Some(server) = self
             .server
             .as_mut()
             .filter(|server| server.conn.due.awaits_sync())
         {
             // A Query or FunctionCall ends the batch before it, and belongs to its transaction (node-postgres goes on so behind a cursor).
-            unit.class = unit.class.join(server.unit.class);
-            unit.effects |= server.unit.effects;
-            unit.ends |= server.unit.ends;
-            unit.ends_pipeline = server.conn.status == TransactionStatus::Idle
-                && !unit.begins
-                && !server.unit.begins;
-            server.pins.follow_rule(unit.multiplex);
-            server.awaits_write = unit.writes;
-            server.unit = unit;
+            request.class = request.class.join(server.request.class);
+            request.effects |= server.request.effects;
+            request.ends |= server.request.ends;
+            request.ends_pipeline = server.conn.status == TransactionStatus::Idle
+                && !request.begins
+                && !server.request.begins;
+            server.pins.follow_rule(request.multiplex);
+            server.awaits_write = request.writes;
+            server.request = request;
             return Continue(());
         }
-        if self.server.is_none() && !unit.read.must_wait && !unit.needs_new_connection() {
-            self.take_idle_connection(config, &unit);
+        if self.server.is_none() && !request.read.must_wait && !request.needs_new_connection() {
+            self.take_idle_connection(config, &request);
         }
         let is_usable = self
             .server
             .as_mut()
             .is_some_and(|server| server.conn.is_spared());
         if is_usable {
-            if !self.is_ready(&unit) {
+            if !self.is_ready(&request) {
                 self.align();
             } else if self.begin.is_some() {
-                self.send_begin(config, &unit);
-            } else if !self.begin_without_foreign_numbers(&unit) {
-                self.send_to_server(config, unit);
+                self.send_begin(config, &request);
+            } else if !self.begin_without_foreign_numbers(&request) {
+                self.send_to_server(config, request);
                 return Continue(());
             }
         }
-        self.phase = Phase::Waiting(Box::new(unit));
+        self.phase = Phase::Waiting(Box::new(request));
         Break(if is_usable {
             MessageStep::Hold
         } else {
@@ -233,14 +234,14 @@ impl PgsqlSession {
         })
     }
 
-    /// Whether a unit needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
-    fn is_ready(&self, unit: &Unit) -> bool {
+    /// Whether a request needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
+    fn is_ready(&self, request: &Request) -> bool {
         self.server.as_ref().is_none_or(|server| {
             // A query of ours would come too early for SET TRANSACTION.
             let sets_transaction = || {
                 server.conn.status == TransactionStatus::InTransaction
-                    && unit.class == StatementClass::Set
-                    && unit.effects == Effects::TRANSACTION_SETTING
+                    && request.class == StatementClass::Set
+                    && request.effects == Effects::TRANSACTION_SETTING
             };
             self.state.settings == server.conn.state.settings
                 && self.state.made_names.is_within(&server.conn.state.names)
@@ -276,32 +277,32 @@ impl PgsqlSession {
         });
     }
 
-    /// Hands the unit to its server: its messages are forwarded from now on.
-    pub(super) fn send_to_server(&mut self, config: &Snapshot, mut unit: Unit) {
+    /// Hands the request to its server: its messages are forwarded from now on.
+    pub(super) fn send_to_server(&mut self, config: &Snapshot, mut request: Request) {
         if self.identity.is_welcome_guessed {
             self.correct_welcome();
         }
-        self.begin_stored_code(&unit);
+        self.begin_stored_code(&request);
         self.close_old_statements();
-        self.begin_sequences(config, &unit);
+        self.begin_sequences(config, &request);
         self.deadline = Deadline::New;
         self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
 
         let Some(server) = &mut self.server else {
             return;
         };
-        if let Some(cached) = &mut unit.cache {
+        if let Some(cached) = &mut request.cache {
             cached
                 .read
                 .on_sent(&self.ctx, &config.pgsql, server.conn.row());
         }
         server.conn.cells().queries.add(1);
         server.conn.traffic().queries.add(1);
-        server.pins.follow_rule(unit.multiplex);
-        server.awaits_write = unit.writes;
-        server.unit = unit;
+        server.pins.follow_rule(request.multiplex);
+        server.awaits_write = request.writes;
+        server.request = request;
         server.begin_exchange();
-        if server.unit.may_notify() {
+        if server.request.may_notify() {
             server.note_notifier(&self.ctx.shared().notifiers, self.guard.id());
         }
     }

@@ -1,6 +1,6 @@
 //! Sequence state (`currval`, `lastval`), which a server connection keeps of whoever made it: a session sees its latest there, or none.
 //!
-//! Each unit that may take a number leaves a stamp, with the connection and with the session. They are equal only where the session's latest state is.
+//! Each request that may take a number leaves a stamp, with the connection and with the session. They are equal only where the session's latest state is.
 //! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. So does
 //! each transaction, from its first statement on: later, our statement could take its snapshot too early, or be refused because it has failed.
 
@@ -11,7 +11,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::PgsqlSession;
 use super::begin::plain_end;
 use super::mirror::raises_isolation;
-use super::run::Unit;
+use super::run::Request;
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
@@ -52,7 +52,7 @@ impl Sequences {
     }
 }
 
-impl Unit {
+impl Request {
     fn only_begins(&self) -> bool {
         self.begins && matches!(self.class, StatementClass::Transaction(_))
     }
@@ -86,9 +86,9 @@ impl PgsqlSession {
     /// to have no snapshot, such as SET TRANSACTION. Our DISCARD takes one, so the transaction
     /// begins anew. `true` = the statement waits for that.
     #[inline]
-    pub(super) fn begin_without_foreign_numbers(&mut self, first: &Unit) -> bool {
+    pub(super) fn begin_without_foreign_numbers(&mut self, first: &Request) -> bool {
         let is_empty = self.server.as_ref().is_some_and(|server| {
-            server.conn.status == TransactionStatus::InTransaction && server.unit.only_begins()
+            server.conn.status == TransactionStatus::InTransaction && server.request.only_begins()
         });
         let begins_anew = is_empty
             && !first.takes_snapshot()
@@ -100,8 +100,8 @@ impl PgsqlSession {
         begins_anew
     }
 
-    /// A unit begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
-    pub(super) fn begin_sequences(&mut self, config: &Snapshot, unit: &Unit) {
+    /// A request begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
+    pub(super) fn begin_sequences(&mut self, config: &Snapshot, request: &Request) {
         const LOOKS: Effects = Effects::CALLS_UNKNOWN
             .with(Effects::NEXTVAL)
             .with(Effects::LAST_INSERT_ID)
@@ -116,27 +116,27 @@ impl PgsqlSession {
             }
         }
         let is_read = matches!(
-            unit.class,
+            request.class,
             StatementClass::Read
                 | StatementClass::LockingRead
                 | StatementClass::Neutral
                 | StatementClass::Set
                 | StatementClass::Empty
         );
-        let uses_sequences = unit.effects.intersects(LOOKS)
-            || !is_read && !matches!(unit.class, StatementClass::Transaction(_));
+        let uses_sequences = request.effects.intersects(LOOKS)
+            || !is_read && !matches!(request.class, StatementClass::Transaction(_));
         match server.conn.status {
-            TransactionStatus::Idle if uses_sequences || unit.begins => {
+            TransactionStatus::Idle if uses_sequences || request.begins => {
                 // The client before may still ask for its number, so an empty transaction leaves it.
-                let can_wait = unit.only_begins()
+                let can_wait = request.only_begins()
                     && self.begin.is_none()
-                    && !unit.text.as_deref().is_some_and(raises_isolation)
+                    && !request.text.as_deref().is_some_and(raises_isolation)
                     && server.conn.state.reported(SINCE_VERSION_14).is_some();
                 if !can_wait {
                     self.discard_foreign_numbers();
                 }
             }
-            TransactionStatus::InTransaction if !unit.only_ends() => {
+            TransactionStatus::InTransaction if !request.only_ends() => {
                 self.discard_foreign_numbers();
             }
             _ => {}
@@ -147,7 +147,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
-        let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
+        let reads = request.effects.contains(Effects::LAST_INSERT_ID);
         self.state.sequences.are_read |= reads;
         // What asks for a number may take one, too, by a column's default.
         self.state.sequences.latest += 1;
@@ -156,11 +156,11 @@ impl PgsqlSession {
             .variables(Protocol::Pgsql)
             .auto_increment_delay_multiplex;
         let is_asked_for = self.state.sequences.are_read && !reads;
-        let is_named = unit.effects.contains(Effects::NEXTVAL)
+        let is_named = request.effects.contains(Effects::NEXTVAL)
             && server.conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named)
             && delay > 0
-            && unit.multiplex != Some(Multiplex::AssumeStateless)
+            && request.multiplex != Some(Multiplex::AssumeStateless)
         {
             server.pins.add(Pin::Sequence);
             self.state.sequences.pinned_for = delay;

@@ -50,7 +50,7 @@ impl PgsqlSession {
             return OnSuccess::Nothing;
         };
         server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
-        let is_judged = server.unit.is_verified && !is_vouched;
+        let is_judged = server.request.is_verified && !is_vouched;
         server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
             return OnSuccess::Nothing;
@@ -242,7 +242,7 @@ impl PgsqlSession {
         };
     }
 
-    /// Notes which statement has made the pins that are new: `text`, else the unit's last.
+    /// Notes which statement has made the pins that are new: `text`, else the request's last.
     #[inline]
     fn note_pins(&mut self, text: Option<&KnownStatement>) {
         let Some(server) = self
@@ -260,7 +260,7 @@ impl PgsqlSession {
         };
         let unknown = KnownStatement::default();
         let text = text
-            .or(server.unit.text.as_deref())
+            .or(server.request.text.as_deref())
             .or_else(bound)
             .unwrap_or(&unknown);
         server.tickets.update(
@@ -354,7 +354,7 @@ impl PgsqlSession {
         let changes = !server.transaction.local.is_empty()
             || !server.transaction.changed.is_empty()
             || server.has_unread_names()
-            || server.unit.effects.intersects(SETS);
+            || server.request.effects.intersects(SETS);
         let is_expected = is_own || changes;
         if name == b"in_hot_standby" {
             // This one changes by itself, when the server is promoted.
@@ -419,7 +419,7 @@ impl PgsqlSession {
             b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
             b"DO\0" => {
                 server.transaction.has_new_functions |=
-                    server.unit.effects.contains(Effects::DEFINES_FUNCTION)
+                    server.request.effects.contains(Effects::DEFINES_FUNCTION)
             }
             _ if [
                 &b" FUNCTION\0"[..],
@@ -445,29 +445,29 @@ impl PgsqlSession {
         }
     }
 
-    /// The server is ready for the next unit.
+    /// The server is ready for the next request.
     pub(super) fn settle(&mut self) {
         const ENDS: Effects = Effects::MAY_UNPIN
             .with(Effects::UNLISTEN)
             .with(Effects::DISCARD_TEMP);
         if let Some(server) = &self.server
-            && server.unit.writes
-            && !server.unit.only_sets
+            && server.request.writes
+            && !server.request.only_sets
         {
             self.note_write(server.conn.hostgroup());
         }
         let Some(server) = &mut self.server else {
             return;
         };
-        server.is_doubtful |= server.unit.effects.intersects(ENDS);
+        server.is_doubtful |= server.request.effects.intersects(ENDS);
         // PostgreSQL 18 leaves the pipeline's transaction open here. Behind a Sync that runs
         // nothing it then reports no transaction, still has one, and fails the next statement.
         server.conn.tainted |=
-            server.unit.ends_pipeline && server.conn.status == TransactionStatus::InTransaction;
+            server.request.ends_pipeline && server.conn.status == TransactionStatus::InTransaction;
         server.end_write(false);
         server.note_commits_of_unread();
         (server.exchange, server.cancellation) = (Exchange::Plain, None);
-        if server.unit.may_notify() {
+        if server.request.may_notify() {
             server
                 .conn
                 .state

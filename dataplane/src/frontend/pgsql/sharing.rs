@@ -1,4 +1,4 @@
-//! Stored code: whether it pins the session that sends a unit, where that runs then, and whose plans
+//! Stored code: whether it pins the session that sends a request, where that runs then, and whose plans
 //! it may meet.
 
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-use super::run::Unit;
+use super::run::Request;
 use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession};
 use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
 use crate::logs;
@@ -101,7 +101,7 @@ impl PgsqlSession {
         hostgroup: HostgroupId,
         facts: &StatementFacts,
     ) -> Judgement {
-        // Its unit has been judged by this database.
+        // Its request has been judged by this database.
         if !facts.effects.contains(Effects::CALLS_UNKNOWN)
             && self.identity.sharing.has_no_hidden_code()
         {
@@ -115,57 +115,57 @@ impl PgsqlSession {
             })
     }
 
-    /// Judges a unit before it gets a connection; `false` = it waits for the catalog first.
+    /// Judges a request before it gets a connection; `false` = it waits for the catalog first.
     #[inline]
-    pub(super) fn judge(&mut self, config: &RuntimeConfig, unit: &mut Unit) -> bool {
-        let is_vouched = unit.multiplex == Some(Multiplex::AssumeStateless);
-        for text in &unit.texts {
+    pub(super) fn judge(&mut self, config: &RuntimeConfig, request: &mut Request) -> bool {
+        let is_vouched = request.multiplex == Some(Multiplex::AssumeStateless);
+        for text in &request.texts {
             self.identity.login.names.add_those_of(&text.changes);
         }
-        match self.identity.view(&self.ctx, config, unit.hostgroup) {
+        match self.identity.view(&self.ctx, config, request.hostgroup) {
             Some(view) => {
-                let needs_check = unit.catalog.take().is_none() && !self.is_in_batch();
+                let needs_check = request.catalog.take().is_none() && !self.is_in_batch();
                 if needs_check && !view.is_checked(&self.ctx) && self.is_held_by_pause() {
                     // The schema may change during the pause. The query cache still answers.
-                    unit.awaits_resume = unit.cache.is_none() || !view.catalog().is_read();
-                    if unit.awaits_resume {
+                    request.awaits_resume = request.cache.is_none() || !view.catalog().is_read();
+                    if request.awaits_resume {
                         return false;
                     }
                 } else if needs_check {
-                    let calls = unit
+                    let calls = request
                         .texts
                         .iter()
                         .filter(|text| !is_vouched && !text.calls.is_empty());
                     calls.for_each(|text| view.ask_for_calls("", text));
                     if !self.identity.has_catalog(&self.ctx, &view) {
-                        unit.catalog = Some(view);
+                        request.catalog = Some(view);
                         return false;
                     }
                 }
-                self.judge_by(&view, unit, is_vouched);
+                self.judge_by(&view, request, is_vouched);
             }
             None if self.identity.sharing.mode == UserSharing::Never && !is_vouched => {
-                unit.pin = Some(Pin::User)
+                request.pin = Some(Pin::User)
             }
             None => {}
         }
-        unit.is_judged = true;
+        request.is_judged = true;
         if self
             .server
             .as_ref()
-            .is_some_and(|server| server.conn.hostgroup() != unit.hostgroup)
+            .is_some_and(|server| server.conn.hostgroup() != request.hostgroup)
             || !self.parked.is_empty()
         {
-            self.change_domain(&config.pgsql, unit);
+            self.change_domain(&config.pgsql, request);
         }
         // No session is tied to a reader.
-        if unit.pin.is_some()
+        if request.pin.is_some()
             && self.server.is_none()
             && config.pgsql.variables.routing_guard != GuardMode::Off
             && !self.identity.default_hostgroup.is_fixed()
         {
-            let writer = config.pgsql.writer_of(unit.hostgroup);
-            unit.move_to_writer(unit.read.writer.unwrap_or(writer));
+            let writer = config.pgsql.writer_of(request.hostgroup);
+            request.move_to_writer(request.read.writer.unwrap_or(writer));
         }
         true
     }
@@ -178,7 +178,7 @@ impl PgsqlSession {
             && !self.identity.pool.has_reserved(self.guard.holder())
     }
 
-    /// The unit at the front waits for RESUME, before it is judged or admitted.
+    /// The request at the front waits for RESUME, before it is judged or admitted.
     pub(super) async fn await_resume(&mut self) -> Result<(), End> {
         self.guard.log.enter(logs::Phase::Queue);
         let (ctx, key) = (Rc::clone(&self.ctx), self.identity.key.clone());
@@ -187,23 +187,26 @@ impl PgsqlSession {
     }
 
     #[inline]
-    fn judge_by(&mut self, view: &View, unit: &mut Unit, is_vouched: bool) {
+    fn judge_by(&mut self, view: &View, request: &mut Request, is_vouched: bool) {
         let (catalog, login) = (view.catalog(), &mut self.identity.login);
         login.born = login.born.max(view.oldest_connection());
-        (unit.freezes_settings, unit.may_read_numbers) =
+        (request.freezes_settings, request.may_read_numbers) =
             (catalog.may_freeze_settings(), catalog.may_read_numbers());
-        unit.is_verified = catalog.is_read();
+        request.is_verified = catalog.is_read();
         if is_vouched {
             return;
         }
-        let calls = unit.texts.iter().fold(Judgement::default(), |all, text| {
-            all.with(self.judge_calls(view, text))
-        });
-        if !calls.calls_write && !unit.texts.is_empty() {
-            unit.effects = unit.effects.without(Effects::CALLS_UNKNOWN);
+        let calls = request
+            .texts
+            .iter()
+            .fold(Judgement::default(), |all, text| {
+                all.with(self.judge_calls(view, text))
+            });
+        if !calls.calls_write && !request.texts.is_empty() {
+            request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
         let all = catalog.judge_any(calls);
-        unit.pin = all.pin.map(Pin::of_stored_code);
+        request.pin = all.pin.map(Pin::of_stored_code);
         if all.names_settings {
             self.identity.login.names.add(UNKNOWN_NAMES);
         }
@@ -225,15 +228,15 @@ impl PgsqlSession {
         })
     }
 
-    /// Takes the session's own connection to the unit's domain in hand, if it has one.
+    /// Takes the session's own connection to the request's domain in hand, if it has one.
     #[cold]
-    fn change_domain(&mut self, side: &ProtocolConfig, unit: &mut Unit) {
+    fn change_domain(&mut self, side: &ProtocolConfig, request: &mut Request) {
         let mut parked = std::mem::take(&mut self.parked).into_vec();
-        if self.may_park(side, unit.class, unit.hostgroup) {
+        if self.may_park(side, request.class, request.hostgroup) {
             parked.extend(self.server.take().map(|server| *server));
         }
         let is_near = |server: &AttachedServer| {
-            side.writer_of(server.conn.hostgroup()) == side.writer_of(unit.hostgroup)
+            side.writer_of(server.conn.hostgroup()) == side.writer_of(request.hostgroup)
         };
         if let Some(at) = parked
             .iter()
@@ -242,25 +245,25 @@ impl PgsqlSession {
         {
             let server = parked.swap_remove(at);
             server.conn.claim();
-            unit.move_to_writer(server.conn.hostgroup());
+            request.move_to_writer(server.conn.hostgroup());
             self.server = Some(Box::new(server));
         }
         self.parked = parked.into();
     }
 
-    /// A unit begins. Routines pin when they are executed; what is not named may run while it is planned.
+    /// A request begins. Routines pin when they are executed; what is not named may run while it is planned.
     ///
     /// The connection forgets its plans if other clients have made some that may hold their settings:
     /// a time that a literal was read as, or the result of an IMMUTABLE function.
     #[inline]
-    pub(super) fn begin_stored_code(&mut self, unit: &Unit) {
+    pub(super) fn begin_stored_code(&mut self, request: &Request) {
         let (Some(server), session) = (&mut self.server, self.guard.id()) else {
             return;
         };
-        if let Some(pin) = unit.pin.filter(|pin| *pin != Pin::Hidden) {
+        if let Some(pin) = request.pin.filter(|pin| *pin != Pin::Hidden) {
             server.pins.add(pin);
         } else if server.conn.state.has_login_trigger
-            && !unit.is_verified
+            && !request.is_verified
             && self.identity.sharing.mode == UserSharing::Verified
         {
             server.pins.add(Pin::StoredCode);
@@ -268,7 +271,8 @@ impl PgsqlSession {
         let is_idle = server.conn.status == TransactionStatus::Idle;
         let state = &mut server.conn.state;
         let is_foreign = state.planned_by != session && state.planned_by != 0;
-        let discards = is_foreign && is_idle && (state.has_other_literals || unit.freezes_settings);
+        let discards =
+            is_foreign && is_idle && (state.has_other_literals || request.freezes_settings);
         state.planned_by = if is_foreign && !discards {
             SEVERAL
         } else {

@@ -94,7 +94,7 @@ impl PgsqlSession {
     }
 
     /// Plans a statement of a batch, by the class and effects of all that go where it goes. One
-    /// that `runs`, and is not only prepared, may set the flag of the next unit.
+    /// that `runs`, and is not only prepared, may set the flag of the next request.
     pub(super) fn plan_prepared(
         &mut self,
         config: &Snapshot,

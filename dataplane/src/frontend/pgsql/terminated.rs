@@ -28,13 +28,13 @@ impl AttachedServer {
     /// The server ends the connection with this error.
     #[cold]
     pub(super) fn note_fatal(&mut self, fields: &ErrorFields) {
-        if !self.repeats_on(RepeatOn::Loss) || self.unit.begins {
+        if !self.repeats_on(RepeatOn::Loss) || self.request.begins {
             return;
         }
         match &*fields.code {
             sqlstate::ADMIN_SHUTDOWN => {
                 let (server, message) = (self.conn.server(), fields.message.clone());
-                self.unit.terminated = Some(Box::new(Terminated { server, message }));
+                self.request.terminated = Some(Box::new(Terminated { server, message }));
             }
             // A crash, a timeout before the statement, a standby's conflict with its recovery.
             sqlstate::CRASH_SHUTDOWN
@@ -48,7 +48,7 @@ impl AttachedServer {
 }
 
 impl PgsqlSession {
-    /// Fails the unit that waits if its server still takes logins: somebody has ended it on purpose.
+    /// Fails the request that waits if its server still takes logins: somebody has ended it on purpose.
     pub(super) async fn fail_if_ended_on_purpose(
         &mut self,
         Terminated { server, message }: Terminated,

@@ -103,11 +103,11 @@ impl AttachedServer {
         ))
     }
 
-    /// The unit in flight has ended, or is lost.
+    /// The request in flight has ended, or is lost.
     pub(super) fn note_commits_of_unread(&mut self) {
-        let may_commit = self.unit.ends
+        let may_commit = self.request.ends
             || matches!(
-                self.unit.class,
+                self.request.class,
                 StatementClass::Call | StatementClass::Other
             );
         self.unread.may_be_committed |= may_commit && self.pins.has(Pin::Unread);
