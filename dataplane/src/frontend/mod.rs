@@ -1,13 +1,10 @@
 //! Our side of a client's connection: login and the loop over its commands.
 
-pub(crate) mod begin;
-mod commit;
 pub(crate) mod drive;
 pub(crate) mod mysql;
 mod pace;
 pub(crate) mod pgsql;
 mod tunnel;
-mod waits;
 
 use std::future::poll_fn;
 use std::task::Poll;

@@ -2,6 +2,7 @@
 
 mod default_hostgroup;
 pub(crate) mod mysql;
+pub(crate) mod parts;
 pub(crate) mod pgsql;
 
 pub(crate) use default_hostgroup::DefaultHostgroup;

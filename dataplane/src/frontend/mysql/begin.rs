@@ -1,4 +1,4 @@
-//! How a transaction begins: by a [deferred BEGIN](crate::frontend::begin), or by a read with
+//! How a transaction begins: by a [deferred BEGIN](crate::session::parts::begin), or by a read with
 //! autocommit off.
 
 use std::rc::Rc;
@@ -8,12 +8,12 @@ use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Tr
 use super::MysqlSession;
 use super::run::Request;
 use crate::config::{Protocol, ProtocolConfig};
-use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::route::{Affinity, RouteInput};
 use crate::pipeline::scan::{KnownStatement, scan};
 use crate::pipeline::{Context as _, Run, rules};
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::{Failed, StatementTraits};
+use crate::session::parts::begin::DeferredBegin;
 use crate::worker::Preview;
 use crate::workload::Ticket;
 

@@ -11,11 +11,11 @@ use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::{HostgroupId, Protocol};
 use crate::fence;
-use crate::frontend::commit::doubt;
 use crate::frontend::drive::Next;
 use crate::pipeline::attempts::Failure;
 use crate::pool::{Avoid, PooledConnection};
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::failover::doubt;
 
 /// What an error says of the server, and not of the statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

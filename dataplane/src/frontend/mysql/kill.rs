@@ -14,9 +14,9 @@ use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::{Backend, Mysql};
 use crate::backend::{AckWait, stop_in_background};
 use crate::config::{Protocol, Server};
-use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect, PooledConnection};
+use crate::session::parts::failover::CommitWatch;
 use crate::worker::kill::KillOutcome;
 
 /// MariaDB's `ER_CONNECTION_KILLED`, which it also says when it shuts down.

@@ -9,11 +9,11 @@ use super::run::{Request, ServerCommand};
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
-use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pipeline::attempts::Failure;
 use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
 use crate::session::mysql::affinity::ConnectionAffinity;
+use crate::session::parts::failover::CommitWatch;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 

@@ -9,9 +9,9 @@ use super::run::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
-use crate::frontend::commit::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
+use crate::session::parts::failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
 pub(super) const KILLS: usize = 3;

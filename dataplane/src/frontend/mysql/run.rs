@@ -23,7 +23,6 @@ use crate::cache::CachedRead;
 use crate::config::{HostgroupId, Protocol};
 use crate::consistency;
 use crate::frontend::drive::Next;
-use crate::frontend::waits;
 use crate::logs;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
@@ -32,6 +31,7 @@ use crate::pool::{self, Dialect as _, PooledConnection};
 use crate::rules::{Multiplex, RuleActions};
 use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::account;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 use crate::workload::{Class, Entry, Ticket};
@@ -409,7 +409,7 @@ impl MysqlSession {
             }
         });
         let has_spare = || pool.has_spare(request.hostgroup);
-        let acquired = pin!(waits::for_connection(
+        let acquired = pin!(account::for_connection(
             request.ticket.as_deref_mut(),
             has_spare,
             acquire

@@ -15,7 +15,6 @@ use super::packet::CommandPacket;
 use super::run::{Request, ServerCommand};
 use super::{MysqlSession, upload};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
-use crate::frontend::begin::DeferredBegin;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::Ending;
 use crate::origin::Origin;
@@ -27,6 +26,7 @@ use crate::pipeline::{self, Action, Plan, SessionFacts, Text};
 use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
 use crate::session::mysql::affinity::StatementTraits;
+use crate::session::parts::begin::DeferredBegin;
 use crate::stats::digests::RowCounts;
 use crate::workload::Class;
 

@@ -19,9 +19,9 @@ use super::reply::{LocalBatch, empty_tag};
 use super::run::Request;
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::{Action, attempts, rewrite};
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::begin::DeferredBegin;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 use crate::workload::Ticket;
 

@@ -1,4 +1,4 @@
-//! A [deferred BEGIN](crate::frontend::begin) of a PostgreSQL session.
+//! A [deferred BEGIN](crate::session::parts::begin) of a PostgreSQL session.
 
 use std::rc::Rc;
 
@@ -8,10 +8,10 @@ use quorumsql_wire::sql::{Dialect, StatementClass, lexemes};
 
 use super::PgsqlSession;
 use super::run::Request;
-use crate::frontend::begin::DeferredBegin;
 use crate::pipeline::Run;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::begin::DeferredBegin;
 use crate::session::pgsql::pending::OnSuccess;
 use crate::workload::Ticket;
 

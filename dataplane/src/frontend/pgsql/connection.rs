@@ -20,9 +20,9 @@ use super::{
 use crate::backend::pgsql::{PgBackend, Pgsql};
 use crate::config::Protocol;
 use crate::consistency;
-use crate::frontend::waits;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
+use crate::session::parts::account;
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
@@ -152,7 +152,8 @@ impl PgsqlSession {
                 is_new
             ));
             let has_spare = || pool.has_spare(request.hostgroup);
-            let acquire = waits::for_connection(request.ticket.as_deref_mut(), has_spare, acquire);
+            let acquire =
+                account::for_connection(request.ticket.as_deref_mut(), has_spare, acquire);
             // What stands before a Terminate is run though the client may be gone.
             if has_said_goodbye {
                 Ok(acquire.await)

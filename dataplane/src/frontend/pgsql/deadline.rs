@@ -8,8 +8,8 @@ use quorumsql_wire::pgsql::{frontend, sqlstate};
 
 use super::{End, PgsqlSession, shutdown};
 use crate::config::Protocol;
-use crate::frontend::commit::CANCEL_LIMIT;
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::failover::CANCEL_LIMIT;
 use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
 use crate::workload::Ticket;

@@ -21,8 +21,8 @@ use crate::backend::AckWait;
 use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use crate::config::Protocol;
 use crate::fence;
-use crate::frontend::commit::{UNACKNOWLEDGED, doubt};
 use crate::rules::Multiplex;
+use crate::session::parts::failover::{UNACKNOWLEDGED, doubt};
 use crate::session::pgsql::pins::PinSet;
 
 /// Time for a server to say whether commits wait for a standby.
@@ -177,7 +177,7 @@ impl PgsqlSession {
     }
 
     /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
-    /// sent. A commit that waits for its standby is not cancelled ([`crate::frontend::commit`]).
+    /// sent. A commit that waits for its standby is not cancelled ([`crate::session::parts::failover`]).
     pub(super) fn cancel_statement(&mut self, reason: &'static str) -> Result<(), End> {
         let running = self
             .server

@@ -18,8 +18,8 @@ use super::run::Request;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
-use crate::frontend::begin::DeferredBegin;
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::begin::DeferredBegin;
 use crate::session::pgsql::pending::Unfinished;
 
 /// A failed transaction that no server has.

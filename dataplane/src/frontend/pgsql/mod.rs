@@ -55,8 +55,6 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
-use super::begin::DeferredBegin;
-use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::backend::pgsql::{Login, Pgsql};
 use crate::client_limits::Permit;
@@ -69,6 +67,8 @@ use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
 use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
+use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::failover::CommitWatch;
 use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::PinSet;

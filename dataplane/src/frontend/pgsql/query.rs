@@ -21,11 +21,11 @@ use super::reply::{LocalAnswer, empty_tag, reserved_name_error};
 use super::run::Request;
 use super::statement::{SentAs, run_or_error};
 use crate::config::Protocol;
-use crate::frontend::begin::DeferredBegin;
 use crate::logs::EventKind;
 use crate::pipeline::firewall::judge_command;
 use crate::pipeline::{Action, Plan, Text, attempts};
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::begin::DeferredBegin;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 

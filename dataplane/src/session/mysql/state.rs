@@ -9,8 +9,8 @@ use quorumsql_wire::sql::SettingChanges;
 use super::affinity::ConnectionAffinity;
 use super::statements::{LongData, Statements};
 use crate::backend::mysql::settings::Settings;
-use crate::frontend::begin::DeferredBegin;
 use crate::origin::Origin;
+use crate::session::parts::begin::DeferredBegin;
 
 /// One client's logical state.
 #[derive(Debug)]

@@ -13,20 +13,20 @@ use crate::pool::{Dialect, PooledConnection};
 use crate::worker::session::{SessionEntry, Signal};
 
 /// Time for a statement to end that was stopped because its time was over.
-pub(super) const CANCEL_LIMIT: Duration = Duration::from_secs(2);
+pub(crate) const CANCEL_LIMIT: Duration = Duration::from_secs(2);
 
 /// Why an outcome is unknown.
-pub(super) const UNACKNOWLEDGED: &str =
+pub(crate) const UNACKNOWLEDGED: &str =
     "it was cancelled, and no synchronous replica is known to have acknowledged its commit";
 
 /// What the server has said. A session keeps it until the statement ends.
 #[derive(Debug, Default)]
-pub(super) struct CommitWatch(Rc<Cell<AckWait>>);
+pub(crate) struct CommitWatch(Rc<Cell<AckWait>>);
 
 impl CommitWatch {
     /// For the task that stops the statement: takes the server's word, and returns whether to go on. If not, the session is signalled
     /// once more.
-    pub(super) fn gate(&self, session: Rc<SessionEntry>) -> impl FnOnce(AckWait) -> bool + use<> {
+    pub(crate) fn gate(&self, session: Rc<SessionEntry>) -> impl FnOnce(AckWait) -> bool + use<> {
         let watch = Rc::downgrade(&self.0);
         move |wait| {
             if let Some(watch) = watch.upgrade() {
@@ -40,13 +40,13 @@ impl CommitWatch {
     }
 
     /// The commit waits, and is not interrupted.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         self.0.get() == AckWait::Own
     }
 }
 
 /// Why the success of a statement that may have committed on `server` is told as an unknown outcome; `None` = it is passed on.
-pub(super) fn doubt<D: Dialect>(
+pub(crate) fn doubt<D: Dialect>(
     server: &PooledConnection<D>,
     watch: Option<&CommitWatch>,
 ) -> Option<&'static str> {

@@ -22,24 +22,24 @@ const MAX_TEXT: usize = 4096;
 /// A BEGIN that its client has been answered, and that no server has run yet.
 #[derive(Debug)]
 pub(crate) struct DeferredBegin {
-    pub(super) sql: Box<str>,
-    pub(super) facts: Rc<KnownStatement>,
+    pub(crate) sql: Box<str>,
+    pub(crate) facts: Rc<KnownStatement>,
     /// Where the transaction runs.
-    pub(super) hostgroup: HostgroupId,
-    pub(super) on_held: bool,
-    pub(super) read: ReadRoute,
-    pub(super) multiplex: Option<Multiplex>,
+    pub(crate) hostgroup: HostgroupId,
+    pub(crate) on_held: bool,
+    pub(crate) read: ReadRoute,
+    pub(crate) multiplex: Option<Multiplex>,
     /// Milliseconds that the first statement waits in its place.
-    pub(super) delay: u32,
-    pub(super) ticket: Option<Box<Ticket>>,
+    pub(crate) delay: u32,
+    pub(crate) ticket: Option<Box<Ticket>>,
     /// PostgreSQL: the node has refused a statement, so the server's transaction must fail too.
-    pub(super) has_failed: bool,
+    pub(crate) has_failed: bool,
 }
 
 impl DeferredBegin {
     /// Whether a statement is worth a call of [`Self::new`].
     #[inline]
-    pub(super) fn is_wanted(side: &ProtocolConfig, class: StatementClass) -> bool {
+    pub(crate) fn is_wanted(side: &ProtocolConfig, class: StatementClass) -> bool {
         matches!(
             class,
             StatementClass::Transaction(Transaction::Begin { .. })
@@ -48,7 +48,7 @@ impl DeferredBegin {
 
     /// Takes over the plan of a BEGIN; `None` = a server must answer it.
     #[inline(never)]
-    pub(super) fn new(
+    pub(crate) fn new(
         (dialect, side): (Dialect, &ProtocolConfig),
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         run: &mut Run,
@@ -75,7 +75,7 @@ impl DeferredBegin {
     }
 
     /// The first statement is routed as if the transaction had its connection already.
-    pub(super) fn as_held(&self) -> HeldConnection {
+    pub(crate) fn as_held(&self) -> HeldConnection {
         HeldConnection {
             hostgroup: self.hostgroup,
             affinity: Affinity::Transaction,

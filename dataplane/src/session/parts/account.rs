@@ -24,7 +24,7 @@ const AT_ONCE: Duration = Duration::from_millis(250);
 
 /// Step 5: awaits `acquire`. `has_spare` tells whether the pool has an idle connection or may open
 /// one. The caller shows the ticket again afterwards.
-pub(super) async fn for_connection<F: Future + Unpin>(
+pub(crate) async fn for_connection<F: Future + Unpin>(
     ticket: Option<&mut Ticket>,
     has_spare: impl FnOnce() -> bool,
     mut acquire: F,
