@@ -13,7 +13,9 @@
 //! handles errors and rare commands is marked `#[cold]`: it keeps the usual path short and in one piece.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::future::{Future, poll_fn};
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -57,6 +59,13 @@ pub(crate) enum Next {
     Dialogue,
     /// It is over.
     End,
+}
+
+impl From<ControlFlow<Next, Infallible>> for Next {
+    #[inline]
+    fn from(ControlFlow::Break(next): ControlFlow<Next, Infallible>) -> Self {
+        next
+    }
 }
 
 /// What a session waits for.

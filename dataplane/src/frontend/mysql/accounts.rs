@@ -77,7 +77,10 @@ impl MysqlSession {
     /// For a session that has just been given the pool key of its user's own name.
     pub(super) fn apply_mapping(&mut self, mapping: &Mapping<'_>) {
         if mapping.backend.is_some() || mapping.is_looked_up {
-            self.key = self.pool.key(mapping.key(self.key.parts().clone()));
+            self.account.key = self
+                .account
+                .pool
+                .key(mapping.key(self.account.key.parts().clone()));
         }
         self.default_hostgroup = DefaultHostgroup::new(&self.identity.user).mapped(mapping);
     }

@@ -1,124 +1,85 @@
-//! A command under workload limits: it runs, waits without a connection, or is refused.
+//! The admit step: which MySQL requests count against the workload limits, and the error of a refusal.
 
-use std::pin::pin;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::Effects;
 
-use super::lost::LOST;
-use super::run::Request;
+use super::request::Request;
 use super::{MysqlSession, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::logs;
-use crate::workload::{Entry, Refusal, Standing};
+use crate::session::parts::log::Log;
+use crate::stats::digests::RowCounts;
+use crate::workload::{Entry, Refusal};
 
-/// What only the connection of the statement before can answer.
+/// Effects of statements that only the connection of the previous statement can answer.
 const READS_PREVIOUS_RESULT: Effects = Effects::SHOW_WARNINGS
     .with(Effects::LAST_INSERT_ID)
     .with(Effects::FOUND_ROWS);
 
-impl MysqlSession {
-    fn standing(&self, request: &Request) -> Standing {
-        let affinity = &self.state.affinity;
-        let has_locks = affinity.needs_commit
-            || affinity.locks
-            || affinity.tables
-            || !affinity.cursors.is_empty();
-        let asks = request.on_held && request.traits.effects.intersects(READS_PREVIOUS_RESULT);
-        if self
-            .transaction_slot
-            .as_ref()
-            .is_some_and(|slot| slot.covers(request.workload))
-        {
-            Standing::Admitted
-        } else if affinity.transaction || has_locks || asks {
-            Standing::Holding
-        } else {
-            Standing::Free
+impl Request {
+    /// Counts a request that has not run. Its time does not count for its class.
+    pub(super) fn count_unsent(&mut self, log: Log<'_>) {
+        if let Some(started) = self.started.take() {
+            let statement = (&*self.facts, self.admission.class());
+            log.count(&self.config, None, statement, started, RowCounts::default());
         }
     }
+}
 
-    /// Shows a command's ticket, and sends it on its way if that is admitted.
+impl MysqlSession {
+    /// Continues with a request that has a slot or needs none.
     #[inline(never)]
-    pub(super) fn admit(&mut self, mut request: Request) -> Next {
+    pub(super) fn admit(&mut self, mut request: Request) -> ControlFlow<Next, Request> {
         let entry = self.enter(&mut request);
         self.on_entry(request, entry)
     }
 
-    /// Asks the limits for a place, unless the command has one or needs none.
+    /// Asks the limits for a slot, unless the request has one or needs none.
     pub(super) fn enter(&mut self, request: &mut Request) -> Entry {
-        let standing = self.standing(request);
-        let needs_place = request.command.runs() || self.state.begin.is_some();
-        let Some(ticket) = request.ticket.as_mut().filter(|_| needs_place) else {
-            request.ticket = None;
-            return Entry::Run;
-        };
-        ticket.take_over(&mut self.transaction_slot);
-        ticket.may_divert &= request.pin.is_none() && !self.state.affinity.hard();
-        let gate = (&self.ctx, Protocol::Mysql);
-        ticket.enter(gate, &self.state.origin, request.hostgroup, standing)
+        let (affinity, admission) = (&self.state.affinity, &mut request.admission);
+        if !request.command.runs() && self.state.begin.is_none() {
+            admission.exempt();
+        }
+        let holds_locks = affinity.transaction
+            || affinity.needs_commit
+            || affinity.locks
+            || affinity.tables
+            || !affinity.cursors.is_empty()
+            || request.on_held && request.traits.effects.intersects(READS_PREVIOUS_RESULT);
+        let standing = self
+            .transaction_slot
+            .standing(admission.class(), holds_locks);
+        admission.take_over(&mut self.transaction_slot);
+        let may_divert = request.pin.is_none() && !affinity.hard();
+        let (scope, side) = (self.scope(), &request.config.mysql);
+        admission.enter(scope, side, &mut request.route, standing, may_divert)
     }
 
-    pub(super) fn on_entry(&mut self, mut request: Request, entry: Entry) -> Next {
+    pub(super) fn on_entry(
+        &mut self,
+        mut request: Request,
+        entry: Entry,
+    ) -> ControlFlow<Next, Request> {
         match entry {
-            Entry::Run => self.dispatch_admitted(request),
-            Entry::Divert(hostgroup) => {
-                request.read = request
-                    .read
-                    .diverted(&request.config.mysql, request.hostgroup);
-                (request.hostgroup, request.on_held) = (hostgroup, false);
+            Entry::Run => Continue(request),
+            Entry::Divert(_) => {
+                request.on_held = false;
                 self.admit(request)
             }
-            Entry::Wait => self.begin(Task::AwaitTurn(request)),
-            Entry::Refuse(refusal) => self.refuse_limited(request, &refusal),
-        }
-    }
-
-    /// Waits for admission. A connection that was kept for a few statements only goes back first.
-    pub(super) async fn await_turn(&mut self, mut request: Request) -> Next {
-        if let Some(held) = self.held.take_if(|_| !self.state.affinity.hard()) {
-            self.state.affinity.drop_soft();
-            request.on_held = false;
-            if self.give_back(held).await == Next::End {
-                let _ = self.fail(request, |client, sequence| {
-                    client.send_error(sequence, error_code::SERVER_LOST, LOST)
-                });
-                return Next::End;
-            }
-        }
-        self.session.log.enter(logs::Phase::Queue);
-        let turn = match &mut request.ticket {
-            Some(ticket) => {
-                self.session
-                    .watch(&mut self.link, pin!(ticket.turn()))
-                    .await
-            }
-            None => Ok(Ok(())),
-        };
-        match turn {
-            Ok(Ok(())) => self.admit(request),
-            Ok(Err(refusal)) => self.refuse_limited(request, &refusal),
-            Err(interruption) => {
-                // It has not run, so its time is none of its class.
-                let (class, started) = (request.workload, request.started.take());
-                self.count_unsent(&request.config, &request.facts, class, started);
-                self.on_interrupted_wait(request, interruption)
-            }
+            Entry::Wait => Break(self.begin(Task::AwaitTurn(request))),
+            Entry::Refuse(refusal) => Break(self.refuse_limited(request, &refusal)),
         }
     }
 
     #[cold]
-    fn refuse_limited(&mut self, mut request: Request, refusal: &Refusal) -> Next {
+    pub(super) fn refuse_limited(&mut self, mut request: Request, refusal: &Refusal) -> Next {
         let code = if refusal.is_final() {
             error_code::NOT_ALLOWED
         } else {
             error_code::WORKLOAD_LIMITED
         };
-        let (class, started) = (request.workload, request.started.take());
-        self.count_unsent(&request.config, &request.facts, class, started);
-        self.fail(request, |client, sequence| {
-            client.send_error(sequence, code, refusal.to_string())
-        })
+        request.count_unsent(self.log());
+        self.fail(request, code, refusal.to_string())
     }
 }

@@ -6,18 +6,35 @@ use std::rc::Rc;
 use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Transaction};
 
 use super::MysqlSession;
-use super::run::Request;
+use super::request::Request;
 use crate::config::{Protocol, ProtocolConfig};
 use crate::pipeline::route::{Affinity, RouteInput};
 use crate::pipeline::scan::{KnownStatement, scan};
 use crate::pipeline::{Context as _, Run, rules};
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::{Failed, StatementTraits};
+use crate::session::mysql::state::SessionState;
 use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::reader::Route;
 use crate::worker::Preview;
-use crate::workload::Ticket;
 
 const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";
+
+impl SessionState {
+    /// Whether a statement that is meant for an open transaction would begin one: `COMMIT AND CHAIN`,
+    /// or a savepoint with autocommit off. Writes may follow, so it is routed as a BEGIN.
+    #[inline]
+    pub(super) fn may_begin_implicitly(&self, facts: &KnownStatement) -> bool {
+        let may_begin = match facts.class {
+            StatementClass::Transaction(Transaction::Savepoint) => !self.settings.autocommit,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
+                facts.command.as_deref() != Some(&MysqlCommand::EndTransaction)
+            }
+            _ => false,
+        };
+        may_begin && !self.is_in_transaction()
+    }
+}
 
 impl MysqlSession {
     /// Keeps a BEGIN for the first statement; `false` = a server must answer it.
@@ -40,21 +57,24 @@ impl MysqlSession {
         self.state.begin.is_some()
     }
 
-    /// Makes `request` the first command of a deferred transaction, if there is one. Returns the
-    /// delay of the BEGIN.
+    /// Makes `request` the first of a deferred transaction, if there is one.
     #[inline]
-    pub(super) fn follow_begin(&self, request: &mut Request) -> u32 {
+    pub(super) fn follow_begin(&self, request: &mut Request) {
         let Some(begin) = &self.state.begin else {
-            return 0;
+            return;
         };
-        (request.hostgroup, request.read) = (begin.hostgroup, begin.read);
         request.on_held = self.held.as_ref().is_some_and(|held| {
-            self.state.affinity.hard() || begin.on_held && held.is_current() && !held.is_retired()
+            self.state.affinity.hard()
+                || begin.is_on_held() && held.is_current() && !held.is_retired()
         });
-        let (own, runs) = (request.ticket.take(), request.command.runs());
-        let of_begin = (begin.ticket.as_deref()).filter(|_| !request.traits.ends_transaction());
-        request.ticket = Ticket::of_first_statement(of_begin, own, runs);
-        begin.delay
+        let (runs, only_ends) = (request.command.runs(), request.traits.ends_transaction());
+        let Request {
+            route,
+            attempts,
+            admission,
+            ..
+        } = request;
+        begin.lead(route, attempts, admission, runs, only_ends);
     }
 
     /// The connection of the first command has run the deferred BEGIN, if there is one.
@@ -62,27 +82,13 @@ impl MysqlSession {
         let Some(begin) = self.state.begin.take() else {
             return;
         };
-        let sent = StatementTraits::new(&begin.facts, begin.multiplex);
+        let sent = StatementTraits::new(begin.facts(), begin.multiplex());
         let affinity = &mut self.state.affinity;
         affinity.in_transaction(true);
         affinity.after(sent, Failed::No, self.state.settings.autocommit);
         affinity.writes = !sent.class.is_plain_read();
-        request.read = Default::default();
+        request.route = Route::to(request.route.hostgroup());
         self.session.transaction_began.set(self.ctx.ticker().now());
-    }
-
-    /// Whether a statement that is meant for an open transaction would begin one: `COMMIT AND CHAIN`,
-    /// or a savepoint with autocommit off. Writes may follow, so it is routed as a BEGIN.
-    #[inline]
-    pub(super) fn may_begin_implicitly(&self, facts: &KnownStatement) -> bool {
-        let may_begin = match facts.class {
-            StatementClass::Transaction(Transaction::Savepoint) => !self.state.settings.autocommit,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
-                facts.command.as_deref() != Some(&MysqlCommand::EndTransaction)
-            }
-            _ => false,
-        };
-        may_begin && !self.state.is_in_transaction()
     }
 
     /// Routes the read that opens a transaction of a read-only session as
@@ -106,7 +112,7 @@ impl MysqlSession {
             Protocol::Mysql,
             side,
             START_READ_ONLY,
-            |options| self.text_mode(START_READ_ONLY, options),
+            |options| self.state.text_mode(START_READ_ONLY, options),
         );
         let start = rules::input(&self.state.origin, START_READ_ONLY, &facts);
         let rule = context.evaluate(Protocol::Mysql, side, &start, &facts);

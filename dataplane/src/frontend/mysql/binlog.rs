@@ -4,10 +4,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use quorumsql_wire::mysql::binlog::{Dump, REGISTER_REPLICA};
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::packet::HEADER_LEN;
 use quorumsql_wire::mysql::scanner::ResponseKind;
-use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter};
+use quorumsql_wire::mysql::{Command, ErrPacket, PacketWriter, error_code};
 
 use super::MysqlSession;
 use super::fast_forward::code_of;
@@ -69,20 +68,15 @@ impl MysqlSession {
         let config = self.ctx.config();
         let login = ServerLogin {
             born: DEDICATED,
-            ..self.server_login.clone()
+            ..self.account.login.clone()
         };
         let opened = async {
             let request = ConnectionRequest {
-                holder: self.session.holder(),
-                key: &self.key,
                 login: &login,
-                hostgroup,
-                avoid: None,
-                since: 0,
-                log: None,
+                ..self.account.any_in(&self.session, hostgroup)
             };
             let open = pin!(async {
-                let mut server = self.pool.acquire(&config, request).await?;
+                let mut server = self.account.pool.acquire(&config, request).await?;
                 let aligned = server.align(&self.state.settings, false).await;
                 Ok::<_, AcquireError>(aligned.map(|()| server))
             });
@@ -131,7 +125,7 @@ impl MysqlSession {
     }
 
     async fn dump(&mut self, mut server: PooledConnection<Mysql>, request: &CommandPacket) -> Next {
-        self.parked.clear();
+        self.sharing.close_parked();
         server.send(&request.raw);
         server.cells().queries.add(1);
         self.ctx.stats(Protocol::Mysql).queries.add(1);

@@ -1,6 +1,6 @@
-//! The query cache in a MySQL session: the key of a statement, and which answers may be shared.
+//! The cache step: the key of a MySQL statement, and which answers may be shared.
 
-use std::pin::pin;
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
@@ -10,39 +10,24 @@ use quorumsql_wire::sql::Effects;
 
 use super::execute::put_execute;
 use super::lost::TIMED_OUT;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Task};
-use crate::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
+use crate::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::cache::{Cache, CacheLookup};
 use crate::stats::digests::RowCounts;
-
-impl Request {
-    /// The error for a command whose time is over.
-    pub(super) fn timeout_error(&self) -> (ErrorCode, &'static str) {
-        timeout_error(
-            self.cache
-                .as_deref()
-                .map_or(TimeoutKind::Node, CachedRead::timeout_kind),
-        )
-    }
-}
 
 impl MysqlSession {
     /// Whether no server connection has anything of the session's but its followed settings.
     fn has_no_state(&self) -> bool {
-        !self.state.affinity.hard() && self.parked.is_empty() && self.state.settings.autocommit
+        !self.state.affinity.hard() && !self.sharing.has_parked() && self.state.settings.autocommit
     }
 
-    /// The command's way through the cache; `None` = it has none.
+    /// The request's use of the cache; `None` if its result may depend on more than the key.
     #[inline(never)]
-    pub(super) fn cached_read(
-        &self,
-        request: &Request,
-        policy: CachePolicy,
-    ) -> Option<Box<CachedRead>> {
+    pub(super) fn cache_for(&self, request: &Request, policy: CachePolicy) -> Option<Cache> {
         let payload = request.packet.payload();
         // The catalog does not tell which stored functions write. Stored packets count from 1.
         if !self.has_no_state()
@@ -53,20 +38,20 @@ impl MysqlSession {
         {
             return None;
         }
-        let on_server = self.key.parts();
-        let user = (
-            &self.identity.user.name,
-            &on_server.user,
-            on_server.credential,
-        );
-        let session = (
-            policy.hostgroup,
-            user,
-            &self.state.settings,
-            self.capabilities.0,
-        );
-        let (key, sql) = match request.command {
-            ServerCommand::Query => (CacheKey::of((session, payload)), payload),
+        let session = (&self.state.settings, self.capabilities.0);
+        let (scope, account) = (self.scope(), self.account.key.parts());
+        match request.command {
+            ServerCommand::Query => {
+                let timeout = server_timeout(&self.state, payload);
+                Some(Cache::new(
+                    scope,
+                    policy,
+                    account,
+                    (session, payload),
+                    timeout,
+                    (),
+                ))
+            }
             ServerCommand::Execute { id, types_follow } => {
                 let statement = self.state.statements.get(id)?;
                 let text = &statement.bound.text;
@@ -76,70 +61,36 @@ impl MysqlSession {
                 }
                 let mut values = Vec::with_capacity(payload.len() + statement.types.len());
                 put_execute(payload, 0, statement, types_follow, &mut values);
-                (
-                    CacheKey::of((session, values, &*text.schema, &*text.sql)),
-                    &*text.sql,
-                )
+                let key = (session, values, &*text.schema, &*text.sql);
+                let timeout = server_timeout(&self.state, &text.sql);
+                Some(Cache::new(scope, policy, account, key, timeout, ()))
             }
-            _ => return None,
-        };
-        let timeout = self.server_timeout(sql);
-        Some(Box::new(CachedRead::new(
-            Protocol::Mysql,
-            key,
-            policy,
-            timeout,
-        )))
+            _ => None,
+        }
     }
 
-    /// The time limit that the session has set, unless the statement may have one of its own.
-    fn server_timeout(&self, sql: &[u8]) -> Option<Timeout> {
-        let settings = [
-            ("max_execution_time", TimeoutKind::Mysql),
-            ("max_statement_time", TimeoutKind::Mariadb),
-        ];
-        settings.into_iter().find_map(|(name, kind)| {
-            let timeout = Timeout::parse(kind, self.state.settings.variables.get(name)?)?;
-            let is_name = |word: &[u8]| word.eq_ignore_ascii_case(name.as_bytes());
-            (!sql.windows(name.len()).any(is_name)).then_some(timeout)
-        })
-    }
-
-    /// Answers a judged command from the cache, or sends it on its way.
+    /// Answers a judged request from the cache, or continues with it.
     #[inline(never)]
-    pub(super) fn run_cached(&mut self, mut request: Request) -> Next {
-        request.cache.take_if(|_| request.pin.is_some());
-        let limit = request.time_limit();
-        match request
-            .cache
-            .as_mut()
-            .map(|read| read.step(&self.ctx, limit))
-        {
-            Some(CacheStep::Hit(result)) => self.send_cached(&request, &result),
-            Some(CacheStep::Wait) => self.begin(Task::AwaitResult(request)),
-            Some(CacheStep::Run) | None => self.dispatch(request),
-            Some(CacheStep::RunFor(millis)) => {
-                request.timeout = Some(millis);
-                self.dispatch(request)
-            }
-            Some(CacheStep::TimedOut(kind)) => {
-                let (code, text) = timeout_error(kind);
-                self.fail(request, |client, sequence| {
-                    client.send_error(sequence, code, text)
-                })
-            }
-        }
-    }
-
-    /// Waits for an equal statement of another session.
-    pub(super) async fn await_result(&mut self, request: Request) -> Next {
-        let Some(wait) = request.cache.as_ref().and_then(|read| read.wait(&self.ctx)) else {
-            return self.dispatch(request);
-        };
-        match self.session.watch(&mut self.link, pin!(wait)).await {
-            Ok(()) => self.run_cached(request),
-            Err(interruption) => self.on_interrupted_wait(request, interruption),
-        }
+    pub(super) fn cache(&mut self, mut request: Request) -> ControlFlow<Next, Request> {
+        let Request {
+            cache,
+            config,
+            route,
+            attempts,
+            pin,
+            ..
+        } = &mut request;
+        Break(
+            match cache.look_up(self.scope(), &config.mysql, route, attempts, pin.is_some()) {
+                CacheLookup::Miss => return Continue(request),
+                CacheLookup::Hit(result) => self.send_cached(&request, &result),
+                CacheLookup::Wait => self.begin(Task::AwaitResult(request)),
+                CacheLookup::TimedOut(kind) => {
+                    let (code, text) = timeout_error(kind);
+                    self.fail(request, code, text)
+                }
+            },
+        )
     }
 
     fn send_cached(&mut self, request: &Request, result: &CachedResult) -> Next {
@@ -153,23 +104,16 @@ impl MysqlSession {
         };
         self.session.log.with(|trace| trace.stop(rows));
         if let Some(started) = request.started {
-            let (config, origin) = (&request.config, &self.state.origin);
-            self.ctx.count(
-                config,
-                Protocol::Mysql,
-                origin,
-                None,
-                (&request.facts, request.workload),
-                started,
-                rows,
-            );
+            let statement = (&*request.facts, request.admission.class());
+            self.log()
+                .count(&request.config, None, statement, started, rows);
         }
         Next::Wait
     }
 
-    /// The answer is settled. It is stored if it is one result set that has changed nothing.
+    /// Stores a settled answer if it is one result set that has changed nothing.
     #[inline(never)]
-    pub(super) fn store_result(&self, read: &mut CachedRead, answer: &ServerResponse) {
+    pub(super) fn store_result(&self, cache: &mut Cache, answer: &ServerResponse) {
         let is = |known: ErrorCode| {
             answer
                 .error
@@ -177,13 +121,13 @@ impl MysqlSession {
                 .is_some_and(|error| error.code == known.code)
         };
         if is(error_code::INTERRUPTED) {
-            return read.abandon();
+            return cache.abandon();
         } else if is(error_code::MAX_EXECUTION_TIME) {
-            return read.on_server_timeout(TimeoutKind::Mysql);
+            return cache.on_server_timeout(TimeoutKind::Mysql);
         } else if is(error_code::MAX_STATEMENT_TIME) {
-            return read.on_server_timeout(TimeoutKind::Mariadb);
+            return cache.on_server_timeout(TimeoutKind::Mariadb);
         }
-        read.finish(&self.ctx, |bytes, policy| {
+        cache.store(self.scope(), |bytes, policy| {
             let has_changed = |status: Status| status.contains(Status::SESSION_STATE_CHANGED);
             let is_plain = self.has_no_state()
                 && answer.error.is_none()
@@ -197,7 +141,8 @@ impl MysqlSession {
     }
 }
 
-fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
+/// The error for a request whose time is over.
+pub(super) fn timeout_error(kind: TimeoutKind) -> (ErrorCode, &'static str) {
     match kind {
         TimeoutKind::Mysql => (
             error_code::MAX_EXECUTION_TIME,
@@ -227,6 +172,19 @@ fn clear_warnings(mut bytes: &mut [u8], capabilities: Capabilities) -> Option<()
         bytes = rest;
     }
     Some(())
+}
+
+/// The time limit that the session has set, unless the statement may have one of its own.
+fn server_timeout(state: &SessionState, sql: &[u8]) -> Option<Timeout> {
+    let settings = [
+        ("max_execution_time", TimeoutKind::Mysql),
+        ("max_statement_time", TimeoutKind::Mariadb),
+    ];
+    settings.into_iter().find_map(|(name, kind)| {
+        let timeout = Timeout::parse(kind, state.settings.variables.get(name)?)?;
+        let is_name = |word: &[u8]| word.eq_ignore_ascii_case(name.as_bytes());
+        (!sql.windows(name.len()).any(is_name)).then_some(timeout)
+    })
 }
 
 #[cfg(test)]

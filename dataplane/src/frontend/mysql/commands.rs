@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
 
 use super::packet::CommandPacket;
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use super::{MysqlSession, Task};
 use crate::config::{MAX_PACKET, Protocol};
 use crate::frontend::drive::{BACKLOG, Next};
@@ -17,6 +17,7 @@ use crate::pipeline::firewall::judge_command;
 use crate::pipeline::route::RouteError;
 use crate::pool::PooledConnection;
 use crate::pool::snapshot::Snapshot;
+use crate::worker::WorkerContext;
 
 impl MysqlSession {
     /// Begins the next command that the client has sent; `None` = no whole one is there, or it does not read its answers.
@@ -26,23 +27,12 @@ impl MysqlSession {
             .as_ref()
             .filter(|_| self.link.unsent() <= BACKLOG)?;
         let config = self.ctx.config();
-        let limit = self.max_packet(&config);
+        let limit = max_packet(&self.ctx, &config);
         match self.commands.next(limit, self.ctx.chunks()) {
             Ok(None) => None,
             Ok(Some(packet)) => Some(self.begin_command(packet, config)),
             Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
             Err(_) => Some(self.end()),
-        }
-    }
-
-    /// The largest command. Drivers size their batches by the server's `max_allowed_packet`, so the
-    /// default gives way to a larger one; a value that an operator has chosen does not.
-    fn max_packet(&self, config: &Snapshot) -> usize {
-        match config.variables(Protocol::Mysql).max_allowed_packet {
-            MAX_PACKET => {
-                MAX_PACKET.max(self.ctx.logins.max_packet.load(Ordering::Relaxed)) as usize
-            }
-            chosen => chosen as usize,
         }
     }
 
@@ -80,7 +70,7 @@ impl MysqlSession {
             );
         };
         match command {
-            Command::Query(_) => self.on_query(packet, config),
+            Command::Query(_) => self.on_statement(packet, ServerCommand::Query, None, config),
             Command::Execute { statement, .. } | Command::BulkExecute { statement, .. } => {
                 self.execute(packet, self.state.statements.resolve(statement), config)
             }
@@ -91,7 +81,7 @@ impl MysqlSession {
                 parameter,
                 data,
             } => {
-                let limit = self.max_packet(&config);
+                let limit = max_packet(&self.ctx, &config);
                 let statement = self.state.statements.resolve(statement);
                 let is_known = self.state.statements.get(statement).is_some();
                 if is_known && !self.state.long_data.add(statement, parameter, data, limit) {
@@ -113,7 +103,7 @@ impl MysqlSession {
                 self.run_without_rules(packet, ServerCommand::FieldList, facts)
             }
             Command::Quit => {
-                self.audit(AuditEvent::Quit);
+                self.log().audit(&self.link, AuditEvent::Quit);
                 self.end()
             }
             // A client that holds a lock pings to keep it, and to learn of its loss.
@@ -140,7 +130,7 @@ impl MysqlSession {
                 self.send_eof(sequence)
             }
             Command::Statistics => {
-                let text = self.statistics();
+                let text = statistics(&self.ctx);
                 self.send_payload(sequence, text.as_bytes())
             }
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
@@ -204,16 +194,25 @@ impl MysqlSession {
         let (side, origin) = (&config.mysql, &self.state.origin);
         judge_command(&*self.ctx, Protocol::Mysql, side, origin, &name.concat())
     }
+}
 
-    /// COM_STATISTICS, of this worker.
-    #[cold]
-    fn statistics(&self) -> String {
-        let uptime = self.ctx.ticker().now() / 10;
-        let stats = self.ctx.stats(Protocol::Mysql);
-        format!(
-            "Uptime: {uptime} Threads: {}  Questions: {}  Slow queries: 0",
-            stats.connected.get(),
-            stats.queries.get()
-        )
+/// The largest command. Drivers size their batches by the server's `max_allowed_packet`, so the
+/// default gives way to a larger one; a value that an operator has chosen does not.
+fn max_packet(ctx: &WorkerContext, config: &Snapshot) -> usize {
+    match config.variables(Protocol::Mysql).max_allowed_packet {
+        MAX_PACKET => MAX_PACKET.max(ctx.logins.max_packet.load(Ordering::Relaxed)) as usize,
+        chosen => chosen as usize,
     }
+}
+
+/// COM_STATISTICS, of this worker.
+#[cold]
+fn statistics(ctx: &WorkerContext) -> String {
+    let uptime = ctx.ticker().now() / 10;
+    let stats = ctx.stats(Protocol::Mysql);
+    format!(
+        "Uptime: {uptime} Threads: {}  Questions: {}  Slow queries: 0",
+        stats.connected.get(),
+        stats.queries.get()
+    )
 }

@@ -10,6 +10,7 @@ use crate::backend::mysql::{Mysql, Traces};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect as _, PooledConnection};
+use crate::worker::WorkerContext;
 use crate::worker::session::Signal;
 
 impl MysqlSession {
@@ -53,7 +54,9 @@ impl MysqlSession {
     pub(super) async fn give_back(&mut self, mut server: PooledConnection<Mysql>) -> Next {
         if !server.state.kills.is_empty() {
             let affinity = &self.state.affinity;
-            if !((affinity.any() || affinity.untold_id) && self.outlives_kills(&mut server).await) {
+            if !((affinity.any() || affinity.untold_id)
+                && outlives_kills(&self.ctx, &mut server).await)
+            {
                 // It is closed: the KILL would hit the next statement.
                 return self.lose_held();
             }
@@ -65,18 +68,6 @@ impl MysqlSession {
             return Next::End;
         }
         Next::Wait
-    }
-
-    /// Waits until the KILL QUERYs for a statement of this connection are over, so that they hit nothing else.
-    async fn outlives_kills(&self, server: &mut PooledConnection<Mysql>) -> bool {
-        for over in std::mem::take(&mut server.state.kills) {
-            if !matches!(self.ctx.ticker().guard(STOP_LIMIT, over).await, Ok(Ok(()))) {
-                return false;
-            }
-        }
-        // If one came behind its statement, this is what it hits.
-        let ping = Box::pin(server.call(ResponseKind::Simple, &[byte::PING]));
-        matches!(self.ctx.ticker().guard(RESET_LIMIT, ping).await, Ok(Ok(_)))
     }
 
     /// Takes off a connection what others must not find. Its `LAST_INSERT_ID()` goes with the session, a lock cannot: who loses one must
@@ -130,19 +121,7 @@ impl MysqlSession {
             self.session.signal(Signal::Kill);
         }
         (server.state.traces, server.state.has_insert_id) = (Traces::Nothing, false);
-        !needs_reset || self.reset(server).await
-    }
-
-    /// Takes all session state off a connection; `false` = it is of no use any more.
-    pub(super) async fn reset(&self, server: &mut PooledConnection<Mysql>) -> bool {
-        self.ctx.stats(Protocol::Mysql).resets.add(1);
-        matches!(
-            self.ctx
-                .ticker()
-                .guard(RESET_LIMIT, Box::pin(server.reset()))
-                .await,
-            Ok(Ok(true))
-        )
+        !needs_reset || reset(&self.ctx, server).await
     }
 
     /// For COM_RESET_CONNECTION and COM_CHANGE_USER, whose OK tells the client that its transaction and
@@ -164,14 +143,14 @@ impl MysqlSession {
 
     /// The session's connection goes back clean, or is closed.
     pub(super) async fn give_up_connection(&mut self) {
-        self.parked.clear();
+        self.sharing.close_parked();
         let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
             return;
         };
         let affinity = std::mem::take(&mut self.state.affinity);
         // A transaction has been rolled back when the client is answered; closing its connection makes it sure.
         let is_clean = if affinity.hard() || held.state.traces == Traces::OfSession {
-            self.reset(&mut held).await && !affinity.transaction
+            reset(&self.ctx, &mut held).await && !affinity.transaction
         } else {
             held.state.traces == Traces::Nothing || self.take_traces(&mut held).await
         };
@@ -181,4 +160,27 @@ impl MysqlSession {
             held.link.send_bytes(Mysql::goodbye());
         }
     }
+}
+
+/// Waits until the KILL QUERYs for a statement of this connection are over, so that they hit nothing else.
+async fn outlives_kills(ctx: &WorkerContext, server: &mut PooledConnection<Mysql>) -> bool {
+    for over in std::mem::take(&mut server.state.kills) {
+        if !matches!(ctx.ticker().guard(STOP_LIMIT, over).await, Ok(Ok(()))) {
+            return false;
+        }
+    }
+    // If one came behind its statement, this is what it hits.
+    let ping = Box::pin(server.call(ResponseKind::Simple, &[byte::PING]));
+    matches!(ctx.ticker().guard(RESET_LIMIT, ping).await, Ok(Ok(_)))
+}
+
+/// Takes all session state off a connection; `false` = it is of no use any more.
+pub(super) async fn reset(ctx: &WorkerContext, server: &mut PooledConnection<Mysql>) -> bool {
+    ctx.stats(Protocol::Mysql).resets.add(1);
+    matches!(
+        ctx.ticker()
+            .guard(RESET_LIMIT, Box::pin(server.reset()))
+            .await,
+        Ok(Ok(true))
+    )
 }

@@ -14,7 +14,7 @@ use quorumsql_wire::sql::StatementFacts;
 
 use super::MysqlSession;
 use super::packet::CommandPacket;
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use crate::backend::mysql::Backend;
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
@@ -22,6 +22,8 @@ use crate::backend::mysql::prepared::StatementText;
 use crate::backend::mysql::settings::Settings;
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
+use crate::pipeline::rewrite::{self, Preparer};
+use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::mysql::statements::{ClientStatement, LongData};
 
@@ -55,7 +57,7 @@ impl MysqlSession {
             &settings.schema,
             &settings.variables,
         ));
-        self.statement(
+        self.on_statement(
             packet,
             ServerCommand::Prepare { id, text },
             Some(facts),
@@ -81,7 +83,7 @@ impl MysqlSession {
         }
         let facts = Rc::clone(&statement.scan);
         let next = match checked {
-            Ok(types_follow) => self.statement(
+            Ok(types_follow) => self.on_statement(
                 packet,
                 ServerCommand::Execute { id, types_follow },
                 Some(facts),
@@ -154,6 +156,30 @@ impl MysqlSession {
         let closed = held.state.prepared.take_cursor(id);
         held.close_statements(closed);
         self.keep_or_release(held)
+    }
+
+    /// Scans the text of a COM_STMT_PREPARE, after putting in its place what the rules make of it.
+    fn scan_prepared(&self, config: &Snapshot, packet: &mut CommandPacket) -> Rc<KnownStatement> {
+        let written = &packet.payload()[1..];
+        let facts = self.scan(config, written);
+        let preparer = Preparer {
+            ctx: &self.ctx,
+            protocol: Protocol::Mysql,
+            side: &config.mysql,
+            origin: &self.state.origin,
+            flag: self.state.flag,
+            id: self.session.id(),
+        };
+        let rewrites = config.mysql.rules.rewrites() && !self.default_hostgroup.is_fixed();
+        let Some(sql) = rewrites
+            .then(|| preparer.rewrite(written, &facts))
+            .flatten()
+        else {
+            return facts;
+        };
+        let facts = rewrite::remember(&self.scan(config, &sql), written, facts);
+        packet.set_text(&sql);
+        facts
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a session sees when the writer moves or the node is fenced.
+//! A MySQL session when the writer moves, a reader refuses a statement, or the node is fenced.
 
 use quorumsql_wire::mysql::{ErrPacket, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
@@ -6,7 +6,7 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Trans
 use super::kill::CONNECTION_KILLED;
 use super::lost::{LOST, LossCause};
 use super::relay::RunningRequest;
-use super::run::Request;
+use super::request::Request;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::{HostgroupId, Protocol};
@@ -93,7 +93,12 @@ impl RunningRequest {
         }
         let is_read_only = Symptom::of(error) == Some(Symptom::ReadOnly)
             || error.code == error_code::READ_ONLY_TRANSACTION.code;
-        if let Some(writer) = request.read.after_refusal().filter(|_| is_read_only) {
+        if let Some(writer) = request
+            .route
+            .read()
+            .after_refusal()
+            .filter(|_| is_read_only)
+        {
             let is_unnoticed = is_start && server.state.kills.is_empty();
             return is_unnoticed.then_some(Remedy::RunOnWriter(writer));
         }
@@ -104,7 +109,9 @@ impl RunningRequest {
         }
         server.suspect();
         let is_refused = symptom == Symptom::ReadOnly;
-        if !is_only_result || is_refused && !request.config.mysql.is_writer(request.hostgroup) {
+        if !is_only_result
+            || is_refused && !request.config.mysql.is_writer(request.route.hostgroup())
+        {
             return None;
         }
         if affinity.hard() {
@@ -152,8 +159,8 @@ impl MysqlSession {
         match remedy {
             Remedy::RunAgain(avoid) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on another connection");
-                request.repeats += 1;
-                (request.on_held, request.avoid) = (false, Some(avoid));
+                request.attempts.retry_elsewhere(avoid, true);
+                request.on_held = false;
                 // It is asked for its LAST_INSERT_ID(), and closed.
                 self.state.last_insert_id = self.state.known_insert_id();
                 server.state.is_ones_own = true;
@@ -161,27 +168,35 @@ impl MysqlSession {
                 let task = if code == Some(CONNECTION_KILLED) && !server.is_cut() {
                     Task::RunUnlessKilled(request, server.server())
                 } else {
-                    Task::Run(request, None)
+                    Task::Acquire(request, None)
                 };
                 self.held = Some(server);
                 self.begin(task)
             }
             Remedy::RunOnWriter(writer) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on the writer");
-                self.on_refusal(&mut request, writer);
+                // A prepared statement is routed by the schema in which it was prepared.
+                let origin = match request.command.statement(&self.state) {
+                    Some(bound) => self.ctx.origin_in(&self.state.origin, &bound.text.schema),
+                    None => self.state.origin.clone(),
+                };
+                self.scope()
+                    .refusals()
+                    .add_statement(&origin, request.facts.digest);
+                request.route.on_refusal(self.scope(), writer);
+                request.on_held = false;
+                request.assume_write();
                 // The rest of its answer may be unread.
                 server.state.is_ones_own = true;
                 self.held = Some(server);
-                self.begin(Task::Run(request, None))
+                self.begin(Task::Acquire(request, None))
             }
             Remedy::GiveUp => self.lose(server, request, LossCause::Server(error), None),
             Remedy::TimedOut => self.lose(server, request, LossCause::TimedOut, None),
             Remedy::Unknown { cause, is_start } => {
                 tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {cause}");
                 if is_start {
-                    let _ = self.fail(request, |client, sequence| {
-                        client.send_error(sequence, error_code::SERVER_LOST, LOST)
-                    });
+                    let _ = self.fail(request, error_code::SERVER_LOST, LOST);
                 }
                 Next::End
             }
@@ -211,7 +226,7 @@ impl MysqlSession {
         if let Phase::Running(running) = &self.phase
             && running.server.claim_stall_inquiry()
         {
-            self.explain_stall(&running.server);
+            self.account.explain_stall(&self.ctx, &running.server);
         }
         Next::Wait
     }
@@ -233,7 +248,7 @@ impl MysqlSession {
                 ));
         affinity.writes |= may_write;
         self.ctx
-            .fenced(Protocol::Mysql, request.hostgroup, may_write)
+            .fenced(Protocol::Mysql, request.route.hostgroup(), may_write)
     }
 
     /// Refuses a fenced command. An open transaction is rolled back by closing its connection.
@@ -248,9 +263,7 @@ impl MysqlSession {
             request.traits.class,
             StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
         );
-        let next = self.fail(request, |client, sequence| {
-            client.send_error(sequence, error_code::READ_ONLY, text.clone())
-        });
+        let next = self.fail(request, error_code::READ_ONLY, &text);
         if !self.state.affinity.transaction {
             return server
                 .filter(|_| next != Next::End)
@@ -261,5 +274,23 @@ impl MysqlSession {
         self.state.transaction_lost =
             (!ends).then(|| format!("transaction rolled back: {text}").into());
         next
+    }
+
+    /// Moves a request to the writer because a reader's connection cannot be prepared for it.
+    #[cold]
+    pub(super) fn prepare_on_writer(
+        &mut self,
+        server: PooledConnection<Mysql>,
+        mut request: Request,
+    ) -> Next {
+        let writer = request
+            .route
+            .read()
+            .writer
+            .unwrap_or(request.route.hostgroup());
+        request.route.on_refusal(self.scope(), writer);
+        // The dialogue gives the held connection back.
+        (self.held, request.on_held) = (Some(server), false);
+        self.begin(Task::Acquire(request, None))
     }
 }

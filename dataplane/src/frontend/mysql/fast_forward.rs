@@ -8,14 +8,13 @@ use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 
 use super::MysqlSession;
 use super::packet::CommandPacket;
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use crate::backend::mysql::Mysql;
 use crate::config::{RuntimeConfig, UserSharing, Variables};
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 use crate::pipeline::route::Destination;
 use crate::pool::{DEDICATED, PooledConnection};
-use crate::sharing::Lookup;
 
 /// Why the session keeps its connection.
 const PIN: &str = "fast_forward";
@@ -30,8 +29,8 @@ impl MysqlSession {
         self.session.is_dedicated.set(true);
         self.default_hostgroup.set_fixed(true);
         // Nobody gets its connection, so what stored code leaves there does not matter.
-        self.sharing = Lookup::new(UserSharing::Always);
-        self.server_login.born = DEDICATED;
+        self.sharing.set_mode(UserSharing::Always);
+        self.account.login.born = DEDICATED;
         self.state.affinity.hidden = Some(PIN);
     }
 

@@ -17,15 +17,17 @@ impl MysqlSession {
             |server: &&PooledConnection<Mysql>| self.state.affinity.hard() || server.is_reserved();
         let reserved = || {
             let hostgroup = || self.default_hostgroup(&self.ctx.config());
-            self.pool.reserved_id(self.session.holder(), hostgroup)
+            self.account
+                .pool
+                .reserved_id(self.session.holder(), hostgroup)
         };
         let id = |server: &PooledConnection<Mysql>| server.state.thread_id;
         ServerIds {
             kept: in_hand.filter(is_kept).map(id).or_else(reserved),
             in_hand: in_hand.map(id),
             parked: self
-                .parked
-                .iter()
+                .sharing
+                .parked()
                 .map(|parked| id(&parked.server))
                 .collect(),
         }
@@ -41,7 +43,7 @@ impl MysqlSession {
                     Some(&running.server)
                 }
                 Task::QueryLocks(server) | Task::GiveBack(server) => Some(server),
-                Task::Run(request, server) => server.as_ref().filter(|_| request.on_held),
+                Task::Acquire(request, server) => server.as_ref().filter(|_| request.on_held),
                 Task::ChangeUser(_) | Task::Replicate(_) => None,
                 _ => self.held.as_ref().filter(|_| self.state.affinity.hard()),
             },

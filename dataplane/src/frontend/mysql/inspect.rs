@@ -1,12 +1,11 @@
 //! A MySQL session in process lists and gauges.
 
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::pool::PooledConnection;
-use crate::stats::inventory::{
-    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
-};
+use crate::session::parts::inspect::HeldServer;
+use crate::stats::inventory::{PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown};
 use crate::worker::inspect::{Inspect, ServerIds};
 
 impl MysqlSession {
@@ -22,9 +21,9 @@ impl MysqlSession {
 impl Inspect for MysqlSession {
     fn summary(&self) -> SessionSummary {
         let hostgroup = if let Phase::Dialogue(task) = &self.phase
-            && let Task::Run(request, _) | Task::AwaitTurn(request) = &**task
+            && let Task::Acquire(request, _) | Task::AwaitTurn(request) = &**task
         {
-            Some(request.hostgroup)
+            Some(request.route.hostgroup())
         } else {
             self.connection().map(PooledConnection::hostgroup)
         };
@@ -36,7 +35,7 @@ impl Inspect for MysqlSession {
             hostgroup,
             running: match &self.phase {
                 Phase::Running(running) if running.request.command.runs() => {
-                    Some(running.request.workload)
+                    Some(running.request.admission.class())
                 }
                 _ => None,
             },
@@ -65,13 +64,7 @@ impl Inspect for MysqlSession {
         let (Some(server), affinity) = (self.connection(), &self.state.affinity) else {
             return;
         };
-        row.server = Some(ConnectionEnds {
-            address: server.address().clone(),
-            local: *server.link.local_addr(),
-            id: Some(server.state.thread_id),
-        });
-        row.held = server.held_for();
-        row.pins = affinity.tickets.causes().collect();
+
         let flags = [
             (affinity.tables, 0x10),
             (affinity.locks, 0x40),
@@ -82,29 +75,32 @@ impl Inspect for MysqlSession {
             (affinity.found_rows, 0x200),
             (affinity.warnings, 0x1000),
         ];
-        row.status_flags = Some(
-            flags
-                .iter()
-                .filter(|(is_set, _)| *is_set)
-                .map(|(_, bit)| bit)
-                .sum(),
-        );
+        HeldServer {
+            connection: server,
+            local: *server.link.local_addr(),
+            id: Some(server.state.thread_id),
+            pins: &affinity.tickets,
+            flags: &flags,
+        }
+        .describe(row);
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
         for statement in self.state.statements.iter() {
-            handles.add_client(self.key.hash(), statement.bound.text.hash, || PreparedRow {
-                user: self.identity.user.name.clone(),
-                schema: statement.bound.text.schema.to_string(),
-                digest: statement.scan.digest,
-                text: shown(&statement.scan.digest_text),
-                columns: statement.columns,
-                parameters: statement.parameters.into(),
-                ..PreparedRow::default()
+            handles.add_client(self.account.key.hash(), statement.bound.text.hash, || {
+                PreparedRow {
+                    user: self.identity.user.name.clone(),
+                    schema: statement.bound.text.schema.to_string(),
+                    digest: statement.scan.digest,
+                    text: shown(&statement.scan.digest_text),
+                    columns: statement.columns,
+                    parameters: statement.parameters.into(),
+                    ..PreparedRow::default()
+                }
             });
         }
         handles.add_server(
-            self.key.hash(),
+            self.account.key.hash(),
             self.connection()
                 .into_iter()
                 .flat_map(|server| server.state.prepared.keys()),

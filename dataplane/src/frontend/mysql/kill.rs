@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::lost::LOST;
 use super::packet::CommandPacket;
-use super::run::Request;
+use super::request::Request;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::{Backend, Mysql};
@@ -16,8 +16,11 @@ use crate::backend::{AckWait, stop_in_background};
 use crate::config::{Protocol, Server};
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect, PooledConnection};
+use crate::session::parts::account::ServerAccount;
 use crate::session::parts::failover::CommitWatch;
+use crate::worker::WorkerContext;
 use crate::worker::kill::KillOutcome;
+use crate::worker::session::SessionGuard;
 
 /// MariaDB's `ER_CONNECTION_KILLED`, which it also says when it shuts down.
 pub(super) const CONNECTION_KILLED: u16 = 1927;
@@ -29,6 +32,71 @@ pub(super) enum KillTarget {
     Statement,
     /// The connection with it.
     Connection,
+}
+
+impl ServerAccount<Mysql> {
+    /// Stops what runs on a server connection, by a connection of its own, without waiting for it. What is returned is ready when the server has
+    /// done so, and an error if that is not known: until then, a late KILL QUERY would hit the next statement. `commit` is for a statement that
+    /// may commit.
+    pub(super) fn kill(
+        &self,
+        ctx: &Rc<WorkerContext>,
+        victim: &PooledConnection<Mysql>,
+        aim: KillTarget,
+        commit: Option<(&CommitWatch, &SessionGuard)>,
+    ) -> oneshot::Receiver<()> {
+        let (thread, gate) = (
+            victim.state.thread_id,
+            commit.map(|(watch, session)| watch.gate(session.entry())),
+        );
+        let stats = ctx.stats(Protocol::Mysql);
+        let (sql, attempts) = match aim {
+            KillTarget::Statement => (format!("KILL QUERY {thread}"), &stats.killed_queries),
+            KillTarget::Connection => (format!("KILL {thread}"), &stats.killed_connections),
+        };
+        attempts.add(1);
+        self.beside(ctx, victim, sql.clone(), async move |killer| {
+            if let Some(may_go_on) = gate
+                && !may_go_on(killer.ack_wait(thread).await?)
+            {
+                return Ok(());
+            }
+            killer.run(&sql).await.map(drop)
+        })
+    }
+
+    /// Asks a server why it answers no write.
+    pub(super) fn explain_stall(&self, ctx: &Rc<WorkerContext>, stalled: &PooledConnection<Mysql>) {
+        let (thread, row) = (stalled.state.thread_id, Arc::clone(stalled.row()));
+        drop(self.beside(
+            ctx,
+            stalled,
+            format!("asking {} why writes stall", row.address()),
+            async move |server| {
+                if server.ack_wait(thread).await? >= AckWait::Others {
+                    row.note_missing_acks();
+                }
+                Ok(())
+            },
+        ));
+    }
+
+    /// Does `work` in the background, on a new connection to the server of a busy one.
+    fn beside(
+        &self,
+        ctx: &Rc<WorkerContext>,
+        busy: &PooledConnection<Mysql>,
+        request: String,
+        work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
+    ) -> oneshot::Receiver<()> {
+        let (worker, server, account) = (Rc::clone(ctx), busy.server(), self.clone());
+        stop_in_background(ctx.ticker(), request, async move {
+            let mut other = Mysql::connect(&worker, &server, &account.key, &account.login)
+                .await
+                .map_err(|error| error.to_string())?;
+            work(&mut other).await.map_err(|error| error.to_string())
+        })
+    }
 }
 
 impl MysqlSession {
@@ -73,88 +141,21 @@ impl MysqlSession {
         }
     }
 
-    /// Stops what runs on a server connection, by a connection of its own, without waiting for it. What is returned is ready when the server has
-    /// done so, and an error if that is not known: until then, a late KILL QUERY would hit the next statement. `commit` is for a statement that
-    /// may commit.
-    pub(super) fn kill_on_server(
-        &self,
-        victim: &PooledConnection<Mysql>,
-        aim: KillTarget,
-        commit: Option<&CommitWatch>,
-    ) -> oneshot::Receiver<()> {
-        let (thread, gate) = (
-            victim.state.thread_id,
-            commit.map(|watch| watch.gate(self.session.entry())),
-        );
-        let stats = self.ctx.stats(Protocol::Mysql);
-        let (sql, attempts) = match aim {
-            KillTarget::Statement => (format!("KILL QUERY {thread}"), &stats.killed_queries),
-            KillTarget::Connection => (format!("KILL {thread}"), &stats.killed_connections),
-        };
-        attempts.add(1);
-        self.beside(victim, sql.clone(), async move |killer| {
-            if let Some(may_go_on) = gate
-                && !may_go_on(killer.ack_wait(thread).await?)
-            {
-                return Ok(());
-            }
-            killer.run(&sql).await.map(drop)
-        })
-    }
-
     /// A KILL on the server looks like its loss, but whoever sent it does not want the read again.
     /// It is taken for one if the server still takes logins and has run any KILL.
     pub(super) async fn run_unless_killed(&mut self, request: Request, server: &Server) -> Next {
         let asked = Box::pin(async {
-            let login = Mysql::connect(&self.ctx, server, &self.key, &self.server_login);
+            let login = Mysql::connect(&self.ctx, server, &self.account.key, &self.account.login);
             let mut other = login.await.ok()?;
             let has_killed = other.has_killed().await.ok();
             other.link.send_bytes(Mysql::goodbye());
             has_killed
         });
         if self.ctx.ticker().guard(RESET_LIMIT, asked).await != Ok(Some(true)) {
-            return self.begin(Task::Run(request, None));
+            return self.begin(Task::Acquire(request, None));
         }
         self.held = None;
         self.state.affinity.drop_soft();
-        self.fail(request, |client, sequence| {
-            client.send_error(sequence, error_code::SERVER_LOST, LOST)
-        })
-    }
-
-    /// Asks a server why it answers no write.
-    pub(super) fn explain_stall(&self, stalled: &PooledConnection<Mysql>) {
-        let (thread, row) = (stalled.state.thread_id, Arc::clone(stalled.row()));
-        drop(self.beside(
-            stalled,
-            format!("asking {} why writes stall", row.address()),
-            async move |server| {
-                if server.ack_wait(thread).await? >= AckWait::Others {
-                    row.note_missing_acks();
-                }
-                Ok(())
-            },
-        ));
-    }
-
-    /// Does `work` in the background, on a new connection to the server of a busy one.
-    fn beside(
-        &self,
-        busy: &PooledConnection<Mysql>,
-        request: String,
-        work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
-    ) -> oneshot::Receiver<()> {
-        let (ctx, server, key, login) = (
-            Rc::clone(&self.ctx),
-            busy.server(),
-            self.key.clone(),
-            self.server_login.clone(),
-        );
-        stop_in_background(self.ctx.ticker(), request, async move {
-            let mut other = Mysql::connect(&ctx, &server, &key, &login)
-                .await
-                .map_err(|error| error.to_string())?;
-            work(&mut other).await.map_err(|error| error.to_string())
-        })
+        self.fail(request, error_code::SERVER_LOST, LOST)
     }
 }

@@ -8,18 +8,19 @@ use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
 
 use super::relay::RunningRequest;
-use super::run::Request;
+use super::request::Request;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::{Mysql, Product, Traces};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
+use crate::session::mysql::state::SessionState;
 
 /// Locks of a session that are followed.
 const MAX_LOCKS: usize = 64;
 /// Bytes of a parameter in a lock's name.
 const MAX_PARAMETER: usize = 256;
 
-impl MysqlSession {
+impl SessionState {
     /// A statement has run in a session that may have locks.
     #[cold]
     pub(super) fn follow_locks(&mut self, server: &mut PooledConnection<Mysql>, request: &Request) {
@@ -27,7 +28,7 @@ impl MysqlSession {
         let names = effects
             .contains(Effects::LOCK)
             .then(|| self.lock_names(request));
-        let named = &mut self.state.affinity.named;
+        let named = &mut self.affinity.named;
         named.has_unchecked_locks |= effects.intersects(Effects::LOCK | Effects::MAY_UNPIN);
         if let Some(names) = names {
             named.has_other_locks |= names.is_none();
@@ -55,18 +56,16 @@ impl MysqlSession {
         if self.text_mode(request.packet.payload(), &mut options) != Encoding::Plain {
             return None;
         }
-        let Some(bound) = request.command.statement(&self.state) else {
+        let Some(bound) = request.command.statement(self) else {
             return lock_names(request.sql()?, &options, |_| None);
         };
         let Ok(Command::Execute { body, .. }) = Command::decode(request.packet.payload()) else {
             return None;
         };
-        let (statement, settings) = (self.state.statements.get(bound.id)?, &self.state.settings);
+        let (statement, settings) = (self.statements.get(bound.id)?, &self.settings);
         let values = ExecuteBody::decode(body, statement.parameters)
             .and_then(|body| {
-                body.decode_values(&statement.types, |at| {
-                    self.state.long_data.get(bound.id, at)
-                })
+                body.decode_values(&statement.types, |at| self.long_data.get(bound.id, at))
             })
             .ok()?;
         let names = lock_names(&bound.text.sql, &options, |at| {
@@ -87,7 +86,7 @@ impl MysqlSession {
     /// Whether the server can tell if the pin is over. The question waits for the end of a
     /// transaction, which keeps the connection anyway.
     pub(super) fn has_unchecked_locks(&self) -> bool {
-        let affinity = &self.state.affinity;
+        let affinity = &self.affinity;
         affinity.locks
             && affinity.named.has_unchecked_locks
             && !affinity.named.has_other_locks
@@ -97,14 +96,16 @@ impl MysqlSession {
     /// Whether to ask right behind a command. The question must not replace warnings or a count that
     /// the client is about to read. MariaDB keeps its warnings, since the question names no table.
     pub(super) fn must_ask_for_locks(&self, running: &RunningRequest) -> bool {
-        let (affinity, server) = (&self.state.affinity, &running.server.state);
+        let (affinity, server) = (&self.affinity, &running.server.state);
         self.has_unchecked_locks()
             && !affinity.found_rows
             && (!affinity.warnings || server.product == Product::Mariadb)
             && running.request.command.runs()
             && server.kills.is_empty()
     }
+}
 
+impl MysqlSession {
     /// An idle client has as long to read its warnings as it would have without GET_LOCK.
     pub(super) fn ask_for_locks_when_due(&mut self) -> Next {
         let is_due = self.ctx.ticker().now() >= self.kept_until;

@@ -5,14 +5,15 @@ use std::rc::Rc;
 
 use quorumsql_wire::mysql::params::ExecuteBody;
 use quorumsql_wire::mysql::scanner::ServerResponse;
-use quorumsql_wire::mysql::{Command, ErrPacket, error_code};
+use quorumsql_wire::mysql::{Command, ErrPacket};
 
 use super::MysqlSession;
 use super::packet::CommandPacket;
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use crate::config::Variables;
-use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement};
+use crate::logs::{EventError, EventKind, Parameters, SessionLog, Statement};
 use crate::pipeline::scan::KnownStatement;
+use crate::session::mysql::state::SessionState;
 
 impl From<&ErrPacket> for EventError {
     fn from(error: &ErrPacket) -> Self {
@@ -43,68 +44,49 @@ impl MysqlSession {
         };
         let prepared = command.statement(&self.state).map(|bound| &*bound.text.sql);
         let sql = prepared.unwrap_or_else(|| &packet.payload()[1..]);
-        let statement = Statement::new(
-            &self.ctx,
-            &self.session,
-            variables,
-            kind,
-            (sql, facts),
-            rule,
-        );
+        let statement = self.log().statement(variables, kind, (sql, facts), rule);
         let Some(mut statement) = statement.filter(Statement::is_wanted) else {
             return;
         };
         statement.id = id;
-        statement.bind(|| self.parameters(packet, id?));
-        self.session.log.plan(&self.ctx, statement);
+        statement.bind(|| parameters(&self.state, packet, id?));
+        self.log().plan(statement);
         self.session.log.with(|trace| {
             trace.start_planned(kind);
         });
     }
+}
 
-    fn parameters(&self, packet: &CommandPacket, id: u32) -> Option<String> {
-        let Ok(Command::Execute { body, .. }) = Command::decode(packet.payload()) else {
-            return None;
-        };
-        let statement = self.state.statements.get(id)?;
-        let body = ExecuteBody::decode(body, statement.parameters).ok()?;
-        let long_data = |index| self.state.long_data.get(id, index);
-        let mut parameters = Parameters::default();
-        for value in body.decode_values(&statement.types, long_data).ok()? {
-            parameters.mysql(value);
+fn parameters(state: &SessionState, packet: &CommandPacket, id: u32) -> Option<String> {
+    let Ok(Command::Execute { body, .. }) = Command::decode(packet.payload()) else {
+        return None;
+    };
+    let statement = state.statements.get(id)?;
+    let body = ExecuteBody::decode(body, statement.parameters).ok()?;
+    let long_data = |index| state.long_data.get(id, index);
+    let mut parameters = Parameters::default();
+    for value in body.decode_values(&statement.types, long_data).ok()? {
+        parameters.mysql(value);
+    }
+    parameters.finish()
+}
+
+/// Adds a server's complete answer to the trace.
+#[inline]
+pub(super) fn log_answer(log: &SessionLog, answer: &ServerResponse) {
+    log.with(|trace| {
+        if let Some(execution) = trace.oldest() {
+            (execution.insert_id, execution.warnings) = (answer.insert_id, answer.warnings);
+            execution.error = answer.error.as_ref().map(EventError::from);
         }
-        parameters.finish()
-    }
+    });
+}
 
-    /// The server's answer is whole.
-    #[inline]
-    pub(super) fn log_answer(&self, answer: &ServerResponse) {
-        self.session.log.with(|trace| {
-            if let Some(execution) = trace.oldest() {
-                (execution.insert_id, execution.warnings) = (answer.insert_id, answer.warnings);
-                execution.error = answer.error.as_ref().map(EventError::from);
-            }
-        });
-    }
-
-    /// The client gets an error from the session.
-    pub(super) fn log_error(&self, error: impl FnOnce() -> Option<ErrPacket>) {
-        self.session.log.with(|trace| {
-            if let Some(execution) = trace.oldest() {
-                execution.error = error().as_ref().map(EventError::from);
-            }
-        });
-    }
-
-    #[cold]
-    pub(super) fn audit(&self, event: AuditEvent) {
-        self.ctx.audit(&self.session, &self.link, event, "");
-    }
-
-    #[cold]
-    pub(super) fn log_close(&self) {
-        let text = "the session has ended during the statement";
-        let error = || EventError::from(&ErrPacket::new(error_code::SERVER_LOST, text));
-        self.ctx.log_close(&self.session, &self.link, error, "");
-    }
+/// Adds an error that the session itself sends to the trace.
+pub(super) fn log_error(log: &SessionLog, error: impl FnOnce() -> Option<ErrPacket>) {
+    log.with(|trace| {
+        if let Some(execution) = trace.oldest() {
+            execution.error = error().as_ref().map(EventError::from);
+        }
+    });
 }

@@ -4,12 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_io::Link;
-use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::handshake::{
     CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble,
 };
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
-use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
+use quorumsql_wire::mysql::{Capabilities, OkPacket, Status, error_code};
 
 use super::greeting::{ServerProfile, profile};
 use super::packet::CommandReader;
@@ -18,7 +17,6 @@ use super::reply::send_packets;
 use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
-use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::mapping::Mapping;
 use crate::logs::AuditEvent;
@@ -26,6 +24,10 @@ use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::account::ServerAccount;
+use crate::session::parts::admission::TransactionSlot;
+use crate::session::parts::reader::OwnWrites;
+use crate::session::parts::sharing::Sharing;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 
@@ -144,7 +146,7 @@ impl ClientLogin {
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });
-        client.audit(AuditEvent::Connect);
+        client.log().audit(&client.link, AuditEvent::Connect);
         Some(client)
     }
 
@@ -196,9 +198,9 @@ impl ClientLogin {
         response.schema = response.schema.filter(|schema| !schema.is_empty());
         let mut client = self.into_client(&response, identity, proof, &Mapping::default(), status);
         client.default_hostgroup = DefaultHostgroup::new(&client.identity.user).fixed_if(true);
-        client.key = client.pool.key(KeyParts {
+        client.account.key = client.account.pool.key(KeyParts {
             target: target.id.clone(),
-            ..client.key.parts().clone()
+            ..client.account.key.parts().clone()
         });
         let ok = OkPacket {
             status,
@@ -207,7 +209,7 @@ impl ClientLogin {
         send_packets(&mut client.link, sequence, |packets| {
             packets.packet(|out| ok.encode(0, out))
         });
-        client.audit(AuditEvent::Connect);
+        client.log().audit(&client.link, AuditEvent::Connect);
         Some(client)
     }
 
@@ -259,12 +261,14 @@ impl ClientLogin {
         );
         let pool = ctx.pool();
         let mut client = Box::new(MysqlSession {
-            key: pool_key(&pool, &identity.user.name, capabilities, charset),
-            pool,
-            server_login: ServerLogin {
-                proof,
-                charset,
-                born: 0,
+            account: ServerAccount {
+                key: pool_key(&pool, &identity.user.name, capabilities, charset),
+                pool,
+                login: ServerLogin {
+                    proof,
+                    charset,
+                    born: 0,
+                },
             },
             state,
             link,
@@ -273,10 +277,9 @@ impl ClientLogin {
             texts: ctx.extension(|_| Rc::default()),
             ctx,
             default_hostgroup: DefaultHostgroup::new(&identity.user),
-            last_write: LastWrite::default(),
-            sharing: crate::sharing::Lookup::new(identity.user.sharing),
-            parked: Vec::new(),
-            transaction_slot: None,
+            own_writes: OwnWrites::default(),
+            sharing: Sharing::new(identity.user.sharing),
+            transaction_slot: TransactionSlot::default(),
             identity,
             capabilities,
             held: None,

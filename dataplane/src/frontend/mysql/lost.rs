@@ -1,11 +1,13 @@
 //! Commands without a connection, and connections that were lost under one.
 
+use quorumsql_wire::mysql::error_code::ErrorCode;
 use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
+use super::cache::timeout_error;
 use super::kill::KillTarget;
 use super::relay::RunningRequest;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
@@ -13,7 +15,7 @@ use crate::frontend::drive::Next;
 use crate::pipeline::attempts::Failure;
 use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
 use crate::session::mysql::affinity::ConnectionAffinity;
-use crate::session::parts::failover::CommitWatch;
+use crate::session::parts::failover::{CommitWatch, note_loss};
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
@@ -65,13 +67,23 @@ impl Request {
 }
 
 impl MysqlSession {
-    /// A command fails before a server has seen it; the session goes on, unless it had to succeed.
+    /// Fails a request that no server has seen. The session goes on, unless the request had to
+    /// succeed.
     #[cold]
     pub(super) fn fail(
         &mut self,
         request: Request,
-        tell: impl FnOnce(&mut Self, u8) -> Next,
+        code: ErrorCode,
+        text: impl Into<String>,
     ) -> Next {
+        self.fail_by(request, |session, sequence| {
+            session.send_error(sequence, code, text)
+        })
+    }
+
+    /// Like [`Self::fail`], with an error that `tell` writes.
+    #[cold]
+    fn fail_by(&mut self, request: Request, tell: impl FnOnce(&mut Self, u8) -> Next) -> Next {
         self.state.note_counts(None, None);
         self.end_request(&request, RowCounts::default());
         let next = tell(self, request.packet.sequence);
@@ -82,7 +94,7 @@ impl MysqlSession {
         }
     }
 
-    /// The same where it has a connection already, which stays good.
+    /// Fails a request that has a connection already. The connection stays usable.
     #[cold]
     pub(super) fn fail_on(
         &mut self,
@@ -90,23 +102,10 @@ impl MysqlSession {
         request: Request,
         tell: impl FnOnce(&mut Self, u8) -> Next,
     ) -> Next {
-        if self.fail(request, tell) == Next::End {
+        if self.fail_by(request, tell) == Next::End {
             Next::End
         } else {
             self.keep_or_release(server)
-        }
-    }
-
-    /// A command's wait for the catalog is interrupted. The connection in hand stays as it is.
-    pub(super) fn on_interrupted_wait(
-        &mut self,
-        request: Request,
-        interruption: Interruption,
-    ) -> Next {
-        match interruption {
-            // Sending it finds out what that means.
-            Interruption::Signal(Signal::ServerGone | Signal::Stalled) => self.run(request),
-            _ => self.on_no_connection(request, NoConnection::Interrupted(interruption)),
         }
     }
 
@@ -116,17 +115,15 @@ impl MysqlSession {
         let mut error = match reason {
             NoConnection::Unavailable(error) => error,
             NoConnection::Interrupted(Interruption::Signal(Signal::KillQuery)) => {
-                return self.fail(request, |client, sequence| {
-                    client.send_error(sequence, error_code::INTERRUPTED, INTERRUPTED)
-                });
+                return self.fail(request, error_code::INTERRUPTED, INTERRUPTED);
             }
             NoConnection::Interrupted(_) => return Next::End,
         };
         self.ctx.shared().pins.explain(Protocol::Mysql, &mut error);
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
         // Of a write, 2013 would say that the outcome is unknown.
-        let is_lost_read = request.repeats > 0 && request.traits.only_reads();
-        self.fail(request, |client, sequence| match error {
+        let is_lost_read = !request.attempts.is_first() && request.traits.only_reads();
+        self.fail_by(request, |client, sequence| match error {
             _ if is_lost_read => client.send_error(sequence, error_code::SERVER_LOST, LOST),
             AcquireError::Refused(refused) => client.send_payload(sequence, &refused.raw),
             AcquireError::Timeout { ref cause, .. } => client.send_error(
@@ -204,17 +201,24 @@ impl MysqlSession {
         // how much, cannot be followed by an error.
         let is_cut = answer.is_some_and(|answer| !answer.at_packet_boundary())
             || told.is_some() && matches!(loss, LossCause::Protocol(_));
+        let kill = |server| {
+            let gate = commit.as_ref().map(|watch| (watch, &self.session));
+            drop(
+                self.account
+                    .kill(&self.ctx, server, KillTarget::Connection, gate),
+            );
+        };
         let cause = match loss {
             LossCause::ClientGone => {
                 let is_killed = self.session.interrupt().is_some();
                 if is_killed || request.config.mysql.variables.kills_on_disconnect {
-                    self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
+                    kill(&server);
                 }
                 return Next::End;
             }
             LossCause::TimedOut => {
-                self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
-                Some(request.timeout_error())
+                kill(&server);
+                Some(timeout_error(request.cache.timeout_kind()))
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {
@@ -226,13 +230,7 @@ impl MysqlSession {
                 {
                     tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 }
-                server.suspect();
-                self.ctx
-                    .note_failure(server.row(), &error_code::SERVER_LOST.code);
-                self.ctx
-                    .stats(Protocol::Mysql)
-                    .cut_off
-                    .add((ran && server.is_cut()).into());
+                note_loss(self.scope(), &server, &error_code::SERVER_LOST.code, ran);
                 // What was held back from a server that is out of service has not had its attempt.
                 let is_attempt = answer.is_some() || !server.is_cut();
                 let failure = answer.map_or(Failure::Unsent, |_| Failure::Lost);
@@ -240,12 +238,14 @@ impl MysqlSession {
                     || told.is_none() && request.is_harmless(autocommit))
                     && (!is_attempt || request.has_retry(failure));
                 if may_run && !affinity.hard() && !affinity.untold_id {
-                    request.repeats += u32::from(is_attempt);
-                    (request.on_held, request.avoid) = (false, Some(server.avoid_lost()));
+                    request
+                        .attempts
+                        .retry_elsewhere(server.avoid_lost(), is_attempt);
+                    request.on_held = false;
                     return self.begin(if ran && sent.may_run_again() && !server.is_cut() {
                         Task::RunUnlessKilled(request, server.server())
                     } else {
-                        Task::Run(request, None)
+                        Task::Acquire(request, None)
                     });
                 }
                 None

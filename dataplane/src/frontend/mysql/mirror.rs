@@ -1,7 +1,6 @@
 //! Mirroring: what a session hands over of a statement, and how its copy is sent.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use quorumsql_io::driver;
 use quorumsql_wire::mysql::command::byte;
@@ -11,7 +10,7 @@ use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
 
 use super::MysqlSession;
 use super::execute::put_execute;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::settings::Settings;
@@ -20,6 +19,7 @@ use crate::config::{Protocol, Server};
 use crate::mirror::{self, Capture, Client, MAX_STATEMENT, Tally};
 use crate::pipeline::mirror::MirrorPlan;
 use crate::pool::Dialect as _;
+use crate::session::mysql::state::SessionState;
 use crate::sharing::ClientLogin;
 use crate::stats::digests::RowCounts;
 use crate::worker::WorkerContext;
@@ -72,7 +72,7 @@ impl MysqlSession {
         // Stored code may have set any variable.
         let cannot = state.affinity.state
             || state.affinity.hidden.is_some()
-            || !self.parked.is_empty()
+            || self.sharing.has_parked()
             || state.affinity.next_transaction
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
@@ -101,39 +101,11 @@ impl MysqlSession {
             return;
         };
         note_answer(&mut capture.tally, answer);
-        let copy = self.copy_of(request, &capture.plan);
-        let client = Client {
-            origin: Arc::clone(&self.state.origin),
-            key: self.key.clone(),
-            login: self.server_login.clone(),
-            server,
-            leaves_state: request.pin.is_some(),
-        };
+        let copy = MysqlCopy::of(&self.state, request, &capture.plan);
+        let client = self
+            .account
+            .for_mirror(self.scope(), server, request.pin.is_some());
         capture.submit(&self.ctx, client, copy);
-    }
-
-    fn copy_of(&self, request: &Request, plan: &MirrorPlan) -> MysqlCopy {
-        let mut copy = MysqlCopy {
-            settings: Settings {
-                autocommit: true,
-                ..self.state.settings.clone()
-            },
-            prepare: None,
-            command: Vec::new(),
-        };
-        let payload = request.packet.payload();
-        if let ServerCommand::Execute { id, types_follow } = request.command
-            && let Some(statement) = self.state.statements.get(id)
-        {
-            let text = &statement.bound.text;
-            copy.settings.schema = text.schema.to_string();
-            copy.prepare = Some([&[byte::STMT_PREPARE], plan.sql_or(&text.sql)].concat());
-            put_execute(payload, 0, statement, types_follow, &mut copy.command);
-            copy.command[CURSOR_FLAGS] = 0;
-        } else {
-            copy.command = [&[byte::QUERY], plan.sql_or(&payload[1..])].concat();
-        }
-        copy
     }
 }
 
@@ -196,6 +168,30 @@ impl MysqlCopy {
         read_answer(server, &execute, tally).await?;
         server.close_statements([id]);
         Ok(())
+    }
+
+    fn of(state: &SessionState, request: &Request, plan: &MirrorPlan) -> Self {
+        let mut copy = Self {
+            settings: Settings {
+                autocommit: true,
+                ..state.settings.clone()
+            },
+            prepare: None,
+            command: Vec::new(),
+        };
+        let payload = request.packet.payload();
+        if let ServerCommand::Execute { id, types_follow } = request.command
+            && let Some(statement) = state.statements.get(id)
+        {
+            let text = &statement.bound.text;
+            copy.settings.schema = text.schema.to_string();
+            copy.prepare = Some([&[byte::STMT_PREPARE], plan.sql_or(&text.sql)].concat());
+            put_execute(payload, 0, statement, types_follow, &mut copy.command);
+            copy.command[CURSOR_FLAGS] = 0;
+        } else {
+            copy.command = [&[byte::QUERY], plan.sql_or(&payload[1..])].concat();
+        }
+        copy
     }
 }
 

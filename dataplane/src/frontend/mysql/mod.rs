@@ -2,14 +2,16 @@
 //!
 //! ```text
 //! login ─► Idle ── command ─► answered here (reply)
-//!           ▲  └─ statement ─► pipeline::plan ───────────► run: a connection that needs nothing is at hand, as usually ─► Running
-//!           │                                              └─ else Dialogue: acquire, align, prepare ─────────────────────┘   │
-//!           └── settle: keep the connection or give it back ◄── relay: the server's bytes, as they come ◄─────────────────────┘
+//!           ▲  └─ statement ─► run: plan … acquire ─► send ─────────────────► Running
+//!           │                       └─ Dialogue: a wait, or connect and align ─┘  │
+//!           └── run: settle ◄── relay, as the server's bytes arrive ◄─────────────┘
 //! ```
-//! One command at a time: what a client sends behind it stays unread. [`Phase`] owns what belongs to each step; what takes several waits in a
-//! row is a [`Task`].
+//! [`run`] shows the way of a statement. The session handles one command at a time; later commands
+//! stay unread. [`Phase`] owns the command in progress, and a [`Task`] is work that takes several
+//! waits in a row.
 
 mod accounts;
+mod acquire;
 mod admission;
 mod begin;
 mod binlog;
@@ -34,11 +36,11 @@ mod nearest;
 mod options;
 mod packet;
 mod proof;
-mod reader;
 mod relay;
 mod reply;
-mod rules;
+mod request;
 mod run;
+mod send;
 mod set;
 mod settle;
 mod sharing;
@@ -47,6 +49,7 @@ mod statement;
 mod unpin;
 mod upload;
 mod users;
+mod waits;
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -57,26 +60,33 @@ use std::time::Duration;
 
 use quorumsql_io::{Link, TICK, driver};
 use quorumsql_wire::mysql::upload::UploadScanner;
-use quorumsql_wire::mysql::{Capabilities, error_code};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
 
 use crate::backend::mysql::prepared::StatementText;
-use crate::backend::mysql::{Mysql, ServerLogin, SessionChanges};
+use crate::backend::mysql::{Mysql, SessionChanges};
 use crate::client_limits::Permit;
 use crate::config::{Protocol, Server, User};
-use crate::consistency::LastWrite;
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::intern::Interner;
-use crate::pool::{Pool, PoolKey, PooledConnection};
+use crate::logs::EventError;
+use crate::pool::PooledConnection;
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
-use crate::sharing::{Lookup, View};
+use crate::session::parts::account::ServerAccount;
+use crate::session::parts::admission::TransactionSlot;
+use crate::session::parts::log::{Log, SESSION_ENDED};
+use crate::session::parts::reader::OwnWrites;
+use crate::session::parts::scope::Scope;
+use crate::session::parts::sharing::Sharing;
+use crate::sharing::View;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
 use crate::workload::Ticket;
 use lost::LossCause;
 use packet::CommandReader;
 use relay::RunningRequest;
-use run::Request;
+use request::Request;
+use run::Progress;
 
 /// How long a question of our own, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);
@@ -100,12 +110,10 @@ struct MysqlSession {
     ctx: Rc<WorkerContext>,
     /// What the sessions of this worker have prepared.
     texts: Rc<RefCell<Interner<StatementText>>>,
-    pool: Rc<Pool<Mysql>>,
+    account: ServerAccount<Mysql>,
     identity: MysqlIdentity,
     default_hostgroup: DefaultHostgroup,
-    last_write: LastWrite,
-    key: PoolKey,
-    server_login: ServerLogin,
+    own_writes: OwnWrites,
     /// What the client and we agreed on.
     capabilities: Capabilities,
     state: SessionState,
@@ -114,10 +122,8 @@ struct MysqlSession {
     held: Option<PooledConnection<Mysql>>,
     /// Tick at which it is given back, if it is kept for a soft reason.
     kept_until: u64,
-    sharing: Lookup,
-    parked: Vec<sharing::Parked>,
-    /// The admission of the open transaction, if it has one of its own.
-    transaction_slot: Option<Box<Ticket>>,
+    sharing: Sharing<sharing::Parked>,
+    transaction_slot: TransactionSlot,
     phase: Phase,
 }
 
@@ -141,11 +147,11 @@ enum Phase {
 /// What takes several waits.
 enum Task {
     /// Runs a command on this connection, or one of the pool.
-    Run(Request, Option<PooledConnection<Mysql>>),
+    Acquire(Request, Option<PooledConnection<Mysql>>),
     /// Runs a read again that has lost its connection to this server, unless it was killed there.
     RunUnlessKilled(Request, Server),
-    /// Waits so many milliseconds, and runs a command.
-    Delay(Request, u32),
+    /// Waits for the end of a request's delay.
+    Delay(Request),
     /// Waits for the catalog by which a command is judged.
     AwaitCatalog(Request, Rc<View>),
     /// Waits for the result of another session's equal statement.
@@ -202,7 +208,7 @@ impl Session for MysqlSession {
     fn needs(&mut self) -> Needs<'_, Mysql> {
         let may_drain = !self.state.is_in_transaction();
         let reads_ahead =
-            matches!(&self.phase, Phase::Running(running) if running.request.is_recorded());
+            matches!(&self.phase, Phase::Running(running) if running.request.cache.is_recording());
         let (input, server) = match &mut self.phase {
             Phase::Running(running) => (
                 Input::Closing,
@@ -225,7 +231,7 @@ impl Session for MysqlSession {
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
         let next = match event {
-            SessionEvent::Server => self.on_server(),
+            SessionEvent::Server => self.run(Progress::Answer).into(),
             SessionEvent::ServerClosed(cause) => self.on_loss(LossCause::Server(cause)),
             SessionEvent::Client | SessionEvent::Sent => Next::Wait,
             SessionEvent::Signal(Signal::KillQuery) => self.cancel_statement(),
@@ -252,11 +258,11 @@ impl Session for MysqlSession {
         };
         // The large and rare ones have boxes of their own: each wait at a full pool copies this future.
         let next = match *task {
-            Task::Run(request, server) => self.prepare_and_send(request, server).await,
+            Task::Acquire(request, server) => self.prepare_and_send(request, server).await,
             Task::RunUnlessKilled(request, server) => {
                 Box::pin(self.run_unless_killed(request, &server)).await
             }
-            Task::Delay(request, millis) => self.delay(request, millis).await,
+            Task::Delay(request) => self.await_delay(request).await,
             Task::AwaitCatalog(request, view) => self.await_catalog(request, view).await,
             Task::AwaitResult(request) => self.await_result(request).await,
             Task::AwaitTurn(request) => self.await_turn(request).await,
@@ -285,12 +291,23 @@ impl Session for MysqlSession {
     }
 
     fn on_end(&self) {
-        self.log_close();
+        let error = || EventError::from(&ErrPacket::new(error_code::SERVER_LOST, SESSION_ENDED));
+        self.log().close(&self.link, error, "");
     }
 }
 
 impl MysqlSession {
-    /// Begins what takes several waits.
+    #[inline]
+    fn scope(&self) -> Scope<'_> {
+        self.state.scope(&self.ctx)
+    }
+
+    #[inline]
+    fn log(&self) -> Log<'_> {
+        Log::new(self.scope(), &self.session)
+    }
+
+    /// Begins a dialogue.
     #[cold]
     fn begin(&mut self, task: Task) -> Next {
         self.phase = Phase::Dialogue(Box::new(task));
@@ -308,8 +325,8 @@ impl MysqlSession {
     /// Runs the commands that have come until one has to wait, or there is none.
     fn go_on(&mut self, mut next: Next) -> Next {
         while next == Next::Wait && self.is_idle() {
-            if self.transaction_slot.is_some() && !self.state.affinity.transaction {
-                self.transaction_slot = None;
+            if !self.state.affinity.transaction {
+                self.transaction_slot.release();
             }
             if self.session.log.is_tracing() {
                 self.session.log.rest();
@@ -357,10 +374,11 @@ impl MysqlSession {
         let config = self.ctx.config();
         let variables = &config.side(Protocol::Mysql).variables;
         let affinity = &self.state.affinity;
-        let may_give_back = !affinity.hard() || !affinity.transaction && self.has_unchecked_locks();
+        let may_give_back =
+            !affinity.hard() || !affinity.transaction && self.state.has_unchecked_locks();
         if self.held.is_some() && may_give_back {
             TICK
-        } else if (self.transaction_slot.as_deref()).is_some_and(Ticket::awaits_execution) {
+        } else if self.transaction_slot.awaits_execution() {
             Ticket::EXECUTION_LIMIT
         } else if self.state.is_in_transaction() {
             variables.max_transaction_idle_time
@@ -376,15 +394,12 @@ impl MysqlSession {
     /// Nothing came in time: a soft hold ends, or the session does.
     #[cold]
     fn on_idle_expired(&mut self) -> Next {
-        if self
-            .transaction_slot
-            .take_if(|slot| slot.awaits_execution())
-            .is_some()
-        {
+        if self.transaction_slot.awaits_execution() {
+            self.transaction_slot.release();
             self.session.timer.arm(self.idle_limit());
             return Next::Wait;
         }
-        if self.has_unchecked_locks() && !self.state.affinity.transaction {
+        if self.state.has_unchecked_locks() && !self.state.affinity.transaction {
             return self.ask_for_locks_when_due();
         }
         if !self.state.affinity.hard()

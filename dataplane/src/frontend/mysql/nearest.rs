@@ -20,13 +20,14 @@ use super::MysqlSession;
 use super::kill::KillTarget;
 use super::lost::{INTERRUPTED, LossCause, TIMED_OUT};
 use super::relay::KILLS;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use crate::backend::mysql::Mysql;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::rows::Selected;
 use crate::frontend::drive::Next;
 use crate::mirror::MAX_STATEMENT;
 use crate::pool::PooledConnection;
+use crate::session::mysql::state::SessionState;
 use crate::vector::keys::KeyType;
 use crate::vector::statements::{Rewriter, is_lasting};
 use crate::vector::{
@@ -76,7 +77,7 @@ impl Request {
 
     #[cold]
     fn is_emulated(&self) -> bool {
-        let attributes = self.config.mysql.hostgroups.of(self.hostgroup);
+        let attributes = self.config.mysql.hostgroups.of(self.route.hostgroup());
         let has_text = matches!(
             self.command,
             ServerCommand::Query | ServerCommand::Prepare { .. }
@@ -90,11 +91,11 @@ impl MysqlSession {
     pub(super) async fn send_nearest(&mut self, mut server: Server, mut request: Request) -> Next {
         self.session.timer.arm(request.time_limit());
         let failure = match self.rewrite_nearest(&mut server, &request).await {
-            Ok(None) => return self.send_to_server(server, request),
+            Ok(None) => return self.send(server, request),
             Ok(Some(sql)) => {
                 request.packet.set_text(&sql);
                 request.mirrored.take_if(|_| sql.len() > MAX_STATEMENT);
-                return self.send_to_server(server, request);
+                return self.send(server, request);
             }
             Err(failure) => failure,
         };
@@ -103,7 +104,8 @@ impl MysqlSession {
             Failure::Server(payload) => {
                 self.follow_transaction(&server);
                 let hostgroups = &request.config.mysql.hostgroups;
-                self.state.affinity.warnings |= hostgroups.of(request.hostgroup).handle_warnings;
+                self.state.affinity.warnings |=
+                    hostgroups.of(request.route.hostgroup()).handle_warnings;
                 return self.fail_on(server, request, |client, sequence| {
                     client.send_payload(sequence, &payload)
                 });
@@ -136,7 +138,7 @@ impl MysqlSession {
         request: &Request,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let (sql, mut options) = (&request.packet.payload()[1..], ScanOptions::MYSQL);
-        let plain = self.text_mode(sql, &mut options).plain(sql);
+        let plain = self.state.text_mode(sql, &mut options).plain(sql);
         let index = self.ctx.shared().vector_index.get().map(Arc::clone);
         let (Some(shape), Some(index)) = (nearest_rows(&plain, &options), index) else {
             return Ok(None);
@@ -147,7 +149,7 @@ impl MysqlSession {
         let Some(indexed) = self.await_index(described).await? else {
             return Ok(None);
         };
-        let (wanted, search) = self.search_of(request, &shape, &indexed)?;
+        let (wanted, search) = search_of(&self.state, request, &shape, &indexed)?;
         let key_type = self.check_rights(server, request, &indexed).await?;
         let rewriter = Rewriter::new(sql, &shape, &indexed.key, key_type);
         let found = self.find_rows(server, &*index, &rewriter, search, wanted);
@@ -158,34 +160,6 @@ impl MysqlSession {
             return Err(Refusal::Length.into());
         }
         Ok(Some(sql))
-    }
-
-    /// How many rows the statement wants, and the first question for them.
-    fn search_of(
-        &self,
-        request: &Request,
-        shape: &NearestRows,
-        indexed: &Indexed,
-    ) -> Result<(usize, Search), Refusal> {
-        if !request.command.runs() {
-            return Err(Refusal::Prepared);
-        }
-        if self.state.affinity.transaction && self.state.affinity.has_written {
-            return Err(Refusal::Written);
-        }
-        let wanted = usize::try_from(shape.rows).ok();
-        let wanted = wanted
-            .filter(|rows| *rows <= MAX_ROWS)
-            .ok_or(Refusal::Rows)?;
-        let search = Search {
-            source_id: indexed.source_id,
-            origin: indexed.origin.clone(),
-            vector: shape.call.values().ok_or(Refusal::Vector)?,
-            metric: shape.call.metric.clone().unwrap_or(indexed.metric.clone()),
-            rows: (4 * wanted).max(100),
-            among: None,
-        };
-        Ok((wanted, search))
     }
 
     /// Has the server confirm that the client may read what was indexed. Returns the key's type.
@@ -283,7 +257,9 @@ impl MysqlSession {
             match self.await_step(server.selected(&mut selection)).await {
                 Ok(answer) => break answer?,
                 Err(LossCause::Stopped) if server.state.kills.len() < KILLS => {
-                    let kill = self.kill_on_server(server, KillTarget::Statement, None);
+                    let kill = self
+                        .account
+                        .kill(&self.ctx, server, KillTarget::Statement, None);
                     server.state.kills.push(kill);
                 }
                 Err(LossCause::Stopped) => {}
@@ -320,4 +296,32 @@ impl MysqlSession {
         });
         self.session.watch(&mut self.link, timed).await?
     }
+}
+
+/// How many rows the statement wants, and the first question for them.
+fn search_of(
+    state: &SessionState,
+    request: &Request,
+    shape: &NearestRows,
+    indexed: &Indexed,
+) -> Result<(usize, Search), Refusal> {
+    if !request.command.runs() {
+        return Err(Refusal::Prepared);
+    }
+    if state.affinity.transaction && state.affinity.has_written {
+        return Err(Refusal::Written);
+    }
+    let wanted = usize::try_from(shape.rows).ok();
+    let wanted = wanted
+        .filter(|rows| *rows <= MAX_ROWS)
+        .ok_or(Refusal::Rows)?;
+    let search = Search {
+        source_id: indexed.source_id,
+        origin: indexed.origin.clone(),
+        vector: shape.call.values().ok_or(Refusal::Vector)?,
+        metric: shape.call.metric.clone().unwrap_or(indexed.metric.clone()),
+        rows: (4 * wanted).max(100),
+        among: None,
+    };
+    Ok((wanted, search))
 }

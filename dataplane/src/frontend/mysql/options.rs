@@ -8,7 +8,6 @@ use super::greeting::own_version;
 use crate::config::{Protocol, User, VersionSource};
 use crate::frontend::drive::Next;
 use crate::logins::versions::MARIADB_PREFIX;
-use crate::sharing::Lookup;
 
 /// The text of error 1044, if a login of `user` must not ask for this schema.
 pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
@@ -43,8 +42,8 @@ impl MysqlSession {
             self.begin_fast_forward();
         } else if self.session.is_dedicated.replace(false) {
             self.default_hostgroup.set_fixed(false);
-            self.sharing = Lookup::new(user.sharing);
-            self.server_login.born = 0;
+            self.sharing.set_mode(user.sharing);
+            self.account.login.born = 0;
         }
     }
 

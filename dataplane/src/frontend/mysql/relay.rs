@@ -1,17 +1,21 @@
-//! A server's answer to the client: bounded memory, one write per read, rows unseen.
+//! The relay step: a server's answer goes to the client with bounded memory and one write per
+//! read. Rows are never decoded.
+
+use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_io::Chunk;
 use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code};
 
 use super::kill::KillTarget;
 use super::lost::{LossCause, TIMED_OUT};
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 use crate::session::parts::failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
+use crate::session::parts::log::Log;
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
 pub(super) const KILLS: usize = 3;
@@ -30,36 +34,35 @@ pub(super) struct RunningRequest {
 }
 
 impl MysqlSession {
-    /// More of the answer. The usual one is one receive and one send.
-    pub(super) fn on_server(&mut self) -> Next {
+    /// Passes on more of the answer, and continues if it is complete. The usual answer takes one
+    /// receive and one send.
+    #[inline]
+    pub(super) fn relay(&mut self) -> ControlFlow<Next, Box<RunningRequest>> {
         let Phase::Running(running) = &mut self.phase else {
-            return Next::Wait;
+            return Break(Next::Wait);
         };
         let Some(mut chunk) = running.kept.take() else {
-            return Next::Wait;
+            return Break(Next::Wait);
         };
         let is_start = running.scanner.last_sequence().is_none();
         let scanned = match running.scanner.scan(&mut chunk) {
             Ok(scanned) => scanned,
-            Err(error) => return self.on_loss(LossCause::Protocol(error)),
+            Err(error) => return Break(self.on_loss(LossCause::Protocol(error))),
         };
         if let Some(error) = &running.scanner.answer().error {
-            self.ctx.note_error(
-                running.server.row(),
-                &self.state.origin,
-                &error.code,
-                &error.message,
+            let (log, request) = (
+                Log::new(self.state.scope(&self.ctx), &self.session),
+                &running.request,
             );
-            let (class, hostgroup) = (running.request.workload, running.request.hostgroup);
-            if running.request.started.is_some() {
-                let cells = self.ctx.class_cells(Protocol::Mysql, class, hostgroup);
-                cells.errors.add(1);
+            log.note_error(running.server.row(), &error.code, &error.message);
+            if request.started.is_some() {
+                log.count_failure(request.admission.class(), request.route.hostgroup());
             }
         }
         if (running.scanner.answer().error.is_some() || self.state.affinity.writes)
             && let Some(remedy) = running.remedy(&self.state, is_start)
         {
-            return self.apply_remedy(remedy);
+            return Break(self.apply_remedy(remedy));
         }
         let rest = (scanned.forward < scanned.end).then(|| {
             self.ctx
@@ -73,9 +76,10 @@ impl MysqlSession {
         if let Some(mirrored) = &mut running.request.mirrored {
             mirrored.on_bytes(&chunk);
         }
-        if let Some(read) = &mut running.request.cache {
-            read.record(&self.ctx, &chunk);
-        }
+        running
+            .request
+            .cache
+            .record(self.state.scope(&self.ctx), &chunk);
         let is_done = running.scanner.is_done();
         let spare = if is_done {
             running.spare_statements()
@@ -83,10 +87,11 @@ impl MysqlSession {
             Vec::new()
         };
         // The slot is free before the client can send its next statement by another session.
-        if running.request.ticket.is_some() && is_done {
-            let for_transaction =
-                (running.request.ticket.take()).filter(|it| it.outlasts_statement());
-            self.transaction_slot = self.transaction_slot.take().or(for_transaction);
+        if is_done {
+            running
+                .request
+                .admission
+                .finish(&mut self.transaction_slot, true);
         }
         if spare.is_empty() && !chunk.is_empty() {
             self.ctx
@@ -98,12 +103,12 @@ impl MysqlSession {
         if !is_done {
             running.kept = rest;
             if running.scanner.asks_for_file() {
-                return self.on_file_request();
+                return Break(self.on_file_request());
             }
-            return Next::Wait;
+            return Break(Next::Wait);
         }
         let Phase::Running(mut running) = std::mem::replace(&mut self.phase, Phase::Idle) else {
-            return Next::Wait;
+            return Break(Next::Wait);
         };
         running.server.end_write(false);
         match rest {
@@ -112,7 +117,7 @@ impl MysqlSession {
             Some(rest) => running.server.link().unread(rest),
         }
         if spare.is_empty() {
-            return self.on_answer(running);
+            return Continue(running);
         }
         let RunningRequest {
             mut server,
@@ -120,8 +125,8 @@ impl MysqlSession {
             ..
         } = *running;
         server.close_statements(spare);
-        request.repeats += 1;
-        self.send_to_server(server, request)
+        request.attempts.repeat();
+        Break(self.send(server, request))
     }
 
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
@@ -130,26 +135,18 @@ impl MysqlSession {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
-        if let Some(read) = &mut running.request.cache {
-            read.abandon();
-        }
+        running.request.cache.abandon();
         if running.request.may_commit(&self.state)
             && running.commit.get_or_insert_default().is_waiting()
         {
             return self.on_loss(LossCause::Server(UNACKNOWLEDGED.into()));
         }
-        let Phase::Running(running) = &self.phase else {
-            return Next::Wait;
-        };
         if running.server.state.kills.len() < KILLS {
-            let kill = self.kill_on_server(
-                &running.server,
-                KillTarget::Statement,
-                running.commit.as_ref(),
-            );
-            if let Phase::Running(running) = &mut self.phase {
-                running.server.state.kills.push(kill);
-            }
+            let gate = (running.commit.as_ref()).map(|watch| (watch, &self.session));
+            let kill = self
+                .account
+                .kill(&self.ctx, &running.server, KillTarget::Statement, gate);
+            running.server.state.kills.push(kill);
         }
         Next::Wait
     }
@@ -200,7 +197,7 @@ impl RunningRequest {
         let error = self.scanner.answer().error.as_ref();
         let is_full = matches!(self.request.command, ServerCommand::Prepare { .. })
             && error.is_some_and(|error| error.code == error_code::MAX_PREPARED.code);
-        if is_full && self.request.repeats == 0 {
+        if is_full && self.request.attempts.is_first() {
             self.server.state.prepared.take_all()
         } else {
             Vec::new()

@@ -9,12 +9,14 @@ use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
 use quorumsql_wire::sql::{Encoding, MysqlCommand, MysqlSet, SessionValue, StatementFacts};
 
+use super::log::log_error;
 use super::packet::CommandPacket;
-use super::run::ServerCommand;
+use super::request::ServerCommand;
 use super::show::tls_status;
 use super::{MysqlSession, Task};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
+use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
 
 /// Longest text that may begin with a KILL: what stands behind each KILL is read anew.
@@ -47,10 +49,10 @@ pub(super) fn number(name: &str) -> Column {
     }
 }
 
-impl MysqlSession {
+impl SessionState {
     /// Status of answers that no server gave.
     fn status(&self) -> Status {
-        let state = &self.state;
+        let state = self;
         let mut status =
             Status(state.modes.0 & (Status::NO_BACKSLASH_ESCAPES.0 | Status::ANSI_QUOTES.0));
         // A driver that hears of no transaction may leave out the COMMIT that would tell it of the loss.
@@ -66,8 +68,10 @@ impl MysqlSession {
         }
         status
     }
+}
 
-    fn send(&mut self, sequence: u8, fill: impl FnOnce(&mut PacketWriter<'_>)) -> Next {
+impl MysqlSession {
+    fn send_answer(&mut self, sequence: u8, fill: impl FnOnce(&mut PacketWriter<'_>)) -> Next {
         let sent = send_packets(&mut self.link, sequence, fill);
         self.ctx.stats(Protocol::Mysql).bytes_sent.add(sent as u64);
         Next::Wait
@@ -77,17 +81,17 @@ impl MysqlSession {
     #[cold]
     pub(super) fn send_ok(&mut self, sequence: u8, info: &str) -> Next {
         let ok = OkPacket {
-            status: self.status(),
+            status: self.state.status(),
             info: info.as_bytes(),
             ..OkPacket::default()
         };
-        self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)))
+        self.send_answer(sequence, |packets| packets.packet(|out| ok.encode(0, out)))
     }
 
     /// EOF, or OK with 0xFE for a client with DEPRECATE_EOF.
     pub(super) fn send_eof(&mut self, sequence: u8) -> Next {
-        let (capabilities, status) = (self.capabilities, self.status());
-        self.send(sequence, |packets| {
+        let (capabilities, status) = (self.capabilities, self.state.status());
+        self.send_answer(sequence, |packets| {
             End {
                 status,
                 warnings: 0,
@@ -106,23 +110,23 @@ impl MysqlSession {
     ) -> Next {
         self.ctx.stats(Protocol::Mysql).own_errors.add(1);
         let err = ErrPacket::new(code, message);
-        self.log_error(|| Some(err.clone()));
-        self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
+        log_error(&self.session.log, || Some(err.clone()));
+        self.send_answer(sequence, |packets| packets.packet(|out| err.encode(out)))
     }
 
     /// A payload as it is (a server's ERR).
     pub(super) fn send_payload(&mut self, sequence: u8, payload: &[u8]) -> Next {
-        self.log_error(|| ErrPacket::decode(payload).ok());
-        self.send(sequence, |packets| packets.payload(payload))
+        log_error(&self.session.log, || ErrPacket::decode(payload).ok());
+        self.send_answer(sequence, |packets| packets.payload(payload))
     }
 
     /// OK for a statement that is not the last of its text.
     pub(super) fn send_ok_before_more(&mut self, sequence: u8) {
         let ok = OkPacket {
-            status: self.status().with(Status::MORE_RESULTS),
+            status: self.state.status().with(Status::MORE_RESULTS),
             ..OkPacket::default()
         };
-        let _ = self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)));
+        let _ = self.send_answer(sequence, |packets| packets.packet(|out| ok.encode(0, out)));
     }
 
     /// A result set.
@@ -133,14 +137,14 @@ impl MysqlSession {
         columns: &[Column; N],
         rows: &[[Option<String>; N]],
     ) -> Next {
-        let (capabilities, status) = (self.capabilities, self.status());
+        let (capabilities, status) = (self.capabilities, self.state.status());
         self.state.note_counts(None, Some(rows.len() as u64));
         let counts = RowCounts {
             affected: 0,
             sent: rows.len() as u64,
         };
         self.session.log.with(|trace| trace.stop(counts));
-        self.send(sequence, |packets| {
+        self.send_answer(sequence, |packets| {
             write_columns(columns, capabilities, status, packets);
             for row in rows {
                 let texts = row

@@ -4,7 +4,7 @@ use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::sql::SettingChanges;
 
-use super::run::Request;
+use super::request::Request;
 use crate::backend::mysql::Backend;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};

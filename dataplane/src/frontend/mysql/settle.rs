@@ -1,4 +1,7 @@
-//! After an answer: what it has changed in the session and on its connection.
+//! The settle step: what an answer has changed in the session and on its connection.
+//!
+//! The answer changes the session, not the statement. Where only the server knows the result, it is
+//! asked.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,8 +11,9 @@ use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
 use quorumsql_wire::mysql::{Status, error_code};
 use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Transaction};
 
+use super::log::log_answer;
 use super::relay::RunningRequest;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
 use crate::config::{ConnectionSetup, Protocol};
@@ -17,6 +21,7 @@ use crate::frontend::drive::Next;
 use crate::logs::AuditEvent;
 use crate::pool::PooledConnection;
 use crate::session::mysql::affinity::{Failed, StatementTraits};
+use crate::session::mysql::state::SessionState;
 use crate::session::mysql::statements::ClientStatement;
 use crate::stats::digests::RowCounts;
 
@@ -65,168 +70,7 @@ fn may_open_table(request: &Request) -> bool {
     request.facts.writes || request.facts.selects && request.facts.names_table
 }
 
-impl MysqlSession {
-    /// The answer is whole. What it cannot tell, the server is asked.
-    pub(super) fn on_answer(&mut self, mut running: Box<RunningRequest>) -> Next {
-        let RunningRequest {
-            server,
-            request,
-            scanner,
-            ..
-        } = &mut *running;
-        if request.mirrored.is_some() {
-            self.end_mirror(request, server.server(), scanner.answer());
-        }
-        let changed = server.state.on_answer(scanner.answer());
-        self.log_answer(scanner.answer());
-        let must_ask = needs_status_query(&server.state, request.traits, scanner.answer())
-            || request.has_open_settings() && scanner.answer().error.is_none();
-        if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
-            // If the connection is lost here, a transaction that may have begun is lost with it.
-            server.state.in_doubt = true;
-            return self.begin(Task::QuerySessionState(running, changed));
-        }
-        self.settle(running, changed, &[])
-    }
-
-    /// Asks the server for what a SET has computed, or by a ping, whose answer has the status and what has changed.
-    pub(super) async fn query_session_state(
-        &mut self,
-        mut running: Box<RunningRequest>,
-        mut changed: SessionChanges,
-    ) -> Next {
-        let has_failed = running.scanner.answer().error.is_some();
-        let is_set = running.request.has_open_settings() && !has_failed;
-        let RunningRequest {
-            server, request, ..
-        } = &mut *running;
-        let asked = Box::pin(async {
-            if is_set {
-                let values = request.read_settings(server).await.ok()?;
-                return Some((values, SessionChanges::default()));
-            }
-            let told = server.call(ResponseKind::Simple, &[byte::PING]).await;
-            Some((Vec::new(), server.state.on_answer(&told.ok()?.ok()?)))
-        });
-        let Ok(Some((values, told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
-            self.state.affinity.transaction |= has_failed || server.state.in_transaction();
-            self.state.affinity.state |= is_set;
-            self.end_request(&running.request, RowCounts::default());
-            return self.lose_held();
-        };
-        // What a statement has set for itself is over, and its report nobody else's.
-        let is_own = running
-            .request
-            .traits
-            .effects
-            .contains(Effects::CALLS_UNKNOWN)
-            || has_failed;
-        changed.untracked |= told.untracked && is_own;
-        self.settle(running, changed, &values)
-    }
-
-    /// Takes over what the answer says, and decides whether the connection is kept. `values` are those that were read behind a SET.
-    fn settle(
-        &mut self,
-        mut running: Box<RunningRequest>,
-        changed: SessionChanges,
-        values: &[Option<String>],
-    ) -> Next {
-        let RunningRequest {
-            server,
-            request,
-            scanner,
-            ..
-        } = &mut *running;
-        let answer = scanner.answer();
-        let (sent, failed) = (
-            request.traits,
-            if answer.error.is_some() {
-                Failed::Yes
-            } else {
-                Failed::No
-            },
-        );
-        if failed == Failed::No {
-            self.note_settings(server, request, answer, values);
-        }
-        let enters_schema = changed.schema || failed == Failed::No && request.schema().is_some();
-        let ends_transaction = matches!(
-            sent.class,
-            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
-        );
-        if failed == Failed::No && ends_transaction && sent.effects.contains(Effects::HIDDEN) {
-            // `COMMIT RELEASE`: the server closes the connection behind its answer, and the session goes with it.
-            self.end_request(&running.request, RowCounts::default());
-            return Next::End;
-        }
-        if !matches!(request.command, ServerCommand::Prepare { .. }) {
-            let untracked = changed.untracked && self.is_pinned_by_report(server, request);
-            self.note_affinity(
-                server,
-                request,
-                answer,
-                failed,
-                SessionChanges {
-                    untracked,
-                    ..changed
-                },
-            );
-            self.note_insert_id(server, request, answer, failed);
-        }
-        self.note_prepared(server, request, answer);
-        self.note_stored_code(server, request, answer);
-        if let Some(read) = &mut request.cache {
-            self.store_result(read, answer);
-        }
-        let rows = RowCounts {
-            affected: answer.rows_affected,
-            sent: answer.rows,
-        };
-        self.end_request(&running.request, rows);
-        if enters_schema {
-            let schema = &running.server.state.settings.schema;
-            if self.is_locked_out(schema) {
-                return self.end_outside_schema(schema);
-            }
-            self.state
-                .settings
-                .schema
-                .clone_from(&running.server.state.settings.schema);
-            self.state.origin = self
-                .ctx
-                .origin_in(&self.state.origin, &self.state.settings.schema);
-            self.session.set_origin(&self.state.origin);
-            self.audit(AuditEvent::InitDb);
-        }
-        if self.must_ask_for_locks(&running) {
-            return self.begin(Task::QueryLocks(running.server));
-        }
-        self.keep_or_release(running.server)
-    }
-
-    /// A command is over: its time is counted, and its long data are used up.
-    pub(super) fn end_request(&mut self, request: &Request, rows: RowCounts) {
-        self.session.log.with(|trace| trace.stop(rows));
-        if let ServerCommand::Execute { id, .. } = request.command {
-            self.state.long_data.forget(id);
-        }
-        if self.state.affinity.writes {
-            self.note_write(request);
-        }
-        if let Some(started) = request.started {
-            self.ctx.count(
-                &request.config,
-                Protocol::Mysql,
-                &self.state.origin,
-                Some(request.hostgroup),
-                (&request.facts, request.workload),
-                started,
-                rows,
-            );
-        }
-    }
-
+impl SessionState {
     /// A SET that the session understands, or a USE, has run on a server.
     fn note_settings(
         &mut self,
@@ -243,7 +87,7 @@ impl MysqlSession {
             return;
         };
         let (changes, is_all) = &request.settings_behind(set, answer, values);
-        self.state.affinity.state |= !is_all;
+        self.affinity.state |= !is_all;
         // An ignored variable is never set back: only a reset mends it.
         let spoils = |setup: &ConnectionSetup| {
             changes
@@ -259,12 +103,13 @@ impl MysqlSession {
             .variables
             .iter()
             .any(|(name, _)| [ISOLATION, ACCESS_MODE].contains(name));
-        self.state.affinity.next_transaction |= sets_modes && self.state.affinity.transaction;
-        self.state.apply(changes);
+        self.affinity.next_transaction |= sets_modes && self.affinity.transaction;
+        self.apply(changes);
         server.state.settings.apply(changes);
     }
 
-    /// What the answer says of the session's transaction, and what ties the session to the connection now.
+    /// What the answer says of the session's transaction, and what ties the session to the connection.
+    /// Returns whether a transaction has begun.
     fn note_affinity(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -272,26 +117,26 @@ impl MysqlSession {
         answer: &ServerResponse,
         failed: Failed,
         changed: SessionChanges,
-    ) {
-        let (sent, state) = (request.traits, &mut self.state);
+    ) -> bool {
+        let sent = request.traits;
         if request.command.runs() {
             let given = answer.last_rows.filter(|_| failed == Failed::No);
-            state.note_counts(
+            self.note_counts(
                 (failed == Failed::No && given.is_none()).then_some(answer.affected),
                 given,
             );
             let (selects, calls) = (request.facts.selects, sent.class == StatementClass::Call);
-            state.affinity.has_selected |=
+            self.affinity.has_selected |=
                 failed == Failed::No && (selects || calls && answer.further_results > 0);
             if sent.effects.contains(Effects::CALC_FOUND_ROWS)
                 || failed == Failed::No && given.is_none() && (selects || calls)
             {
-                state.found_rows = None;
+                self.found_rows = None;
             }
         }
-        let affinity = &mut state.affinity;
+        let affinity = &mut self.affinity;
         let autocommit = server.state.settings.autocommit;
-        (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
+        (self.settings.autocommit, self.modes) = (autocommit, server.state.status);
         // An error has no status, and with autocommit off a transaction may have begun. A USE or a
         // SET without tables begins none, and must not tie the session to the reader that ran it.
         let is_setting = request.schema().is_some()
@@ -299,9 +144,7 @@ impl MysqlSession {
         let may_be_open =
             failed == Failed::Yes && !autocommit && (affinity.transaction || !is_setting);
         let is_open = server.state.in_transaction() || may_be_open;
-        if is_open && (!affinity.transaction || sent.ends_transaction()) {
-            self.session.transaction_began.set(self.ctx.ticker().now());
-        }
+        let has_begun = is_open && (!affinity.transaction || sent.ends_transaction());
         affinity.in_transaction(is_open);
         // With `sql_select_limit = 0` a SELECT calls nothing.
         let uncalled = if answer.last_rows == Some(0) {
@@ -331,7 +174,7 @@ impl MysqlSession {
                 .config
                 .mysql
                 .hostgroups
-                .of(request.hostgroup)
+                .of(request.route.hostgroup())
                 .handle_warnings;
         server.state.is_ones_own |= affinity.state
             && sent
@@ -343,9 +186,10 @@ impl MysqlSession {
         if affinity.state {
             self.follow_names(server, request, failed, is_unknown);
         }
-        if self.state.affinity.locks {
+        if self.affinity.locks {
             self.follow_locks(server, request);
         }
+        has_begun
     }
 
     /// What the answer says of `LAST_INSERT_ID()`.
@@ -356,7 +200,7 @@ impl MysqlSession {
         answer: &ServerResponse,
         failed: Failed,
     ) {
-        let (sent, affinity) = (request.traits, &mut self.state.affinity);
+        let (sent, affinity) = (request.traits, &mut self.affinity);
         // INSERT … RETURNING tells no id, nor does what runs inside of a procedure.
         let returned = sent.class == StatementClass::Write && answer.rows > 0;
         let hides_id = returned || sent.hides_insert_id();
@@ -402,7 +246,7 @@ impl MysqlSession {
                     Rc::clone(&request.facts).kept(),
                     answer.parameters,
                 );
-                self.state.statements.insert(ClientStatement {
+                self.statements.insert(ClientStatement {
                     columns: answer.columns,
                     ..statement
                 });
@@ -411,21 +255,203 @@ impl MysqlSession {
                 let opened = status.contains(Status::CURSOR_EXISTS);
                 prepared.executed(*id, opened);
                 // Long data may be left on it for the next execution.
-                let is_unclean = code.is_some() && self.state.long_data.of(*id).next().is_some();
+                let is_unclean = code.is_some() && self.long_data.of(*id).next().is_some();
                 if is_unclean || code == Some(error_code::UNKNOWN_STATEMENT.code) {
                     let closed = prepared.forget_last();
                     server.close_statements(closed);
                 }
-                self.state.affinity.note_cursor(*id, opened);
+                self.affinity.note_cursor(*id, opened);
             }
             ServerCommand::Fetch { id } | ServerCommand::CloseCursor { id } => {
                 let is_over = matches!(request.command, ServerCommand::CloseCursor { .. });
                 if is_over || status.contains(Status::LAST_ROW_SENT) || code.is_some() {
                     prepared.close_cursor(*id);
-                    self.state.affinity.note_cursor(*id, false);
+                    self.affinity.note_cursor(*id, false);
                 }
             }
             ServerCommand::Query | ServerCommand::FieldList | ServerCommand::Ping => {}
+        }
+    }
+
+    /// Notes whether the open transaction has written, after a request that may have.
+    fn note_write(&mut self, request: &Request) {
+        let (affinity, sent) = (&mut self.affinity, request.traits);
+        if request.command.runs() {
+            affinity.has_written &= !sent.ends_transaction();
+            affinity.has_written |= request.facts.writes || sent.class == StatementClass::Call;
+            affinity.has_written &= affinity.transaction;
+        }
+    }
+}
+
+impl MysqlSession {
+    /// Settles a complete answer. Asks the server for what the answer cannot tell.
+    pub(super) fn settle(&mut self, mut running: Box<RunningRequest>) -> Next {
+        let RunningRequest {
+            server,
+            request,
+            scanner,
+            ..
+        } = &mut *running;
+        if request.mirrored.is_some() {
+            self.end_mirror(request, server.server(), scanner.answer());
+        }
+        let changed = server.state.on_answer(scanner.answer());
+        log_answer(&self.session.log, scanner.answer());
+        let must_ask = needs_status_query(&server.state, request.traits, scanner.answer())
+            || request.has_open_settings() && scanner.answer().error.is_none();
+        if must_ask && !matches!(request.command, ServerCommand::Prepare { .. }) {
+            // If the connection is lost here, a transaction that may have begun is lost with it.
+            server.state.in_doubt = true;
+            return self.begin(Task::QuerySessionState(running, changed));
+        }
+        self.apply_answer(running, changed, &[])
+    }
+
+    /// Asks the server for what a SET has computed, or by a ping, whose answer has the status and what has changed.
+    pub(super) async fn query_session_state(
+        &mut self,
+        mut running: Box<RunningRequest>,
+        mut changed: SessionChanges,
+    ) -> Next {
+        let has_failed = running.scanner.answer().error.is_some();
+        let is_set = running.request.has_open_settings() && !has_failed;
+        let RunningRequest {
+            server, request, ..
+        } = &mut *running;
+        let asked = Box::pin(async {
+            if is_set {
+                let values = request.read_settings(server).await.ok()?;
+                return Some((values, SessionChanges::default()));
+            }
+            let told = server.call(ResponseKind::Simple, &[byte::PING]).await;
+            Some((Vec::new(), server.state.on_answer(&told.ok()?.ok()?)))
+        });
+        let Ok(Some((values, told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
+            self.state.affinity.transaction |= has_failed || server.state.in_transaction();
+            self.state.affinity.state |= is_set;
+            self.end_request(&running.request, RowCounts::default());
+            return self.lose_held();
+        };
+        // What a statement has set for itself is over, and its report nobody else's.
+        let is_own = running
+            .request
+            .traits
+            .effects
+            .contains(Effects::CALLS_UNKNOWN)
+            || has_failed;
+        changed.untracked |= told.untracked && is_own;
+        self.apply_answer(running, changed, &values)
+    }
+
+    /// Takes over what the answer says, and decides whether the connection is kept. `values` are those that were read behind a SET.
+    fn apply_answer(
+        &mut self,
+        mut running: Box<RunningRequest>,
+        changed: SessionChanges,
+        values: &[Option<String>],
+    ) -> Next {
+        let RunningRequest {
+            server,
+            request,
+            scanner,
+            ..
+        } = &mut *running;
+        let answer = scanner.answer();
+        let (sent, failed) = (
+            request.traits,
+            if answer.error.is_some() {
+                Failed::Yes
+            } else {
+                Failed::No
+            },
+        );
+        if failed == Failed::No {
+            self.state.note_settings(server, request, answer, values);
+        }
+        let enters_schema = changed.schema || failed == Failed::No && request.schema().is_some();
+        let ends_transaction = matches!(
+            sent.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        );
+        if failed == Failed::No && ends_transaction && sent.effects.contains(Effects::HIDDEN) {
+            // `COMMIT RELEASE`: the server closes the connection behind its answer, and the session goes with it.
+            self.end_request(&running.request, RowCounts::default());
+            return Next::End;
+        }
+        if !matches!(request.command, ServerCommand::Prepare { .. }) {
+            let untracked = changed.untracked && self.is_pinned_by_report(server, request);
+            let changed = SessionChanges {
+                untracked,
+                ..changed
+            };
+            if self
+                .state
+                .note_affinity(server, request, answer, failed, changed)
+            {
+                self.session.transaction_began.set(self.ctx.ticker().now());
+            }
+            self.state.note_insert_id(server, request, answer, failed);
+        }
+        self.state.note_prepared(server, request, answer);
+        self.note_stored_code(server, request, answer);
+        if request.cache.is_used() {
+            self.store_result(&mut request.cache, answer);
+        }
+        let rows = RowCounts {
+            affected: answer.rows_affected,
+            sent: answer.rows,
+        };
+        self.end_request(&running.request, rows);
+        if enters_schema {
+            let schema = &running.server.state.settings.schema;
+            if self.is_locked_out(schema) {
+                return self.end_outside_schema(schema);
+            }
+            self.state
+                .settings
+                .schema
+                .clone_from(&running.server.state.settings.schema);
+            self.state.origin = self
+                .ctx
+                .origin_in(&self.state.origin, &self.state.settings.schema);
+            self.session.set_origin(&self.state.origin);
+            self.log().audit(&self.link, AuditEvent::InitDb);
+        }
+        if self.state.must_ask_for_locks(&running) {
+            return self.begin(Task::QueryLocks(running.server));
+        }
+        self.keep_or_release(running.server)
+    }
+
+    /// A command is over: its time is counted, and its long data are used up.
+    pub(super) fn end_request(&mut self, request: &Request, rows: RowCounts) {
+        self.session.log.with(|trace| trace.stop(rows));
+        if let ServerCommand::Execute { id, .. } = request.command {
+            self.state.long_data.forget(id);
+        }
+        if self.state.affinity.writes {
+            self.state.note_write(request);
+            // A routed read that calls a function must not keep the next one from its route.
+            let (scope, side) = (self.scope(), &request.config.mysql);
+            if !scope.has_only_replicas(side, &request.route) {
+                self.own_writes.note(
+                    scope,
+                    side,
+                    &self.default_hostgroup,
+                    request.route.hostgroup(),
+                );
+            }
+        }
+        if let Some(started) = request.started {
+            let (hostgroup, class) = (request.route.hostgroup(), request.admission.class());
+            self.log().count(
+                &request.config,
+                Some(hostgroup),
+                (&request.facts, class),
+                started,
+                rows,
+            );
         }
     }
 }

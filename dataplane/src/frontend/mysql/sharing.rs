@@ -1,22 +1,22 @@
-//! Stored code: whether it pins the session that sends a statement, and where that runs then.
+//! The judge step: whether stored code pins the session that sends a statement, and where the
+//! statement runs then.
 
-use std::pin::pin;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::run::Request;
-use super::{MysqlSession, Task};
+use super::MysqlSession;
+use super::request::Request;
 use crate::backend::mysql::{Mysql, Traces};
-use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig};
-use crate::frontend::drive::Next;
+use crate::config::{HostgroupId, Protocol, ProtocolConfig};
 use crate::pool::PooledConnection;
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::ConnectionAffinity;
-use crate::sharing::{
-    ClientLogin, Judgement, UserSharing, View, leaves_domain, may_add_code, pins,
-};
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::sharing::{is_guarded, pin_on_writer};
+use crate::sharing::{Judgement, UserSharing, View, leaves_domain, may_add_code, pins};
 
 /// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
 /// be called.
@@ -29,21 +29,27 @@ pub(super) struct Parked {
     affinity: ConnectionAffinity,
 }
 
-impl MysqlSession {
-    fn view(&self, request: &Request) -> Option<Rc<View>> {
-        let side = (Protocol::Mysql, &*request.config.mysql);
-        self.sharing
-            .view(&self.ctx, side, request.hostgroup, &self.key.parts().user)
-    }
-
+impl SessionState {
     /// The schema whose tables and routines a command means.
     fn schema_of<'a>(&'a self, request: &Request) -> &'a str {
-        let prepared = request.command.statement(&self.state);
-        prepared.map_or(&self.state.settings.schema, |bound| &bound.text.schema)
+        let prepared = request.command.statement(self);
+        prepared.map_or(&self.settings.schema, |bound| &bound.text.schema)
+    }
+}
+
+impl MysqlSession {
+    fn view(&self, request: &Request) -> Option<Rc<View>> {
+        let (side, user) = (&request.config.mysql, &self.account.key.parts().user);
+        self.sharing
+            .view(self.scope(), side, request.route.hostgroup(), user)
     }
 
-    /// Runs a command, when the catalog is known by which it is judged.
-    pub(super) fn run(&mut self, mut request: Request) -> Next {
+    /// Judges a request by the catalog of stored code. Breaks with a catalog that must be awaited.
+    #[inline]
+    pub(super) fn judge(&mut self, request: &mut Request) -> ControlFlow<Rc<View>> {
+        if request.is_judged {
+            return Continue(());
+        }
         // These run no stored code, and do not wait for a writer.
         let is_plain = matches!(
             request.traits.class,
@@ -56,46 +62,29 @@ impl MysqlSession {
             && !is_plain
             && request.traits.multiplex != Some(Multiplex::AssumeStateless)
         {
-            match self.view(&request) {
+            match self.view(request) {
                 Some(view) => {
                     if request.traits.is_opaque() {
-                        view.ask_for_calls(self.schema_of(&request), &request.facts);
+                        view.ask_for_calls(self.state.schema_of(request), &request.facts);
                     }
-                    let login = || {
-                        ClientLogin::Mysql(self.key.parts().user.clone(), self.server_login.clone())
-                    };
-                    if !view.is_ready(&self.ctx, login) {
-                        return self.begin(Task::AwaitCatalog(request, view));
+                    if !view.is_ready(&self.ctx, || self.account.catalog_login()) {
+                        return Break(view);
                     }
-                    self.judge(&mut request, &view);
+                    self.judge_by(request, &view);
                 }
                 None => {
-                    request.pin = (self.sharing.mode == UserSharing::Never).then_some(pins::USER)
+                    request.pin = (self.sharing.mode() == UserSharing::Never).then_some(pins::USER)
                 }
             }
         }
-        self.run_judged(request)
-    }
-
-    pub(super) async fn await_catalog(&mut self, mut request: Request, view: Rc<View>) -> Next {
-        let ctx = Rc::clone(&self.ctx);
-        match self
-            .session
-            .watch(&mut self.link, pin!(view.ready(&ctx)))
-            .await
-        {
-            Ok(()) => {
-                self.judge(&mut request, &view);
-                self.run_judged(request)
-            }
-            Err(interruption) => self.on_interrupted_wait(request, interruption),
-        }
+        self.place(request);
+        Continue(())
     }
 
     #[inline]
-    fn judge(&mut self, request: &mut Request, view: &View) {
-        self.server_login.born = self.server_login.born.max(view.oldest_connection());
-        let schema = self.schema_of(request);
+    pub(super) fn judge_by(&mut self, request: &mut Request, view: &View) {
+        self.account.login.born = self.account.login.born.max(view.oldest_connection());
+        let schema = self.state.schema_of(request);
         let calls = if request.traits.is_opaque() {
             view.judge_calls(schema, &request.facts)
         } else {
@@ -108,29 +97,26 @@ impl MysqlSession {
         }
     }
 
+    /// Chooses the connection of a judged request: a parked one, or one of the writer if the
+    /// request will pin the session.
     #[inline]
-    fn run_judged(&mut self, mut request: Request) -> Next {
-        if !request.on_held && (self.state.affinity.hidden.is_some() || !self.parked.is_empty()) {
-            self.change_domain(&mut request);
+    pub(super) fn place(&mut self, request: &mut Request) {
+        request.is_judged = true;
+        if !request.on_held && (self.state.affinity.hidden.is_some() || self.sharing.has_parked()) {
+            self.change_domain(request);
         }
-        // No session is tied to a reader.
-        let side = &request.config.mysql;
         if request.pin.is_some()
             && !self.state.affinity.hard()
-            && side.variables.routing_guard != GuardMode::Off
-            && !self.default_hostgroup.is_fixed()
+            && pin_on_writer(
+                &request.config.mysql,
+                &self.default_hostgroup,
+                &mut request.route,
+            )
         {
-            let writer = (request.read.writer).unwrap_or(side.writer_of(request.hostgroup));
-            request.move_to_writer(writer);
-            request.on_held = self
-                .held
-                .as_ref()
-                .is_some_and(|held| held.hostgroup() == request.hostgroup && held.is_current());
+            let writer = request.route.hostgroup();
+            request.on_held = (self.held.as_ref())
+                .is_some_and(|held| held.hostgroup() == writer && held.is_current());
         }
-        if request.cache.is_some() {
-            return self.run_cached(request);
-        }
-        self.dispatch(request)
     }
 
     /// Whether a statement for `wanted` may leave the connection in hand, to which nothing but stored
@@ -152,13 +138,11 @@ impl MysqlSession {
     #[cold]
     fn change_domain(&mut self, request: &mut Request) {
         let side = &request.config.mysql;
+        let wanted = request.route.hostgroup();
         let is_near = |server: &PooledConnection<Mysql>| {
-            side.writer_of(server.hostgroup()) == side.writer_of(request.hostgroup)
+            side.writer_of(server.hostgroup()) == side.writer_of(wanted)
         };
-        let own = self
-            .parked
-            .iter()
-            .position(|parked| is_near(&parked.server));
+        let own = self.sharing.unpark(side, wanted);
         let is_hidden = self.state.affinity.hidden.is_some();
         if let Some(server) = self
             .held
@@ -167,13 +151,13 @@ impl MysqlSession {
             self.state.last_insert_id = self.state.known_insert_id();
             let affinity = std::mem::take(&mut self.state.affinity);
             if is_hidden {
-                self.parked.push(Parked { server, affinity });
+                self.sharing
+                    .park(server.hostgroup(), Parked { server, affinity });
             } else {
                 server.release();
             }
         }
-        if let Some(at) = own {
-            let Parked { server, affinity } = self.parked.swap_remove(at);
+        if let Some(Parked { server, affinity }) = own {
             (self.held, self.state.affinity) = (Some(server), affinity);
         }
         if let Some(held) = self
@@ -182,7 +166,7 @@ impl MysqlSession {
             .filter(|_| self.state.affinity.hidden.is_some())
         {
             held.claim();
-            request.move_to_writer(held.hostgroup());
+            request.route.move_to_writer(held.hostgroup());
             request.on_held = true;
         }
     }
@@ -200,17 +184,16 @@ impl MysqlSession {
     ) -> bool {
         let is_verified = |view: Rc<View>| {
             view.catalog()
-                .is_verified(&self.schema_of(request).to_lowercase())
+                .is_verified(&self.state.schema_of(request).to_lowercase())
         };
         let is_proved = request.pin.is_none() && self.view(request).is_some_and(is_verified);
         if request.traits.class == StatementClass::Call && request.traits.is_opaque() && is_proved {
             return false;
         }
         let side = &request.config.mysql;
-        let writer = (request.read.writer).unwrap_or(side.writer_of(server.hostgroup()));
-        let is_on_reader = writer != server.hostgroup()
-            && side.variables.routing_guard != GuardMode::Off
-            && !self.default_hostgroup.is_fixed();
+        let writer = (request.route.read().writer).unwrap_or(side.writer_of(server.hostgroup()));
+        let is_on_reader =
+            writer != server.hostgroup() && is_guarded(side, &self.default_hostgroup);
         if !is_on_reader
             || request.traits.class != StatementClass::Read
             || request.traits.tells_all()
@@ -220,8 +203,9 @@ impl MysqlSession {
         // No session is tied to a reader. The writer keeps what such a statement leaves from now on.
         server.state.leave(Traces::OfSession);
         if !is_proved {
-            let refusals = &self.ctx.shared().refusals[Protocol::Mysql.index()];
-            refusals.add_statement(&self.state.origin, request.facts.digest);
+            self.scope()
+                .refusals()
+                .add_statement(&self.state.origin, request.facts.digest);
         }
         false
     }
@@ -240,8 +224,9 @@ impl MysqlSession {
                 .as_ref()
                 .is_some_and(|error| NOT_CALLED.contains(&error.code));
             let is_missing = || {
-                self.view(request)
-                    .is_some_and(|view| view.lacks_all(self.schema_of(request), &request.facts))
+                self.view(request).is_some_and(|view| {
+                    view.lacks_all(self.state.schema_of(request), &request.facts)
+                })
             };
             if reason == pins::ROUTINE
                 && is_refused
@@ -256,7 +241,7 @@ impl MysqlSession {
         if may_add_code(Protocol::Mysql, &request.facts) {
             self.ctx.shared().databases.note_ddl(
                 Protocol::Mysql,
-                request.config.mysql.writer_of(request.hostgroup),
+                request.config.mysql.writer_of(request.route.hostgroup()),
                 "",
             );
         }

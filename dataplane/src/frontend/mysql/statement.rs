@@ -1,5 +1,7 @@
-//! A statement through the pipeline: what the session tells it, and how the plan is carried out.
+//! The plan step: the facts that a MySQL session gives the pipeline, and how the plan becomes a
+//! request or an answer.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -7,18 +9,19 @@ use quorumsql_io::ticker::micros;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
-    Effects, Encoding, MysqlCommand, MysqlSet, NAMES, ScanOptions, StatementClass, StatementFacts,
-    Transaction,
+    Effects, Encoding, ISOLATION, MysqlCommand, MysqlSet, NAMES, ScanOptions, StatementClass,
+    StatementFacts, Transaction,
 };
 
 use super::packet::CommandPacket;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
+use super::run::{Progress, Source};
 use super::{MysqlSession, upload};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::Ending;
 use crate::origin::Origin;
-use crate::pipeline::reader::{ReadRoute, ReaderFacts};
+use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Affinity, Destination, HeldConnection, RouteError, RouteInput};
 use crate::pipeline::rules::destination_for;
 use crate::pipeline::scan::{KnownStatement, scan};
@@ -26,12 +29,27 @@ use crate::pipeline::{self, Action, Plan, SessionFacts, Text};
 use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
 use crate::session::mysql::affinity::StatementTraits;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::admission::Admission;
 use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::cache::Cache;
+use crate::session::parts::reader::Route;
+use crate::session::parts::rules::Attempts;
+use crate::stats::ProtocolCells;
 use crate::stats::digests::RowCounts;
 use crate::workload::Class;
 
 /// Effects of statements that a server may see only if [`may_be_sent`].
 const RESTRICTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
+
+/// A COM_QUERY, COM_STMT_PREPARE or COM_STMT_EXECUTE that is not planned yet.
+pub(super) struct NewStatement {
+    packet: CommandPacket,
+    command: ServerCommand,
+    /// The scan of a prepared statement.
+    scanned: Option<Rc<KnownStatement>>,
+    config: Rc<Snapshot>,
+}
 
 /// What a session answers from its own state.
 enum LocalAnswer {
@@ -51,33 +69,49 @@ struct Sender<'a> {
     origin: &'a Arc<Origin>,
 }
 
-impl MysqlSession {
-    /// COM_QUERY.
-    pub(super) fn on_query(&mut self, packet: CommandPacket, config: Rc<Snapshot>) -> Next {
-        self.statement(packet, ServerCommand::Query, None, config)
+impl SessionState {
+    pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        options.backslash_escapes = !self.no_backslash_escapes();
+        options.ansi_quotes = self.settings.ansi_quotes();
+        self.settings.encoding(sql)
     }
+}
 
+impl MysqlSession {
     /// Scans the text of a statement that is prepared.
     pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
         scan(&*self.ctx, Protocol::Mysql, &config.mysql, sql, |options| {
-            self.text_mode(sql, options)
+            self.state.text_mode(sql, options)
         })
     }
 
-    pub(super) fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        options.backslash_escapes = !self.state.no_backslash_escapes();
-        options.ansi_quotes = self.state.settings.ansi_quotes();
-        self.state.settings.encoding(sql)
-    }
-
-    /// Plans a statement, and answers it or runs it. `scanned` is the scan of a prepared one.
-    pub(super) fn statement(
+    /// Starts a statement on its way. `scanned` is the scan of a prepared one.
+    #[inline]
+    pub(super) fn on_statement(
         &mut self,
-        mut packet: CommandPacket,
+        packet: CommandPacket,
         command: ServerCommand,
         scanned: Option<Rc<KnownStatement>>,
         config: Rc<Snapshot>,
     ) -> Next {
+        let statement = NewStatement {
+            packet,
+            command,
+            scanned,
+            config,
+        };
+        self.run(Progress::Request(Source::New(statement))).into()
+    }
+
+    /// Plans a statement. Breaks if the session has answered it without a server.
+    #[inline(always)]
+    pub(super) fn plan(&mut self, statement: NewStatement) -> ControlFlow<Next, Request> {
+        let NewStatement {
+            mut packet,
+            command,
+            scanned,
+            config,
+        } = statement;
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
         let is_timed = command.runs() && config.mysql.times_statements();
@@ -88,9 +122,9 @@ impl MysqlSession {
             rewritten,
             next_flag,
             log,
-        } = self.plan(&config, &packet, &command, scanned);
+        } = self.ask_pipeline(&config, &packet, &command, scanned);
         if let Some(sql) = rewritten {
-            if self.adds_file(&packet.payload()[1..], &sql, &facts) {
+            if self.state.adds_file(&packet.payload()[1..], &sql, &facts) {
                 action = Action::Refuse(RouteError::Rule(upload::REWRITTEN.into()));
             }
             packet.set_text(&sql);
@@ -98,7 +132,7 @@ impl MysqlSession {
         if command.runs() {
             self.state.flag = next_flag;
         }
-        if variables.logs.is_some() || self.ctx.exports_spans() || self.ctx.is_tailed() {
+        if self.log().is_on(variables) {
             self.log_statement(variables, (&packet, &command), &facts, log);
         }
         self.session
@@ -117,14 +151,14 @@ impl MysqlSession {
                 if is_counted {
                     self.count_answered(&config, &facts, started);
                 }
-                return next;
+                return Break(next);
             }
         };
         if command.runs() {
             // Only a ROLLBACK comes this far in a lost transaction, and it has what it wants.
             self.state.transaction_lost = None;
             if facts.command.is_some() || facts.class == StatementClass::LockingRead {
-                self.count_kind(&facts, false);
+                count_kind(self.ctx.stats(Protocol::Mysql), &self.state, &facts, false);
             }
         }
         if DeferredBegin::is_wanted(&config.mysql, facts.class)
@@ -133,30 +167,26 @@ impl MysqlSession {
         {
             self.state.note_counts(Some(0), None);
             self.count_answered(&config, &facts, started);
-            return self.send_ok(packet.sequence, "");
+            return Break(self.send_ok(packet.sequence, ""));
         }
         let mut request = Request {
+            traits: StatementTraits::new(&facts, run.multiplex),
+            on_held: run.destination.on_held,
+            started,
+            is_judged: false,
+            pin: None,
+            route: Route::planned(&run),
+            attempts: Attempts::planned(&mut run, variables, command.runs()),
+            cache: Cache::default(),
+            admission: Admission::planned(&mut run),
+            mirrored: None,
             command,
             packet,
-            traits: StatementTraits::new(&facts, run.multiplex),
             facts,
-            hostgroup: run.destination.hostgroup,
-            on_held: run.destination.on_held,
             config,
-            started,
-            timeout: run.timeout,
-            actions: run.actions,
-            pin: None,
-            repeats: 0,
-            avoid: None,
-            read: run.read,
-            workload: run.class,
-            ticket: run.ticket,
-            mirrored: None,
-            cache: None,
         };
         if let Some(policy) = run.cache {
-            request.cache = self.cached_read(&request, *policy);
+            request.cache = self.cache_for(&request, *policy).unwrap_or_default();
         }
         if let Some(plan) = run.mirror {
             self.begin_mirror(&mut request, plan);
@@ -164,11 +194,15 @@ impl MysqlSession {
         if run.read.may_write {
             request.assume_write();
         }
-        self.run_planned(request)
+        self.follow_begin(&mut request);
+        if request.attempts.needs_new_connection() && !self.state.affinity.hard() {
+            request.on_held = false;
+        }
+        Continue(request)
     }
 
     #[inline]
-    fn plan(
+    fn ask_pipeline(
         &self,
         config: &Snapshot,
         packet: &CommandPacket,
@@ -234,67 +268,12 @@ impl MysqlSession {
     #[cold]
     fn count_answered(&self, config: &Snapshot, facts: &KnownStatement, started: Option<u64>) {
         if facts.command.is_some() || facts.class == StatementClass::LockingRead {
-            self.count_kind(facts, true);
+            count_kind(self.ctx.stats(Protocol::Mysql), &self.state, facts, true);
         }
-        self.count_unsent(config, facts, facts.workload, started);
-    }
-
-    /// Counts a statement that no server has seen under its digest.
-    #[cold]
-    pub(super) fn count_unsent(
-        &self,
-        config: &Snapshot,
-        facts: &KnownStatement,
-        class: Class,
-        started: Option<u64>,
-    ) {
         if let Some(started) = started {
-            let (origin, rows) = (&self.state.origin, RowCounts::default());
-            self.ctx.count(
-                config,
-                Protocol::Mysql,
-                origin,
-                None,
-                (facts, class),
-                started,
-                rows,
-            );
-        }
-    }
-
-    /// The statements that `stats_mysql_global` counts by their kind. `is_answered` = no server gets it.
-    #[cold]
-    fn count_kind(&self, facts: &StatementFacts, is_answered: bool) {
-        let stats = self.ctx.stats(Protocol::Mysql);
-        match (facts.class, facts.command.as_deref()) {
-            (_, Some(MysqlCommand::Set(MysqlSet::Settings(changes)))) => {
-                stats.autocommits.add(changes.autocommit.is_some().into());
-                stats
-                    .autocommits_answered
-                    .add((changes.autocommit.is_some() && is_answered).into());
-                stats.set_names.add(
-                    changes
-                        .variables
-                        .iter()
-                        .any(|(name, _)| *name == NAMES)
-                        .into(),
-                );
-            }
-            (_, Some(MysqlCommand::Set(MysqlSet::Untracked)))
-                if !facts.effects.contains(Effects::TRANSACTION_SETTING) =>
-            {
-                stats.untracked_sets.add((!is_answered).into());
-            }
-            (StatementClass::Transaction(Transaction::Commit), _) => {
-                stats.commits_answered.add(is_answered.into())
-            }
-            (StatementClass::Transaction(Transaction::Rollback), _) => {
-                stats.rollbacks_answered.add(is_answered.into())
-            }
-            (StatementClass::LockingRead, _) if !self.state.settings.autocommit => {
-                stats.locking_reads.add(1)
-            }
-            _ => {}
+            let statement = (facts, facts.workload);
+            self.log()
+                .count(config, None, statement, started, RowCounts::default());
         }
     }
 
@@ -327,23 +306,21 @@ impl MysqlSession {
             packet,
             facts,
             traits,
-            hostgroup,
-            on_held,
             config,
+            on_held,
             started: None,
-            timeout: None,
-            actions: None,
+            is_judged: false,
             pin: None,
-            repeats: 0,
-            avoid: None,
-            read: ReadRoute::default(),
-            workload: Class::Oltp,
-            ticket: None,
+            route: Route::to(hostgroup),
+            attempts: Attempts::default(),
+            cache: Cache::default(),
+            admission: Admission::default(),
             mirrored: None,
-            cache: None,
         };
         self.follow_begin(&mut request);
-        self.run(request)
+        // Only statements are delayed.
+        request.attempts.take_delay();
+        self.resume(request)
     }
 
     /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
@@ -376,7 +353,7 @@ impl SessionFacts for Sender<'_> {
     }
 
     fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        self.session.text_mode(sql, options)
+        self.session.state.text_mode(sql, options)
     }
 
     fn origin(&self) -> &Arc<Origin> {
@@ -436,7 +413,15 @@ impl SessionFacts for Sender<'_> {
 
     #[inline]
     fn reader_facts(&self) -> ReaderFacts {
-        self.session.reader_facts(self.command, self.packet)
+        let session = self.session;
+        let isolation = session.state.settings.variables.get(ISOLATION);
+        let is_serializable = isolation.is_some_and(|level| level == "SERIALIZABLE");
+        let keeps_connection = opens_cursor(self.command, self.packet);
+        session.own_writes.reader_facts(
+            &session.default_hostgroup,
+            is_serializable,
+            keeps_connection,
+        )
     }
 
     #[inline]
@@ -497,7 +482,7 @@ impl SessionFacts for Sender<'_> {
             functions_may_write: traits.is_opaque() && !facts.calls_only_vectors,
             ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
         };
-        if session.may_begin_implicitly(facts) {
+        if session.state.may_begin_implicitly(facts) {
             input.class = StatementClass::Transaction(Transaction::Begin { read_only: false });
         } else if input.read_opens_transaction {
             session.route_as_read_only(side, &mut input);
@@ -563,4 +548,54 @@ fn error_of(refusal: &RouteError) -> ErrorCode {
         RouteError::Locked { .. } => error_code::LOCKED,
         RouteError::NoServer { .. } => error_code::CONNECT_TIMEOUT,
     }
+}
+
+/// The statements that `stats_mysql_global` counts by their kind. `is_answered` = no server gets it.
+#[cold]
+fn count_kind(
+    stats: &ProtocolCells,
+    state: &SessionState,
+    facts: &StatementFacts,
+    is_answered: bool,
+) {
+    match (facts.class, facts.command.as_deref()) {
+        (_, Some(MysqlCommand::Set(MysqlSet::Settings(changes)))) => {
+            stats.autocommits.add(changes.autocommit.is_some().into());
+            stats
+                .autocommits_answered
+                .add((changes.autocommit.is_some() && is_answered).into());
+            stats.set_names.add(
+                changes
+                    .variables
+                    .iter()
+                    .any(|(name, _)| *name == NAMES)
+                    .into(),
+            );
+        }
+        (_, Some(MysqlCommand::Set(MysqlSet::Untracked)))
+            if !facts.effects.contains(Effects::TRANSACTION_SETTING) =>
+        {
+            stats.untracked_sets.add((!is_answered).into());
+        }
+        (StatementClass::Transaction(Transaction::Commit), _) => {
+            stats.commits_answered.add(is_answered.into())
+        }
+        (StatementClass::Transaction(Transaction::Rollback), _) => {
+            stats.rollbacks_answered.add(is_answered.into())
+        }
+        (StatementClass::LockingRead, _) if !state.settings.autocommit => {
+            stats.locking_reads.add(1)
+        }
+        _ => {}
+    }
+}
+
+/// Whether a command asks for a cursor, which keeps its connection until the last row is fetched.
+fn opens_cursor(command: &ServerCommand, packet: &CommandPacket) -> bool {
+    /// The flags of COM_STMT_EXECUTE stand behind the command and the statement's id.
+    const FLAGS: usize = 5;
+    const CURSOR_TYPES: u8 = 0b111;
+    let asks = |flags: &u8| flags & CURSOR_TYPES != 0;
+    matches!(command, ServerCommand::Execute { .. })
+        && packet.payload().get(FLAGS).is_some_and(asks)
 }

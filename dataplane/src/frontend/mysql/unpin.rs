@@ -2,11 +2,11 @@
 
 use quorumsql_wire::sql::{Effects, StatementClass, TableName, TemporaryTables, temporary_tables};
 
-use super::MysqlSession;
-use super::run::{Request, ServerCommand};
+use super::request::{Request, ServerCommand};
 use crate::backend::mysql::{Mysql, Traces};
 use crate::pool::PooledConnection;
 use crate::session::mysql::affinity::Failed;
+use crate::session::mysql::state::SessionState;
 
 /// Temporary tables that are followed.
 const MAX_NAMES: usize = 64;
@@ -17,7 +17,7 @@ impl Request {
     }
 }
 
-impl MysqlSession {
+impl SessionState {
     /// A statement has run in a session that has state. `is_unknown` = it has changed
     /// more than its text shows.
     #[cold]
@@ -28,10 +28,7 @@ impl MysqlSession {
         failed: Failed,
         is_unknown: bool,
     ) {
-        let (affinity, schema) = (
-            &mut self.state.affinity,
-            self.state.settings.schema.as_bytes(),
-        );
+        let (affinity, schema) = (&mut self.affinity, self.settings.schema.as_bytes());
         let effects = request.traits.effects;
         if affinity.named.has_other_state {
             return;

@@ -13,11 +13,12 @@ use quorumsql_wire::sql::{Effects, ScanOptions, local_files};
 
 use super::lost::LossCause;
 use super::relay::RunningRequest;
-use super::run::Request;
+use super::request::Request;
 use super::{MysqlSession, Phase, Task};
 use crate::config::Protocol;
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
 use crate::pipeline::scan::KnownStatement;
+use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
 
 pub(super) const DISABLED: &str =
@@ -26,7 +27,7 @@ pub(super) const REWRITTEN: &str =
     "A query rule has rewritten the statement to read a file that the client has not named";
 const NOT_NAMED: &str = "The server asks for a file that the statement does not name";
 
-impl MysqlSession {
+impl SessionState {
     fn files_of(&self, sql: &[u8]) -> Vec<Vec<u8>> {
         let mut options = ScanOptions::MYSQL;
         let encoding = self.text_mode(sql, &mut options);
@@ -45,10 +46,7 @@ impl MysqlSession {
     }
 
     fn names_file(&self, request: &Request, file: &[u8]) -> bool {
-        let sql = match (
-            &request.facts.written,
-            request.command.statement(&self.state),
-        ) {
+        let sql = match (&request.facts.written, request.command.statement(self)) {
             (Some(written), _) => &written.sql,
             (None, Some(prepared)) => &prepared.text.sql,
             (None, None) => &request.packet.payload()[1..],
@@ -56,7 +54,9 @@ impl MysqlSession {
         request.facts.effects.contains(Effects::READS_CLIENT)
             && self.files_of(sql).iter().any(|named| named == file)
     }
+}
 
+impl MysqlSession {
     /// The scan of an answer has stopped before a request for a file.
     #[cold]
     pub(super) fn on_file_request(&mut self) -> Next {
@@ -69,7 +69,11 @@ impl MysqlSession {
         };
         // A server says nothing behind its request until it has the file.
         let is_alone = request.len() == HEADER_LEN + header.length;
-        if !is_alone || !self.names_file(&running.request, &request[HEADER_LEN + 1..]) {
+        if !is_alone
+            || !self
+                .state
+                .names_file(&running.request, &request[HEADER_LEN + 1..])
+        {
             let file = String::from_utf8_lossy(&request[HEADER_LEN + 1..request.len().min(260)]);
             tracing::error!(?file, server = %running.server.address(), "{NOT_NAMED}");
             self.end_request(&running.request, RowCounts::default());

@@ -123,13 +123,13 @@ impl MysqlSession {
         if !is_same && !schema.is_empty() {
             let asked = Box::pin(self.refusal_of_schema(&config));
             if let Ok(Some(refusal)) = self.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
-                self.audit(AuditEvent::ChangeUserRefused);
+                self.log().audit(&self.link, AuditEvent::ChangeUserRefused);
                 let _told = self.send_payload(sequence, &refusal);
                 return None;
             }
         }
         self.take_user_options();
-        self.audit(AuditEvent::ChangeUser);
+        self.log().audit(&self.link, AuditEvent::ChangeUser);
         Some(self.send_ok(sequence, ""))
     }
 
@@ -140,8 +140,9 @@ impl MysqlSession {
         let hostgroup = destination_for(&config.mysql, &self.state.origin, b"", &facts)
             .unwrap_or_else(|| self.default_hostgroup(config));
         let mut server = match self
+            .account
             .pool
-            .acquire(config, self.pool_request(hostgroup))
+            .acquire(config, self.account.any_in(&self.session, hostgroup))
             .await
         {
             Ok(server) => server,
@@ -169,13 +170,13 @@ impl MysqlSession {
             .ctx
             .origin(&self.link, &user.name, schema, mapping.is_looked_up);
         self.session.set_origin(&origin);
-        self.key = pool_key(&self.pool, &user.name, self.capabilities, charset);
-        self.server_login = ServerLogin {
+        self.account.key = pool_key(&self.account.pool, &user.name, self.capabilities, charset);
+        self.account.login = ServerLogin {
             proof,
             charset,
             born: 0,
         };
-        self.sharing = crate::sharing::Lookup::new(user.sharing);
+        self.sharing.set_mode(user.sharing);
         let of_login = SessionState::new(
             origin,
             charset,

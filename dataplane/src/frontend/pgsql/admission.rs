@@ -1,118 +1,51 @@
-//! A request under workload limits: it runs, waits without a connection, or is refused.
+//! The admit step: what a PostgreSQL session holds under the workload limits, and the error of a
+//! refusal.
 
 use std::ops::ControlFlow::{self, Break, Continue};
-use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{StatementClass, StatementFacts};
+use quorumsql_wire::sql::StatementClass;
 
 use super::lost::{LostTransaction, failed_context};
 use super::messages::MessageStep;
-use super::run::Request;
-use super::{AttachedServer, End, PgsqlSession, Phase};
-use crate::config::Protocol;
-use crate::logs;
-use crate::pipeline::workload::class;
+use super::request::Request;
+use super::{AttachedServer, PgsqlSession};
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::admission::Admission;
+use crate::session::parts::reader::Route;
+use crate::session::parts::scope::Scope;
 use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::StatementText;
-use crate::workload::{Class, Entry, Refusal, Standing, Ticket};
+use crate::workload::{Class, Entry, Refusal, Standing};
 
 impl AttachedServer {
-    /// The request is answered: its slot is free, unless it is that of the transaction it has begun.
-    #[inline]
-    pub(super) fn end_admission(&mut self) {
-        if let Some(ticket) = self.request.ticket.take()
-            && ticket.outlasts_statement()
-            && self.conn.status != TransactionStatus::Idle
-        {
-            self.transaction.slot.get_or_insert(ticket);
-        }
-    }
-
     fn standing(&self, class: Class) -> Standing {
         let is_open = self.conn.status != TransactionStatus::Idle || self.conn.due.awaits_sync();
-        if self
-            .transaction
+        self.transaction
             .slot
-            .as_ref()
-            .is_some_and(|slot| slot.covers(class))
-        {
-            Standing::Admitted
-        } else if is_open || self.pins.has(Pin::Lock) {
-            Standing::Holding
-        } else {
-            Standing::Free
-        }
+            .standing(class, is_open || self.pins.has(Pin::Lock))
+    }
+
+    /// Admits a statement that joins the batch in flight.
+    pub(super) fn admit_late(
+        &mut self,
+        scope: Scope<'_>,
+        config: &Snapshot,
+        late: Admission,
+    ) -> Result<(), ErrorFields> {
+        let standing = (late.limited_class()).map_or(Standing::Free, |class| self.standing(class));
+        let route = Route::to(self.conn.hostgroup());
+        let joined = self
+            .request
+            .admission
+            .join(scope, &config.pgsql, late, route, standing);
+        joined.map_err(|refusal| error_of(&refusal))
     }
 }
 
 impl PgsqlSession {
-    /// A batch is admitted once, as its statement with the lowest priority.
-    #[inline(never)]
-    pub(super) fn admit_by_all(
-        &self,
-        config: &Snapshot,
-        request: &mut Request,
-        others: &[Rc<StatementText>],
-    ) {
-        let Some(rows) = &config.pgsql.workload else {
-            return;
-        };
-        let of_user = self.identity.default_hostgroup.workload_class();
-        let of_begin = request.ticket.take_if(|_| request.begins);
-        let tickets = others.iter().rev().filter_map(|text| {
-            let class = class(of_user, &text.scanned, &self.preview_rules(config, text));
-            Ticket::new(rows, class, &text.scanned)
-        });
-        let heaviest =
-            (tickets.chain(request.ticket.take())).max_by_key(|ticket| ticket.weight(rows));
-        request.ticket = Ticket::of_first_statement(of_begin.as_deref(), heaviest, true);
-        if let Some(ticket) = &mut request.ticket {
-            ticket.may_divert = false;
-        }
-    }
-
-    /// A statement joins a batch that its server has begun. Like a later statement of a
-    /// transaction, it counts and does not wait.
-    #[inline(never)]
-    pub(super) fn admit_late(
-        &mut self,
-        config: &Snapshot,
-        mut ticket: Box<Ticket>,
-    ) -> Result<(), ErrorFields> {
-        let (Some(server), Some(rows)) = (&mut self.server, &config.pgsql.workload) else {
-            return Ok(());
-        };
-        let is_covered = |own: &Ticket| own.weight(rows) >= ticket.weight(rows);
-        let standing = server.standing(ticket.class());
-        if server.request.ticket.as_deref().is_some_and(is_covered) || standing == Standing::Free {
-            return Ok(());
-        }
-        let (gate, hostgroup) = ((&self.ctx, Protocol::Pgsql), server.conn.hostgroup());
-        if let Entry::Refuse(refusal) =
-            ticket.enter(gate, &self.identity.origin, hostgroup, standing)
-        {
-            return Err(error_of(&refusal));
-        }
-        server.request.ticket = Some(ticket);
-        Ok(())
-    }
-
-    /// The ticket of a request without a text: a FunctionCall, or a statement that only the server knows.
-    pub(super) fn unknown_ticket(&self, config: &Snapshot) -> Option<Box<Ticket>> {
-        let rows = config.pgsql.workload.as_ref()?;
-        let class = self.identity.default_hostgroup.workload_class();
-        let facts = StatementFacts {
-            class: StatementClass::Other,
-            ..StatementFacts::new()
-        };
-        Ticket::new(rows, class.unwrap_or_default(), &facts)
-    }
-
     /// Leaves a transaction failed whose BEGIN is refused together with its first statement, as
     /// pgjdbc sends them. Its session goes on, and nothing runs before the ROLLBACK.
     pub(super) fn fail_transaction(&mut self, request: &Request, error: &ErrorFields) {
@@ -126,7 +59,7 @@ impl PgsqlSession {
         }
     }
 
-    /// Shows a request's ticket. `Break` = the request waits or is refused.
+    /// Continues with a request that has a slot. Breaks if the request waits or is refused.
     #[inline(never)]
     pub(super) fn admit(
         &mut self,
@@ -136,33 +69,27 @@ impl PgsqlSession {
     ) -> ControlFlow<MessageStep, Request> {
         // A session that keeps its connection would otherwise wait for its own last request.
         self.release_config();
-        let Some(ticket) = &mut request.ticket else {
+        let Some(class) = request.admission.limited_class() else {
             return Continue(request);
         };
         if self.is_held_by_pause() {
-            ticket.withdraw();
+            request.admission.withdraw();
             request.awaits_resume = true;
-            self.phase = Phase::Waiting(Box::new(request));
-            return Break(MessageStep::Dialogue);
+            return Break(self.phase.wait(request, MessageStep::Dialogue));
         }
         let standing = self.server.as_mut().map_or(Standing::Free, |server| {
-            ticket.take_over(&mut server.transaction.slot);
-            server.standing(ticket.class())
+            request.admission.take_over(&mut server.transaction.slot);
+            server.standing(class)
         });
-        ticket.may_divert &= request.pin.is_none() && self.server.is_none();
-        let gate = (&self.ctx, Protocol::Pgsql);
-        match ticket.enter(gate, &self.identity.origin, request.hostgroup, standing) {
+        let may_divert = request.verdict.pin.is_none() && self.server.is_none();
+        let (admission, route) = (&mut request.admission, &mut request.route);
+        match admission.enter(self.scope(), &config.pgsql, route, standing, may_divert) {
             Entry::Run => Continue(request),
-            Entry::Divert(hostgroup) => {
-                request.read = request.read.diverted(&config.pgsql, request.hostgroup);
-                request.hostgroup = hostgroup;
-                self.admit(config, request, header)
-            }
+            Entry::Divert(_) => self.admit(config, request, header),
             Entry::Wait => {
-                // It may come from a wait for the pool.
+                // The request may come from a wait for the pool.
                 self.keep_or_release();
-                self.phase = Phase::Waiting(Box::new(request));
-                Break(MessageStep::Dialogue)
+                Break(self.phase.wait(request, MessageStep::Dialogue))
             }
             Entry::Refuse(refusal) => {
                 let error = error_of(&refusal);
@@ -179,24 +106,12 @@ impl PgsqlSession {
             }
         }
     }
-
-    /// The request at the front waits for admission with this ticket, which it gets back.
-    pub(super) async fn await_turn(&mut self, mut ticket: Box<Ticket>) -> Result<(), End> {
-        self.guard.log.enter(logs::Phase::Queue);
-        let mut turn = Ok(());
-        self.wait_for(async { turn = ticket.turn().await }).await?;
-        if let Err(refusal) = turn {
-            self.fail_front(&error_of(&refusal));
-        } else if let Phase::Waiting(request) = &mut self.phase {
-            request.ticket = Some(ticket);
-        }
-        Ok(())
-    }
 }
 
 /// No code of class 53 is used, because pools take those for a broken connection.
 #[cold]
-fn error_of(refusal: &Refusal) -> ErrorFields {
+
+pub(super) fn error_of(refusal: &Refusal) -> ErrorFields {
     if refusal.is_final() {
         ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, refusal.to_string())
     } else {

@@ -3,24 +3,26 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
-use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::pgsql::{backend, sqlstate};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::batch_route::opens_read_only;
 use super::begin::tag_of;
 use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_message};
-use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
-use super::run::Request;
+use super::request::{Request, only_sets};
+use super::run::{Progress, Source};
 use super::statement::{SentAs, run_or_error};
-use super::{PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::pipeline::{Action, attempts, rewrite};
+use super::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
+use crate::config::Protocol;
+use crate::pipeline::rewrite::Preparer;
+use crate::pipeline::{Action, rewrite};
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::admission::Admission;
 use crate::session::parts::begin::DeferredBegin;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 use crate::workload::Ticket;
@@ -39,6 +41,17 @@ struct BatchFacts {
     portal: Option<usize>,
 }
 
+impl PgsqlIdentity {
+    /// What the client prepares by this text.
+    pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
+        if text.says_all() {
+            self.worker.registry.borrow_mut().plain(text)
+        } else {
+            PreparedStatement::new(text)
+        }
+    }
+}
+
 impl PgsqlSession {
     /// Parse, Bind, Describe, Execute and Close.
     pub(super) fn on_batch_message(
@@ -54,9 +67,7 @@ impl PgsqlSession {
             if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
                 self.answer_alone(config, header, input)?;
             }
-            self.run(config, header, |session| {
-                session.decide_batch(config, header, input)
-            })?;
+            self.run(Progress::Request(config, header, Source::Batch(input)))?;
         }
         self.send_message(config, header, input)
     }
@@ -75,7 +86,7 @@ impl PgsqlSession {
             }
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
-                    && !self.has_too_many_statements(parse.sql.len())
+                    && !self.state.has_too_many_statements(parse.sql.len())
                     && !self.state.statements.contains_key(parse.name) =>
             {
                 let text = self.text(config, parse.sql, parse.parameter_types);
@@ -84,7 +95,7 @@ impl PgsqlSession {
                 }
                 self.state
                     .statements
-                    .insert(parse.name.into(), self.new_statement(text));
+                    .insert(parse.name.into(), self.identity.new_statement(text));
                 self.encode_to_client(backend::parse_complete);
             }
             _ => return Continue(()),
@@ -93,7 +104,7 @@ impl PgsqlSession {
     }
 
     /// Looks at the batch and routes it.
-    fn decide_batch(
+    pub(super) fn plan_batch(
         &mut self,
         config: &Snapshot,
         header: Header,
@@ -111,11 +122,12 @@ impl PgsqlSession {
         let Some(first) = first else {
             let mut request = Request {
                 effects: request.effects,
-                ..self.unknown_request(config)
+                ..self.identity.unknown_request(config)
             };
             if let Some((at, rows)) = portal.zip(config.pgsql.workload.as_ref()) {
                 let portal = &self.state.portals[at];
-                request.ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
+                let ticket = Ticket::new(rows, portal.workload, &portal.text.scanned);
+                request.admission = Admission::with_ticket(ticket);
             }
             return Continue(request);
         };
@@ -159,26 +171,23 @@ impl PgsqlSession {
             }));
             return Break(MessageStep::Pass(Passing::default()));
         }
-        request.follow(&mut run, &first.scanned);
-        request.mirror = run.mirror;
+        request.follow(&mut run, &first.scanned, &config.pgsql.variables);
         request.begins = first.scanned.begins();
         request.sets_context = [&first]
             .into_iter()
             .chain(&others)
             .any(|text| text.scanned.sets_context() && (has_unknown || !sets_locally(text)));
-        (request.multiplex, request.timeout, request.evaluated) =
-            (run.multiplex, run.timeout, first.id);
-        if runs {
-            request.delay = attempts::delay(run.actions.as_deref(), &config.pgsql.variables);
-        } else if self.begin.is_none() {
-            request.ticket = None;
+        request.evaluated = first.id;
+        if !runs && self.begin.is_none() {
+            request.admission.exempt();
         }
-        request.actions = run.actions;
         if others.is_empty() {
             request.only_sets = request.class == first.scanned.class && only_sets(&first.scanned);
-            self.place_set(&mut request, &first.scanned);
+            request.place_set(&self.ctx, &self.state, &self.identity, &first.scanned);
             if let Some(policy) = &run.cache {
-                request.cache = self.cached_batch(**policy, &first, input);
+                request.cache = self
+                    .cached_batch(**policy, &first, input)
+                    .unwrap_or_default();
             }
         } else {
             if !is_read_only {
@@ -189,12 +198,8 @@ impl PgsqlSession {
                 self.admit_by_all(config, &mut request, &others);
             }
         }
-        if let Some(ticket) = request
-            .ticket
-            .as_mut()
-            .filter(|_| !has_execute && !has_unknown)
-        {
-            ticket.keep_for_execution();
+        if !has_execute && !has_unknown {
+            request.admission.keep_for_execution();
         }
         for text in [&first].into_iter().chain(&others) {
             request.note_text(&text.scanned);
@@ -309,15 +314,6 @@ impl PgsqlSession {
         )
     }
 
-    /// What the client prepares by this text.
-    pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
-        if text.says_all() {
-            self.identity.worker.registry.borrow_mut().plain(text)
-        } else {
-            PreparedStatement::new(text)
-        }
-    }
-
     /// What the client means by the name of a statement, once all that it has sent is answered.
     pub(super) fn prepared_statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
         let pending = self
@@ -325,6 +321,23 @@ impl PgsqlSession {
             .as_ref()
             .and_then(|server| server.conn.due.statement(name));
         pending.unwrap_or_else(|| self.state.statements.get(name))
+    }
+
+    /// What servers prepare in place of a text that the client has `written`.
+    #[cold]
+    fn rewrite(&self, config: &Snapshot, written: Rc<StatementText>) -> Rc<StatementText> {
+        let preparer = Preparer {
+            ctx: &self.ctx,
+            protocol: Protocol::Pgsql,
+            side: &config.pgsql,
+            origin: &self.identity.origin,
+            flag: self.state.flags.current,
+            id: self.guard.id(),
+        };
+        match preparer.rewrite(&written.sql, &written.scanned) {
+            Some(sql) => self.shared_text(config, &sql, &written.types, Some(&written)),
+            None => written,
+        }
     }
 }
 

@@ -1,16 +1,19 @@
-//! Where a batch of several statements runs. It is one transaction, so it has one server.
+//! The route, delay and admission of a batch of several statements. A batch is one transaction, so
+//! it has one server.
 
 use std::rc::Rc;
 
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Transaction};
 
 use super::PgsqlSession;
-use super::run::Request;
-use crate::config::HostgroupId;
-use crate::pipeline::reader::ReadRoute;
+use super::request::Request;
+use crate::config::Protocol;
+use crate::pipeline::workload::class;
 use crate::pipeline::{Action, Run};
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::reader::Route;
 use crate::session::pgsql::prepared::StatementText;
+use crate::workload::Ticket;
 
 const BEGIN_READ_ONLY: StatementClass =
     StatementClass::Transaction(Transaction::Begin { read_only: true });
@@ -66,13 +69,11 @@ impl PgsqlSession {
     ) {
         // A transaction runs where its BEGIN goes, whether that comes alone or not.
         let is_tied = self.server.is_some() || self.begin.is_some() || request.begins;
-        if is_tied && request.read.writer.is_none() {
+        if is_tied && request.route.read().writer.is_none() {
             return;
         }
-        let (side, default) = (&config.pgsql, self.default_hostgroup(config));
-        let writer_of = |hostgroup: HostgroupId, read: ReadRoute| {
-            read.writer.unwrap_or_else(|| side.writer_of(hostgroup))
-        };
+        let (side, default) = (&config.pgsql, self.identity.default_hostgroup(config));
+
         // What is refused or answered by a rule meets that when its turn comes.
         let plans: Vec<(&StatementFacts, Run)> = (others.iter())
             .filter_map(|text| match self.preview(config, text) {
@@ -80,27 +81,63 @@ impl PgsqlSession {
                 _ => None,
             })
             .collect();
-        let mut writer = writer_of(request.hostgroup, request.read);
+        let mut writer = request.route.writer(side);
         let mut strongest = Claim::of(&first.scanned, writer != side.writer_of(default));
         for (facts, run) in plans.iter().filter(|_| !is_tied) {
-            let its_writer = writer_of(run.destination.hostgroup, run.read);
+            let its_writer = Route::planned(run).writer(side);
             let claim = Claim::of(facts, its_writer != side.writer_of(default));
             if claim > strongest && its_writer != writer {
                 writer = its_writer;
-                request.move_to_writer(writer);
+                request.route.move_to_writer(writer);
             }
             strongest = strongest.max(claim);
         }
         for (_, run) in &plans {
             if run.destination.hostgroup == writer {
-                request.move_to_writer(writer);
-            } else if request.read.writer.is_some() {
-                request.read.since = request.read.since.max(run.read.since);
-                request.read.must_wait |= run.read.must_wait;
+                request.route.move_to_writer(writer);
+            } else {
+                request.route.also_satisfy(run.read);
             }
             if run.read.may_write {
                 request.assume_write();
             }
         }
+    }
+
+    /// A batch waits once, for the longest delay of its statements.
+    #[inline(never)]
+    pub(super) fn delay_by_all(
+        &self,
+        config: &Snapshot,
+        request: &mut Request,
+        others: &[Rc<StatementText>],
+    ) {
+        let variables = config.variables(Protocol::Pgsql);
+        let may_wait = |text: &&Rc<StatementText>| {
+            config.pgsql.rules.delays() || variables.query_delay > 0 || text.scanned.hints.is_some()
+        };
+        for text in others.iter().filter(may_wait) {
+            let actions = self.preview_rules(config, text).actions;
+            request.attempts.delay_for(actions.as_deref(), variables);
+        }
+    }
+
+    /// A batch is admitted once, as its statement with the lowest priority.
+    #[inline(never)]
+    pub(super) fn admit_by_all(
+        &self,
+        config: &Snapshot,
+        request: &mut Request,
+        others: &[Rc<StatementText>],
+    ) {
+        let Some(rows) = &config.pgsql.workload else {
+            return;
+        };
+        let of_user = self.identity.default_hostgroup.workload_class();
+        let tickets = others.iter().filter_map(|text| {
+            let class = class(of_user, &text.scanned, &self.preview_rules(config, text));
+            Ticket::new(rows, class, &text.scanned)
+        });
+        request.admission.cover_batch(rows, request.begins, tickets);
     }
 }

@@ -4,21 +4,21 @@ use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
-use quorumsql_wire::sql::{Dialect, StatementClass, lexemes};
+use quorumsql_wire::sql::{Dialect, lexemes};
 
 use super::PgsqlSession;
-use super::run::Request;
+use super::request::Request;
 use crate::pipeline::Run;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::reader::Route;
 use crate::session::pgsql::pending::OnSuccess;
-use crate::workload::Ticket;
 
 /// The command tag by which a server would answer `begin`.
 pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {
-    match lexemes(Dialect::Pgsql, &begin.sql).next() {
-        Some(verb) if begin.sql[verb.span.clone()].eq_ignore_ascii_case("start") => {
+    match lexemes(Dialect::Pgsql, begin.sql()).next() {
+        Some(verb) if begin.sql()[verb.span.clone()].eq_ignore_ascii_case("start") => {
             "START TRANSACTION"
         }
         _ => "BEGIN",
@@ -53,21 +53,7 @@ impl PgsqlSession {
     }
 
     pub(super) fn has_failed_begin(&self) -> bool {
-        self.begin.as_ref().is_some_and(|begin| begin.has_failed)
-    }
-
-    /// Makes `request` the first of a deferred transaction, if there is one.
-    #[inline]
-    pub(super) fn follow_begin(&self, mut request: Request) -> Request {
-        if let Some(begin) = &self.begin {
-            (request.hostgroup, request.read) = (begin.hostgroup, begin.read);
-            request.delay = request.delay.saturating_add(begin.delay);
-            let only_ends = request.ends && matches!(request.class, StatementClass::Transaction(_));
-            let of_begin = begin.ticket.as_deref().filter(|_| !only_ends);
-            request.ticket =
-                Ticket::of_first_statement(of_begin, request.ticket.take(), !request.only_prepares);
-        }
-        request
+        self.begin.as_ref().is_some_and(|begin| begin.has_failed())
     }
 
     /// Sends the deferred BEGIN. `first` waits for its success, or it could commit on its own.
@@ -76,21 +62,20 @@ impl PgsqlSession {
         let Some(begin) = &self.begin else {
             return;
         };
-        let (mut sql, facts) = (begin.sql.to_string(), Rc::clone(&begin.facts));
-        if begin.has_failed {
+        let (mut sql, facts) = (begin.sql().to_string(), Rc::clone(begin.facts()));
+        if begin.has_failed() {
             // The line break ends a comment.
             sql += "\n;EXECUTE __qsql_poison";
         }
         let class = facts.class;
         let request = Request {
-            hostgroup: first.hostgroup,
+            route: Route::to(first.route.hostgroup()),
             class,
-            effects: begin.facts.effects,
+            effects: facts.effects,
             begins: true,
             writes: !class.is_plain_read(),
-            multiplex: begin.multiplex,
-            is_verified: first.is_verified,
-            freezes_settings: first.freezes_settings,
+            multiplex: begin.multiplex(),
+            verdict: first.verdict.for_begin(),
             ..Request::default()
         };
         self.send_to_server(config, request);

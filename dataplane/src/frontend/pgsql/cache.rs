@@ -1,4 +1,4 @@
-//! The query cache in a PostgreSQL session: the key of a request, and which answers may be shared.
+//! The cache step: the key of a PostgreSQL request, and which answers may be shared.
 //!
 //! A request is cached if it is a Query, or a batch that executes one statement once and has arrived
 //! whole. The session has no connection then, so it is neither pinned nor in a transaction.
@@ -16,37 +16,35 @@ use quorumsql_wire::sql::Effects;
 use super::deadline::{CANCELLED, QUERY_TIMEOUT};
 use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
-use super::run::Request;
-use super::{PgsqlSession, Phase};
-use crate::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
-use crate::config::Protocol;
+use super::request::Request;
+use super::{AttachedServer, PgsqlSession};
+use crate::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use crate::frontend::drive::BACKLOG;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::cache::{Cache, CacheLookup};
+use crate::session::parts::scope::Scope;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
 
 const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 
-/// A request that may be answered from the cache.
+/// What the session needs to answer a request from the cache.
 #[derive(Debug)]
 pub(super) struct CachedRequest {
-    pub(super) read: CachedRead,
     facts: Rc<KnownStatement>,
     /// Bytes of its messages.
     length: usize,
     unnamed: Unnamed,
 }
 
-impl CachedRequest {
+impl Cache<CachedRequest> {
     /// The server has failed the request. Only the text tells a cancel from a timeout; a translated
     /// one counts as any other error.
     pub(super) fn on_error(&mut self, fields: &ErrorFields) {
         match &*fields.message {
-            CANCELLED => self.read.abandon(),
-            STATEMENT_TIMEOUT => self.read.on_server_timeout(TimeoutKind::Pgsql),
+            CANCELLED => self.abandon(),
+            STATEMENT_TIMEOUT => self.on_server_timeout(TimeoutKind::Pgsql),
             _ => {}
         }
     }
@@ -121,14 +119,14 @@ impl PgsqlSession {
         policy: CachePolicy,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         header: Header,
-    ) -> Option<Box<CachedRequest>> {
+    ) -> Option<Cache<CachedRequest>> {
         (sql.len() <= CacheKey::MAX_STATEMENT).then_some(())?;
-        Some(Box::new(CachedRequest {
-            read: self.cached_read(policy, (b'Q', sql))?,
+        let for_hit = CachedRequest {
             facts: Rc::clone(facts),
             length: header.size(),
             unnamed: Unnamed::Drops,
-        }))
+        };
+        self.cache_for(policy, (b'Q', sql), for_hit)
     }
 
     /// The same of the batch at the start of `input`, whose only statement is `text`.
@@ -138,7 +136,7 @@ impl PgsqlSession {
         policy: CachePolicy,
         text: &Rc<StatementText>,
         input: &[u8],
-    ) -> Option<Box<CachedRequest>> {
+    ) -> Option<Cache<CachedRequest>> {
         let batch = Execution::read(input)?;
         (text.sql.len() + batch.length <= CacheKey::MAX_STATEMENT).then_some(())?;
         // A statement that was parsed earlier keeps the meaning that it had then.
@@ -151,41 +149,54 @@ impl PgsqlSession {
             (Some(meaning), Unnamed::Keeps)
         };
         let form = (batch.arguments, batch.describes, batch.limit);
-        Some(Box::new(CachedRequest {
-            read: self.cached_read(policy, (b'B', &text.sql, &text.types, meaning, form))?,
+        let for_hit = CachedRequest {
             facts: Rc::clone(&text.scanned),
             length: batch.length,
             unnamed,
-        }))
+        };
+        self.cache_for(
+            policy,
+            (b'B', &text.sql, &text.types, meaning, form),
+            for_hit,
+        )
     }
 
-    fn cached_read(
+    fn cache_for(
         &self,
         policy: CachePolicy,
         request: impl std::hash::Hash,
-    ) -> Option<CachedRead> {
+        for_hit: CachedRequest,
+    ) -> Option<Cache<CachedRequest>> {
         // Hits must not pile up for a client that sends and does not read.
         let unread = self.link.unsent() + self.output.as_ref().map_or(0, |output| output.len());
-        (self.server.is_none() && self.parked.is_empty() && unread <= BACKLOG).then(|| {
-            let (origin, state) = (&self.identity.origin, &self.state);
-            let on_server = self.identity.key.parts();
-            let session = (
-                (&origin.user, &origin.schema),
-                (&on_server.user, &on_server.database, on_server.credential),
-                &state.settings,
-                &state.made_names,
-            );
-            let key = CacheKey::of((policy.hostgroup, session, request));
-            let timeout = state.settings.get("statement_timeout");
-            let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
-            CachedRead::new(Protocol::Pgsql, key, policy, timeout)
-        })
+        (self.server.is_none() && !self.identity.sharing.has_parked() && unread <= BACKLOG).then(
+            || {
+                let (origin, state) = (&self.identity.origin, &self.state);
+                let account = self.identity.account.key.parts();
+                let session = (
+                    &origin.schema,
+                    &account.database,
+                    &state.settings,
+                    &state.made_names,
+                );
+                let timeout = state.settings.get("statement_timeout");
+                let timeout = timeout.and_then(|value| Timeout::parse(TimeoutKind::Pgsql, value));
+                Cache::new(
+                    self.scope(),
+                    policy,
+                    account,
+                    (session, request),
+                    timeout,
+                    for_hit,
+                )
+            },
+        )
     }
 
     /// Answers a judged request from the cache, or lets it wait for an equal one. `Continue` = a server
     /// runs it.
     #[inline(never)]
-    pub(super) fn run_cached(
+    pub(super) fn cache(
         &mut self,
         config: &Snapshot,
         mut request: Request,
@@ -193,28 +204,19 @@ impl PgsqlSession {
     ) -> ControlFlow<MessageStep, Request> {
         // The catalog has taken the effect from calls of functions that cannot write.
         let may_write = request.effects.contains(Effects::CALLS_UNKNOWN);
-        let has_state = request.pin.is_some() || request.may_read_numbers;
-        request.cache.take_if(|_| may_write || has_state);
-        let Some(cached) = &mut request.cache else {
-            return Continue(request);
-        };
-        let limit = config
-            .pgsql
-            .query_timeout(request.timeout, request.hostgroup);
-        match cached.read.step(&self.ctx, limit) {
-            CacheStep::Hit(result) => {
-                Break(self.send_cached(config, cached, request.workload, &result))
-            }
-            CacheStep::Wait => {
-                self.phase = Phase::Waiting(Box::new(request));
-                Break(MessageStep::Dialogue)
-            }
-            CacheStep::Run => Continue(request),
-            CacheStep::RunFor(millis) => {
-                request.timeout = Some(millis);
-                Continue(request)
-            }
-            CacheStep::TimedOut(kind) => {
+        let has_effects =
+            may_write || request.verdict.pin.is_some() || request.verdict.may_read_numbers;
+        let Request {
+            cache,
+            route,
+            attempts,
+            ..
+        } = &mut request;
+        match cache.look_up(self.scope(), &config.pgsql, route, attempts, has_effects) {
+            CacheLookup::Miss => Continue(request),
+            CacheLookup::Hit(result) => Break(self.send_cached(config, &request, &result)),
+            CacheLookup::Wait => Break(self.phase.wait(request, MessageStep::Dialogue)),
+            CacheLookup::TimedOut(kind) => {
                 let fields = ErrorFields::error(sqlstate::QUERY_CANCELED, timeout_text(kind));
                 Break(self.refuse(&fields, header))
             }
@@ -223,25 +225,24 @@ impl PgsqlSession {
 
     /// The error text for the request in flight when its time is over.
     pub(super) fn timeout_text(&self) -> &'static str {
-        let cached = self
-            .server
-            .as_ref()
-            .and_then(|server| server.request.cache.as_ref());
-        timeout_text(cached.map_or(TimeoutKind::Node, |cached| cached.read.timeout_kind()))
+        let cache = self.server.as_ref().map(|server| &server.request.cache);
+        timeout_text(cache.map_or(TimeoutKind::Node, Cache::timeout_kind))
     }
 
     fn send_cached(
         &mut self,
         config: &Snapshot,
-        cached: &CachedRequest,
-        workload: crate::workload::Class,
+        request: &Request,
         result: &CachedResult,
     ) -> MessageStep {
+        let Some(cached) = request.cache.for_hit() else {
+            return MessageStep::Hold;
+        };
         match &cached.unnamed {
             Unnamed::Keeps => {}
             Unnamed::Drops => drop(self.state.statements.remove(&b""[..])),
             Unnamed::Defines(text) => {
-                let statement = self.new_statement(Rc::clone(text));
+                let statement = self.identity.new_statement(Rc::clone(text));
                 self.state.statements.insert(Box::default(), statement);
             }
         }
@@ -251,7 +252,7 @@ impl PgsqlSession {
             sent: result.rows,
         };
         self.guard.log.with(|trace| trace.answer(rows));
-        if let Some(mut timer) = timer(config, &cached.facts, workload) {
+        if let Some(mut timer) = timer(config, &cached.facts, request.admission.class()) {
             timer.rows = rows;
             self.count(config, &timer);
         }
@@ -259,26 +260,6 @@ impl PgsqlSession {
             dropped: cached.length,
             forwarded: 0,
         })
-    }
-
-    /// The client is sent these parts of the answer, which may be its last.
-    #[inline(never)]
-    pub(super) fn record_result(&mut self, parts: [&[u8]; 2]) {
-        let Some(server) = self.server.as_deref_mut() else {
-            return;
-        };
-        let Some(cached) = &mut server.request.cache else {
-            return;
-        };
-        for part in parts {
-            cached.read.record(&self.ctx, part);
-        }
-        if server.conn.due.is_idle() {
-            let has_state = !server.pins.is_empty();
-            let check = |bytes: &mut [u8], _: &CachePolicy| rows_of(bytes).filter(|_| !has_state);
-            cached.read.finish(&self.ctx, check);
-            server.request.cache = None;
-        }
     }
 }
 
@@ -302,6 +283,22 @@ fn rows_of(mut answer: &[u8]) -> Option<u64> {
             _ => return (has_ended && answer == b"Z\0\0\0\x05I").then_some(rows),
         }
         answer = answer.get(header.size()..)?;
+    }
+}
+
+impl AttachedServer {
+    /// Records the `parts` of the answer that the client is sent, and stores a complete answer.
+    #[inline(never)]
+    pub(super) fn record_result(&mut self, scope: Scope<'_>, parts: [&[u8]; 2]) {
+        let cache = &mut self.request.cache;
+        for part in parts {
+            cache.record(scope, part);
+        }
+        if self.conn.due.is_idle() {
+            let has_state = !self.pins.is_empty();
+            cache.store(scope, |bytes, _| rows_of(bytes).filter(|_| !has_state));
+            cache.leave();
+        }
     }
 }
 

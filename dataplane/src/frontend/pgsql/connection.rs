@@ -1,6 +1,5 @@
-//! How a session gets a server connection, and gives it back.
+//! How a session keeps its server connection between requests, and gives it back.
 
-use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -9,193 +8,22 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
-use quorumsql_wire::sql::{Effects, exclusive_database};
+use quorumsql_wire::sql::exclusive_database;
 
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
-use super::run::Request;
-use super::{
-    AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown,
-};
-use crate::backend::pgsql::{PgBackend, Pgsql};
-use crate::config::Protocol;
-use crate::consistency;
+use super::request::Request;
+use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::pool::snapshot::Snapshot;
-use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
-use crate::session::parts::account;
 use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::pins::{Pin, PinSet};
-use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
+use crate::session::pgsql::pins::Pin;
+use crate::worker::WorkerContext;
 use crate::worker::vacate::Vacating;
 
 /// Time for the good-bye of a client's state on its server connection.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
-impl PgsqlIdentity {
-    fn request<'a>(
-        &'a self,
-        session: &'a SessionGuard,
-        request: &Request,
-    ) -> ConnectionRequest<'a, Pgsql> {
-        ConnectionRequest {
-            holder: session.holder(),
-            key: &self.key,
-            login: &self.login,
-            hostgroup: request.hostgroup,
-            avoid: request.avoid,
-            since: request.read.since,
-            log: Some(&session.log),
-        }
-    }
-}
-
 impl PgsqlSession {
-    /// Takes an idle connection, if there is one.
-    pub(super) fn take_idle_connection(&mut self, config: &Snapshot, request: &Request) {
-        if let Some(conn) = self
-            .identity
-            .pool
-            .acquire_now(config, &self.identity.request(&self.guard, request))
-        {
-            self.attach(conn, request.effects);
-        }
-    }
-
-    fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
-        if let Phase::Waiting(request) = &mut self.phase {
-            if request.read.writer == Some(conn.hostgroup()) {
-                request.move_to_writer(conn.hostgroup());
-            } else if request.read.fallback == Some(conn.hostgroup()) {
-                (request.hostgroup, request.read.fallback) = (conn.hostgroup(), None);
-            }
-        }
-        let (sequences, login) = (self.state.sequences, &self.identity.login);
-        if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
-            conn.prefer(|other| {
-                sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
-            });
-        }
-        // A connection that learns its names would fit fewer clients afterwards.
-        let has_names = |other: &PgBackend| login.names.is_within(&other.state.names);
-        if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
-            conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
-        }
-        self.server = Some(Box::new(AttachedServer {
-            conn,
-            rest: None,
-            hides_rest: false,
-            output: None,
-            request: Request::default(),
-            exchange: Exchange::Plain,
-            cancellation: None,
-            awaits_write: false,
-            pins: PinSet::default(),
-            tickets: Default::default(),
-            unread: Default::default(),
-            is_doubtful: false,
-            has_mirrored: false,
-            listens: None,
-            transaction: TransactionChanges::default(),
-        }));
-    }
-
-    /// Gets a connection for the request at the front, or waits until a cancel request cannot hit it any more. A failure is the request's answer.
-    pub(super) async fn acquire(&mut self) -> Result<(), End> {
-        if let Phase::Waiting(request) = &mut self.phase {
-            if let Some(terminated) = request.terminated.take() {
-                Box::pin(self.fail_if_ended_on_purpose(*terminated)).await;
-                return Ok(());
-            }
-            if request.delay > 0 {
-                let delay = Duration::from_millis(std::mem::take(&mut request.delay).into());
-                return self.wait_for(driver::sleep(delay)).await;
-            }
-            if std::mem::take(&mut request.awaits_resume) {
-                return Box::pin(self.await_resume()).await;
-            }
-            if let Some(view) = request.catalog.clone() {
-                return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
-            }
-            if let Some(wait) = request
-                .cache
-                .as_ref()
-                .and_then(|cached| cached.read.wait(&self.ctx))
-            {
-                return self.wait_for(wait).await;
-            }
-            if let Some(ticket) = request.ticket.take_if(|ticket| ticket.is_waiting()) {
-                return self.await_turn(ticket).await;
-            }
-        }
-        if let Some(server) = &mut self.server {
-            if let Some(cancel) = server.conn.cancel.take() {
-                let _is_over = cancel.await;
-            }
-            return Ok(());
-        }
-        let (config, has_said_goodbye) = (self.config(), self.has_said_goodbye());
-        let Phase::Waiting(request) = &mut self.phase else {
-            return Ok(());
-        };
-        let (pool, wanted) = (
-            &self.identity.pool,
-            self.identity.request(&self.guard, request),
-        );
-        let (is_new, effects) = (request.needs_new_connection(), request.effects);
-        let acquired = {
-            let acquire = pin!(consistency::acquire_for(
-                &self.ctx,
-                pool,
-                &config,
-                wanted,
-                request.read,
-                is_new
-            ));
-            let has_spare = || pool.has_spare(request.hostgroup);
-            let acquire =
-                account::for_connection(request.ticket.as_deref_mut(), has_spare, acquire);
-            // What stands before a Terminate is run though the client may be gone.
-            if has_said_goodbye {
-                Ok(acquire.await)
-            } else {
-                self.guard.watch(&mut self.link, pin!(acquire)).await
-            }
-        };
-        match acquired
-            .map_err(NoConnection::from)
-            .and_then(|conn| Ok(conn?))
-        {
-            Ok(conn) => self.attach(conn, effects),
-            Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
-            Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => {
-                return Err(End::Fatal(shutdown()));
-            }
-            Err(mut error) => {
-                if let NoConnection::Unavailable(error) = &mut error {
-                    self.ctx.shared().pins.explain(Protocol::Pgsql, error);
-                }
-                self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
-                self.fail_front(&acquire_error(&error));
-            }
-        }
-        Ok(())
-    }
-
-    /// The request at the front waits for its delay, the catalog by which it is judged, an equal request,
-    /// or admission.
-    pub(super) async fn wait_for(&mut self, ready: impl Future<Output = ()>) -> Result<(), End> {
-        let ready = pin!(ready);
-        if self.has_said_goodbye() {
-            ready.await;
-            return Ok(());
-        }
-        match self.guard.watch(&mut self.link, ready).await {
-            Ok(()) => Ok(()),
-            Err(Interruption::ClientGone) => Err(End::Quiet),
-            Err(Interruption::Signal(signal)) => self.on_signal(signal),
-        }
-    }
-
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
@@ -221,16 +49,6 @@ impl PgsqlSession {
             && let MessageStep::Pass(passing) = self.refuse(fields, header)
         {
             self.input.passing = passing;
-        }
-    }
-
-    /// DDL is sent: if it needs a database to itself, pooled connections to that are closed.
-    #[cold]
-    pub(super) fn vacate_for(&mut self, sql: &[u8]) {
-        if let (Some(server), Some(database)) = (&mut self.server, exclusive_database(sql)) {
-            server.exchange = Exchange::Vacating {
-                _guard: Vacating::start(&self.ctx, database, self.guard.id()),
-            };
         }
     }
 
@@ -309,19 +127,66 @@ impl PgsqlSession {
             }
         });
     }
+
+    /// The configuration of the request that waits or is in flight; without one, the newest.
+    pub(super) fn config(&self) -> Rc<Snapshot> {
+        let in_flight = || self.server.as_ref().map(|server| &server.request);
+        self.config_of(self.phase.waiting().or_else(in_flight))
+    }
+
+    /// The configuration of `request`; without one, the newest.
+    pub(super) fn config_of(&self, request: Option<&Request>) -> Rc<Snapshot> {
+        request
+            .and_then(|request| request.config.clone())
+            .unwrap_or_else(|| self.ctx.config())
+    }
+
+    /// Lets go of the last request's configuration and of its slot if everything is answered.
+    pub(super) fn release_config(&mut self) {
+        if let Some(server) = &mut self.server
+            && server.conn.due.is_empty()
+        {
+            server.request.config = None;
+            server.request.cache.leave();
+            let is_open = server.conn.status != TransactionStatus::Idle;
+            server
+                .request
+                .admission
+                .finish(&mut server.transaction.slot, is_open);
+        }
+    }
+
+    /// The server is in a batch of this client's.
+    pub(super) fn is_in_batch(&self) -> bool {
+        self.server
+            .as_ref()
+            .is_some_and(|server| server.conn.due.awaits_sync())
+    }
 }
 
-/// The client's text for a request that gets no connection. What stands behind it is in the detail.
-fn acquire_error(reason: &NoConnection) -> ErrorFields {
-    match reason {
-        NoConnection::Unavailable(AcquireError::Refused(refusal)) => {
-            let code =
-                std::str::from_utf8(&refusal.sqlstate).unwrap_or(sqlstate::CONNECTION_FAILURE);
-            ErrorFields::error(code, format!("server login failed: {}", refusal.message))
+impl AttachedServer {
+    /// Whether the server takes data of the client.
+    pub(super) fn is_copying(&self) -> bool {
+        matches!(self.exchange, Exchange::Copying { .. })
+    }
+
+    /// Whether the session keeps the connection, whatever its next statement is.
+    pub(super) fn is_kept(&self) -> bool {
+        !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle
+    }
+
+    /// Whether a connection that is opened in its place may do what this one does not: what another client has set there may be why.
+    pub(super) fn is_replaceable(&self) -> bool {
+        !self.is_kept() && self.conn.state.settings != self.conn.state.opened
+    }
+
+    /// DDL is sent: if it needs a database to itself, pooled connections to that are closed.
+    #[cold]
+    pub(super) fn vacate_for(&mut self, ctx: &Rc<WorkerContext>, session: u32, sql: &[u8]) {
+        if let Some(database) = exclusive_database(sql) {
+            self.exchange = Exchange::Vacating {
+                _guard: Vacating::start(ctx, database, session),
+            };
         }
-        NoConnection::Unavailable(error) => {
-            ErrorFields::error(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause())
-        }
-        NoConnection::Interrupted(_) => ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED),
     }
 }

@@ -6,7 +6,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
-use super::{End, PgsqlSession, shutdown};
+use super::{AttachedServer, End, PgsqlSession, shutdown};
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
 use crate::session::parts::failover::CANCEL_LIMIT;
@@ -53,6 +53,15 @@ impl Deadline {
     }
 }
 
+impl AttachedServer {
+    /// The time limit of the request's latest statement.
+    fn time_limit(&self, config: &Snapshot) -> Duration {
+        self.request
+            .attempts
+            .time_limit(&config.pgsql, self.conn.hostgroup())
+    }
+}
+
 impl PgsqlSession {
     /// The next statement of a batch is about to be sent. A server keeps its answers until the
     /// Sync, so where a time limit depends on it, it is asked to tell the end of the one before.
@@ -64,7 +73,7 @@ impl PgsqlSession {
         let Some(before) = server.request.last_limit.take() else {
             return;
         };
-        let next = (config.pgsql).query_timeout(server.request.timeout, server.conn.hostgroup());
+        let next = server.time_limit(config);
         if before != next || next < WHOLE_BATCH_LIMIT {
             self.write_to_server(frontend::flush);
         }
@@ -77,11 +86,7 @@ impl PgsqlSession {
                 return;
             }
             Some(server) if !server.conn.due.is_empty() => Deadline::Query,
-            Some(server)
-                if (server.transaction.slot.as_deref()).is_some_and(Ticket::awaits_execution) =>
-            {
-                Deadline::Execution
-            }
+            Some(server) if server.transaction.slot.awaits_execution() => Deadline::Execution,
             Some(server)
                 if server.conn.status != TransactionStatus::Idle || !server.conn.due.is_idle() =>
             {
@@ -99,9 +104,11 @@ impl PgsqlSession {
         let config = self.config();
         let variables = config.variables(Protocol::Pgsql);
         let limit = match (deadline, &self.server) {
-            (Deadline::Query, Some(server)) => server.conn.due.limit().unwrap_or_else(|| {
-                (config.pgsql).query_timeout(server.request.timeout, server.conn.hostgroup())
-            }),
+            (Deadline::Query, Some(server)) => server
+                .conn
+                .due
+                .limit()
+                .unwrap_or_else(|| server.time_limit(&config)),
             (Deadline::Transaction, _) => variables.max_transaction_idle_time,
             (Deadline::Execution, _) => Ticket::EXECUTION_LIMIT,
             (Deadline::Sequence, _) => SEQUENCE_LIMIT,
@@ -129,7 +136,7 @@ impl PgsqlSession {
             Deadline::Execution => {
                 self.deadline = Deadline::New;
                 if let Some(server) = &mut self.server {
-                    server.transaction.slot = None;
+                    server.transaction.slot.release();
                 }
                 return Ok(());
             }
@@ -170,7 +177,11 @@ impl PgsqlSession {
             Signal::KillQuery => {
                 self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED))
             }
-            Signal::Stalled => self.explain_stall(),
+            Signal::Stalled => {
+                if let Some(server) = &self.server {
+                    server.explain_stall(&self.ctx, &self.identity);
+                }
+            }
             // The connection is looked at after each event.
             Signal::ServerGone | Signal::Review => {}
         }

@@ -14,10 +14,10 @@ use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::reply::{has_reserved_name, reserved_name_error};
 use super::statement::{SentAs, run_or_error};
-use super::{Exchange, PgsqlSession, Portal};
+use super::{Exchange, PgsqlSession, Portal, SessionState};
 use crate::logs::EventKind;
-use crate::pipeline::Run;
 use crate::pool::snapshot::Snapshot;
+use crate::session::parts::admission::Admission;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::{ServerName, StatementText, is_ours, next_id};
@@ -28,6 +28,20 @@ const PER_CLIENT_LIMIT: usize = 10_000;
 const TEXTS_LIMIT: usize = 64 << 20;
 /// Portals that are followed at a time.
 const PORTALS: usize = 64;
+
+impl SessionState {
+    /// Whether there is no place for another one of this length.
+    pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
+        let texts = || {
+            self.statements
+                .values()
+                .map(|statement| statement.text.bytes())
+                .sum::<usize>()
+        };
+        self.statements.len() >= PER_CLIENT_LIMIT
+            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
+    }
+}
 
 impl PgsqlSession {
     /// The message at the front goes to the server.
@@ -105,7 +119,7 @@ impl PgsqlSession {
         let allowed = self.evaluate_in_batch(config, &text);
         self.or_refuse(allowed, header)?;
         let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
-        if is_taken || self.has_too_many_statements(text.bytes()) {
+        if is_taken || self.state.has_too_many_statements(text.bytes()) {
             // Whether the text can be parsed is told before.
             self.parse(0, &text.sql, parse.parameter_types);
             let (code, text) = if is_taken {
@@ -133,7 +147,7 @@ impl PgsqlSession {
         };
         let sql = replaced.as_deref().unwrap_or(parse.sql);
         let says_all = text.says_all();
-        let statement = self.new_statement(text);
+        let statement = self.identity.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
         let on_success = OnSuccess::Define {
             name: parse.name.into(),
@@ -166,19 +180,6 @@ impl PgsqlSession {
         Break(drop_message(header))
     }
 
-    /// Whether there is no place for another one of this length.
-    pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
-        let texts = || {
-            self.state
-                .statements
-                .values()
-                .map(|statement| statement.text.bytes())
-                .sum::<usize>()
-        };
-        self.state.statements.len() >= PER_CLIENT_LIMIT
-            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
-    }
-
     /// Of a Bind only the names at its start are looked at; the rest is passed on as it comes.
     fn send_bind(
         &mut self,
@@ -189,12 +190,12 @@ impl PgsqlSession {
     ) -> Handled {
         let (there, text) = self.find_on_server(config, bind.statement, header)?;
         self.note_portal(text, &bind);
-        if self.wants_copy() {
-            self.capture_bind(&bind, input.len() >= header.size());
+        if let Some(server) = &mut self.server {
+            if server.request.mirror.is_some() {
+                server.capture_bind(&self.ctx, &self.state, &bind, input.len() >= header.size());
+            }
+            server.request.has_bound = true;
         }
-        self.server
-            .iter_mut()
-            .for_each(|server| server.request.has_bound = true);
         self.expect(PendingResponse::new(Expects::Bind));
         let Some(there) = there else {
             return Break(forward(header));
@@ -256,8 +257,8 @@ impl PgsqlSession {
             text,
             changes,
             multiplex: server.request.multiplex,
-            timeout: server.request.timeout,
-            workload: server.request.workload,
+            timeout: server.request.attempts.timeout(),
+            workload: server.request.admission.class(),
             logged,
             mirrored: Cell::default(),
         });
@@ -320,7 +321,7 @@ impl PgsqlSession {
         if text.scanned.effects.contains(Effects::READS_CLIENT) {
             server.exchange = Exchange::CopyExpected;
         } else if text.scanned.class == StatementClass::Ddl {
-            self.vacate_for(&text.sql);
+            server.vacate_for(&self.ctx, self.guard.id(), &text.sql);
         }
     }
 
@@ -352,26 +353,20 @@ impl PgsqlSession {
             !server.request.only_prepares,
         );
         let action = self.plan_prepared(config, text, sent_as, runs);
-        let Run {
-            multiplex,
-            mirror,
-            class,
-            timeout,
-            ticket,
-            ..
-        } = run_or_error(action, facts)?;
-        if let Some(ticket) = ticket.filter(|_| runs) {
-            self.admit_late(config, ticket)?;
-        }
+        let mut run = run_or_error(action, facts)?;
         if let Some(server) = &mut self.server {
+            let mut late = Admission::planned(&mut run);
+            if !runs {
+                late.exempt();
+            }
+            server.admit_late(self.identity.scope(&self.ctx), config, late)?;
             if server.conn.due.limit().is_none() {
                 self.deadline.end_statement();
             }
-            server.request.timeout = timeout;
-            server.request.multiplex = multiplex;
-            server.request.mirror = mirror;
-            server.request.workload = class;
-            server.pins.follow_rule(multiplex);
+            server.request.attempts.set_timeout(run.timeout);
+            server.request.multiplex = run.multiplex;
+            server.request.mirror = run.mirror;
+            server.pins.follow_rule(run.multiplex);
         }
         self.separate_statements(config);
         Ok(())

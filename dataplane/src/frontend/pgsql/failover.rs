@@ -15,15 +15,16 @@ use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transac
 use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
-use super::run::Request;
-use super::{AttachedServer, End, PgsqlSession, Phase};
+use super::request::Request;
+use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession, Phase, SessionState};
 use crate::backend::AckWait;
-use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
+use crate::backend::pgsql::{CancelKey, ack_wait, send_cancel};
 use crate::config::Protocol;
 use crate::fence;
 use crate::rules::Multiplex;
 use crate::session::parts::failover::{UNACKNOWLEDGED, doubt};
 use crate::session::pgsql::pins::PinSet;
+use crate::worker::WorkerContext;
 
 /// Time for a server to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
@@ -83,6 +84,23 @@ impl AttachedServer {
         self.end_replay();
         UNACKNOWLEDGED.into()
     }
+
+    /// Asks the server why it answers no write, unless another session does.
+    pub(super) fn explain_stall(&self, ctx: &Rc<WorkerContext>, identity: &PgsqlIdentity) {
+        if self.conn.claim_stall_inquiry()
+            && let Some(key) = &self.conn.state.key
+        {
+            let (asked, row) = (
+                identity.ask_ack_wait(ctx, key.clone()),
+                Arc::clone(self.conn.row()),
+            );
+            driver::spawn(async move {
+                if asked.await >= AckWait::Others {
+                    row.note_missing_acks();
+                }
+            });
+        }
+    }
 }
 
 /// Whether a notice says that the wait for a standby was interrupted. Its text may be translated, the name of its routine is not.
@@ -92,29 +110,37 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
         .any(|field| field == b"RSyncRepWaitForLSN")
 }
 
-impl PgsqlSession {
+impl Request {
     /// A SET that ties the session to no connection does not wait for a writer.
-    pub(super) fn place_set(&self, request: &mut Request, facts: &StatementFacts) {
+    pub(super) fn place_set(
+        &mut self,
+        ctx: &WorkerContext,
+        state: &SessionState,
+        identity: &PgsqlIdentity,
+        facts: &StatementFacts,
+    ) {
         let is_tracked = |change| {
-            self.state
+            state
                 .settings
                 .clone()
-                .apply(change, &self.identity.start)
+                .apply(change, &identity.start)
                 .is_ok()
         };
-        if request.class == StatementClass::Set
-            && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, request.hostgroup)
-            && request.multiplex != Some(Multiplex::Pin)
-            && PinSet::of(request.effects).is_empty()
+        if self.class == StatementClass::Set
+            && let Some(reader) = ctx.stand_in(Protocol::Pgsql, self.route.hostgroup())
+            && self.multiplex != Some(Multiplex::Pin)
+            && PinSet::of(self.effects).is_empty()
             && facts
                 .changes
                 .iter()
                 .all(|change| *change != SessionChange::Unfollowed && is_tracked(change))
         {
-            request.hostgroup = reader;
+            self.route.use_stand_in(reader);
         }
     }
+}
 
+impl PgsqlSession {
     /// Notes whether a request writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
     /// connection.
     pub(super) fn pass_fence(
@@ -135,7 +161,7 @@ impl PgsqlSession {
         let hostgroup = self
             .server
             .as_ref()
-            .map_or(request.hostgroup, |server| server.conn.hostgroup());
+            .map_or(request.route.hostgroup(), |server| server.conn.hostgroup());
         let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
             return Continue(());
         };
@@ -191,9 +217,7 @@ impl PgsqlSession {
             return Ok(());
         };
         server.end_replay();
-        if let Some(cached) = &mut server.request.cache {
-            cached.read.abandon();
-        }
+        server.request.cache.abandon();
         let may_commit = server.may_commit();
         let cancellation = server.cancellation.get_or_insert_default();
         if cancellation.commit.is_waiting() {
@@ -214,46 +238,23 @@ impl PgsqlSession {
         }
         Ok(())
     }
-
-    /// The server of the session's connection answers no write: it is asked why.
-    pub(super) fn explain_stall(&self) {
-        if let Some(server) = self
-            .server
-            .as_ref()
-            .filter(|server| server.conn.claim_stall_inquiry())
-            && let Some(key) = &server.conn.state.key
-        {
-            let (asked, row) = (
-                self.identity.ask_ack_wait(&self.ctx, key.clone()),
-                Arc::clone(server.conn.row()),
-            );
-            driver::spawn(async move {
-                if asked.await >= AckWait::Others {
-                    row.note_missing_acks();
-                }
-            });
-        }
-    }
 }
 
-impl super::PgsqlIdentity {
+impl PgsqlIdentity {
     /// [`ack_wait`] as this session's user; it may outlive the session.
     pub(super) fn ask_ack_wait(
         &self,
-        ctx: &Rc<crate::worker::WorkerContext>,
+        ctx: &Rc<WorkerContext>,
         key: CancelKey,
     ) -> impl Future<Output = AckWait> + use<> {
-        let (ctx, account, login) = (Rc::clone(ctx), self.key.clone(), self.login.clone());
+        let (ctx, account) = (Rc::clone(ctx), self.account.clone());
         async move {
-            let credentials = Credentials {
-                user: &account.parts().user,
-                password: &login.password,
-                database: &account.parts().database,
-                startup: &[],
-            };
             let answer = ctx
                 .ticker()
-                .guard(ASK_LIMIT, Box::pin(ack_wait(&ctx, &key, credentials)))
+                .guard(
+                    ASK_LIMIT,
+                    Box::pin(ack_wait(&ctx, &key, account.credentials())),
+                )
                 .await;
             answer
                 .ok()

@@ -3,9 +3,10 @@
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use super::{AttachedServer, PgsqlSession};
+use crate::session::parts::inspect::HeldServer;
 use crate::session::pgsql::pins::Pin;
 use crate::stats::inventory::{
-    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
+    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
 };
 use crate::worker::inspect::Inspect;
 
@@ -20,12 +21,13 @@ impl Inspect for PgsqlSession {
     fn summary(&self) -> SessionSummary {
         let server = self.server.as_ref();
         SessionSummary {
-            hostgroup: server
-                .map(|server| server.conn.hostgroup())
-                .or(self.phase.waiting().map(|request| request.hostgroup)),
+            hostgroup: server.map(|server| server.conn.hostgroup()).or(self
+                .phase
+                .waiting()
+                .map(|request| request.route.hostgroup())),
             running: server
                 .filter(|server| server.conn.due.running().is_some())
-                .map(|server| server.request.workload),
+                .map(|server| server.request.admission.class()),
             in_transaction: self.status() != TransactionStatus::Idle,
             is_pinned: server.is_some_and(|server| !server.pins.is_empty()),
             statements: self.state.statements.len() as u32,
@@ -64,31 +66,25 @@ impl Inspect for PgsqlSession {
                 .or(request.text.as_ref())
                 .map(|facts| shown(&facts.digest_text));
         }
-        let id = conn.state.key.as_ref().map(|key| key.pid);
-        row.server = Some(ConnectionEnds {
-            address: conn.address().clone(),
-            local: *conn.link.local_addr(),
-            id,
-        });
-        row.held = conn.held_for();
-        row.pins = tickets.causes().collect();
+
         let flags = [
             (pins.has(Pin::Prepare), 0x8),
             (pins.has(Pin::Temporary), 0x20),
             (pins.has(Pin::Lock), 0x40),
             (!pins.is_empty(), 0x80),
         ];
-        row.status_flags = Some(
-            flags
-                .iter()
-                .filter(|(is_set, _)| *is_set)
-                .map(|(_, bit)| bit)
-                .sum(),
-        );
+        HeldServer {
+            connection: conn,
+            local: *conn.link.local_addr(),
+            id: conn.state.key.as_ref().map(|key| key.pid),
+            pins: tickets,
+            flags: &flags,
+        }
+        .describe(row);
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
-        let (pool, origin) = (self.identity.key.hash(), &self.identity.origin);
+        let (pool, origin) = (self.identity.account.key.hash(), &self.identity.origin);
         for statement in self.state.statements.values() {
             handles.add_client(pool, statement.key(), || PreparedRow {
                 user: origin.user.to_string(),

@@ -4,7 +4,6 @@
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{Bind, Format};
 use quorumsql_wire::pgsql::sqlstate;
 
@@ -14,6 +13,7 @@ use crate::config::Variables;
 use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement, Trace};
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::ServerRow;
+use crate::session::parts::log::SESSION_ENDED;
 use crate::session::pgsql::pending::{Audience, Expects, PendingResponse};
 
 impl From<&ErrorFields> for EventError {
@@ -40,8 +40,8 @@ impl PgsqlSession {
             SentAs::Query => EventKind::Query,
             SentAs::Batch(..) => EventKind::Execute,
         };
-        match Statement::new(&self.ctx, &self.guard, variables, kind, text, rule) {
-            Some(statement) => self.guard.log.plan(&self.ctx, statement),
+        match self.log().statement(variables, kind, text, rule) {
+            Some(statement) => self.log().plan(statement),
             None => self.guard.log.rest(),
         }
     }
@@ -79,21 +79,13 @@ impl PgsqlSession {
             return false;
         };
         if !self.guard.log.is_tracing() {
-            self.guard.log.plan(&self.ctx, statement.clone());
+            self.log().plan(statement.clone());
         }
         self.guard.log.with(|trace| {
             trace.start(statement.clone());
             trace.sent_to(server.conn.row());
         });
         true
-    }
-
-    /// The message at the front gets an error in place of a server.
-    pub(super) fn log_refusal(&self, fields: &ErrorFields, header: Header) {
-        let kind = (header.tag == b'P').then_some(EventKind::Prepare);
-        self.guard
-            .log
-            .with(|trace| trace.refuse(kind, fields.into()));
     }
 
     /// After each event: ends the trace if the session is idle.
@@ -116,18 +108,15 @@ impl PgsqlSession {
 
     #[cold]
     pub(super) fn log_close(&self, end: &End) {
-        if self.has_said_goodbye() {
-            self.ctx
-                .audit(&self.guard, &self.link, AuditEvent::Quit, "");
+        if self.input.has_said_goodbye() {
+            self.log().audit(&self.link, AuditEvent::Quit);
         }
-        let text = "the session has ended during the statement";
-        let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, text);
+        let unknown = ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, SESSION_ENDED);
         let (fields, reason) = match end {
             End::Fatal(fields) => (fields, &*fields.message),
             End::Quiet => (&unknown, ""),
         };
-        self.ctx
-            .log_close(&self.guard, &self.link, || fields.into(), reason);
+        self.log().close(&self.link, || fields.into(), reason);
     }
 }
 

@@ -21,7 +21,6 @@ use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{Login, nonce};
 use crate::client_limits::Permit;
 use crate::config::{Protocol, User, UserSharing};
-use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::logins::lookup::auth_query;
@@ -31,8 +30,10 @@ use crate::pool::KeyParts;
 use crate::pool::snapshot::Snapshot;
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
+use crate::session::parts::account::ServerAccount;
+use crate::session::parts::reader::OwnWrites;
+use crate::session::parts::sharing::Sharing;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
-use crate::sharing::Lookup;
 use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};
 use crate::worker::WorkerContext;
@@ -134,10 +135,10 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         output: None,
         phase,
         server: None,
-        parked: Box::default(),
+
         begin: None,
         lost: None,
-        last_write: LastWrite::default(),
+        own_writes: OwnWrites::default(),
         deadline,
     }))
 }
@@ -222,25 +223,27 @@ async fn dialogue(
     let pool = ctx.pool();
     let mut identity = PgsqlIdentity {
         worker,
-        key: pool.key(
-            mapping.key(KeyParts {
-                user: name,
-                database,
-                startup: start.opening(),
-                target: target
-                    .as_ref()
-                    .map_or_else(String::new, |target| target.id.clone()),
-                ..KeyParts::default()
-            }),
-        ),
-        pool,
-        login: Login {
-            password: match mapping.backend {
-                Some((_, password)) => password.to_owned(),
-                None => proof.unwrap_or_else(|| user.password.clone()),
+        account: ServerAccount {
+            key: pool.key(
+                mapping.key(KeyParts {
+                    user: name,
+                    database,
+                    startup: start.opening(),
+                    target: target
+                        .as_ref()
+                        .map_or_else(String::new, |target| target.id.clone()),
+                    ..KeyParts::default()
+                }),
+            ),
+            pool,
+            login: Login {
+                password: match mapping.backend {
+                    Some((_, password)) => password.to_owned(),
+                    None => proof.unwrap_or_else(|| user.password.clone()),
+                },
+                takes_any_names: user.sharing == UserSharing::Always,
+                ..Login::default()
             },
-            takes_any_names: user.sharing == UserSharing::Always,
-            ..Login::default()
         },
         origin,
         default_hostgroup: DefaultHostgroup::new(&user)
@@ -250,7 +253,7 @@ async fn dialogue(
         has_legacy_strings: false,
         is_welcome_guessed: false,
         tunnel,
-        sharing: Lookup::new(user.sharing),
+        sharing: Sharing::new(user.sharing),
         _places: places,
     };
     if tunnel.is_some() {
@@ -267,7 +270,7 @@ async fn dialogue(
     {
         view.ready(ctx).await;
     }
-    identity.login.born = ctx.logins.new_defaults.load(Ordering::Relaxed);
+    identity.account.login.born = ctx.logins.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
     identity.is_welcome_guessed =
         welcome(link, session, ctx, &identity, hostgroup, &mut out).await?;

@@ -14,12 +14,13 @@ use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::reply::LocalBatch;
-use super::run::Request;
+use super::request::Request;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
 use crate::pool::snapshot::Snapshot;
 use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::failover::note_loss;
 use crate::session::pgsql::pending::Unfinished;
 
 /// A failed transaction that no server has.
@@ -68,13 +69,13 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
         if let Some(server) = &self.server {
-            server.conn.suspect();
-            self.ctx
-                .note_failure(server.conn.row(), &sqlstate::CONNECTION_FAILURE);
-            self.ctx
-                .stats(Protocol::Pgsql)
-                .cut_off
-                .add((!server.conn.due.is_empty() && server.conn.is_cut()).into());
+            let was_running = !server.conn.due.is_empty();
+            note_loss(
+                self.scope(),
+                &server.conn,
+                &sqlstate::CONNECTION_FAILURE,
+                was_running,
+            );
         }
         if self.repeat_after_loss(&cause) {
             return Ok(());
@@ -214,7 +215,7 @@ impl PgsqlSession {
         if needs_server
             && let Some(mut begin) = self.lost.as_mut().and_then(|lost| lost.begin.take())
         {
-            begin.has_failed = true;
+            begin.fail();
             (self.lost, self.begin) = (None, Some(begin));
             return self.on_message(header, input);
         }

@@ -11,8 +11,11 @@ use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::lost::{LostTransaction, failed_context};
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
+use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
+use crate::logs::EventKind;
+use crate::pool::Dialect as _;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 
 /// Longest message that the protocol can express.
@@ -350,7 +353,10 @@ impl PgsqlSession {
         if has_failed && fields.routine == Routine::ReadOnly {
             return self.refuse(&ErrorFields::failed_transaction(), header);
         }
-        self.log_refusal(fields, header);
+        let kind = (header.tag == b'P').then_some(EventKind::Prepare);
+        self.guard
+            .log
+            .with(|trace| trace.refuse(kind, fields.into()));
         let ends_request = matches!(header.tag, b'Q' | b'F');
         let must_fail = |server: &AttachedServer| {
             server.conn.due.awaits_sync()
@@ -460,4 +466,13 @@ pub(super) fn violation(text: impl Into<String>) -> MessageStep {
         sqlstate::PROTOCOL_VIOLATION,
         text,
     )))
+}
+
+impl ClientInput {
+    /// Whether the last message of the client is Terminate.
+    pub(super) fn has_said_goodbye(&self) -> bool {
+        self.bytes
+            .as_ref()
+            .is_some_and(|input| input.ends_with(Pgsql::goodbye()))
+    }
 }

@@ -4,7 +4,6 @@
 //! an error, or that fails before it runs, is not copied, and one that runs again is copied once.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use quorumsql_io::driver;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
@@ -14,7 +13,7 @@ use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::sql::Effects;
 
 use super::settle::rows_of;
-use super::{AttachedServer, PgsqlSession};
+use super::{AttachedServer, PgsqlSession, SessionState};
 use crate::backend::pgsql::{BackendError, PgBackend, Pgsql, ends_connection, send_cancel};
 use crate::config::{Protocol, Server};
 use crate::mirror::{self, Capture, Client, MAX_STATEMENT, Tally};
@@ -71,54 +70,55 @@ impl AttachedServer {
             }
         }
     }
-}
 
-impl PgsqlSession {
-    /// Whether the rules want a copy of the request's latest statement.
-    #[inline]
-    pub(super) fn wants_copy(&self) -> bool {
-        let server = self.server.as_ref();
-        server.is_some_and(|server| server.request.mirror.is_some())
-    }
-
-    /// Begins to follow that statement.
-    fn capture(&mut self, facts: &Rc<KnownStatement>, is_whole: bool) -> Option<Box<Capture>> {
-        let server = self.server.as_mut()?;
-        let plan = server.request.mirror.clone()?;
+    /// Begins to follow the request's latest statement, if the rules want a copy.
+    fn capture(
+        &mut self,
+        ctx: &WorkerContext,
+        facts: &Rc<KnownStatement>,
+        is_whole: bool,
+    ) -> Option<Box<Capture>> {
+        let plan = self.request.mirror.clone()?;
         // A table that is dropped at COMMIT pins nothing.
-        let may_have_table = server.transaction.has_ddl;
+        let may_have_table = self.transaction.has_ddl;
         let cannot = !is_whole
             || may_have_table
-            || server.transaction.has_local_settings
-            || server.conn.status == TransactionStatus::Failed;
-        server.has_mirrored = true;
-        Capture::begin(&self.ctx, Protocol::Pgsql, plan, facts, cannot)
+            || self.transaction.has_local_settings
+            || self.conn.status == TransactionStatus::Failed;
+        self.has_mirrored = true;
+        Capture::begin(ctx, Protocol::Pgsql, plan, facts, cannot)
     }
 
-    /// A Query is sent.
+    /// Begins to follow a Query whose text on the server is `sent`.
     #[cold]
     pub(super) fn capture_query(
         &mut self,
+        ctx: &WorkerContext,
         facts: &Rc<KnownStatement>,
-        written: &[u8],
+        sent: &[u8],
     ) -> Option<Box<Capture>> {
-        let mut capture = self.capture(facts, true)?;
-        let rewritten = self.server.as_ref()?.request.rewritten.as_ref();
-        let sent = rewritten.map_or(written, |sql| sql);
+        let mut capture = self.capture(ctx, facts, true)?;
+
         frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
         Some(capture)
     }
 
     /// A Bind is sent, whose portal has been noted. `is_whole` = all its values are there.
     #[cold]
-    pub(super) fn capture_bind(&mut self, bind: &Bind<'_>, is_whole: bool) {
-        let last = self.state.portals.last();
+    pub(super) fn capture_bind(
+        &mut self,
+        ctx: &WorkerContext,
+        state: &SessionState,
+        bind: &Bind<'_>,
+        is_whole: bool,
+    ) {
+        let last = state.portals.last();
         let Some(portal) = last.filter(|portal| *portal.name == *bind.portal) else {
             return;
         };
         let text = Rc::clone(&portal.text);
         let is_whole = is_whole && bind.rest.len() <= MAX_STATEMENT;
-        let Some(mut capture) = self.capture(&text.scanned, is_whole) else {
+        let Some(mut capture) = self.capture(ctx, &text.scanned, is_whole) else {
             return;
         };
         let out = &mut capture.messages;
@@ -126,11 +126,13 @@ impl PgsqlSession {
         frontend::bind(out, b"", b"", bind.rest);
         frontend::execute(out, b"", 0);
         frontend::sync(out);
-        if let Some(portal) = self.state.portals.last() {
+        if let Some(portal) = state.portals.last() {
             portal.mirrored.set(Some(capture));
         }
     }
+}
 
+impl PgsqlSession {
     /// The statement has been answered: the copy may run. Only now is it known what the statements
     /// before it in its batch have done to the session.
     #[cold]
@@ -145,19 +147,15 @@ impl PgsqlSession {
         let copy = PgsqlCopy {
             settings: self.state.settings.clone(),
             defined: self.state.made_names.clone(),
-            names: self.identity.login.names.clone(),
+            names: self.identity.account.login.names.clone(),
             messages: std::mem::take(&mut capture.messages),
         };
-        let client = Client {
-            origin: Arc::clone(&self.identity.origin),
-            key: self.identity.key.clone(),
-            login: self.identity.login.clone(),
-            server: server.conn.server(),
-            leaves_state: self
-                .judge_text(&self.config(), server.conn.hostgroup(), &capture.facts)
-                .pin
-                .is_some(),
-        };
+        let judgement = self.judge_text(&self.config(), server.conn.hostgroup(), &capture.facts);
+        let client = (self.identity.account).for_mirror(
+            self.scope(),
+            server.conn.server(),
+            judgement.pin.is_some(),
+        );
         capture.submit(&self.ctx, client, copy);
     }
 }

@@ -1,13 +1,15 @@
 //! Sessions of PostgreSQL clients.
 //!
 //! ```text
-//! login ─► drive ─► messages: the client's, in order ─► query, batch ─► statement: the plan
-//!            │                                                 └─► run: connection, settings ─► execute
-//!            └────► relay: the server's, each for what is due first ─► settle: what has changed
+//! login ─► drive ─► messages: the client's, in order ─► run: plan … send ─► query, execute
+//!            └────► run: relay, each message for the response that is due first ─► settle
 //! ```
-//! A session decides and never waits: [`drive`] waits for it. What changes in a session changes with the server's answers
-//! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
+//! [`run`] shows the way of a request. A session decides and never waits: [`drive`] waits for it.
+//! The session's state changes only with the server's answers
+//! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)). [`worker`] has the
+//! caches that all sessions of a worker share.
 
+mod acquire;
 mod admission;
 mod batch;
 mod batch_route;
@@ -17,7 +19,6 @@ mod connection;
 mod deadline;
 mod execute;
 mod failover;
-
 mod inspect;
 mod kill;
 mod log;
@@ -32,8 +33,9 @@ mod reader;
 mod relay;
 mod repeat;
 mod reply;
-mod rules;
+mod request;
 mod run;
+mod send;
 mod sequences;
 mod settle;
 mod sharing;
@@ -41,6 +43,7 @@ mod statement;
 mod terminated;
 mod tunnel;
 mod unread;
+mod waits;
 mod welcome;
 mod worker;
 
@@ -56,38 +59,42 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::backend::pgsql::{Login, Pgsql};
+use crate::backend::pgsql::Pgsql;
 use crate::client_limits::Permit;
 use crate::config::Protocol;
-use crate::consistency::LastWrite;
 use crate::logs::Statement;
 use crate::mirror::Capture;
 use crate::notifiers::ListenStart;
 use crate::origin::Origin;
-use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
+use crate::pool::PooledConnection;
 use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
+use crate::session::parts::account::ServerAccount;
+use crate::session::parts::admission::TransactionSlot;
 use crate::session::parts::begin::DeferredBegin;
 use crate::session::parts::failover::CommitWatch;
+use crate::session::parts::log::Log;
+use crate::session::parts::reader::OwnWrites;
+use crate::session::parts::scope::Scope;
+use crate::session::parts::sharing::Sharing;
 use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::PinSet;
 use crate::session::pgsql::prepared::{Names, ServerName, StatementText, next_id};
 use crate::session::pgsql::settings::Settings;
-use crate::sharing::Lookup;
 use crate::sharing::pins::PinTickets;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
-use crate::workload::{Class, Ticket};
+use crate::workload::Class;
 use deadline::Deadline;
 use lost::LostTransaction;
 use messages::ClientInput;
 use repeat::Replay;
 use reply::LocalBatch;
-use rules::StartFlags;
-use run::Request;
+use request::Request;
 use sequences::Sequences;
+use statement::StartFlags;
 use unread::Unread;
 use worker::PgWorker;
 
@@ -145,13 +152,12 @@ struct PgsqlSession {
     phase: Phase,
     /// In a box, so that an idle client does not pay for it.
     server: Option<Box<AttachedServer>>,
-    /// Connections that stored code may have left state on, while statements go to other domains.
-    parked: Box<[AttachedServer]>,
+
     /// The BEGIN of a transaction that no server has opened yet.
     begin: Option<Box<DeferredBegin>>,
     lost: Option<Box<LostTransaction>>,
     deadline: Deadline,
-    last_write: LastWrite,
+    own_writes: OwnWrites,
 }
 
 /// What a server would remember of the client, which goes with it from connection to connection.
@@ -173,9 +179,7 @@ struct SessionState {
 /// Who the client is, and what its server connections are like.
 struct PgsqlIdentity {
     worker: Rc<PgWorker>,
-    pool: Rc<Pool<Pgsql>>,
-    key: PoolKey,
-    login: Login,
+    account: ServerAccount<Pgsql>,
     origin: Arc<Origin>,
     default_hostgroup: DefaultHostgroup,
     /// What it asked for at start-up.
@@ -186,8 +190,20 @@ struct PgsqlIdentity {
     is_welcome_guessed: bool,
     /// It gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
-    sharing: Lookup,
+    sharing: Sharing<Box<AttachedServer>>,
     _places: (Permit, Permit),
+}
+
+impl PgsqlIdentity {
+    /// The session as its parts see it.
+    #[inline]
+    fn scope<'a>(&'a self, ctx: &'a Rc<WorkerContext>) -> Scope<'a> {
+        Scope {
+            ctx,
+            protocol: Protocol::Pgsql,
+            origin: &self.origin,
+        }
+    }
 }
 
 /// What becomes of the client's next message.
@@ -310,8 +326,7 @@ struct TransactionChanges {
     has_ddl: bool,
     /// It has changed what new sessions begin with.
     redefines: bool,
-    /// Its admission, if it has one of its own.
-    slot: Option<Box<Ticket>>,
+    slot: TransactionSlot,
 }
 
 /// What was bound to a portal.
@@ -355,7 +370,7 @@ impl Session for PgsqlSession {
         let reads_ahead = self
             .server
             .as_ref()
-            .is_some_and(|server| server.request.is_recorded());
+            .is_some_and(|server| server.request.cache.is_recording());
         let held = self.input.bytes.as_ref().map_or(0, |input| input.len());
         let input = if self.input.has_closed {
             Input::Nothing
@@ -390,7 +405,7 @@ impl Session for PgsqlSession {
             SessionEvent::Server => self.on_server(),
             SessionEvent::Client | SessionEvent::Sent => Ok(()),
             // What stands before its good-bye is finished, whether the client waits for it or not.
-            SessionEvent::ClientClosed if self.has_said_goodbye() => {
+            SessionEvent::ClientClosed if self.input.has_said_goodbye() => {
                 self.input.has_closed = true;
                 Ok(())
             }
@@ -417,13 +432,23 @@ impl Session for PgsqlSession {
             // In a box: each wait at a full pool copies this future.
             Box::pin(self.kill()).await
         } else {
-            self.acquire().await
+            self.await_request().await
         };
         self.go_on(outcome)
     }
 }
 
 impl PgsqlSession {
+    #[inline]
+    fn scope(&self) -> Scope<'_> {
+        self.identity.scope(&self.ctx)
+    }
+
+    #[inline]
+    fn log(&self) -> Log<'_> {
+        Log::new(self.scope(), &self.guard)
+    }
+
     /// Deals with what the client has sent, as far as that is possible now, and says what is to be said.
     fn go_on(&mut self, outcome: Result<(), End>) -> Next {
         outcome
@@ -456,14 +481,6 @@ impl PgsqlSession {
         self.input.bytes.is_none()
             && self.begin.is_none()
             && self.server.as_deref().is_none_or(is_idle)
-    }
-
-    /// The last that the client has sent is Terminate.
-    fn has_said_goodbye(&self) -> bool {
-        self.input
-            .bytes
-            .as_ref()
-            .is_some_and(|input| input.ends_with(Pgsql::goodbye()))
     }
 
     /// Status that a ReadyForQuery of ours must carry.

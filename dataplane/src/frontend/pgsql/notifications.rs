@@ -5,8 +5,8 @@ use std::sync::Arc;
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::run::Request;
-use super::{AttachedServer, PgsqlSession};
+use super::AttachedServer;
+use super::request::Request;
 use crate::notifiers::Notifiers;
 
 impl Request {
@@ -30,23 +30,22 @@ impl AttachedServer {
                 .begin(session);
         }
     }
-}
 
-impl PgsqlSession {
     /// The notification with its sender's id in place of the server's.
     #[cold]
-    pub(super) fn with_sender(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let server = self.server.as_ref()?;
-        let own = server.conn.state.key.as_ref()?;
+    pub(super) fn with_sender(
+        &self,
+        notifiers: &Notifiers,
+        session: u32,
+        message: &[u8],
+    ) -> Option<Vec<u8>> {
+        let own = self.conn.state.key.as_ref()?;
         let (pid, rest) = message.get(HEADER_LENGTH..)?.split_first_chunk()?;
         let pid = u32::from_be_bytes(*pid);
         let sender = if pid == own.pid {
-            self.guard.id()
+            session
         } else {
-            self.ctx
-                .shared()
-                .notifiers
-                .sender(server.listens?, &own.address, pid)?
+            notifiers.sender(self.listens?, &own.address, pid)?
         };
         Some([&message[..HEADER_LENGTH], &sender.to_be_bytes(), rest].concat())
     }

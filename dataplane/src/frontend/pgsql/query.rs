@@ -12,18 +12,18 @@ use quorumsql_wire::pgsql::frontend::{self, FrontendMessage};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
-use super::PgsqlSession;
 use super::begin::{plain_end, tag_of};
 use super::messages::{Handled, MessageStep, decode, drop_message, forward, violation};
-use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error};
-use super::run::Request;
+use super::request::{Request, only_sets};
+use super::run::{Progress, Source};
 use super::statement::{SentAs, run_or_error};
+use super::{PgsqlIdentity, PgsqlSession};
 use crate::config::Protocol;
 use crate::logs::EventKind;
 use crate::pipeline::firewall::judge_command;
-use crate::pipeline::{Action, Plan, Text, attempts};
+use crate::pipeline::{Action, Plan, Text};
 use crate::pool::snapshot::Snapshot;
 use crate::session::parts::begin::DeferredBegin;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
@@ -33,6 +33,29 @@ use crate::session::pgsql::pins::Pin;
 const LARGE_OBJECTS: [u32; 13] = [
     715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172,
 ];
+
+impl PgsqlIdentity {
+    /// Connections are opened without the client's `application_name`, which is set again before each
+    /// request. A text that goes on behind a RESET of it needs one that returns to the name by itself.
+    fn name_connections(&mut self, facts: &KnownStatement) {
+        if facts.statements < 2 || !facts.writes {
+            return;
+        }
+        let resets = |change: &SessionChange| match change {
+            SessionChange::Reset(name) => name == APPLICATION_NAME,
+            other => *other == SessionChange::ResetAll,
+        };
+        let name = self.start.get(APPLICATION_NAME).unwrap_or_default();
+        if !name.is_empty() && facts.changes.iter().any(resets) {
+            let mut startup = self.start.opening();
+            startup.push((APPLICATION_NAME.into(), name.into()));
+            self.account.key = self.account.pool.key(KeyParts {
+                startup,
+                ..self.account.key.parts().clone()
+            });
+        }
+    }
+}
 
 impl PgsqlSession {
     pub(super) fn on_query(
@@ -44,34 +67,26 @@ impl PgsqlSession {
         let FrontendMessage::Query(sql) = decode(header, input)? else {
             return Break(MessageStep::Hold);
         };
-        self.run(config, header, |session| {
-            session.decide_query(config, sql, header)
-        })?;
-        let Some(text) = self
-            .server
-            .as_ref()
-            .and_then(|server| server.request.text.clone())
-        else {
+        self.run(Progress::Request(config, header, Source::Query(sql)))?;
+        let Some(server) = &mut self.server else {
             return Break(MessageStep::Hold);
         };
-        let multiplex = self
-            .server
-            .as_ref()
-            .and_then(|server| server.request.multiplex);
-        let mirrored = self
-            .wants_copy()
-            .then(|| self.capture_query(&text, sql))
+        let Some(text) = server.request.text.clone() else {
+            return Break(MessageStep::Hold);
+        };
+        let (multiplex, rewritten) = (server.request.multiplex, server.request.rewritten.clone());
+        let sent = rewritten.as_ref().map_or(sql, |sql| sql);
+        let mirrored = (server.request.mirror.is_some())
+            .then(|| server.capture_query(&self.ctx, &text, sent))
             .flatten();
         let on_success = self.text_effects(config, &text, None, multiplex);
-        let timer = (self.server.as_mut())
-            .and_then(|server| server.timer(config, &text, server.request.workload));
-        self.server
-            .iter_mut()
-            .for_each(|server| server.conn.begin_write(text.class));
-        let request = self.server.as_ref().map(|server| &server.request);
-        let rewritten = request.and_then(|request| request.rewritten.clone());
+        let Some(server) = &mut self.server else {
+            return Break(MessageStep::Hold);
+        };
+        let timer = server.timer(config, &text, server.request.admission.class());
+        server.conn.begin_write(text.class);
         if text.class == StatementClass::Ddl {
-            self.vacate_for(rewritten.as_ref().map_or(sql, |sql| sql));
+            server.vacate_for(&self.ctx, self.guard.id(), sent);
         }
         self.expect(PendingResponse {
             on_success,
@@ -87,7 +102,7 @@ impl PgsqlSession {
         Break(drop_message(header))
     }
 
-    fn decide_query(
+    pub(super) fn plan_query(
         &mut self,
         config: &Snapshot,
         sql: &[u8],
@@ -100,14 +115,14 @@ impl PgsqlSession {
             rewritten,
             next_flag,
             ..
-        } = self.plan(config, Text { sql, scanned: None }, SentAs::Query);
+        } = self.plan_statement(config, Text { sql, scanned: None }, SentAs::Query);
         self.state.flags.next = next_flag;
         let mut run = match action {
             Action::Local(LocalAnswer::ReservedName) => {
                 return Break(self.refuse(&reserved_name_error(), header));
             }
             Action::Local(LocalAnswer::Result(result)) => {
-                let tag = self.apply_local(result, &facts);
+                let tag = self.state.apply_local(result, &facts);
                 return Break(self.answer_here(config, &facts, None, tag, header));
             }
             Action::Answer(text) if !self.is_in_batch() => {
@@ -143,51 +158,24 @@ impl PgsqlSession {
             class: facts.class,
             effects: facts.effects,
             ends: facts.ends,
-            multiplex: run.multiplex,
-            timeout: run.timeout,
-            delay: attempts::delay(run.actions.as_deref(), &config.pgsql.variables),
+
             rewritten: rewritten.map(Rc::new),
             ..Request::default()
         };
         (request.begins, request.sets_context) = (facts.begins(), facts.sets_context());
         request.repeat_on = RepeatOn::of(request.class, request.effects);
-        request.follow(&mut run, &facts);
-        request.mirror = run.mirror;
-        request.actions = run.actions;
-        self.place_set(&mut request, &facts);
+        request.follow(&mut run, &facts, &config.pgsql.variables);
+        request.place_set(&self.ctx, &self.state, &self.identity, &facts);
         request.note_text(&facts);
         if let Some(policy) = &run.cache {
             let sql = request.rewritten.as_ref().map_or(sql, |sql| sql);
-            request.cache = self.cached_query(**policy, (sql, &facts), header);
+            request.cache = self
+                .cached_query(**policy, (sql, &facts), header)
+                .unwrap_or_default();
         }
-        self.name_connections(&facts);
+        self.identity.name_connections(&facts);
         request.text = Some(facts);
         Continue(request)
-    }
-
-    /// Connections are opened without the client's `application_name`, which is set again before each
-    /// request. A text that goes on behind a RESET of it needs one that returns to the name by itself.
-    fn name_connections(&mut self, facts: &KnownStatement) {
-        if facts.statements < 2 || !facts.writes {
-            return;
-        }
-        let resets = |change: &SessionChange| match change {
-            SessionChange::Reset(name) => name == APPLICATION_NAME,
-            other => *other == SessionChange::ResetAll,
-        };
-        let name = self
-            .identity
-            .start
-            .get(APPLICATION_NAME)
-            .unwrap_or_default();
-        if !name.is_empty() && facts.changes.iter().any(resets) {
-            let mut startup = self.identity.start.opening();
-            startup.push((APPLICATION_NAME.into(), name.into()));
-            self.identity.key = self.identity.pool.key(KeyParts {
-                startup,
-                ..self.identity.key.parts().clone()
-            });
-        }
     }
 
     /// FunctionCall: it may do anything.
@@ -207,25 +195,36 @@ impl PgsqlSession {
         else {
             return Break(MessageStep::More(HEADER_LENGTH + 4));
         };
-        self.run(config, header, |session| {
-            let name = format!("FunctionCall {}", u32::from_be_bytes(*number));
-            let (ctx, origin) = (&*session.ctx, &session.identity.origin);
-            let allowed =
-                judge_command(ctx, Protocol::Pgsql, &config.pgsql, origin, name.as_bytes())
-                    .map_err(|why| {
-                        ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, why.to_string())
-                    });
-            session.or_refuse(allowed, header)?;
-            Continue(session.unknown_request(config))
-        })?;
+        let number = u32::from_be_bytes(*number);
+        self.run(Progress::Request(
+            config,
+            header,
+            Source::FunctionCall(number),
+        ))?;
         if let Some(server) = self
             .server
             .as_mut()
-            .filter(|_| !LARGE_OBJECTS.contains(&u32::from_be_bytes(*number)))
+            .filter(|_| !LARGE_OBJECTS.contains(&number))
         {
             server.pins.add(Pin::Hidden);
         }
         self.expect(PendingResponse::new(Expects::Query));
         Break(forward(header))
+    }
+
+    /// A FunctionCall has no text for the rules, so only the firewall decides about it.
+    #[cold]
+    pub(super) fn plan_function_call(
+        &mut self,
+        config: &Snapshot,
+        number: u32,
+        header: Header,
+    ) -> ControlFlow<MessageStep, Request> {
+        let name = format!("FunctionCall {number}");
+        let (ctx, origin) = (&*self.ctx, &self.identity.origin);
+        let allowed = judge_command(ctx, Protocol::Pgsql, &config.pgsql, origin, name.as_bytes())
+            .map_err(|why| ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, why.to_string()));
+        self.or_refuse(allowed, header)?;
+        Continue(self.identity.unknown_request(config))
     }
 }

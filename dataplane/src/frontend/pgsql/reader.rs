@@ -1,15 +1,9 @@
-//! A session and the readers: what a reader refuses, and the session's own writes.
+//! PostgreSQL's errors by which a reader refuses a statement that the writer would answer.
 
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-use super::run::Request;
 use super::{Exchange, PgsqlSession, Phase};
-use crate::config::{HostgroupId, Protocol};
-use crate::fence::UNSEEN_WRITES;
-use crate::pipeline::Run;
-use crate::pipeline::reader::ReaderFacts;
 
 /// The request in flight is taken back, and runs on the writer.
 #[derive(Debug, thiserror::Error)]
@@ -58,48 +52,7 @@ pub(super) fn describes_sequence(body: &[u8]) -> bool {
     body.starts_with(b"\0\x03last_value\0") && body.windows(8).any(|name| name == b"log_cnt\0")
 }
 
-impl Request {
-    /// Takes over the plan of its first statement.
-    pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts) {
-        (self.hostgroup, self.read, self.digest) =
-            (run.destination.hostgroup, run.read, facts.digest);
-        (self.workload, self.ticket) = (run.class, run.ticket.take());
-        if run.read.may_write {
-            self.assume_write();
-        }
-    }
-
-    /// It goes to `writer` after all.
-    pub(super) fn move_to_writer(&mut self, writer: HostgroupId) {
-        (self.hostgroup, self.read) = (writer, self.read.on_writer());
-    }
-
-    pub(super) fn assume_write(&mut self) {
-        (self.class, self.repeat_on, self.cache) = (StatementClass::Other, None, None);
-    }
-}
-
-/// Whether a text only sets parameters, though it is no SET.
-pub(super) fn only_sets(facts: &StatementFacts) -> bool {
-    facts.effects.contains(Effects::SET_CONFIG)
-        && facts.statements == 1
-        && !facts.writes
-        && !facts.effects.intersects(UNSEEN_WRITES)
-}
-
 impl PgsqlSession {
-    pub(super) fn reader_facts(&self) -> ReaderFacts {
-        let isolation = self.state.settings.get("default_transaction_isolation");
-        ReaderFacts {
-            is_serializable: isolation
-                .is_some_and(|level| level.eq_ignore_ascii_case("serializable")),
-            keeps_connection: false,
-            consistency: self.identity.default_hostgroup.read_consistency(),
-            wrote: self.last_write.time(),
-            wrote_in: self.last_write.hostgroup(),
-        }
-    }
-
     /// The server has sent an error; `true` = the request runs on the writer instead.
     #[cold]
     pub(super) fn on_reader_error(&mut self, fields: &ErrorFields, body: &[u8]) -> bool {
@@ -122,11 +75,11 @@ impl PgsqlSession {
             Phase::Waiting(request) => (&mut **request, false),
             _ => (&mut server.request, true),
         };
-        let Some(writer) = request.read.after_refusal() else {
+        let Some(writer) = request.route.read().after_refusal() else {
             return false;
         };
-        let refusals = &self.ctx.shared().refusals[Protocol::Pgsql.index()];
-        let origin = &self.identity.origin;
+        let scope = self.identity.scope(&self.ctx);
+        let (refusals, origin) = (scope.refusals(), scope.origin);
         match refusal {
             Refusal::Statement if !is_sent => return false,
             Refusal::Statement => refusals.add_statement(origin, running.unwrap_or(request.digest)),
@@ -136,8 +89,7 @@ impl PgsqlSession {
         if is_sent && !matches!(server.exchange, Exchange::Repeatable(_)) {
             return false;
         }
-        self.ctx.stats(Protocol::Pgsql).refused_reads.add(1);
-        request.move_to_writer(writer);
+        request.route.on_refusal(scope, writer);
         if refusal == Refusal::Statement {
             request.assume_write();
         }
@@ -145,13 +97,5 @@ impl PgsqlSession {
             self.server = None;
         }
         true
-    }
-
-    /// The request in flight is answered, and may have written on a server of `hostgroup`.
-    pub(super) fn note_write(&self, hostgroup: HostgroupId) {
-        let (config, own) = (self.config(), &self.identity.default_hostgroup);
-        let side = (Protocol::Pgsql, &*config.pgsql);
-        self.last_write
-            .note(&self.ctx, side, hostgroup, own.read_consistency());
     }
 }

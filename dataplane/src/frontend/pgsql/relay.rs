@@ -1,23 +1,25 @@
-//! What the server says: relayed by tag, rows never looked at, whole reads forwarded without a copy where nothing is to be changed.
+//! The relay step: a server's messages go to the client by their tags. Rows are never decoded, and a
+//! read that needs no change is forwarded without a copy.
 
 use std::error::Error;
 
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{StatementClass, Transaction};
+use quorumsql_wire::sql::{SessionChange, StatementClass, Transaction};
 
+use quorumsql_io::Chunk;
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::SessionChange;
 
 use super::deadline::CANCELLED;
 use super::failover::ends_ack_wait;
 use super::log::log_failure;
 use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
+use super::run::Progress;
 use super::{End, Exchange, PgsqlSession, Phase};
 use crate::backend::pgsql::ends_connection;
-use crate::config::Protocol;
+use crate::session::parts::log::Log;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::renamed;
@@ -30,15 +32,42 @@ pub(super) type Replacement = Result<Option<Vec<u8>>, Box<dyn Error>>;
 #[error("the server is read-only")]
 struct ReadOnly;
 
+/// One read from the server on its way to the client.
+pub(super) struct Relay {
+    chunk: Chunk,
+    /// The end of the messages that have been handled.
+    at: usize,
+    /// The bytes that the client gets in place of `chunk[..done]`.
+    edited: Vec<u8>,
+    done: usize,
+    /// Why the connection cannot go on.
+    lost: Option<Box<dyn Error>>,
+}
+
 impl PgsqlSession {
-    /// Takes bytes of the server (with what was left of the read before).
+    /// Takes the server's bytes, with the rest of the read before.
     pub(super) fn on_server(&mut self) -> Result<(), End> {
-        let Some(mut chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
+        let Some(chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
             return Ok(());
         };
-        // What of the chunk was edited, and the end of that part.
-        let (mut edited, mut done, mut at) = (Vec::new(), 0, 0);
-        let lost: Option<Box<dyn Error>> = loop {
+        let mut answer = Relay {
+            chunk,
+            at: 0,
+            edited: Vec::new(),
+            done: 0,
+            lost: None,
+        };
+        let _never_breaks = self.run(Progress::Answer(&mut answer));
+        self.forward(answer)
+    }
+
+    /// Handles messages up to the end of a request's answer, and returns true there. Returns false
+    /// at the end of the read.
+    #[inline]
+    pub(super) fn relay(&mut self, answer: &mut Relay) -> bool {
+        let (chunk, edited) = (&answer.chunk[..], &mut answer.edited);
+        let (mut done, mut at, mut is_answered) = (answer.done, answer.at, false);
+        answer.lost = loop {
             let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else {
                 break None;
             };
@@ -63,7 +92,7 @@ impl PgsqlSession {
             if server.has_mirrored {
                 server.tally_for_mirror(Some(message), body);
             }
-            match self.on_server_message(message, body, &chunk[at..at + size]) {
+            match self.on_server_message(message, body, &chunk[at..at + size], &mut is_answered) {
                 Ok(None) => {}
                 Ok(Some(text)) => {
                     edited.extend_from_slice(&chunk[done..at]);
@@ -76,7 +105,24 @@ impl PgsqlSession {
             self.server
                 .iter_mut()
                 .for_each(|server| server.hides_rest = done == at);
+            if is_answered {
+                break None;
+            }
         };
+        (answer.done, answer.at) = (done, at);
+        is_answered
+    }
+
+    /// Gives the client the handled messages, unless the request is taken back to run again.
+    #[inline]
+    fn forward(&mut self, answer: Relay) -> Result<(), End> {
+        let Relay {
+            mut chunk,
+            at,
+            mut edited,
+            done,
+            lost,
+        } = answer;
         if let Some(server) = self
             .server
             .as_mut()
@@ -106,12 +152,10 @@ impl PgsqlSession {
             rest.extend_from_slice(&chunk[at..]);
             server.rest = Some(rest);
         }
-        if self
-            .server
-            .as_ref()
-            .is_some_and(|server| server.request.cache.is_some())
+        if let Some(server) = &mut self.server
+            && server.request.cache.is_used()
         {
-            self.record_result([&edited, &chunk[done..at]]);
+            server.record_result(self.identity.scope(&self.ctx), [&edited, &chunk[done..at]]);
         }
         if done == 0 && self.output.is_none() {
             chunk.truncate(at);
@@ -125,8 +169,14 @@ impl PgsqlSession {
         lost.map_or(Ok(()), |cause| self.lose(cause.to_string()))
     }
 
-    /// One message; `raw` is all of it that is there.
-    fn on_server_message(&mut self, message: u8, body: &[u8], raw: &[u8]) -> Replacement {
+    /// Handles one message, of which `raw` has arrived. Sets `is_answered` if it ends a request.
+    fn on_server_message(
+        &mut self,
+        message: u8,
+        body: &[u8],
+        raw: &[u8],
+        is_answered: &mut bool,
+    ) -> Replacement {
         let Some(server) = &mut self.server else {
             return Ok(None);
         };
@@ -147,10 +197,16 @@ impl PgsqlSession {
             }
             tag::NOTICE if server.repeats_on(RepeatOn::Loss) => return on_warning(body),
             tag::NOTICE => return Ok(server.hold_kill(body, raw).map(|()| Vec::new())),
-            tag::NOTIFICATION => return Ok(self.with_sender(raw)),
-            tag::PARAMETER_STATUS => return self.on_parameter(body),
+            tag::NOTIFICATION => {
+                return Ok(server.with_sender(&self.ctx.shared().notifiers, self.guard.id(), raw));
+            }
+            tag::PARAMETER_STATUS => {
+                return server.on_parameter(&mut self.state, &self.identity, body);
+            }
             tag::ERROR => return self.on_error(body, raw),
-            tag::COMMAND_COMPLETE => self.on_complete(body),
+            tag::COMMAND_COMPLETE => {
+                server.on_complete(&self.guard, &mut self.state, &mut self.identity, body)
+            }
             tag::DATA_ROW
                 if server
                     .conn
@@ -158,7 +214,7 @@ impl PgsqlSession {
                     .head()
                     .is_some_and(|head| matches!(head.on_success, OnSuccess::ReadSettings)) =>
             {
-                self.on_setting_row(body)
+                server.on_setting_row(&self.ctx, &mut self.state, &self.identity, body)
             }
             tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
                 if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
@@ -207,9 +263,7 @@ impl PgsqlSession {
                 server.conn.traffic().transactions.add(1);
             }
             self.on_success(done);
-            if ends_request {
-                self.settle();
-            }
+            *is_answered = ends_request;
         }
         Ok(is_hidden.then(Vec::new))
     }
@@ -221,12 +275,8 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return Ok(None);
         };
-        self.ctx.note_error(
-            server.conn.row(),
-            &self.identity.origin,
-            &fields.code,
-            &fields.message,
-        );
+        let log = Log::new(self.identity.scope(&self.ctx), &self.guard);
+        log.note_error(server.conn.row(), &fields.code, &fields.message);
         if ends_connection(fields.severity) {
             server.note_fatal(&fields);
             return Err(fields.message.into());
@@ -276,13 +326,10 @@ impl PgsqlSession {
             self.phase = Phase::SkipToSync;
         }
         if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
-            let (class, hostgroup) = (timer.workload, server.conn.hostgroup());
-            let cells = self.ctx.class_cells(Protocol::Pgsql, class, hostgroup);
-            cells.errors.add(1);
+            let log = Log::new(self.identity.scope(&self.ctx), &self.guard);
+            log.count_failure(timer.workload, server.conn.hostgroup());
         }
-        if let Some(cached) = &mut server.request.cache {
-            cached.on_error(&fields);
-        }
+        server.request.cache.on_error(&fields);
         let is_whole = server.conn.scanner.pending() == 0;
         server.is_doubtful = true;
         // Its plans are about what is gone.
@@ -339,7 +386,9 @@ impl PgsqlSession {
         if let Some(capture) = failed.mirrored {
             self.end_mirror(*capture);
         }
-        self.undo_settings();
+        if let Some(server) = &mut self.server {
+            server.undo_settings(&mut self.state);
+        }
         // Of a very long one only the start is here.
         Ok(replacement.filter(|_| is_whole))
     }

@@ -9,7 +9,6 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::Passing;
-use super::run::Request;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::pipeline::attempts::Failure;
 
@@ -58,7 +57,7 @@ impl AttachedServer {
     pub(super) fn begin_exchange(&mut self) {
         (self.exchange, self.cancellation) = (Exchange::Plain, None);
         let may_repeat = self.request.repeat_on.is_some();
-        if (may_repeat || self.request.read.may_rerun) && self.has_nothing_to_lose() {
+        if (may_repeat || self.request.route.read().may_rerun) && self.has_nothing_to_lose() {
             self.exchange = Exchange::Repeatable(Replay {
                 sent: Vec::with_capacity(256),
                 prepared: Vec::new(),
@@ -110,8 +109,9 @@ impl PgsqlSession {
             && server.has_nothing_to_lose()
         {
             // What was held back from a server that is out of service has not had its attempt.
-            unsent.repeats += u32::from(!server.conn.is_cut());
-            unsent.avoid = Some(server.conn.avoid_lost());
+            unsent
+                .attempts
+                .retry_elsewhere(server.conn.avoid_lost(), !server.conn.is_cut());
             self.server = None;
         } else if server.repeats_on(RepeatOn::Loss) {
             self.repeat(cause);
@@ -124,7 +124,7 @@ impl PgsqlSession {
     pub(super) fn repeat(&mut self, cause: &str) {
         let Some(AttachedServer {
             conn,
-            request,
+            mut request,
             exchange: Exchange::Repeatable(mut replay),
             ..
         }) = self.server.take().map(|server| *server)
@@ -143,17 +143,14 @@ impl PgsqlSession {
             .for_each(|name| drop(self.state.statements.remove(name)));
         self.state.portals.clear();
         self.guard.log.with(|trace| trace.take_back(true));
-        let avoid = Some(if request.repeat_on == Some(RepeatOn::Refusal) {
+        let avoid = if request.repeat_on == Some(RepeatOn::Refusal) {
             conn.avoid_refusing()
         } else {
             conn.avoid_lost()
-        });
-        self.phase = Phase::Waiting(Box::new(Request {
-            repeats: request.repeats + 1,
-            avoid,
-            has_bound: false,
-            ..request
-        }));
+        };
+        request.attempts.retry_elsewhere(avoid, true);
+        request.has_bound = false;
+        self.phase = Phase::Waiting(Box::new(request));
     }
 }
 

@@ -12,8 +12,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange};
 
 use super::messages::{Handled, MessageStep, decode, drop_message};
-use super::{AttachedServer, PgsqlSession, Phase};
-use crate::config::Protocol;
+use super::{AttachedServer, PgsqlSession, Phase, SessionState};
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::parts::begin::DeferredBegin;
@@ -51,6 +50,35 @@ pub(super) struct LocalBatch {
     pub(super) begin: Option<Box<DeferredBegin>>,
 }
 
+impl SessionState {
+    /// Changes the session as such a Query does, and returns its command tag.
+    #[cold]
+    pub(super) fn apply_local(
+        &mut self,
+        result: LocalResult,
+        facts: &KnownStatement,
+    ) -> &'static str {
+        match result {
+            LocalResult::Empty => "",
+            LocalResult::Deallocate => {
+                if let [SessionChange::Deallocate(name)] = &facts.changes[..] {
+                    self.statements.remove(name.as_bytes());
+                }
+                "DEALLOCATE"
+            }
+            LocalResult::DeallocateAll => {
+                self.statements.clear();
+                "DEALLOCATE ALL"
+            }
+            LocalResult::DiscardAll => {
+                self.statements.clear();
+                self.sequences.discard();
+                "DISCARD ALL"
+            }
+        }
+    }
+}
+
 impl PgsqlSession {
     /// A message of a [`LocalBatch`]. One about another statement ends it: that is not done by being answered.
     #[cold]
@@ -84,7 +112,7 @@ impl PgsqlSession {
                 let text = self.text(config, parse.sql, parse.parameter_types);
                 self.state
                     .statements
-                    .insert(parse.name.into(), self.new_statement(text));
+                    .insert(parse.name.into(), self.identity.new_statement(text));
                 backend::parse_complete(&mut out);
             }
             FrontendMessage::Bind(_) => backend::bind_complete(&mut out),
@@ -146,38 +174,11 @@ impl PgsqlSession {
                 // A server reports the settings that it resets. A connection that is reserved for
                 // the session may hold anything.
                 let needs_server = self.state.settings != self.identity.start
-                    || !self.parked.is_empty()
-                    || self.identity.pool.has_reserved(self.guard.holder());
+                    || self.identity.sharing.has_parked()
+                    || self.identity.account.pool.has_reserved(self.guard.holder());
                 (!needs_server).then_some(LocalResult::DiscardAll)
             }
             _ => None,
-        }
-    }
-
-    /// Changes the session as such a Query does, and returns its command tag.
-    #[cold]
-    pub(super) fn apply_local(
-        &mut self,
-        result: LocalResult,
-        facts: &KnownStatement,
-    ) -> &'static str {
-        match result {
-            LocalResult::Empty => "",
-            LocalResult::Deallocate => {
-                if let [SessionChange::Deallocate(name)] = &facts.changes[..] {
-                    self.state.statements.remove(name.as_bytes());
-                }
-                "DEALLOCATE"
-            }
-            LocalResult::DeallocateAll => {
-                self.state.statements.clear();
-                "DEALLOCATE ALL"
-            }
-            LocalResult::DiscardAll => {
-                self.state.statements.clear();
-                self.state.sequences.discard();
-                "DISCARD ALL"
-            }
         }
     }
 
@@ -219,10 +220,8 @@ impl PgsqlSession {
     /// Counts a statement that has ended.
     pub(super) fn count(&self, config: &Snapshot, timer: &StatementTimer) {
         let hostgroup = self.server.as_ref().map(|server| server.conn.hostgroup());
-        let taken = self.ctx.count(
+        let taken = self.log().count(
             config,
-            Protocol::Pgsql,
-            &self.identity.origin,
             hostgroup,
             (&timer.facts, timer.workload),
             timer.started,
@@ -249,9 +248,9 @@ impl AttachedServer {
         workload: Class,
     ) -> Option<StatementTimer> {
         let mut timer = timer(config, facts, workload)?;
-        if let Some(ticket) = &mut self.request.ticket {
-            timer.started = timer.started.saturating_sub(ticket.take_wait());
-        }
+        timer.started = timer
+            .started
+            .saturating_sub(self.request.admission.take_wait());
         Some(timer)
     }
 }

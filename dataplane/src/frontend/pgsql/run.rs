@@ -1,326 +1,79 @@
-//! A request, one Query or one batch, on its way to a server: a connection, the session's
-//! settings on it, and then the request.
+//! The way of a PostgreSQL request. [`crate::session::parts`] describes the steps and their parts.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
-use std::time::Duration;
 
-use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frame::Header;
 
-use quorumsql_wire::sql::{Effects, StatementClass};
-
-use super::cache::CachedRequest;
-use super::deadline::Deadline;
 use super::messages::MessageStep;
-use super::repeat::RepeatOn;
-use super::terminated::Terminated;
-use super::{AttachedServer, Exchange, PgsqlSession, Phase};
-use crate::config::{HostgroupId, Protocol};
-use crate::logs;
-use crate::pipeline::mirror::MirrorPlan;
-use crate::pipeline::reader::ReadRoute;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::Avoid;
+use super::relay::Relay;
+use super::request::Request;
+use super::{PgsqlSession, Phase};
 use crate::pool::snapshot::Snapshot;
-use crate::rules::{Multiplex, RuleActions};
-use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::means_literals;
-use crate::sharing::View;
-use crate::workload::{Class, Ticket};
 
-/// What is known of a request before it is sent.
-#[derive(Debug, Default)]
-pub(super) struct Request {
-    pub(super) hostgroup: HostgroupId,
-    pub(super) read: ReadRoute,
-    /// The workload class of its latest statement.
-    pub(super) workload: Class,
-    /// Its place under the workload limits, if any may concern it.
-    pub(super) ticket: Option<Box<Ticket>>,
-    /// Its way through the query cache.
-    pub(super) cache: Option<Box<CachedRequest>>,
-    /// The digest of its first statement.
-    pub(super) digest: u64,
-    /// It calls `set_config` and writes nothing.
-    pub(super) only_sets: bool,
-    pub(super) class: StatementClass,
-    pub(super) effects: Effects,
-    /// Its first statement begins a transaction.
-    pub(super) begins: bool,
-    /// It decides what the requests behind it do, so that the session cannot go on without it.
-    pub(super) sets_context: bool,
-    /// One of its statements ends a transaction.
-    pub(super) ends: bool,
-    /// A rule says that the statement that was sent last does not pin (`multiplex=2`) or that the session is to be pinned (`multiplex=0`).
-    pub(super) multiplex: Option<Multiplex>,
-    /// The copy that the rules want of that statement.
-    pub(super) mirror: Option<Rc<MirrorPlan>>,
-    /// Id of the statement whose rules were evaluated; 0 = none.
-    pub(super) evaluated: u64,
-    /// The text of a Query.
-    pub(super) text: Option<Rc<KnownStatement>>,
-    /// Its texts that call functions or change settings.
-    pub(super) texts: Vec<Rc<KnownStatement>>,
-    /// The catalog that it waits for, or has waited for.
-    pub(super) catalog: Option<Rc<View>>,
-    /// Its catalog cannot be read during a pause.
-    pub(super) awaits_resume: bool,
-    pub(super) is_judged: bool,
-    /// By which stored code pins the session.
-    pub(super) pin: Option<Pin>,
-    /// What the catalog says of its database.
-    pub(super) is_verified: bool,
-    pub(super) freezes_settings: bool,
-    pub(super) may_read_numbers: bool,
-    /// It runs again only if this has ended it by a server's shutdown.
-    pub(super) terminated: Option<Box<Terminated>>,
-    /// It is a Query that ends a batch outside of a transaction block, and begins none.
-    pub(super) ends_pipeline: bool,
-    /// Something was bound in its batch.
-    pub(super) has_bound: bool,
-    /// Its batch binds nothing.
-    pub(super) only_prepares: bool,
-    /// When it may run again, and how often it has.
-    pub(super) repeat_on: Option<RepeatOn>,
-    pub(super) repeats: u32,
-    /// The server that has failed it.
-    pub(super) avoid: Option<Avoid>,
-    /// It is a write to a fence, or its transaction has had one.
-    pub(super) writes: bool,
-    /// `timeout` of the rules of its latest statement.
-    pub(super) timeout: Option<u32>,
-    /// The time limit of the last Execute, until the next statement is sent.
-    pub(super) last_limit: Option<Duration>,
-    /// The other columns of the rules of its first statement.
-    pub(super) actions: Option<Box<RuleActions>>,
-    /// Milliseconds that it has yet to wait.
-    pub(super) delay: u32,
-    /// What the server gets in place of the client's Query.
-    pub(super) rewritten: Option<Rc<Vec<u8>>>,
-    /// The configuration under which its latest statement was planned. `None` while no answer is
-    /// due, so that an idle session keeps no old configuration alive.
-    pub(super) config: Option<Rc<Snapshot>>,
+/// What moves a request on.
+pub(super) enum Progress<'a> {
+    /// The client's message at the front begins a request, perhaps again after a wait.
+    Request(&'a Rc<Snapshot>, Header, Source<'a>),
+    /// The server has sent more of its answer.
+    Answer(&'a mut Relay),
 }
 
-impl Request {
-    /// Its answer is collected for the query cache.
-    pub(super) fn is_recorded(&self) -> bool {
-        self.cache
-            .as_ref()
-            .is_some_and(|cached| cached.read.is_recording())
-    }
-
-    /// One of its statements has this text.
-    #[inline]
-    pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
-        if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
-            self.texts.push(Rc::clone(text));
-        }
-    }
+/// The message that begins a request.
+#[derive(Clone, Copy)]
+pub(super) enum Source<'a> {
+    /// A Query with this text.
+    Query(&'a [u8]),
+    /// The first message of a batch, with all input behind it.
+    Batch(&'a [u8]),
+    /// A FunctionCall of the function with this number.
+    FunctionCall(u32),
 }
 
 impl PgsqlSession {
-    /// The configuration of the request that waits or is in flight; without one, the newest.
-    pub(super) fn config(&self) -> Rc<Snapshot> {
-        let in_flight = || self.server.as_ref().map(|server| &server.request);
-        self.config_of(self.phase.waiting().or_else(in_flight))
-    }
-
-    /// The configuration of `request`; without one, the newest.
-    pub(super) fn config_of(&self, request: Option<&Request>) -> Rc<Snapshot> {
-        request
-            .and_then(|request| request.config.clone())
-            .unwrap_or_else(|| self.ctx.config())
-    }
-
-    /// Lets go of the last request's configuration and of its slot if everything is answered.
-    pub(super) fn release_config(&mut self) {
-        if let Some(server) = &mut self.server
-            && server.conn.due.is_empty()
-        {
-            (server.request.config, server.request.cache) = (None, None);
-            server.end_admission();
-        }
-    }
-
-    /// A request of which nothing is known. It goes to the writer.
-    pub(super) fn unknown_request(&self, config: &Snapshot) -> Request {
-        Request {
-            hostgroup: config.pgsql.writer_of(self.default_hostgroup(config)),
-            class: StatementClass::Other,
-            ticket: self.unknown_ticket(config),
-            ..Request::default()
-        }
-    }
-
-    /// The server is in a batch of this client's.
-    pub(super) fn is_in_batch(&self) -> bool {
-        self.server
-            .as_ref()
-            .is_some_and(|server| server.conn.due.awaits_sync())
-    }
-
-    /// Begins the request of the message at the front, on a connection that has the session's
-    /// settings. `Break` = the message waits for that, or does not begin one.
-    pub(super) fn run(
-        &mut self,
-        config: &Rc<Snapshot>,
-        header: Header,
-        decide: impl FnOnce(&mut Self) -> ControlFlow<MessageStep, Request>,
-    ) -> ControlFlow<MessageStep> {
-        let mut request = match self.phase.take_waiting() {
-            Some(request) => *request,
-            None => {
-                let request = decide(self)?;
-                self.follow_begin(request)
+    /// Takes a request as far as it can go without a wait. Each step either continues, or breaks
+    /// with what becomes of the message at the front. After a wait the request starts again from
+    /// the top, and passes the steps that it has done.
+    pub(super) fn run(&mut self, progress: Progress<'_>) -> ControlFlow<MessageStep> {
+        match progress {
+            Progress::Request(config, header, source) => {
+                let mut request = match self.phase.take_waiting() {
+                    Some(request) => *request,
+                    None => self.plan(config, header, source)?,
+                };
+                request.config = Some(Rc::clone(config));
+                if request.terminated.is_some() || request.attempts.is_delayed() {
+                    return Break(self.phase.wait(request, MessageStep::Dialogue));
+                }
+                if let Break(step) = self.judge(config, &mut request) {
+                    return Break(self.phase.wait(request, step));
+                }
+                if request.cache.is_used() {
+                    request = self.cache(config, request, header)?;
+                }
+                if request.admission.is_limited() {
+                    request = self.admit(config, request, header)?;
+                }
+                self.pass_fence(&mut request, header)?;
+                if let Break(step) = self.acquire(config, &request) {
+                    return Break(self.phase.wait(request, step));
+                }
+                self.send(config, request);
             }
-        };
-        request.config = Some(Rc::clone(config));
-        if request.terminated.is_some()
-            || request.delay > 0
-            || !request.is_judged && !self.judge(config, &mut request)
-        {
-            self.phase = Phase::Waiting(Box::new(request));
-            return Break(MessageStep::Dialogue);
-        }
-        if request.cache.is_some() {
-            request = self.run_cached(config, request, header)?;
-        }
-        if request.ticket.is_some() {
-            request = self.admit(config, request, header)?;
-        }
-        self.pass_fence(&mut request, header)?;
-        if let Some(server) = self
-            .server
-            .as_mut()
-            .filter(|server| server.conn.due.awaits_sync())
-        {
-            // A Query or FunctionCall ends the batch before it, and belongs to its transaction (node-postgres goes on so behind a cursor).
-            request.class = request.class.join(server.request.class);
-            request.effects |= server.request.effects;
-            request.ends |= server.request.ends;
-            request.ends_pipeline = server.conn.status == TransactionStatus::Idle
-                && !request.begins
-                && !server.request.begins;
-            server.pins.follow_rule(request.multiplex);
-            server.awaits_write = request.writes;
-            server.request = request;
-            return Continue(());
-        }
-        if self.server.is_none() && !request.read.must_wait && !request.needs_new_connection() {
-            self.take_idle_connection(config, &request);
-        }
-        let is_usable = self
-            .server
-            .as_mut()
-            .is_some_and(|server| server.conn.is_spared());
-        if is_usable {
-            if !self.is_ready(&request) {
-                self.align();
-            } else if self.begin.is_some() {
-                self.send_begin(config, &request);
-            } else if !self.begin_without_foreign_numbers(&request) {
-                self.send_to_server(config, request);
-                return Continue(());
+            Progress::Answer(answer) => {
+                while self.relay(answer) {
+                    self.settle();
+                }
             }
         }
-        self.phase = Phase::Waiting(Box::new(request));
-        Break(if is_usable {
-            MessageStep::Hold
-        } else {
-            MessageStep::Dialogue
-        })
-    }
-
-    /// Whether a request needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
-    fn is_ready(&self, request: &Request) -> bool {
-        self.server.as_ref().is_none_or(|server| {
-            // A query of ours would come too early for SET TRANSACTION.
-            let sets_transaction = || {
-                server.conn.status == TransactionStatus::InTransaction
-                    && request.class == StatementClass::Set
-                    && request.effects == Effects::TRANSACTION_SETTING
-            };
-            self.state.settings == server.conn.state.settings
-                && self.state.made_names.is_within(&server.conn.state.names)
-                || server.conn.status == TransactionStatus::Failed
-                || sets_transaction()
-        })
-    }
-
-    /// Gives the connection the session's settings, and the names of those that it has had.
-    #[cold]
-    fn align(&mut self) {
-        self.guard.log.enter(logs::Phase::Connect);
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        let (settings, state) = (self.state.settings.clone(), &mut server.conn.state);
-        let unknown = self
-            .state
-            .made_names
-            .iter()
-            .filter(|name| !state.names.has(name));
-        let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
-        steps.extend(state.steps_to(&settings));
-        let mut request = Vec::with_capacity(256);
-        state.encode_steps(&mut request, &steps);
-        state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
-        self.state
-            .made_names
-            .iter()
-            .for_each(|name| state.names.add(name));
-        self.send_internal_command(OnSuccess::Align(settings), |out| {
-            out.extend_from_slice(&request)
-        });
-    }
-
-    /// Hands the request to its server: its messages are forwarded from now on.
-    pub(super) fn send_to_server(&mut self, config: &Snapshot, mut request: Request) {
-        if self.identity.is_welcome_guessed {
-            self.correct_welcome();
-        }
-        self.begin_stored_code(&request);
-        self.close_old_statements();
-        self.begin_sequences(config, &request);
-        self.deadline = Deadline::New;
-        self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
-
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        if let Some(cached) = &mut request.cache {
-            cached
-                .read
-                .on_sent(&self.ctx, &config.pgsql, server.conn.row());
-        }
-        server.conn.cells().queries.add(1);
-        server.conn.traffic().queries.add(1);
-        server.pins.follow_rule(request.multiplex);
-        server.awaits_write = request.writes;
-        server.request = request;
-        server.begin_exchange();
-        if server.request.may_notify() {
-            server.note_notifier(&self.ctx.shared().notifiers, self.guard.id());
-        }
+        Continue(())
     }
 }
 
-impl AttachedServer {
-    /// Whether the server takes data of the client.
-    pub(super) fn is_copying(&self) -> bool {
-        matches!(self.exchange, Exchange::Copying { .. })
-    }
-
-    /// Whether the session keeps the connection, whatever its next statement is.
-    pub(super) fn is_kept(&self) -> bool {
-        !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle
-    }
-
-    /// Whether a connection that is opened in its place may do what this one does not: what another client has set there may be why.
-    pub(super) fn is_replaceable(&self) -> bool {
-        !self.is_kept() && self.conn.state.settings != self.conn.state.opened
+impl Phase {
+    /// Keeps `request` while its message waits for `step`.
+    pub(super) fn wait(&mut self, request: Request, step: MessageStep) -> MessageStep {
+        *self = Self::Waiting(Box::new(request));
+        step
     }
 }

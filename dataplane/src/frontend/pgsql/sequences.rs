@@ -11,7 +11,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::PgsqlSession;
 use super::begin::plain_end;
 use super::mirror::raises_isolation;
-use super::run::Request;
+use super::request::Request;
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;

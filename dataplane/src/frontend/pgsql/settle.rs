@@ -1,4 +1,6 @@
-//! What changes in a session and on its connection with the server's answers.
+//! The settle step: what the server's answers change in a session and on its connection.
+//!
+//! The answer changes the session, not the statement.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -8,7 +10,9 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
 
 use super::relay::Replacement;
-use super::{Exchange, PgsqlSession, TransactionChanges};
+use super::{
+    AttachedServer, Exchange, PgsqlIdentity, PgsqlSession, SessionState, TransactionChanges,
+};
 use crate::config::Protocol;
 use crate::notifiers::Notifier;
 use crate::pipeline::scan::KnownStatement;
@@ -21,6 +25,8 @@ use crate::session::pgsql::prepared::{ParsedStatement, shape};
 use crate::session::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
 use crate::sharing::{Judgement, may_add_code};
 use crate::stats::digests::RowCounts;
+use crate::worker::WorkerContext;
+use crate::worker::session::SessionEntry;
 
 /// Statements behind which a server reports parameters.
 const SETS: Effects = Effects::SESSION_SETTING
@@ -50,7 +56,7 @@ impl PgsqlSession {
             return OnSuccess::Nothing;
         };
         server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
-        let is_judged = server.request.is_verified && !is_vouched;
+        let is_judged = server.request.verdict.is_verified && !is_vouched;
         server.note_local_settings(text, is_judged.then_some(judgement));
         if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
             return OnSuccess::Nothing;
@@ -60,7 +66,10 @@ impl PgsqlSession {
         server.transaction.has_local_settings |= changes.iter().any(is_local);
         // Also by failing or being rolled back.
         server.conn.state.has_other_literals |= changes.iter().any(changes_literals);
-        for names in [&mut self.identity.login.names, &mut server.conn.state.names] {
+        for names in [
+            &mut self.identity.account.login.names,
+            &mut server.conn.state.names,
+        ] {
             names.add_those_of(changes);
             if judgement.names_settings {
                 names.add(UNKNOWN_NAMES);
@@ -135,7 +144,7 @@ impl PgsqlSession {
             | OnSuccess::Unpin => {}
             OnSuccess::ReadSettings => {
                 server.end_reading();
-                self.note_pins(None);
+                server.note_pins(&self.ctx, &self.state, None);
             }
             OnSuccess::Define {
                 name,
@@ -164,126 +173,9 @@ impl PgsqlSession {
                 effects
                     .changes()
                     .iter()
-                    .for_each(|change| self.change(change));
-                self.note_pins(Some(&effects.text));
+                    .for_each(|change| server.change(&mut self.state, &self.identity, change));
+                server.note_pins(&self.ctx, &self.state, Some(&effects.text));
             }
-        }
-    }
-
-    /// A statement has changed the session.
-    #[cold]
-    fn change(&mut self, change: &SessionChange) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        self.state
-            .made_names
-            .add_those_of(std::slice::from_ref(change));
-        self.state.made_names.remove(UNKNOWN_NAMES);
-        let name = match change {
-            SessionChange::Deallocate(name) => {
-                return drop(self.state.statements.remove(name.as_bytes()));
-            }
-            SessionChange::DeallocateAll => {
-                return self.state.statements.retain(|name, _| name.is_empty());
-            }
-            // An application's own, which have a dot in their names, mean nothing to a server.
-            SessionChange::Local(name) if name.contains('.') => return,
-            SessionChange::Local(name) => return server.transaction.local.push(name.clone()),
-            SessionChange::Unfollowed | SessionChange::Call(_) => return server.pins.add(Pin::Set),
-            SessionChange::Set(name, _)
-            | SessionChange::Reset(name)
-            | SessionChange::Unread(name) => name.as_str(),
-            SessionChange::ResetAll => "",
-        };
-        // What a function in `init_connect` has set does not come back.
-        server.conn.tainted |= name.is_empty() && server.conn.state.init_connect().is_some();
-        if server.transaction.is_opaque || matches!(change, SessionChange::Unread(_)) {
-            return server.doubt(name, &self.state.settings);
-        }
-        let transaction = &mut server.transaction;
-        transaction
-            .before
-            .get_or_insert_with(|| self.state.settings.clone());
-        transaction.sets_date_style |=
-            matches!(change, SessionChange::Set(..)) && name == DATE_STYLE;
-        let all = self.state.settings.names().filter(|_| name.is_empty());
-        for name in all.chain([name]) {
-            if !transaction.changed.iter().any(|known| known == name) {
-                transaction.changed.push(name.into());
-            }
-        }
-        self.follow(change);
-    }
-
-    /// The session and its connection have this change.
-    pub(super) fn follow(&mut self, change: &SessionChange) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        let has_name = server.conn.state.settings.get(APPLICATION_NAME)
-            == self.state.settings.get(APPLICATION_NAME);
-        if self
-            .state
-            .settings
-            .apply(change, &self.identity.start)
-            .is_err()
-        {
-            server.pins.add(Pin::Set);
-        }
-        self.state.settings = std::mem::take(&mut self.state.settings)
-            .shared(&mut self.identity.worker.parameters.borrow_mut());
-        let settings = self.state.settings.behind(change);
-        let sets_name = matches!(change, SessionChange::Set(name, _) if name == APPLICATION_NAME);
-        server.conn.state.settings = if has_name || sets_name {
-            settings
-        } else {
-            settings.without_name()
-        };
-    }
-
-    /// Notes which statement has made the pins that are new: `text`, else the request's last.
-    #[inline]
-    fn note_pins(&mut self, text: Option<&KnownStatement>) {
-        let Some(server) = self
-            .server
-            .as_deref_mut()
-            .filter(|server| !server.pins.is_empty())
-        else {
-            return;
-        };
-        let bound = || {
-            self.state
-                .portals
-                .last()
-                .map(|portal| &*portal.text.scanned)
-        };
-        let unknown = KnownStatement::default();
-        let text = text
-            .or(server.request.text.as_deref())
-            .or_else(bound)
-            .unwrap_or(&unknown);
-        server.tickets.update(
-            &self.ctx,
-            (Protocol::Pgsql, server.conn.hostgroup()),
-            server.pins.names(),
-            text,
-        );
-    }
-
-    /// The open transaction was rolled back, or will be.
-    #[cold]
-    pub(super) fn undo_settings(&mut self) {
-        let Some(server) = self
-            .server
-            .as_mut()
-            .filter(|server| !server.transaction.is_opaque)
-        else {
-            return;
-        };
-        if let Some(before) = server.transaction.before.take() {
-            server.conn.state.settings = before.clone();
-            self.state.settings = before;
         }
     }
 
@@ -334,117 +226,6 @@ impl PgsqlSession {
         }
     }
 
-    /// The server reports a parameter. What no SET has changed came by a function, or by a reload of the server.
-    #[cold]
-    pub(super) fn on_parameter(&mut self, body: &[u8]) -> Replacement {
-        let Some(server) = &mut self.server else {
-            return Ok(None);
-        };
-        let (name, value) = backend::decode_parameter_status(body)?;
-        let before = str::from_utf8(name)
-            .ok()
-            .and_then(|name| server.conn.state.reported(name))
-            .map(str::to_owned);
-        server.conn.state.note_parameter(name, value);
-        let is_own = server
-            .conn
-            .due
-            .head()
-            .is_some_and(|head| head.expects == Expects::OwnCommands);
-        let changes = !server.transaction.local.is_empty()
-            || !server.transaction.changed.is_empty()
-            || server.has_unread_names()
-            || server.request.effects.intersects(SETS);
-        let is_expected = is_own || changes;
-        if name == b"in_hot_standby" {
-            // This one changes by itself, when the server is promoted.
-            server.conn.suspect();
-        } else if !is_expected {
-            server.note_surprise(name, before);
-        }
-        if is_own || name != APPLICATION_NAME.as_bytes() {
-            return Ok(is_own.then(Vec::new));
-        }
-        // Server connections are opened without one: a reset leads to what the client has begun with.
-        let value = if value.is_empty() {
-            self.identity
-                .start
-                .get(APPLICATION_NAME)
-                .unwrap_or_default()
-                .as_bytes()
-        } else {
-            value
-        };
-        let mut message = Vec::new();
-        if *self.state.told_name != *value {
-            self.state.told_name = value.into();
-            backend::parameter_status(&mut message, name, value);
-        }
-        Ok(Some(message))
-    }
-
-    /// A statement has succeeded; `tag` is its command tag with its end.
-    pub(super) fn on_complete(&mut self, tag: &[u8]) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        let Some(head) = server.conn.due.head_mut() else {
-            return;
-        };
-        let rows = rows_of(tag);
-        if head.is_logged {
-            self.guard.log.with(|trace| trace.add_rows(rows));
-        }
-        if let Some(timer) = &mut head.timer {
-            timer.rows.affected += rows.affected;
-            timer.rows.sent += rows.sent;
-        }
-        if matches!(head.on_success, OnSuccess::Unpin) && rows.sent == 0 {
-            server.pins.remove_asked();
-        }
-        match tag {
-            b"DISCARD ALL\0" => {
-                server.conn.tainted |=
-                    server.pins.outlive_reset() || server.conn.state.init_connect().is_some();
-                server.end_reading();
-                server.pins.discard();
-                self.parked = Box::default();
-                server.conn.claim();
-                server.conn.state.forget();
-                server.conn.state.settings = self.identity.start.discarded();
-                self.state.settings = self.identity.start.clone();
-                self.state.sequences.discard();
-                self.identity.pool.close_reserved_of(self.guard.holder());
-            }
-            b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
-            b"DO\0" => {
-                server.transaction.has_new_functions |=
-                    server.request.effects.contains(Effects::DEFINES_FUNCTION)
-            }
-            _ if [
-                &b" FUNCTION\0"[..],
-                b" PROCEDURE\0",
-                b" ROUTINE\0",
-                b" EXTENSION\0",
-            ]
-            .iter()
-            .any(|object| tag.ends_with(object)) =>
-            {
-                server.transaction.has_new_functions = true;
-            }
-            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
-                server.transaction.redefines = true
-            }
-            b"SAVEPOINT\0" => server.doubt_transaction(&self.state.settings),
-            b"COMMIT\0" | b"PREPARE TRANSACTION\0" => server.transaction.before = None,
-            b"ROLLBACK\0" => {
-                server.is_doubtful = true;
-                self.undo_settings();
-            }
-            _ => {}
-        }
-    }
-
     /// The server is ready for the next request.
     pub(super) fn settle(&mut self) {
         const ENDS: Effects = Effects::MAY_UNPIN
@@ -454,7 +235,9 @@ impl PgsqlSession {
             && server.request.writes
             && !server.request.only_sets
         {
-            self.note_write(server.conn.hostgroup());
+            let (config, user) = (self.config(), &self.identity.default_hostgroup);
+            self.own_writes
+                .note(self.scope(), &config.pgsql, user, server.conn.hostgroup());
         }
         let Some(server) = &mut self.server else {
             return;
@@ -475,10 +258,7 @@ impl PgsqlSession {
                 .iter_mut()
                 .for_each(Notifier::end);
         }
-        self.note_pins(None);
-        let Some(server) = &mut self.server else {
-            return;
-        };
+        server.note_pins(&self.ctx, &self.state, None);
         if server.conn.status == TransactionStatus::Idle {
             let TransactionChanges {
                 redefines,
@@ -495,7 +275,7 @@ impl PgsqlSession {
                 self.ctx.shared().databases.note_ddl(
                     Protocol::Pgsql,
                     writer,
-                    &self.identity.key.parts().database,
+                    &self.identity.account.key.parts().database,
                 );
             }
             if redefines {
@@ -503,27 +283,8 @@ impl PgsqlSession {
             }
             self.state.portals.clear();
             if sets_date_style {
-                self.complete_date_style();
+                server.complete_date_style(&mut self.state, &self.identity);
             }
-        }
-    }
-
-    /// Keeps DateStyle as the server reports it, with both halves.
-    #[cold]
-    fn complete_date_style(&mut self) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        let Some(style) = server.conn.state.reported("DateStyle") else {
-            return;
-        };
-        let change = SessionChange::Set(DATE_STYLE.into(), SettingValue::Text(style.into()));
-        for settings in [&mut self.state.settings, &mut server.conn.state.settings] {
-            if settings.apply(&change, &self.identity.start).is_err() {
-                server.pins.add(Pin::Set);
-            }
-            *settings =
-                std::mem::take(settings).shared(&mut self.identity.worker.parameters.borrow_mut());
         }
     }
 }
@@ -553,6 +314,245 @@ pub(super) fn rows_of(tag: &[u8]) -> RowCounts {
         RowCounts {
             affected: count,
             sent: 0,
+        }
+    }
+}
+
+impl AttachedServer {
+    /// A statement has changed the session.
+    #[cold]
+    fn change(
+        &mut self,
+        state: &mut SessionState,
+        identity: &PgsqlIdentity,
+        change: &SessionChange,
+    ) {
+        state.made_names.add_those_of(std::slice::from_ref(change));
+        state.made_names.remove(UNKNOWN_NAMES);
+        let name = match change {
+            SessionChange::Deallocate(name) => {
+                return drop(state.statements.remove(name.as_bytes()));
+            }
+            SessionChange::DeallocateAll => {
+                return state.statements.retain(|name, _| name.is_empty());
+            }
+            // An application's own, which have a dot in their names, mean nothing to a server.
+            SessionChange::Local(name) if name.contains('.') => return,
+            SessionChange::Local(name) => return self.transaction.local.push(name.clone()),
+            SessionChange::Unfollowed | SessionChange::Call(_) => return self.pins.add(Pin::Set),
+            SessionChange::Set(name, _)
+            | SessionChange::Reset(name)
+            | SessionChange::Unread(name) => name.as_str(),
+            SessionChange::ResetAll => "",
+        };
+        // What a function in `init_connect` has set does not come back.
+        self.conn.tainted |= name.is_empty() && self.conn.state.init_connect().is_some();
+        if self.transaction.is_opaque || matches!(change, SessionChange::Unread(_)) {
+            return self.doubt(name, &state.settings);
+        }
+        let transaction = &mut self.transaction;
+        transaction
+            .before
+            .get_or_insert_with(|| state.settings.clone());
+        transaction.sets_date_style |=
+            matches!(change, SessionChange::Set(..)) && name == DATE_STYLE;
+        let all = state.settings.names().filter(|_| name.is_empty());
+        for name in all.chain([name]) {
+            if !transaction.changed.iter().any(|known| known == name) {
+                transaction.changed.push(name.into());
+            }
+        }
+        self.follow(state, identity, change);
+    }
+
+    /// The session and its connection have this change.
+    pub(super) fn follow(
+        &mut self,
+        state: &mut SessionState,
+        identity: &PgsqlIdentity,
+        change: &SessionChange,
+    ) {
+        let has_name =
+            self.conn.state.settings.get(APPLICATION_NAME) == state.settings.get(APPLICATION_NAME);
+        if state.settings.apply(change, &identity.start).is_err() {
+            self.pins.add(Pin::Set);
+        }
+        state.settings = std::mem::take(&mut state.settings)
+            .shared(&mut identity.worker.parameters.borrow_mut());
+        let settings = state.settings.behind(change);
+        let sets_name = matches!(change, SessionChange::Set(name, _) if name == APPLICATION_NAME);
+        self.conn.state.settings = if has_name || sets_name {
+            settings
+        } else {
+            settings.without_name()
+        };
+    }
+
+    /// Notes which statement has made the pins that are new: `text`, else the request's last.
+    #[inline]
+    fn note_pins(
+        &mut self,
+        ctx: &Rc<WorkerContext>,
+        state: &SessionState,
+        text: Option<&KnownStatement>,
+    ) {
+        if self.pins.is_empty() {
+            return;
+        }
+        let bound = || state.portals.last().map(|portal| &*portal.text.scanned);
+        let unknown = KnownStatement::default();
+        let text = text
+            .or(self.request.text.as_deref())
+            .or_else(bound)
+            .unwrap_or(&unknown);
+        self.tickets.update(
+            ctx,
+            (Protocol::Pgsql, self.conn.hostgroup()),
+            self.pins.names(),
+            text,
+        );
+    }
+
+    /// The open transaction was rolled back, or will be.
+    #[cold]
+    pub(super) fn undo_settings(&mut self, state: &mut SessionState) {
+        if !self.transaction.is_opaque
+            && let Some(before) = self.transaction.before.take()
+        {
+            self.conn.state.settings = before.clone();
+            state.settings = before;
+        }
+    }
+
+    /// The server reports a parameter. What no SET has changed came by a function, or by a reload of the server.
+    #[cold]
+    pub(super) fn on_parameter(
+        &mut self,
+        state: &mut SessionState,
+        identity: &PgsqlIdentity,
+        body: &[u8],
+    ) -> Replacement {
+        let (name, value) = backend::decode_parameter_status(body)?;
+        let before = str::from_utf8(name)
+            .ok()
+            .and_then(|name| self.conn.state.reported(name))
+            .map(str::to_owned);
+        self.conn.state.note_parameter(name, value);
+        let is_own = self
+            .conn
+            .due
+            .head()
+            .is_some_and(|head| head.expects == Expects::OwnCommands);
+        let changes = !self.transaction.local.is_empty()
+            || !self.transaction.changed.is_empty()
+            || self.has_unread_names()
+            || self.request.effects.intersects(SETS);
+        let is_expected = is_own || changes;
+        if name == b"in_hot_standby" {
+            // This one changes by itself, when the server is promoted.
+            self.conn.suspect();
+        } else if !is_expected {
+            self.note_surprise(name, before);
+        }
+        if is_own || name != APPLICATION_NAME.as_bytes() {
+            return Ok(is_own.then(Vec::new));
+        }
+        // Server connections are opened without one: a reset leads to what the client has begun with.
+        let value = if value.is_empty() {
+            identity
+                .start
+                .get(APPLICATION_NAME)
+                .unwrap_or_default()
+                .as_bytes()
+        } else {
+            value
+        };
+        let mut message = Vec::new();
+        if *state.told_name != *value {
+            state.told_name = value.into();
+            backend::parameter_status(&mut message, name, value);
+        }
+        Ok(Some(message))
+    }
+
+    /// A statement has succeeded; `tag` is its command tag with its end.
+    pub(super) fn on_complete(
+        &mut self,
+        guard: &SessionEntry,
+        state: &mut SessionState,
+        identity: &mut PgsqlIdentity,
+        tag: &[u8],
+    ) {
+        let Some(head) = self.conn.due.head_mut() else {
+            return;
+        };
+        let rows = rows_of(tag);
+        if head.is_logged {
+            guard.log.with(|trace| trace.add_rows(rows));
+        }
+        if let Some(timer) = &mut head.timer {
+            timer.rows.affected += rows.affected;
+            timer.rows.sent += rows.sent;
+        }
+        if matches!(head.on_success, OnSuccess::Unpin) && rows.sent == 0 {
+            self.pins.remove_asked();
+        }
+        match tag {
+            b"DISCARD ALL\0" => {
+                self.conn.tainted |=
+                    self.pins.outlive_reset() || self.conn.state.init_connect().is_some();
+                self.end_reading();
+                self.pins.discard();
+                identity.sharing.close_parked();
+                self.conn.claim();
+                self.conn.state.forget();
+                self.conn.state.settings = identity.start.discarded();
+                state.settings = identity.start.clone();
+                state.sequences.discard();
+                identity.account.pool.close_reserved_of(guard.holder());
+            }
+            b"DEALLOCATE ALL\0" => self.conn.state.prepared.clear(),
+            b"DO\0" => {
+                self.transaction.has_new_functions |=
+                    self.request.effects.contains(Effects::DEFINES_FUNCTION)
+            }
+            _ if [
+                &b" FUNCTION\0"[..],
+                b" PROCEDURE\0",
+                b" ROUTINE\0",
+                b" EXTENSION\0",
+            ]
+            .iter()
+            .any(|object| tag.ends_with(object)) =>
+            {
+                self.transaction.has_new_functions = true;
+            }
+            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
+                self.transaction.redefines = true
+            }
+            b"SAVEPOINT\0" => self.doubt_transaction(&state.settings),
+            b"COMMIT\0" | b"PREPARE TRANSACTION\0" => self.transaction.before = None,
+            b"ROLLBACK\0" => {
+                self.is_doubtful = true;
+                self.undo_settings(state);
+            }
+            _ => {}
+        }
+    }
+
+    /// Keeps DateStyle as the server reports it, with both halves.
+    #[cold]
+    fn complete_date_style(&mut self, state: &mut SessionState, identity: &PgsqlIdentity) {
+        let Some(style) = self.conn.state.reported("DateStyle") else {
+            return;
+        };
+        let change = SessionChange::Set(DATE_STYLE.into(), SettingValue::Text(style.into()));
+        for settings in [&mut state.settings, &mut self.conn.state.settings] {
+            if settings.apply(&change, &identity.start).is_err() {
+                self.pins.add(Pin::Set);
+            }
+            *settings =
+                std::mem::take(settings).shared(&mut identity.worker.parameters.borrow_mut());
         }
     }
 }

@@ -1,23 +1,52 @@
-//! Stored code: whether it pins the session that sends a request, where that runs then, and whose plans
-//! it may meet.
+//! The judge step: whether stored code pins the session that sends a request, where the request
+//! runs then, and whose cached plans it may meet.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-use super::run::Request;
-use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession};
-use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
-use crate::logs;
+use super::messages::MessageStep;
+use super::request::Request;
+use super::{PgsqlIdentity, PgsqlSession};
+use crate::config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
 use crate::rules::Multiplex;
+use crate::session::parts::sharing::pin_on_writer;
 use crate::session::pgsql::names::UNKNOWN_NAMES;
 use crate::session::pgsql::pins::Pin;
-use crate::sharing::{ClientLogin, Judgement, UserSharing, View, leaves_domain, pins};
+use crate::sharing::{Judgement, UserSharing, View, leaves_domain, pins};
 use crate::worker::WorkerContext;
 
 /// In `planned_by`: several sessions.
 const SEVERAL: u32 = u32::MAX;
+
+/// What the catalog of stored code says of a request.
+#[derive(Debug, Default)]
+pub(super) struct Verdict {
+    /// The catalog that the request waits for, or has waited for.
+    pub(super) catalog: Option<Rc<View>>,
+    is_reached: bool,
+    /// Why stored code pins the session.
+    pub(super) pin: Option<Pin>,
+    /// The catalog of the request's database has been read.
+    pub(super) is_verified: bool,
+    /// Plans in that database may hold the settings of the session that made them.
+    freezes_settings: bool,
+    /// Stored code in that database may read a session's sequence state.
+    pub(super) may_read_numbers: bool,
+}
+
+impl Verdict {
+    /// The verdict for the deferred BEGIN that goes before this request.
+    pub(super) fn for_begin(&self) -> Self {
+        Self {
+            is_verified: self.is_verified,
+            freezes_settings: self.freezes_settings,
+            ..Self::default()
+        }
+    }
+}
 
 impl PgsqlIdentity {
     /// The client's database on `hostgroup`; `None` = the user's attributes overrule its catalog.
@@ -28,28 +57,21 @@ impl PgsqlIdentity {
         config: &RuntimeConfig,
         hostgroup: HostgroupId,
     ) -> Option<Rc<View>> {
-        self.sharing.view(
-            ctx,
-            (Protocol::Pgsql, &config.pgsql),
-            hostgroup,
-            &self.key.parts().database,
-        )
+        let database = &self.account.key.parts().database;
+        self.sharing
+            .view(self.scope(ctx), &config.pgsql, hostgroup, database)
     }
 
     #[inline]
     pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(ctx, || ClientLogin::Pgsql {
-            user: self.key.parts().user.clone(),
-            password: self.login.password.clone(),
-            database: self.key.client().1.into(),
-        })
+        view.is_ready(ctx, || self.account.catalog_login())
     }
 
     /// Whether an operator has paused the client's database.
     pub(super) fn is_paused(&self, ctx: &WorkerContext) -> bool {
         ctx.rows
             .gate(Protocol::Pgsql)
-            .is_paused(self.key.client().1)
+            .is_paused(self.account.key.client().1)
     }
 }
 
@@ -115,21 +137,35 @@ impl PgsqlSession {
             })
     }
 
-    /// Judges a request before it gets a connection; `false` = it waits for the catalog first.
+    /// Judges a request before it gets a connection. Breaks if it waits for the catalog first.
     #[inline]
-    pub(super) fn judge(&mut self, config: &RuntimeConfig, request: &mut Request) -> bool {
+    pub(super) fn judge(
+        &mut self,
+        config: &RuntimeConfig,
+        request: &mut Request,
+    ) -> ControlFlow<MessageStep> {
+        if request.verdict.is_reached {
+            return Continue(());
+        }
         let is_vouched = request.multiplex == Some(Multiplex::AssumeStateless);
         for text in &request.texts {
-            self.identity.login.names.add_those_of(&text.changes);
+            self.identity
+                .account
+                .login
+                .names
+                .add_those_of(&text.changes);
         }
-        match self.identity.view(&self.ctx, config, request.hostgroup) {
+        match self
+            .identity
+            .view(&self.ctx, config, request.route.hostgroup())
+        {
             Some(view) => {
-                let needs_check = request.catalog.take().is_none() && !self.is_in_batch();
+                let needs_check = request.verdict.catalog.take().is_none() && !self.is_in_batch();
                 if needs_check && !view.is_checked(&self.ctx) && self.is_held_by_pause() {
                     // The schema may change during the pause. The query cache still answers.
-                    request.awaits_resume = request.cache.is_none() || !view.catalog().is_read();
+                    request.awaits_resume = !request.cache.is_used() || !view.catalog().is_read();
                     if request.awaits_resume {
-                        return false;
+                        return Break(MessageStep::Dialogue);
                     }
                 } else if needs_check {
                     let calls = request
@@ -138,61 +174,53 @@ impl PgsqlSession {
                         .filter(|text| !is_vouched && !text.calls.is_empty());
                     calls.for_each(|text| view.ask_for_calls("", text));
                     if !self.identity.has_catalog(&self.ctx, &view) {
-                        request.catalog = Some(view);
-                        return false;
+                        request.verdict.catalog = Some(view);
+                        return Break(MessageStep::Dialogue);
                     }
                 }
                 self.judge_by(&view, request, is_vouched);
             }
-            None if self.identity.sharing.mode == UserSharing::Never && !is_vouched => {
-                request.pin = Some(Pin::User)
+            None if self.identity.sharing.mode() == UserSharing::Never && !is_vouched => {
+                request.verdict.pin = Some(Pin::User)
             }
             None => {}
         }
-        request.is_judged = true;
+        request.verdict.is_reached = true;
         if self
             .server
             .as_ref()
-            .is_some_and(|server| server.conn.hostgroup() != request.hostgroup)
-            || !self.parked.is_empty()
+            .is_some_and(|server| server.conn.hostgroup() != request.route.hostgroup())
+            || self.identity.sharing.has_parked()
         {
             self.change_domain(&config.pgsql, request);
         }
-        // No session is tied to a reader.
-        if request.pin.is_some()
-            && self.server.is_none()
-            && config.pgsql.variables.routing_guard != GuardMode::Off
-            && !self.identity.default_hostgroup.is_fixed()
-        {
-            let writer = config.pgsql.writer_of(request.hostgroup);
-            request.move_to_writer(request.read.writer.unwrap_or(writer));
+        if request.verdict.pin.is_some() && self.server.is_none() {
+            pin_on_writer(
+                &config.pgsql,
+                &self.identity.default_hostgroup,
+                &mut request.route,
+            );
         }
-        true
+        Continue(())
     }
 
     /// Whether the session gets no connection, and so no new catalog, before RESUME.
     pub(super) fn is_held_by_pause(&self) -> bool {
         self.server.is_none()
-            && self.parked.is_empty()
+            && !self.identity.sharing.has_parked()
             && self.identity.is_paused(&self.ctx)
-            && !self.identity.pool.has_reserved(self.guard.holder())
-    }
-
-    /// The request at the front waits for RESUME, before it is judged or admitted.
-    pub(super) async fn await_resume(&mut self) -> Result<(), End> {
-        self.guard.log.enter(logs::Phase::Queue);
-        let (ctx, key) = (Rc::clone(&self.ctx), self.identity.key.clone());
-        self.wait_for(ctx.rows.gate(Protocol::Pgsql).resumed(key.client().1))
-            .await
+            && !self.identity.account.pool.has_reserved(self.guard.holder())
     }
 
     #[inline]
     fn judge_by(&mut self, view: &View, request: &mut Request, is_vouched: bool) {
-        let (catalog, login) = (view.catalog(), &mut self.identity.login);
+        let (catalog, login) = (view.catalog(), &mut self.identity.account.login);
         login.born = login.born.max(view.oldest_connection());
-        (request.freezes_settings, request.may_read_numbers) =
-            (catalog.may_freeze_settings(), catalog.may_read_numbers());
-        request.is_verified = catalog.is_read();
+        (
+            request.verdict.freezes_settings,
+            request.verdict.may_read_numbers,
+        ) = (catalog.may_freeze_settings(), catalog.may_read_numbers());
+        request.verdict.is_verified = catalog.is_read();
         if is_vouched {
             return;
         }
@@ -206,9 +234,9 @@ impl PgsqlSession {
             request.effects = request.effects.without(Effects::CALLS_UNKNOWN);
         }
         let all = catalog.judge_any(calls);
-        request.pin = all.pin.map(Pin::of_stored_code);
+        request.verdict.pin = all.pin.map(Pin::of_stored_code);
         if all.names_settings {
-            self.identity.login.names.add(UNKNOWN_NAMES);
+            self.identity.account.login.names.add(UNKNOWN_NAMES);
         }
     }
 
@@ -231,24 +259,19 @@ impl PgsqlSession {
     /// Takes the session's own connection to the request's domain in hand, if it has one.
     #[cold]
     fn change_domain(&mut self, side: &ProtocolConfig, request: &mut Request) {
-        let mut parked = std::mem::take(&mut self.parked).into_vec();
-        if self.may_park(side, request.class, request.hostgroup) {
-            parked.extend(self.server.take().map(|server| *server));
-        }
-        let is_near = |server: &AttachedServer| {
-            side.writer_of(server.conn.hostgroup()) == side.writer_of(request.hostgroup)
-        };
-        if let Some(at) = parked
-            .iter()
-            .position(is_near)
-            .filter(|_| self.server.is_none())
+        let wanted = request.route.hostgroup();
+        if self.may_park(side, request.class, wanted)
+            && let Some(server) = self.server.take()
         {
-            let server = parked.swap_remove(at);
-            server.conn.claim();
-            request.move_to_writer(server.conn.hostgroup());
-            self.server = Some(Box::new(server));
+            self.identity.sharing.park(server.conn.hostgroup(), server);
         }
-        self.parked = parked.into();
+        if self.server.is_none()
+            && let Some(server) = self.identity.sharing.unpark(side, wanted)
+        {
+            server.conn.claim();
+            request.route.move_to_writer(server.conn.hostgroup());
+            self.server = Some(server);
+        }
     }
 
     /// A request begins. Routines pin when they are executed; what is not named may run while it is planned.
@@ -260,11 +283,11 @@ impl PgsqlSession {
         let (Some(server), session) = (&mut self.server, self.guard.id()) else {
             return;
         };
-        if let Some(pin) = request.pin.filter(|pin| *pin != Pin::Hidden) {
+        if let Some(pin) = request.verdict.pin.filter(|pin| *pin != Pin::Hidden) {
             server.pins.add(pin);
         } else if server.conn.state.has_login_trigger
-            && !request.is_verified
-            && self.identity.sharing.mode == UserSharing::Verified
+            && !request.verdict.is_verified
+            && self.identity.sharing.mode() == UserSharing::Verified
         {
             server.pins.add(Pin::StoredCode);
         }
@@ -272,7 +295,7 @@ impl PgsqlSession {
         let state = &mut server.conn.state;
         let is_foreign = state.planned_by != session && state.planned_by != 0;
         let discards =
-            is_foreign && is_idle && (state.has_other_literals || request.freezes_settings);
+            is_foreign && is_idle && (state.has_other_literals || request.verdict.freezes_settings);
         state.planned_by = if is_foreign && !discards {
             SEVERAL
         } else {

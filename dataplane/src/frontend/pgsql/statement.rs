@@ -1,16 +1,21 @@
-//! A statement through the pipeline: what the session tells it, and what a client reads of a
-//! refusal.
+//! The plan step: the facts that a PostgreSQL session gives the pipeline, and the error that a
+//! client reads after a refusal.
 
+use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
+use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass, StatementFacts};
 
-use super::PgsqlSession;
+use super::messages::MessageStep;
 use super::reply::{LocalAnswer, has_reserved_name, reserved_name_error};
+use super::request::Request;
+use super::run::Source;
+use super::{PgsqlIdentity, PgsqlSession};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::origin::Origin;
 use crate::pipeline::reader::ReaderFacts;
@@ -19,10 +24,12 @@ use crate::pipeline::scan::{KnownStatement, scan};
 use crate::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
 use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
+use crate::session::parts::admission::Admission;
 use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::reader::Route;
 use crate::session::pgsql::prepared::StatementText;
 use crate::worker::Preview;
-use crate::workload::Class;
+use crate::workload::{Class, Ticket};
 
 /// How a statement has come.
 #[derive(Clone, Copy)]
@@ -39,7 +46,62 @@ struct Sender<'a> {
     sent_as: SentAs,
 }
 
+impl PgsqlIdentity {
+    /// The hostgroup for statements to which no rule gives one.
+    pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
+        self.default_hostgroup
+            .under(config, Protocol::Pgsql, &self.origin.user)
+    }
+
+    /// A request without a text: a FunctionCall, or a statement that only the server knows. Such a
+    /// request goes to the writer.
+    pub(super) fn unknown_request(&self, config: &Snapshot) -> Request {
+        let hostgroup = config.pgsql.writer_of(self.default_hostgroup(config));
+        let class = self.default_hostgroup.workload_class().unwrap_or_default();
+        let facts = StatementFacts {
+            class: StatementClass::Other,
+            ..StatementFacts::new()
+        };
+        let rows = config.pgsql.workload.as_ref();
+        Request {
+            route: Route::to(hostgroup),
+            class: facts.class,
+            admission: Admission::with_ticket(
+                rows.and_then(|rows| Ticket::new(rows, class, &facts)),
+            ),
+            ..Request::default()
+        }
+    }
+}
+
 impl PgsqlSession {
+    /// Plans the request that `source` begins. Breaks if no server is to see the request.
+    #[inline(always)]
+    pub(super) fn plan(
+        &mut self,
+        config: &Snapshot,
+        header: Header,
+        source: Source<'_>,
+    ) -> ControlFlow<MessageStep, Request> {
+        let mut request = match source {
+            Source::Query(sql) => self.plan_query(config, sql, header),
+            Source::Batch(input) => self.plan_batch(config, header, input),
+            Source::FunctionCall(number) => self.plan_function_call(config, number, header),
+        }?;
+        if let Some(begin) = &self.begin {
+            let only_ends = request.ends && matches!(request.class, StatementClass::Transaction(_));
+            let Request {
+                route,
+                attempts,
+                admission,
+                only_prepares,
+                ..
+            } = &mut request;
+            begin.lead(route, attempts, admission, !*only_prepares, only_ends);
+        }
+        Continue(request)
+    }
+
     /// Scans a text that is prepared, or that is not going to be planned.
     pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
         scan(&*self.ctx, Protocol::Pgsql, &config.pgsql, sql, |options| {
@@ -67,7 +129,7 @@ impl PgsqlSession {
 
     /// Plans a statement, and counts it. If the session has a connection, the statement runs there
     /// or is refused.
-    pub(super) fn plan(
+    pub(super) fn plan_statement(
         &self,
         config: &Snapshot,
         text: Text<'_>,
@@ -79,11 +141,7 @@ impl PgsqlSession {
         };
         let (sql, variables) = (text.sql, config.variables(Protocol::Pgsql));
         let plan = pipeline::plan(&*self.ctx, config, &sender, text);
-        if variables.logs.is_some()
-            || self.ctx.exports_spans()
-            || self.ctx.is_tailed()
-            || self.guard.log.is_tracing()
-        {
+        if self.log().is_on(variables) || self.guard.log.is_tracing() {
             let sql = plan.rewritten.as_deref().unwrap_or(sql);
             self.log_plan(variables, sent_as, (sql, &plan.facts), plan.log);
         }
@@ -106,7 +164,7 @@ impl PgsqlSession {
             sql: &text.sql,
             scanned: Some(Rc::clone(&text.scanned)),
         };
-        let plan = self.plan(config, text, sent_as);
+        let plan = self.plan_statement(config, text, sent_as);
         if plan.next_flag != 0 && runs {
             self.state.flags.next = plan.next_flag;
         }
@@ -134,13 +192,6 @@ impl PgsqlSession {
             scanned: Some(Rc::clone(&text.scanned)),
         };
         pipeline::plan(&Preview(&self.ctx), config, &sender, text).action
-    }
-
-    /// The hostgroup for statements to which no rule gives one.
-    pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
-        self.identity
-            .default_hostgroup
-            .under(config, Protocol::Pgsql, &self.identity.origin.user)
     }
 }
 
@@ -186,7 +237,13 @@ impl SessionFacts for Sender<'_> {
 
     #[inline]
     fn reader_facts(&self) -> ReaderFacts {
-        self.session.reader_facts()
+        let session = self.session;
+        let isolation = session.state.settings.get("default_transaction_isolation");
+        let is_serializable =
+            isolation.is_some_and(|level| level.eq_ignore_ascii_case("serializable"));
+        session
+            .own_writes
+            .reader_facts(&session.identity.default_hostgroup, is_serializable, false)
     }
 
     #[inline]
@@ -210,7 +267,7 @@ impl SessionFacts for Sender<'_> {
                     class,
                     rules
                         .destination
-                        .unwrap_or_else(|| session.default_hostgroup(config)),
+                        .unwrap_or_else(|| session.identity.default_hostgroup(config)),
                 ) {
                 Affinity::None
             } else if server.pins.is_empty() || server.conn.status != TransactionStatus::Idle {
@@ -226,7 +283,7 @@ impl SessionFacts for Sender<'_> {
             &config.pgsql,
             facts,
             rules,
-            session.default_hostgroup(config),
+            session.identity.default_hostgroup(config),
         );
         RouteInput {
             held,
@@ -276,4 +333,12 @@ fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
         }
     };
     ErrorFields::error(code, refusal.to_string())
+}
+
+/// Where the rules start, by `next_query_flagIN`. All statements of a request start at one flag.
+#[derive(Clone, Copy, Default)]
+pub(super) struct StartFlags {
+    pub(super) current: u32,
+    /// The flag for the next request. A request that only prepares statements leaves it unchanged.
+    pub(super) next: u32,
 }

@@ -9,8 +9,8 @@ use quorumsql_wire::pgsql::sqlstate;
 use super::repeat::RepeatOn;
 use super::{AttachedServer, PgsqlSession};
 use crate::backend::LoginTarget;
+use crate::backend::pgsql::Pgsql;
 use crate::backend::pgsql::login::log_in;
-use crate::backend::pgsql::{Credentials, Pgsql};
 use crate::config::Server;
 use crate::pool::{ConnectError, Dialect as _, Fault};
 
@@ -53,13 +53,7 @@ impl PgsqlSession {
         &mut self,
         Terminated { server, message }: Terminated,
     ) {
-        let account = self.identity.key.parts();
-        let credentials = Credentials {
-            user: &account.user,
-            password: &self.identity.login.password,
-            database: &account.database,
-            startup: &[],
-        };
+        let credentials = self.identity.account.credentials();
         let target = LoginTarget::of_worker(&self.ctx, &server);
         let lives = match self
             .ctx

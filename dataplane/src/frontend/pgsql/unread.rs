@@ -11,9 +11,10 @@ use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
-use super::{AttachedServer, PgsqlSession};
+use super::{AttachedServer, PgsqlIdentity, PgsqlSession, SessionState};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
+use crate::worker::WorkerContext;
 
 /// Names that are asked for at once.
 const LIMIT: usize = 512;
@@ -129,32 +130,33 @@ impl AttachedServer {
         self.unread = Unread::default();
         self.pins.remove(Pin::Unread);
     }
-}
 
-impl PgsqlSession {
     /// A row of that query. What cannot be read pins the session.
     #[cold]
-    pub(super) fn on_setting_row(&mut self, body: &[u8]) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
+    pub(super) fn on_setting_row(
+        &mut self,
+        ctx: &WorkerContext,
+        state: &mut SessionState,
+        identity: &PgsqlIdentity,
+        body: &[u8],
+    ) {
         let row = backend::decode_data_row(body).unwrap_or_default();
         let [Some(name), value] = row[..] else {
-            return server.pins.add(Pin::Set);
+            return self.pins.add(Pin::Set);
         };
         let (Ok(name), Ok(value)) = (str::from_utf8(name), value.map(str::from_utf8).transpose())
         else {
-            return server.pins.add(Pin::Set);
+            return self.pins.add(Pin::Set);
         };
-        let start = &self.identity.start;
-        if !server.unread.names.iter().any(|known| known == name) {
-            if value.is_some() || self.state.settings.get(name) != start.get(name) {
+        let start = &identity.start;
+        if !self.unread.names.iter().any(|known| known == name) {
+            if value.is_some() || state.settings.get(name) != start.get(name) {
                 // Code has set it, and who knows what else.
-                server.pins.add(Pin::Hidden);
+                self.pins.add(Pin::Hidden);
             } else {
                 // The server has read its files again. New clients are told the new value.
-                server.conn.tainted = true;
-                self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+                self.conn.tainted = true;
+                ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
             return;
         }
@@ -163,9 +165,11 @@ impl PgsqlSession {
             Some(value) => SessionChange::set(name.into(), value.into()),
             None => SessionChange::Reset(name.into()),
         };
-        self.follow(&change);
+        self.follow(state, identity, &change);
     }
+}
 
+impl PgsqlSession {
     /// The connection has refused the session's settings. If that is about a custom one, the session
     /// forgets it and goes on, as on a server that loads the setting's extension after the SET.
     #[cold]

@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_io::Link;
-use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::login::Refused;
 use super::worker::{Welcome, variables};
 use super::{PgsqlIdentity, PgsqlSession, shutdown};
 use crate::backend::pgsql::BackendError;
 use crate::config::{HostgroupId, Protocol};
-use crate::pool::{AcquireError, ConnectionRequest};
+use crate::pool::AcquireError;
+use crate::session::parts::account::ServerAccount;
 use crate::worker::WorkerContext;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard};
 
@@ -31,17 +31,8 @@ pub(super) async fn welcome(
     hostgroup: HostgroupId,
     out: &mut Vec<u8>,
 ) -> Result<bool, Refused> {
-    let (
-        config,
-        PgsqlIdentity {
-            worker,
-            pool,
-            key,
-            login,
-            start,
-            ..
-        },
-    ) = (ctx.config(), identity);
+    let (config, worker, start) = (ctx.config(), &identity.worker, &identity.start);
+    let ServerAccount { pool, key, login } = &identity.account;
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
         return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
     }
@@ -59,15 +50,7 @@ pub(super) async fn welcome(
     }
     let probe = async {
         loop {
-            let request = ConnectionRequest {
-                holder: session.holder(),
-                key,
-                login,
-                hostgroup,
-                avoid: None,
-                since: 0,
-                log: None,
-            };
+            let request = identity.account.any_in(session, hostgroup);
             let mut server = session
                 .watch(link, pin!(pool.acquire(&config, request)))
                 .await??;
@@ -135,7 +118,7 @@ fn made_up_welcome(ctx: &WorkerContext, identity: &PgsqlIdentity, out: &mut Vec<
         ("is_superuser", "off"),
         ("server_encoding", "UTF8"),
         ("server_version", &variables.server_version),
-        ("session_authorization", &identity.key.parts().user),
+        ("session_authorization", &identity.account.key.parts().user),
         ("standard_conforming_strings", "on"),
         ("TimeZone", "GMT"),
     ];

@@ -1,5 +1,6 @@
 //! The part of a session that follows the client from connection to connection.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,11 @@ use quorumsql_wire::sql::SettingChanges;
 use super::affinity::ConnectionAffinity;
 use super::statements::{LongData, Statements};
 use crate::backend::mysql::settings::Settings;
+use crate::config::Protocol;
 use crate::origin::Origin;
 use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::scope::Scope;
+use crate::worker::WorkerContext;
 
 /// One client's logical state.
 #[derive(Debug)]
@@ -138,5 +142,15 @@ impl SessionState {
             .and_then(|literal| literal.parse().ok());
         // A server takes 0 for 1; a timer would take it for "never".
         self.wait_timeout = seconds.map(|seconds: u64| Duration::from_secs(seconds.max(1)));
+    }
+
+    /// The session as its parts see it.
+    #[inline]
+    pub(crate) fn scope<'a>(&'a self, ctx: &'a Rc<WorkerContext>) -> Scope<'a> {
+        Scope {
+            ctx,
+            protocol: Protocol::Mysql,
+            origin: &self.origin,
+        }
     }
 }

@@ -8,8 +8,10 @@ use std::rc::Rc;
 
 use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, Transaction, lexemes};
 
-use crate::config::{HostgroupId, ProtocolConfig};
-use crate::pipeline::reader::ReadRoute;
+use super::admission::Admission;
+use super::reader::Route;
+use super::rules::Attempts;
+use crate::config::ProtocolConfig;
 use crate::pipeline::route::{Affinity, HeldConnection};
 use crate::pipeline::scan::KnownStatement;
 use crate::pipeline::{Run, attempts};
@@ -19,21 +21,21 @@ use crate::workload::Ticket;
 /// Longest text that is deferred, with its comments.
 const MAX_TEXT: usize = 4096;
 
-/// A BEGIN that its client has been answered, and that no server has run yet.
+/// A BEGIN that the session has answered, and that no server has run yet.
 #[derive(Debug)]
 pub(crate) struct DeferredBegin {
-    pub(crate) sql: Box<str>,
-    pub(crate) facts: Rc<KnownStatement>,
+    sql: Box<str>,
+    facts: Rc<KnownStatement>,
     /// Where the transaction runs.
-    pub(crate) hostgroup: HostgroupId,
-    pub(crate) on_held: bool,
-    pub(crate) read: ReadRoute,
-    pub(crate) multiplex: Option<Multiplex>,
-    /// Milliseconds that the first statement waits in its place.
-    pub(crate) delay: u32,
-    pub(crate) ticket: Option<Box<Ticket>>,
+    route: Route,
+    /// Whether the plan chose the connection that the session holds.
+    on_held: bool,
+    multiplex: Option<Multiplex>,
+    /// Milliseconds that the first statement waits on behalf of the BEGIN.
+    delay: u32,
+    ticket: Option<Box<Ticket>>,
     /// PostgreSQL: the node has refused a statement, so the server's transaction must fail too.
-    pub(crate) has_failed: bool,
+    has_failed: bool,
 }
 
 impl DeferredBegin {
@@ -60,13 +62,8 @@ impl DeferredBegin {
         Some(Box::new(Self {
             sql: sql.into(),
             facts: Rc::clone(facts).kept(),
-            hostgroup: run.destination.hostgroup,
+            route: Route::planned(run).without_rerun(),
             on_held: run.destination.on_held,
-            // Nothing inside a transaction runs again on the writer.
-            read: ReadRoute {
-                may_rerun: false,
-                ..run.read
-            },
             multiplex: run.multiplex,
             delay: attempts::delay(actions, &side.variables),
             ticket: run.ticket.take(),
@@ -77,14 +74,55 @@ impl DeferredBegin {
     /// The first statement is routed as if the transaction had its connection already.
     pub(crate) fn as_held(&self) -> HeldConnection {
         HeldConnection {
-            hostgroup: self.hostgroup,
+            hostgroup: self.route.hostgroup(),
             affinity: Affinity::Transaction,
         }
+    }
+
+    /// Gives the transaction's first request the route, delay and admission of the BEGIN. The
+    /// request `runs` a statement or only prepares one. If it `only_ends` the transaction, it does
+    /// not wait for the BEGIN's slot.
+    #[inline(never)]
+    pub(crate) fn lead(
+        &self,
+        route: &mut Route,
+        attempts: &mut Attempts,
+        admission: &mut Admission,
+        runs: bool,
+        only_ends: bool,
+    ) {
+        *route = self.route;
+        attempts.add_delay(self.delay);
+        admission.follow_begin(self.ticket.as_deref().filter(|_| !only_ends), runs);
+    }
+
+    pub(crate) fn sql(&self) -> &str {
+        &self.sql
+    }
+
+    pub(crate) fn facts(&self) -> &Rc<KnownStatement> {
+        &self.facts
+    }
+
+    pub(crate) fn is_on_held(&self) -> bool {
+        self.on_held
+    }
+
+    pub(crate) fn multiplex(&self) -> Option<Multiplex> {
+        self.multiplex
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    pub(crate) fn fail(&mut self) {
+        self.has_failed = true;
     }
 }
 
 /// Whether `sql` is a well-formed BEGIN that does nothing before the next statement. MySQL's
-/// `WITH CONSISTENT SNAPSHOT` does something.
+/// `WITH CONSISTENT SNAPSHOT` takes its snapshot at once.
 fn is_plain_begin(dialect: Dialect, sql: &str) -> bool {
     if sql.len() > MAX_TEXT {
         return false;

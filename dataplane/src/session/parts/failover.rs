@@ -1,31 +1,39 @@
-//! Statements that may commit: how they are stopped, and when their success is not passed on.
+//! Lost servers and statements that may commit: how such a statement is stopped, and when its
+//! success is not passed on.
 //!
-//! A server that is interrupted while a commit waits for its synchronous replica reports success, though no replica has the data. So it
-//! is asked first. If the commit waits, it is left alone, and the client is told that the outcome is unknown. If it may begin to wait before
-//! the request arrives, a success is not believed.
+//! A server that is interrupted while a commit waits for its synchronous replica reports success,
+//! though no replica has the data. So the session asks the server first. If the commit waits, it
+//! is left alone, and the client is told that the outcome is unknown. If the commit may begin to
+//! wait before the cancel request arrives, a success is not believed.
+//!
+//! The route lease (`fence`) is checked when a statement is sent, and again by [`doubt`] before a
+//! commit's success is passed on.
 
 use std::cell::Cell;
+use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::scope::Scope;
 use crate::backend::AckWait;
 use crate::pool::{Dialect, PooledConnection};
 use crate::worker::session::{SessionEntry, Signal};
 
-/// Time for a statement to end that was stopped because its time was over.
+/// How long a statement may take to end after it was cancelled at its time limit.
 pub(crate) const CANCEL_LIMIT: Duration = Duration::from_secs(2);
 
-/// Why an outcome is unknown.
+/// Why the outcome of a cancelled commit is unknown.
 pub(crate) const UNACKNOWLEDGED: &str =
     "it was cancelled, and no synchronous replica is known to have acknowledged its commit";
 
-/// What the server has said. A session keeps it until the statement ends.
+/// Whether the commit of a statement that is being cancelled waits for a replica, as the server
+/// has reported. The session keeps the watch until the statement ends.
 #[derive(Debug, Default)]
 pub(crate) struct CommitWatch(Rc<Cell<AckWait>>);
 
 impl CommitWatch {
-    /// For the task that stops the statement: takes the server's word, and returns whether to go on. If not, the session is signalled
-    /// once more.
+    /// A callback for the task that cancels the statement. The callback takes the server's report
+    /// and returns whether to cancel. If not, it signals the session once more.
     pub(crate) fn gate(&self, session: Rc<SessionEntry>) -> impl FnOnce(AckWait) -> bool + use<> {
         let watch = Rc::downgrade(&self.0);
         move |wait| {
@@ -39,13 +47,14 @@ impl CommitWatch {
         }
     }
 
-    /// The commit waits, and is not interrupted.
+    /// Whether the commit waits for a replica, and so is not interrupted.
     pub(crate) fn is_waiting(&self) -> bool {
         self.0.get() == AckWait::Own
     }
 }
 
-/// Why the success of a statement that may have committed on `server` is told as an unknown outcome; `None` = it is passed on.
+/// Why the success of a statement that may have committed on `server` is reported as an unknown
+/// outcome; `None` = the success is passed on.
 pub(crate) fn doubt<D: Dialect>(
     server: &PooledConnection<D>,
     watch: Option<&CommitWatch>,
@@ -56,4 +65,36 @@ pub(crate) fn doubt<D: Dialect>(
     server
         .may_be_replaced()
         .then_some("its answer came when another server may already have been the writer")
+}
+
+/// Has the server of a lost connection checked, and counts the loss under the error `code`.
+pub(crate) fn note_loss<D: Dialect>(
+    scope: Scope<'_>,
+    server: &PooledConnection<D>,
+    code: &dyn Display,
+    was_running: bool,
+) {
+    server.suspect();
+    scope.ctx.note_failure(server.row(), code);
+    let is_cut_off = was_running && server.is_cut();
+    scope.stats().cut_off.add(is_cut_off.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::parts::scope::testing::Fixture;
+
+    #[test]
+    fn a_commit_that_waits_for_its_replica_is_not_cancelled() {
+        let fixture = Fixture::new();
+        let Scope { ctx, protocol, .. } = fixture.scope();
+        let place = ctx.shared().seats[ctx.index].take_place();
+        let (session, watch) = (ctx.sessions().open(protocol, place), CommitWatch::default());
+        assert!(watch.gate(session.entry())(AckWait::Others));
+        assert_eq!((watch.is_waiting(), session.take_signal()), (false, None));
+        assert!(!watch.gate(session.entry())(AckWait::Own));
+        assert!(watch.is_waiting());
+        assert_eq!(session.take_signal(), Some(Signal::KillQuery));
+    }
 }

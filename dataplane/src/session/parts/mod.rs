@@ -1,5 +1,66 @@
-//! The parts of a session that both protocols use.
+//! The parts of a session. Each part owns the fields of one feature and serves both protocols.
+//!
+//! A *request* is what a client sends and one server connection answers: a MySQL command, or a
+//! PostgreSQL Query or batch. The function `run` in `frontend/mysql/run.rs` and in
+//! `frontend/pgsql/run.rs` takes each request through these steps:
+//!
+//! ```text
+//! plan ─► delay ─► judge ─► cache ─► admit ─► acquire ─► send ─► relay ─► settle
+//! ```
+//!
+//! | Part | Belongs to | Steps |
+//! |---|---|---|
+//! | [`reader::Route`] | the request | plan; judge, admit and acquire may change the hostgroup |
+//! | [`reader::OwnWrites`] | the session | plan, settle |
+//! | [`rules::Attempts`] | the request | plan, delay, acquire, send; relay after a failure |
+//! | [`begin::DeferredBegin`] | the transaction | plan, acquire |
+//! | [`sharing::Sharing`] | the session | judge, settle |
+//! | [`cache::Cache`] | the request | plan, cache, send, relay, settle |
+//! | [`admission::Admission`] | the request | plan, admit, acquire; freed with the answer |
+//! | [`admission::TransactionSlot`] | the transaction | admit |
+//! | [`account::ServerAccount`] | the session | judge, acquire |
+//! | [`failover::CommitWatch`] | the request | relay |
+//! | [`crate::mirror::Capture`] | each statement | plan or send, relay, settle |
+//! | [`log::Log`] | the session | all |
+//! | [`inspect::HeldServer`] | process lists | none |
+//!
+//! # The order of waits
+//!
+//! | Step | The request waits for | and meanwhile holds |
+//! |---|---|---|
+//! | delay, judge | its delay, and the catalog of stored code | nothing |
+//! | cache | the result of an equal statement | nothing |
+//! | admit | the end of its database's pause | at most a cache fill, which only equal statements await |
+//! | admit | a slot under the workload limits | the same |
+//! | acquire | a connection of the pool | the same, and its slot for at most 250 ms |
+//!
+//! No request waits while it holds something that a running session needs. A request that gets no
+//! connection at once gives its slot back. If the limits are full when its connection comes, it
+//! gives the connection back and returns to `admit`. A session with an open transaction or with
+//! locks waits neither for the cache nor for a pause, a slot or the pool, because other sessions
+//! may be waiting for it. A lone BEGIN opens nothing yet ([`begin`]). The cache comes before
+//! admission, so a hit needs no slot.
+//!
+//! # Adding a part
+//!
+//! 1. Write a type with private fields in a file here. Its methods take a [`scope::Scope`], other
+//!    parts and plain values, never a session or a socket. They return a decision, which the
+//!    protocol turns into bytes. Where the protocols differ, the caller passes the difference in.
+//! 2. If two parts must agree, let the method of one take the other, as [`cache::Cache::look_up`]
+//!    takes the time limit and [`admission::Admission::enter`] the route.
+//! 3. Give the `Request` or the session of each protocol a field of that type, and call it from
+//!    the steps that it concerns. If the part can wait or answer, add a step to both `run`s.
+//!
+//! A part that is not configured must cost one branch and no allocation.
 
 pub(crate) mod account;
+pub(crate) mod admission;
 pub(crate) mod begin;
+pub(crate) mod cache;
 pub(crate) mod failover;
+pub(crate) mod inspect;
+pub(crate) mod log;
+pub(crate) mod reader;
+pub(crate) mod rules;
+pub(crate) mod scope;
+pub(crate) mod sharing;

@@ -149,7 +149,7 @@ async fn open(
         };
         return Err(ErrorFields::fatal(code, refusal.to_string()));
     }
-    let mut parts = identity.key.parts().clone();
+    let mut parts = identity.account.key.parts().clone();
     // `synchronous_standby_names` knows a standby by it.
     let name = identity
         .start
@@ -165,19 +165,15 @@ async fn open(
     }
     let login = Login {
         born: DEDICATED,
-        ..identity.login.clone()
+        ..identity.account.login.clone()
     };
     let request = ConnectionRequest {
-        holder: session.holder(),
-        key: &identity.pool.key(parts),
+        key: &identity.account.pool.key(parts),
         login: &login,
-        hostgroup,
-        avoid: None,
-        since: 0,
-        log: None,
+        ..identity.account.any_in(session, hostgroup)
     };
     let acquired = async {
-        let acquire = pin!(identity.pool.acquire(&config, request));
+        let acquire = pin!(identity.account.pool.acquire(&config, request));
         Ok(session.watch(link, acquire).await??)
     };
     let server = acquired.await.map_err(no_connection)?;

@@ -1,0 +1,318 @@
+//! The acquire step: a connection for a request, with the session's settings on it.
+//!
+//! Usually the session holds a connection that lacks nothing, or its worker has an idle one. Every
+//! other case is a dialogue.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
+
+use quorumsql_wire::mysql::error_code;
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
+
+use super::MysqlSession;
+use super::connection::reset;
+use super::execute::prepare_again;
+use super::lost::{LOST, LossCause};
+use super::request::{Request, ServerCommand};
+use crate::backend::mysql::align::AlignError;
+use crate::backend::mysql::call::BrokenBackend;
+use crate::backend::mysql::{Backend, Mysql, Traces};
+use crate::config::Protocol;
+use crate::frontend::drive::Next;
+use crate::logs;
+use crate::pool::{self, Dialect as _, PooledConnection};
+use crate::rules::Multiplex;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::account::may_take_idle;
+use crate::stats::digests::RowCounts;
+use crate::worker::session::{Interruption, NoConnection, Signal};
+use crate::workload::Entry;
+
+/// The outcome of the acquire step.
+pub(super) enum Acquired {
+    Ready(PooledConnection<Mysql>),
+    /// The request needs a dialogue, to prepare this connection or to wait for one.
+    Pending(Option<PooledConnection<Mysql>>),
+}
+
+impl SessionState {
+    /// Whether a connection lacks nothing for a command.
+    fn is_ready(&self, server: &Backend, request: &Request) -> bool {
+        server.state.settings == self.settings
+            && self.begin.is_none()
+            && request
+                .command
+                .statement(self)
+                .is_none_or(|statement| server.state.prepared.has(statement))
+            && self.lost_insert_id(server, request).is_none()
+            && !request.has_lost(Effects::NEXTVAL)
+            && !request.may_read_counts_of_others()
+    }
+
+    /// `LAST_INSERT_ID()`, if the command may need it and its connection may not have it.
+    fn lost_insert_id(&self, server: &Backend, request: &Request) -> Option<u64> {
+        let (id, sent) = (self.last_insert_id, &request.traits);
+        let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID)
+            || sent.is_opaque()
+            || sent.hides_insert_id();
+        // Setting it would take the counts away.
+        let needs_counts = request.on_held && sent.effects.contains(Effects::FOUND_ROWS);
+        (id != 0
+            && request.command.runs()
+            && !server.state.has_insert_id
+            && needs_it
+            && !needs_counts)
+            .then_some(id)
+    }
+}
+
+impl MysqlSession {
+    /// Answers a SET of variables that its hostgroup ignores. The session keeps the values for
+    /// other hostgroups.
+    #[inline]
+    pub(super) fn skip_ignored_set(&mut self, request: &Request) -> ControlFlow<Next> {
+        let Some(changes) =
+            (request.changes()).filter(|changes| request.hostgroup_ignores(changes))
+        else {
+            return Continue(());
+        };
+        self.state.apply(changes);
+        self.end_request(request, RowCounts::default());
+        Break(self.send_ok(request.packet.sequence, ""))
+    }
+
+    /// Takes the connection that the session holds, or an idle one of the worker.
+    #[inline]
+    pub(super) fn acquire(&mut self, request: &Request) -> Acquired {
+        if !matches!(request.command, ServerCommand::Prepare { .. }) {
+            self.state.affinity.before(&request.traits);
+        }
+        let server = if request.on_held {
+            self.held.take()
+        } else if self.held.is_none() && may_take_idle(&request.route, &request.attempts) {
+            let wanted = pool::ConnectionRequest {
+                since: request.route.read().since,
+                ..self
+                    .account
+                    .any_in(&self.session, request.route.hostgroup())
+            };
+            self.account.pool.acquire_now(&request.config, &wanted)
+        } else {
+            None
+        };
+        let Some(mut server) = server else {
+            return Acquired::Pending(None);
+        };
+        let is_ready = |server: &Backend| self.state.is_ready(server, request);
+        // The pool has just checked that an idle connection is quiet.
+        let is_fit = if request.on_held {
+            server.is_quiet() && is_ready(&server)
+        } else {
+            is_ready(&server)
+                || server.prefer(|other| is_ready(other) && Mysql::fits(other, &self.account.login))
+        };
+        if is_fit && !request.may_need_index() {
+            Acquired::Ready(server)
+        } else {
+            Acquired::Pending(Some(server))
+        }
+    }
+
+    /// Finds a connection for a command, brings it to the session's settings, and sends. Nothing of the command is sent before every step was
+    /// confirmed.
+    pub(super) async fn prepare_and_send(
+        &mut self,
+        mut request: Request,
+        mut at_hand: Option<PooledConnection<Mysql>>,
+    ) -> Next {
+        if !request.on_held
+            && let Some(held) = self.held.take()
+        {
+            // It was kept for a few statements only, and this one goes elsewhere.
+            self.state.affinity.drop_soft();
+            if Box::pin(self.give_back(held)).await == Next::End {
+                let _ = self.fail(request, error_code::SERVER_LOST, LOST);
+                return Next::End;
+            }
+        }
+        let is_setting = matches!(
+            request.facts.command.as_deref(),
+            Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
+        );
+        let will_keep = request.traits.multiplex == Some(Multiplex::Pin)
+            || self.is_fast_forward()
+            || self.state.begin.is_some();
+        if is_setting
+            && at_hand.is_none()
+            && !will_keep
+            && let Some(readers) = self
+                .ctx
+                .stand_in(Protocol::Mysql, request.route.hostgroup())
+        {
+            request.route.use_stand_in(readers);
+        }
+        if let Some(text) = self.fenced(&request) {
+            return self.refuse_fenced(request, at_hand, text);
+        }
+        let mut unfit = None;
+        let mut server = loop {
+            let mut server = match at_hand.take() {
+                Some(server) => server,
+                None => match self.await_connection(&mut request, unfit.take()).await {
+                    Ok(server) => server,
+                    Err(reason) => return self.on_no_connection(request, reason),
+                },
+            };
+            self.session.log.enter(logs::Phase::Connect);
+            request.route.follow_connection(server.hostgroup());
+            // The request may have given up its slot while it waited.
+            let entry = self.enter(&mut request);
+            if !matches!(entry, Entry::Run) {
+                server.release();
+                return match self.on_entry(request, entry) {
+                    Continue(request) => self.resume(request),
+                    Break(next) => next,
+                };
+            }
+            // Behind a wait at a full pool it has most often just served a client like this one.
+            let is_plain = !request.on_held && !request.may_need_index();
+            if is_plain && self.state.is_ready(&server, &request) && server.is_quiet() {
+                return self.send(server, request);
+            }
+            // Close connections that cannot take the session's settings; the pool then opens a new
+            // one.
+            if request.on_held || Box::pin(self.can_have(&mut server, &request)).await {
+                break server;
+            }
+            unfit = Some(server);
+        };
+        let aligned = Box::pin(self.align(&mut server, &request)).await;
+        if matches!(aligned, Ok(Ok(()))) {
+            self.on_begun(&mut request);
+        }
+        match aligned {
+            Ok(Ok(())) if request.may_need_index() => {
+                Box::pin(self.send_nearest(server, request)).await
+            }
+            Ok(Ok(())) => self.send(server, request),
+            // A new schema or table may not have arrived on a reader yet.
+            Ok(Err(AlignError::Refused(_))) if request.route.read().may_rerun => {
+                self.prepare_on_writer(server, request)
+            }
+            Ok(Err(AlignError::Refused(payload))) => {
+                self.fail_on(server, request, |client, sequence| {
+                    client.send_payload(sequence, &payload)
+                })
+            }
+            Ok(Err(AlignError::Broken(error))) => {
+                self.lose(server, request, LossCause::Server(error.to_string()), None)
+            }
+            Err(loss) => self.lose(server, request, loss, None),
+        }
+    }
+
+    /// Waits for a connection of the pool, perhaps in place of an `unfit` one.
+    async fn await_connection(
+        &mut self,
+        request: &mut Request,
+        unfit: Option<PooledConnection<Mysql>>,
+    ) -> Result<PooledConnection<Mysql>, NoConnection> {
+        let hostgroup = request.route.hostgroup();
+        let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == hostgroup);
+        let acquire = pin!(self.account.acquire(
+            (&self.ctx, &self.session),
+            &request.config,
+            (&request.route, &request.attempts),
+            &mut request.admission,
+            unfit,
+        ));
+        Ok(self.session.watch(&mut self.link, acquire).await??)
+    }
+
+    /// Whether a connection of the pool can be brought to the session's settings, perhaps after a change to another idle one, or a reset. What
+    /// others have taken from sequences on it is none of the session's, and goes with a reset only.
+    async fn can_have(&self, server: &mut PooledConnection<Mysql>, request: &Request) -> bool {
+        let mut goal = self.state.settings.clone();
+        if let Some(schema) = request.schema() {
+            schema.clone_into(&mut goal.schema);
+        }
+        let can_become = |server: &Backend| server.state.settings.can_become(&goal);
+        let is_fit = !request.has_lost(Effects::NEXTVAL)
+            && (can_become(server)
+                || server
+                    .prefer(|other| can_become(other) && Mysql::fits(other, &self.account.login)));
+        is_fit || reset(&self.ctx, server).await && can_become(server)
+    }
+
+    /// Everything that goes before a command on its connection.
+    async fn align(
+        &mut self,
+        server: &mut PooledConnection<Mysql>,
+        request: &Request,
+    ) -> Result<Result<(), AlignError>, LossCause> {
+        if !server.is_quiet() {
+            return Ok(Err(BrokenBackend::Closed.into()));
+        }
+        let (insert_id, settings) = (
+            self.state.lost_insert_id(server, request),
+            &self.state.settings,
+        );
+        let statement = request.command.statement(&self.state);
+        let mut steps = pin!(async {
+            server
+                .align(
+                    settings,
+                    request.changes().is_some() || request.schema().is_some(),
+                )
+                .await?;
+            if request.may_read_counts_of_others() {
+                server.select_row("SELECT 1 LIMIT 1").await?;
+            }
+            if let Some(id) = insert_id {
+                // Unless an INSERT has made a newer one here. Its answer does not say whether it has made its id or was given it.
+                let _set = server
+                    .run(&format!(
+                        "DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))"
+                    ))
+                    .await?;
+                server.state.leave(Traces::OfStatement);
+                server.state.has_insert_id = true;
+            }
+            if let Some(statement) = statement.filter(|it| !server.state.prepared.has(it)) {
+                prepare_again(server, settings, &statement.text).await?;
+            }
+            // Last, so that no refusal leaves a transaction open.
+            if let Some(begin) = &self.state.begin {
+                server.cells().queries.add(1);
+                server
+                    .run(begin.sql())
+                    .await?
+                    .map_err(AlignError::Refused)?;
+            }
+            Ok(())
+        });
+        let (ticker, limit) = (self.ctx.ticker(), request.time_limit());
+        let mut is_stopped = false;
+        let watched = loop {
+            match ticker
+                .guard(
+                    limit,
+                    pin!(self.session.watch(&mut self.link, steps.as_mut())),
+                )
+                .await
+            {
+                // It waits for the statement: here it would cost the transaction.
+                Ok(Err(Interruption::Signal(Signal::KillQuery))) if request.on_held => {
+                    is_stopped = true
+                }
+                watched => break watched,
+            }
+        };
+        if is_stopped {
+            self.session.signal(Signal::KillQuery);
+        }
+        watched
+            .map_err(|_| LossCause::TimedOut)?
+            .map_err(LossCause::from)
+    }
+}

@@ -1,0 +1,168 @@
+//! A command of a MySQL client that a server answers.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_wire::mysql::scanner::ResponseKind;
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass};
+
+use super::mirror::Mirrored;
+use super::packet::CommandPacket;
+use crate::backend::mysql::prepared::{BoundStatement, StatementText};
+use crate::pipeline::attempts::Failure;
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::snapshot::Snapshot;
+use crate::session::mysql::affinity::StatementTraits;
+use crate::session::mysql::state::SessionState;
+use crate::session::parts::admission::Admission;
+use crate::session::parts::cache::Cache;
+use crate::session::parts::reader::Route;
+use crate::session::parts::rules::Attempts;
+
+/// A client's command for a server, with the state of each part that it passes.
+pub(super) struct Request {
+    pub(super) command: ServerCommand,
+    pub(super) packet: CommandPacket,
+    /// The scan of the statement's text.
+    pub(super) facts: Rc<KnownStatement>,
+    pub(super) traits: StatementTraits,
+    /// The configuration under which the request was planned, kept until it is answered.
+    pub(super) config: Rc<Snapshot>,
+    /// Whether the request runs on the connection that the session holds.
+    pub(super) on_held: bool,
+    /// The start time, of [`quorumsql_io::ticker::micros`], if the request is counted.
+    pub(super) started: Option<u64>,
+    pub(super) is_judged: bool,
+    /// Why stored code pins the session after this request.
+    pub(super) pin: Option<&'static str>,
+    pub(super) route: Route,
+    pub(super) attempts: Attempts,
+    pub(super) cache: Cache,
+    pub(super) admission: Admission,
+    pub(super) mirrored: Option<Box<Mirrored>>,
+}
+
+impl Request {
+    /// How long the request may run on its server.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.attempts
+            .time_limit(&self.config.mysql, self.route.hostgroup())
+    }
+
+    /// Whether the rules let the request go to one more connection after `failure`.
+    pub(super) fn has_retry(&self, failure: Failure) -> bool {
+        self.attempts
+            .has_retry(&self.config.mysql.variables, failure)
+    }
+
+    /// Treats the request as a write, whatever its text says, because a reader has refused it.
+    pub(super) fn assume_write(&mut self) {
+        self.traits.class = StatementClass::Other;
+        self.cache.leave();
+    }
+
+    /// Settings that it changes, all of which the session can remember.
+    pub(super) fn changes(&self) -> Option<&SettingChanges> {
+        match self
+            .facts
+            .command
+            .as_deref()
+            .filter(|_| self.command.runs())
+        {
+            Some(MysqlCommand::Set(MysqlSet::Settings(changes))) => Some(changes),
+            _ => None,
+        }
+    }
+
+    /// Whether all that a SET changes is in `ignore_session_variables`.
+    pub(super) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
+        let Some(setup) = &self
+            .config
+            .mysql
+            .hostgroups
+            .of(self.route.hostgroup())
+            .setup
+        else {
+            return false;
+        };
+        changes.autocommit.is_none()
+            && !changes.sql_mode
+            && changes.computed.is_empty()
+            && self.facts.statements == 1
+            && changes
+                .variables
+                .iter()
+                .all(|(name, _)| setup.ignores(name))
+    }
+
+    /// The schema that it changes to.
+    pub(super) fn schema(&self) -> Option<&str> {
+        match self
+            .facts
+            .command
+            .as_deref()
+            .filter(|_| self.command.runs())
+        {
+            Some(MysqlCommand::Use(schema)) => Some(schema),
+            _ => None,
+        }
+    }
+
+    /// What it runs out of sight may ask for the counts of the connection's last statement.
+    pub(super) fn may_read_counts_of_others(&self) -> bool {
+        !self.on_held && self.pin.is_some()
+            || self.has_lost(Effects::PREPARE_TEXT)
+            || self.has_lost(Effects::EXECUTE_TEXT)
+    }
+
+    /// It runs on another connection than the statement before it, and reads this of that.
+    pub(super) fn has_lost(&self, effect: Effects) -> bool {
+        self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
+    }
+}
+
+/// What it is to the protocol.
+pub(super) enum ServerCommand {
+    /// COM_QUERY, COM_INIT_DB, COM_REFRESH.
+    Query,
+    /// COM_FIELD_LIST.
+    FieldList,
+    /// COM_STMT_PREPARE, under this id of the client's.
+    Prepare { id: u32, text: Arc<StatementText> },
+    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE; whether it carries the types of its parameters.
+    Execute { id: u32, types_follow: bool },
+    /// COM_STMT_FETCH.
+    Fetch { id: u32 },
+    /// COM_STMT_RESET of a statement with an open cursor.
+    CloseCursor { id: u32 },
+    /// COM_PING of a session that depends on its connection.
+    Ping,
+}
+
+impl ServerCommand {
+    /// It runs a statement.
+    pub(super) const fn runs(&self) -> bool {
+        matches!(self, Self::Query | Self::Execute { .. })
+    }
+
+    /// The prepared statement that it executes.
+    pub(super) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
+        let Self::Execute { id, .. } = self else {
+            return None;
+        };
+        session
+            .statements
+            .get(*id)
+            .map(|statement| &statement.bound)
+    }
+
+    pub(super) const fn response(&self) -> ResponseKind {
+        match self {
+            Self::Query | Self::Execute { .. } => ResponseKind::Results,
+            Self::Prepare { .. } => ResponseKind::Prepare,
+            Self::FieldList | Self::Fetch { .. } => ResponseKind::Rows,
+            Self::CloseCursor { .. } | Self::Ping => ResponseKind::Simple,
+        }
+    }
+}

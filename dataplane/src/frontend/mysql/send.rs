@@ -1,0 +1,106 @@
+//! The send step: the last checks of a request, and its bytes for the server.
+
+use quorumsql_wire::mysql::error_code;
+use quorumsql_wire::mysql::scanner::ResponseScanner;
+use quorumsql_wire::sql::Effects;
+
+use super::execute::send_execute;
+use super::lost::LossCause;
+use super::relay::RunningRequest;
+use super::request::{Request, ServerCommand};
+use super::{MysqlSession, Phase};
+use crate::backend::mysql::Mysql;
+use crate::config::Protocol;
+use crate::frontend::drive::Next;
+use crate::pool::PooledConnection;
+
+/// What the client hears whose statement asks for counts that no connection of its has any more.
+const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
+     put both into one transaction or one text";
+
+impl MysqlSession {
+    /// Hands the command to its server.
+    pub(super) fn send(
+        &mut self,
+        mut server: PooledConnection<Mysql>,
+        mut request: Request,
+    ) -> Next {
+        // The fence first: a lease is renewed only when the placement that closes a writer is in force.
+        if let Some(text) = self.fenced(&request) {
+            return self.refuse_fenced(request, Some(server), text);
+        }
+        if server.is_cut() {
+            return self.lose(server, request, LossCause::out_of_service(), None);
+        }
+        self.state.affinity.has_selected &= request.on_held;
+        let lacks_select = request.facts.needs_select
+            && request.command.runs()
+            && !self.state.affinity.has_selected;
+        if request.has_lost(Effects::FOUND_ROWS) || lacks_select {
+            return self.fail_on(server, request, |client, sequence| {
+                client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST)
+            });
+        }
+        (request.cache).on_sent(self.scope(), &request.config.mysql, server.row());
+        self.session.log.with(|trace| trace.sent_to(server.row()));
+        if let Some(mirrored) = &mut request.mirrored {
+            mirrored.start_clock();
+        }
+        let sequence = request.packet.sequence;
+        let mut answer_sequence = request.packet.server_sequence;
+        match &request.command {
+            ServerCommand::Execute { id, types_follow } => {
+                if let Some(statement) = self.state.statements.get(*id) {
+                    answer_sequence = send_execute(
+                        &mut server,
+                        &mut request.packet,
+                        statement,
+                        &self.state.long_data,
+                        *types_follow,
+                    );
+                    server.cells().bytes_sent.add(
+                        self.state
+                            .long_data
+                            .of(statement.bound.id)
+                            .map(|(_, data)| data.len() as u64)
+                            .sum(),
+                    );
+                }
+            }
+            _ => server.send(&request.packet.raw),
+        }
+        self.ctx.stats(Protocol::Mysql).forwarded.add(1);
+        server.cells().queries.add(1);
+        server
+            .cells()
+            .bytes_sent
+            .add(request.packet.raw.len() as u64);
+        if let Some(error) = server.link().take_send_error() {
+            // The connection had died: the command was not whole at the server.
+            return self.lose(server, request, LossCause::Server(error.to_string()), None);
+        }
+        let mut scanner = ResponseScanner::new(
+            request.command.response(),
+            server.state.capabilities,
+            self.capabilities,
+        )
+        .with_file_requests()
+        .with_sequence_shift(sequence.wrapping_sub(answer_sequence));
+        if let ServerCommand::Prepare { id, .. } = request.command {
+            scanner = scanner.with_statement(id);
+        }
+        if request.command.runs() {
+            server.begin_write(request.traits.class);
+        }
+        self.session.timer.arm(request.time_limit());
+        self.phase = Phase::Running(Box::new(RunningRequest {
+            server,
+            request,
+            scanner,
+            kept: None,
+            commit: None,
+            is_overdue: false,
+        }));
+        Next::Wait
+    }
+}

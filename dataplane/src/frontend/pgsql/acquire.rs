@@ -1,0 +1,204 @@
+//! The acquire step: a connection for a request, with the session's settings on it.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+
+use quorumsql_wire::sql::{Effects, StatementClass};
+
+use super::messages::MessageStep;
+use super::{
+    AttachedServer, End, Exchange, PgsqlSession, Phase, SessionState, TransactionChanges, shutdown,
+};
+use crate::config::Protocol;
+use crate::logs;
+use crate::pool::snapshot::Snapshot;
+use crate::session::pgsql::pending::OnSuccess;
+use crate::session::pgsql::settings::means_literals;
+
+use std::pin::pin;
+
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
+
+use super::deadline::CANCELLED;
+use super::request::Request;
+use crate::backend::pgsql::{PgBackend, Pgsql};
+use crate::pool::{AcquireError, Dialect as _, PooledConnection};
+use crate::session::parts::account::may_take_idle;
+use crate::session::pgsql::pins::PinSet;
+use crate::worker::session::{Interruption, NoConnection, Signal};
+
+impl PgsqlSession {
+    /// Continues if the session has a connection that lacks nothing for `request`. Otherwise the
+    /// request waits for a connection, or for the commands that prepare the one in hand.
+    #[inline]
+    pub(super) fn acquire(
+        &mut self,
+        config: &Snapshot,
+        request: &Request,
+    ) -> ControlFlow<MessageStep> {
+        if self.is_in_batch() {
+            return Continue(());
+        }
+        let (account, route, attempts) =
+            (&self.identity.account, &request.route, &request.attempts);
+        if self.server.is_none()
+            && may_take_idle(route, attempts)
+            && let Some(conn) = account
+                .pool
+                .acquire_now(config, &account.wanted(&self.guard, route, attempts))
+        {
+            self.attach(conn, request.effects);
+        }
+        let Some(server) = &mut self.server else {
+            return Break(MessageStep::Dialogue);
+        };
+        if !server.conn.is_spared() {
+            return Break(MessageStep::Dialogue);
+        }
+        if !server.is_ready(&self.state, request) {
+            self.align();
+        } else if self.begin.is_some() {
+            self.send_begin(config, request);
+        } else if !self.begin_without_foreign_numbers(request) {
+            return Continue(());
+        }
+        Break(MessageStep::Hold)
+    }
+
+    /// Waits for a connection of the pool. A failure is the answer of the waiting request.
+    pub(super) async fn await_connection(&mut self) -> Result<(), End> {
+        let (config, has_said_goodbye) = (self.config(), self.input.has_said_goodbye());
+        let Phase::Waiting(request) = &mut self.phase else {
+            return Ok(());
+        };
+        let effects = request.effects;
+        let acquired = {
+            let acquire = pin!(self.identity.account.acquire(
+                (&self.ctx, &self.guard),
+                &config,
+                (&request.route, &request.attempts),
+                &mut request.admission,
+                None,
+            ));
+            // Requests before a Terminate run even if the client is gone.
+            if has_said_goodbye {
+                Ok(acquire.await)
+            } else {
+                self.guard.watch(&mut self.link, acquire).await
+            }
+        };
+        match acquired
+            .map_err(NoConnection::from)
+            .and_then(|conn| Ok(conn?))
+        {
+            Ok(conn) => self.attach(conn, effects),
+            Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
+            Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => {
+                return Err(End::Fatal(shutdown()));
+            }
+            Err(mut error) => {
+                if let NoConnection::Unavailable(error) = &mut error {
+                    self.ctx.shared().pins.explain(Protocol::Pgsql, error);
+                }
+                self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
+                self.fail_front(&acquire_error(&error));
+            }
+        }
+        Ok(())
+    }
+
+    fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
+        if let Phase::Waiting(request) = &mut self.phase {
+            request.route.follow_connection(conn.hostgroup());
+        }
+        let (sequences, login) = (self.state.sequences, &self.identity.account.login);
+        if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
+            conn.prefer(|other| {
+                sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
+            });
+        }
+        // A connection that learns its names would fit fewer clients afterwards.
+        let has_names = |other: &PgBackend| login.names.is_within(&other.state.names);
+        if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
+            conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
+        }
+        self.server = Some(Box::new(AttachedServer {
+            conn,
+            rest: None,
+            hides_rest: false,
+            output: None,
+            request: Request::default(),
+            exchange: Exchange::Plain,
+            cancellation: None,
+            awaits_write: false,
+            pins: PinSet::default(),
+            tickets: Default::default(),
+            unread: Default::default(),
+            is_doubtful: false,
+            has_mirrored: false,
+            listens: None,
+            transaction: TransactionChanges::default(),
+        }));
+    }
+
+    /// Gives the connection the session's settings, and the names of those that it has had.
+    #[cold]
+    fn align(&mut self) {
+        self.guard.log.enter(logs::Phase::Connect);
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let (settings, state) = (self.state.settings.clone(), &mut server.conn.state);
+        let unknown = self
+            .state
+            .made_names
+            .iter()
+            .filter(|name| !state.names.has(name));
+        let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+        steps.extend(state.steps_to(&settings));
+        let mut commands = Vec::with_capacity(256);
+        state.encode_steps(&mut commands, &steps);
+        state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
+        self.state
+            .made_names
+            .iter()
+            .for_each(|name| state.names.add(name));
+        self.send_internal_command(OnSuccess::Align(settings), |out| {
+            out.extend_from_slice(&commands)
+        });
+    }
+}
+
+impl AttachedServer {
+    /// Whether `request` needs no commands of ours first. A failed transaction takes none, and runs
+    /// none of the client's.
+    fn is_ready(&self, state: &SessionState, request: &Request) -> bool {
+        // A query of ours would come too early for SET TRANSACTION.
+        let sets_transaction = || {
+            self.conn.status == TransactionStatus::InTransaction
+                && request.class == StatementClass::Set
+                && request.effects == Effects::TRANSACTION_SETTING
+        };
+        state.settings == self.conn.state.settings
+            && state.made_names.is_within(&self.conn.state.names)
+            || self.conn.status == TransactionStatus::Failed
+            || sets_transaction()
+    }
+}
+
+/// The client's text for a request that gets no connection. What stands behind it is in the detail.
+fn acquire_error(reason: &NoConnection) -> ErrorFields {
+    match reason {
+        NoConnection::Unavailable(AcquireError::Refused(refusal)) => {
+            let code =
+                std::str::from_utf8(&refusal.sqlstate).unwrap_or(sqlstate::CONNECTION_FAILURE);
+            ErrorFields::error(code, format!("server login failed: {}", refusal.message))
+        }
+        NoConnection::Unavailable(error) => {
+            ErrorFields::error(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause())
+        }
+        NoConnection::Interrupted(_) => ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED),
+    }
+}

@@ -1,0 +1,124 @@
+//! A Query, a FunctionCall or a batch of a PostgreSQL client, which one server answers.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+
+use super::cache::CachedRequest;
+use super::repeat::RepeatOn;
+use super::sharing::Verdict;
+use super::terminated::Terminated;
+use crate::config::Variables;
+use crate::fence::UNSEEN_WRITES;
+use crate::pipeline::Run;
+use crate::pipeline::attempts::Failure;
+use crate::pipeline::mirror::MirrorPlan;
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::snapshot::Snapshot;
+use crate::rules::Multiplex;
+use crate::session::parts::admission::Admission;
+use crate::session::parts::cache::Cache;
+use crate::session::parts::reader::Route;
+use crate::session::parts::rules::Attempts;
+
+/// A request with what is known of its statements, and the state of each part that it passes.
+#[derive(Debug, Default)]
+pub(super) struct Request {
+    /// The configuration under which the latest statement was planned. `None` while no answer is
+    /// due, so that an idle session keeps no old configuration alive.
+    pub(super) config: Option<Rc<Snapshot>>,
+    pub(super) route: Route,
+    pub(super) attempts: Attempts,
+    pub(super) cache: Cache<CachedRequest>,
+    pub(super) admission: Admission,
+    /// The copy that the rules want of the latest statement.
+    pub(super) mirror: Option<Rc<MirrorPlan>>,
+    /// `multiplex` of the latest statement's rules.
+    pub(super) multiplex: Option<Multiplex>,
+
+    /// The class and effects of all statements together.
+    pub(super) class: StatementClass,
+    pub(super) effects: Effects,
+    /// The digest of the first statement.
+    pub(super) digest: u64,
+    /// The scan of a Query's text.
+    pub(super) text: Option<Rc<KnownStatement>>,
+    /// The text that the server gets in place of the client's Query.
+    pub(super) rewritten: Option<Rc<Vec<u8>>>,
+    /// The texts that call functions or change settings.
+    pub(super) texts: Vec<Rc<KnownStatement>>,
+    /// The request calls `set_config` and writes nothing.
+    pub(super) only_sets: bool,
+    /// The first statement begins a transaction.
+    pub(super) begins: bool,
+    /// A statement ends a transaction.
+    pub(super) ends: bool,
+    /// Later requests depend on this one, so the session cannot go on if it fails here.
+    pub(super) sets_context: bool,
+    /// The fence counts the request as a write, or its transaction has had one.
+    pub(super) writes: bool,
+
+    /// The id of the batch's statement whose rules were evaluated last; 0 = none.
+    pub(super) evaluated: u64,
+    /// The time limit of the last Execute, until the next statement is sent.
+    pub(super) last_limit: Option<Duration>,
+    /// A Bind of the batch has been sent.
+    pub(super) has_bound: bool,
+    /// The batch has no Bind.
+    pub(super) only_prepares: bool,
+    /// The request is a Query that ends a batch outside a transaction block, and begins none.
+    pub(super) ends_pipeline: bool,
+
+    /// What the catalog of stored code says of the request.
+    pub(super) verdict: Verdict,
+    /// The request waits for the end of its database's pause.
+    pub(super) awaits_resume: bool,
+    /// The failure after which the request may run again.
+    pub(super) repeat_on: Option<RepeatOn>,
+    /// Set if the server has ended the request, which runs again only if that was a shutdown.
+    pub(super) terminated: Option<Box<Terminated>>,
+}
+
+impl Request {
+    /// Takes over the plan of the first statement. `only_prepares` must be set before.
+    #[inline]
+    pub(super) fn follow(&mut self, run: &mut Run, facts: &StatementFacts, variables: &Variables) {
+        self.route = Route::planned(run);
+        self.attempts = Attempts::planned(run, variables, !self.only_prepares);
+        self.admission = Admission::planned(run);
+        (self.mirror, self.multiplex) = (run.mirror.take(), run.multiplex);
+        self.digest = facts.digest;
+        if run.read.may_write {
+            self.assume_write();
+        }
+    }
+
+    /// Treats the request as a write, whatever its text says, because a reader has refused it.
+    pub(super) fn assume_write(&mut self) {
+        (self.class, self.repeat_on) = (StatementClass::Other, None);
+        self.cache.leave();
+    }
+
+    /// Whether the rules let the request go to one more connection after `failure`.
+    pub(super) fn has_retry(&self, failure: Failure) -> bool {
+        let config = self.config.as_ref();
+        config.is_some_and(|config| self.attempts.has_retry(&config.pgsql.variables, failure))
+    }
+
+    /// Notes the text of one of the request's statements.
+    #[inline]
+    pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+        if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
+            self.texts.push(Rc::clone(text));
+        }
+    }
+}
+
+/// Whether a text only sets parameters, though it is no SET.
+pub(super) fn only_sets(facts: &StatementFacts) -> bool {
+    facts.effects.contains(Effects::SET_CONFIG)
+        && facts.statements == 1
+        && !facts.writes
+        && !facts.effects.intersects(UNSEEN_WRITES)
+}

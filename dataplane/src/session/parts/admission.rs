@@ -1,0 +1,269 @@
+//! Workload limits: a request runs, waits without a connection, is diverted, or is refused.
+
+use super::reader::Route;
+use super::scope::Scope;
+use crate::config::ProtocolConfig;
+use crate::pipeline::Run;
+use crate::workload::{Class, Entry, Refusal, Standing, Ticket, WorkloadConfig};
+
+/// A request's workload class and its place under the limits. Dropping it frees the place.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    /// The class of the request's latest statement.
+    class: Class,
+    /// `None` if no limit, tenant or breaker concerns the request.
+    ticket: Option<Box<Ticket>>,
+}
+
+/// The slot that an open transaction keeps between its statements, if it has one.
+#[derive(Debug, Default)]
+pub(crate) struct TransactionSlot(Option<Box<Ticket>>);
+
+impl Admission {
+    /// Takes over the class and the ticket from the plan.
+    #[inline]
+    pub(crate) fn planned(run: &mut Run) -> Self {
+        Self {
+            class: run.class,
+            ticket: run.ticket.take(),
+        }
+    }
+
+    /// The admission of a request that has no plan.
+    pub(crate) fn with_ticket(ticket: Option<Box<Ticket>>) -> Self {
+        Self {
+            class: Class::default(),
+            ticket,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn class(&self) -> Class {
+        self.class
+    }
+
+    /// The class by which the limits count the request, which is a batch's lowest; `None` if they
+    /// do not concern the request.
+    pub(crate) fn limited_class(&self) -> Option<Class> {
+        self.ticket.as_deref().map(Ticket::class)
+    }
+
+    #[inline]
+    pub(crate) fn is_limited(&self) -> bool {
+        self.ticket.is_some()
+    }
+
+    /// Exempts a request that is no work for a server.
+    pub(crate) fn exempt(&mut self) {
+        self.ticket = None;
+    }
+
+    /// Takes over the slot that the transaction has kept since this statement was prepared.
+    pub(crate) fn take_over(&mut self, slot: &mut TransactionSlot) {
+        if let Some(ticket) = &mut self.ticket {
+            ticket.take_over(&mut slot.0);
+        }
+    }
+
+    /// Checks the request against the limits; a request that has a slot keeps it. After
+    /// [`Entry::Divert`], `route` leads to the new hostgroup and the request must enter again.
+    pub(crate) fn enter(
+        &mut self,
+        scope: Scope<'_>,
+        side: &ProtocolConfig,
+        route: &mut Route,
+        standing: Standing,
+        may_divert: bool,
+    ) -> Entry {
+        let Some(ticket) = &mut self.ticket else {
+            return Entry::Run;
+        };
+        ticket.may_divert &= may_divert;
+        let gate = (scope.ctx, scope.protocol);
+        let entry = ticket.enter(gate, scope.origin, route.hostgroup(), standing);
+        if let Entry::Divert(hostgroup) = entry {
+            route.divert(side, hostgroup);
+        }
+        entry
+    }
+
+    pub(crate) fn is_queued(&self) -> bool {
+        self.ticket.as_deref().is_some_and(Ticket::is_waiting)
+    }
+
+    /// Waits in the queue after [`Entry::Wait`]. Dropping the future gives up the place.
+    pub(crate) async fn turn(&mut self) -> Result<(), Box<Refusal>> {
+        match &mut self.ticket {
+            Some(ticket) => ticket.turn().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Gives the slot back unused, before a long wait for a connection or for the end of a pause.
+    /// The request must enter again.
+    pub(crate) fn withdraw(&mut self) {
+        if let Some(ticket) = &mut self.ticket {
+            ticket.withdraw();
+        }
+    }
+
+    /// Whether the request has had to give up both a slot and a connection for want of the other.
+    pub(super) fn has_queued_again(&self) -> bool {
+        self.ticket.as_deref().is_some_and(Ticket::has_queued_again)
+    }
+
+    /// The microseconds that the request has waited in the queue; 0 when asked again.
+    #[inline]
+    pub(crate) fn take_wait(&mut self) -> u64 {
+        self.ticket.as_mut().map_or(0, |ticket| ticket.take_wait())
+    }
+
+    /// Frees the slot of an answered request, or leaves it to the transaction that it was for.
+    #[inline]
+    pub(crate) fn finish(&mut self, slot: &mut TransactionSlot, may_be_in_transaction: bool) {
+        if let Some(ticket) = self.ticket.take()
+            && ticket.outlasts_statement()
+            && may_be_in_transaction
+        {
+            slot.0.get_or_insert(ticket);
+        }
+    }
+
+    /// Makes the first request of a transaction wait on behalf of its deferred BEGIN, too.
+    pub(super) fn follow_begin(&mut self, begin: Option<&Ticket>, runs: bool) {
+        self.ticket = Ticket::of_first_statement(begin, self.ticket.take(), runs);
+    }
+
+    /// Keeps the slot for a statement that is bound now and executed by a later batch.
+    pub(crate) fn keep_for_execution(&mut self) {
+        if let Some(ticket) = &mut self.ticket {
+            ticket.keep_for_execution();
+        }
+    }
+
+    /// Admits a batch once, as its statement with the lowest priority. `others` are the tickets of
+    /// the statements after the first, which `begins` a transaction or not.
+    pub(crate) fn cover_batch(
+        &mut self,
+        rows: &WorkloadConfig,
+        begins: bool,
+        others: impl DoubleEndedIterator<Item = Box<Ticket>>,
+    ) {
+        let of_begin = self.ticket.take_if(|_| begins);
+        let tickets = others.rev().chain(self.ticket.take());
+        let heaviest = tickets.max_by_key(|ticket| ticket.weight(rows));
+        self.ticket = Ticket::of_first_statement(of_begin.as_deref(), heaviest, true);
+        if let Some(ticket) = &mut self.ticket {
+            ticket.may_divert = false;
+        }
+    }
+
+    /// Adds a `late` statement to a batch that a server has begun. Like a later statement of a
+    /// transaction, it counts and does not wait.
+    pub(crate) fn join(
+        &mut self,
+        scope: Scope<'_>,
+        side: &ProtocolConfig,
+        mut late: Self,
+        mut route: Route,
+        standing: Standing,
+    ) -> Result<(), Box<Refusal>> {
+        if let (Some(rows), Some(ticket)) = (&side.workload, &late.ticket)
+            && standing != Standing::Free
+            && (self.ticket.as_ref()).is_none_or(|own| own.weight(rows) < ticket.weight(rows))
+        {
+            if let Entry::Refuse(refusal) = late.enter(scope, side, &mut route, standing, true) {
+                return Err(refusal);
+            }
+            self.ticket = late.ticket;
+        }
+        self.class = late.class;
+        Ok(())
+    }
+}
+
+impl TransactionSlot {
+    /// How the limits treat the session's next request of `class`. `holds_locks` is true if other
+    /// sessions may be waiting for this one.
+    pub(crate) fn standing(&self, class: Class, holds_locks: bool) -> Standing {
+        if self.0.as_ref().is_some_and(|slot| slot.covers(class)) {
+            Standing::Admitted
+        } else if holds_locks {
+            Standing::Holding
+        } else {
+            Standing::Free
+        }
+    }
+
+    /// Whether the slot is kept for a prepared statement that has not run yet. The session frees
+    /// such a slot after [`Ticket::EXECUTION_LIMIT`] of silence.
+    #[inline]
+    pub(crate) fn awaits_execution(&self) -> bool {
+        self.0.as_deref().is_some_and(Ticket::awaits_execution)
+    }
+
+    #[inline]
+    pub(crate) fn release(&mut self) {
+        if self.0.is_some() {
+            self.0 = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_pgsql};
+
+    use super::*;
+    use crate::workload::Limit;
+
+    fn limits() -> WorkloadConfig {
+        WorkloadConfig {
+            limits: vec![Limit::default()],
+            ..WorkloadConfig::default()
+        }
+    }
+
+    fn ticket(sql: &str, class: Class) -> Option<Box<Ticket>> {
+        let mut facts = StatementFacts::new();
+        scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
+        Ticket::new(&limits(), class, &facts)
+    }
+
+    #[test]
+    fn only_the_slot_of_an_open_transaction_outlasts_its_request() {
+        for (sql, is_open, expected) in [
+            ("BEGIN", true, Standing::Admitted),
+            ("BEGIN", false, Standing::Holding),
+            ("SELECT a FROM t", true, Standing::Holding),
+        ] {
+            let mut admission = Admission::with_ticket(ticket(sql, Class::Analytic));
+            let mut slot = TransactionSlot::default();
+            admission.finish(&mut slot, is_open);
+            assert!(!admission.is_limited());
+            assert_eq!(slot.standing(Class::Analytic, true), expected, "{sql}");
+            assert_eq!(slot.standing(Class::Oltp, false), Standing::Free);
+        }
+    }
+
+    #[test]
+    fn an_execution_takes_over_the_slot_of_its_own_prepare() {
+        let admission = |sql| Admission::with_ticket(ticket(sql, Class::Analytic));
+        let (mut prepare, mut slot) = (admission("SELECT a FROM t"), TransactionSlot::default());
+        prepare.keep_for_execution();
+        prepare.finish(&mut slot, true);
+        admission("SELECT b FROM u").take_over(&mut slot);
+        assert!(slot.awaits_execution());
+        admission("SELECT a FROM t").take_over(&mut slot);
+        assert!(!slot.awaits_execution());
+    }
+
+    #[test]
+    fn a_batch_is_admitted_as_its_statement_with_the_lowest_priority() {
+        let of = |class| ticket("SELECT a FROM t", class);
+        let mut admission = Admission::with_ticket(of(Class::Oltp));
+        let others = [Class::Analytic, Class::Oltp].into_iter().filter_map(of);
+        admission.cover_batch(&limits(), false, others);
+        assert_eq!(admission.limited_class(), Some(Class::Analytic));
+    }
+}

@@ -1,0 +1,103 @@
+//! Logs, traces and statistics of a session's statements.
+//!
+//! While a log, tracing or `ctl tail` is on, a trace follows each statement from its plan to its
+//! end. The trace itself is in the session's entry, because the pool and the event loop add to it.
+
+use std::fmt::Display;
+use std::rc::Rc;
+
+use quorumsql_io::Link;
+
+use super::scope::Scope;
+use crate::config::{HostgroupId, Variables};
+use crate::logs::{AuditEvent, EventError, EventKind, Statement};
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::ServerRow;
+use crate::pool::snapshot::Snapshot;
+use crate::stats::digests::RowCounts;
+use crate::worker::session::SessionEntry;
+use crate::workload::Class;
+
+/// The error text that the logs get for a statement whose session ends first.
+pub(crate) const SESSION_ENDED: &str = "the session has ended during the statement";
+
+/// A session's way to the query logs, the audit log and the statistics.
+#[derive(Clone, Copy)]
+pub(crate) struct Log<'a> {
+    scope: Scope<'a>,
+    session: &'a SessionEntry,
+}
+
+impl<'a> Log<'a> {
+    #[inline]
+    pub(crate) fn new(scope: Scope<'a>, session: &'a SessionEntry) -> Self {
+        Self { scope, session }
+    }
+
+    /// Whether a log, tracing or `ctl tail` may want the session's statements.
+    #[inline]
+    pub(crate) fn is_on(self, variables: &Variables) -> bool {
+        let ctx = self.scope.ctx;
+        variables.logs.is_some() || ctx.exports_spans() || ctx.is_tailed()
+    }
+
+    /// A planned statement as the logs get it; `None` if nothing is traced. `rule` is the column
+    /// `log` of its rules.
+    pub(crate) fn statement(
+        self,
+        variables: &Variables,
+        kind: EventKind,
+        text: (&[u8], &Rc<KnownStatement>),
+        rule: Option<bool>,
+    ) -> Option<Statement> {
+        Statement::new(self.scope.ctx, self.session, variables, kind, text, rule)
+    }
+
+    /// Begins to trace `statement`.
+    pub(crate) fn plan(self, statement: Statement) {
+        self.session.log.plan(self.scope.ctx, statement);
+    }
+
+    /// Counts an ended statement under its digest and class, and returns its microseconds since
+    /// `started`. `hostgroup` is `None` if no server has seen the statement.
+    #[inline]
+    pub(crate) fn count(
+        self,
+        config: &Snapshot,
+        hostgroup: Option<HostgroupId>,
+        statement: (&KnownStatement, Class),
+        started: u64,
+        rows: RowCounts,
+    ) -> u64 {
+        let Scope {
+            ctx,
+            protocol,
+            origin,
+        } = self.scope;
+        ctx.count(
+            config, protocol, origin, hostgroup, statement, started, rows,
+        )
+    }
+
+    /// Adds a server's error to `stats_*_errors`.
+    pub(crate) fn note_error(self, server: &ServerRow, code: &dyn Display, message: &str) {
+        (self.scope.ctx).note_error(server, self.scope.origin, code, message);
+    }
+
+    /// Counts a failed statement of a workload class.
+    pub(crate) fn count_failure(self, class: Class, hostgroup: HostgroupId) {
+        let Scope { ctx, protocol, .. } = self.scope;
+        ctx.class_cells(protocol, class, hostgroup).errors.add(1);
+    }
+
+    #[cold]
+    pub(crate) fn audit(self, client: &Link, event: AuditEvent) {
+        self.scope.ctx.audit(self.session, client, event, "");
+    }
+
+    /// Logs the end of the session, and `error` for a statement that was still running.
+    #[cold]
+    pub(crate) fn close(self, client: &Link, error: impl FnOnce() -> EventError, reason: &str) {
+        (self.scope.ctx).log_close(self.session, client, error, reason);
+    }
+}

@@ -1,0 +1,142 @@
+//! The effects of query rules other than routing: a delay, a time limit, and further attempts.
+
+use std::time::Duration;
+
+use crate::config::{HostgroupId, ProtocolConfig, Variables};
+use crate::pipeline::Run;
+use crate::pipeline::attempts::{self, Failure};
+use crate::pool::Avoid;
+use crate::rules::RuleActions;
+
+/// When a request is sent, how long it may run, and how often it goes to another connection.
+#[derive(Debug, Default)]
+pub(crate) struct Attempts {
+    /// The columns of the rules that matched the request's first statement.
+    actions: Option<Box<RuleActions>>,
+    /// `timeout` of the latest statement's rules, in milliseconds.
+    timeout: Option<u32>,
+    /// Milliseconds that the request has yet to wait.
+    delay: u32,
+    /// How often the request has been started again.
+    repeats: u32,
+    /// The server that failed the last attempt.
+    avoid: Option<Avoid>,
+}
+
+impl Attempts {
+    /// Takes over the rules' columns from the plan. A request that `runs` no statement, such as a
+    /// prepare, is not delayed.
+    #[inline]
+    pub(crate) fn planned(run: &mut Run, variables: &Variables, runs: bool) -> Self {
+        let delay = attempts::delay(run.actions.as_deref(), variables);
+        Self {
+            actions: run.actions.take(),
+            timeout: run.timeout,
+            delay: if runs { delay } else { 0 },
+            repeats: 0,
+            avoid: None,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_delayed(&self) -> bool {
+        self.delay > 0
+    }
+
+    /// Returns the delay, which counts as over afterwards.
+    pub(crate) fn take_delay(&mut self) -> Duration {
+        Duration::from_millis(std::mem::take(&mut self.delay).into())
+    }
+
+    /// Raises the delay to that of another statement: a batch waits once, for the longest.
+    pub(crate) fn delay_for(&mut self, actions: Option<&RuleActions>, variables: &Variables) {
+        self.delay = self.delay.max(attempts::delay(actions, variables));
+    }
+
+    pub(super) fn add_delay(&mut self, millis: u32) {
+        self.delay = self.delay.saturating_add(millis);
+    }
+
+    /// `timeout` of the rules, in milliseconds.
+    #[inline]
+    pub(crate) fn timeout(&self) -> Option<u32> {
+        self.timeout
+    }
+
+    pub(crate) fn set_timeout(&mut self, millis: Option<u32>) {
+        self.timeout = millis;
+    }
+
+    /// How long the request may run on a server of `hostgroup`; zero = no limit.
+    #[inline]
+    pub(crate) fn time_limit(&self, side: &ProtocolConfig, hostgroup: HostgroupId) -> Duration {
+        side.query_timeout(self.timeout, hostgroup)
+    }
+
+    /// Whether a rule demands a connection that no other statement has used.
+    #[inline]
+    pub(crate) fn needs_new_connection(&self) -> bool {
+        attempts::needs_new_connection(self.actions.as_deref())
+    }
+
+    /// Whether the request may go to one more connection after `failure`.
+    pub(crate) fn has_retry(&self, variables: &Variables, failure: Failure) -> bool {
+        self.repeats < attempts::retries(self.actions.as_deref(), variables, failure)
+    }
+
+    pub(crate) fn is_first(&self) -> bool {
+        self.repeats == 0
+    }
+
+    /// Counts a further attempt on the same connection.
+    pub(crate) fn repeat(&mut self) {
+        self.repeats += 1;
+    }
+
+    /// Prepares an attempt on another server. `was_attempt` is false if the request was only held
+    /// back from a server that is out of service, which uses up no retry.
+    pub(crate) fn retry_elsewhere(&mut self, failed: Avoid, was_attempt: bool) {
+        self.repeats += u32::from(was_attempt);
+        self.avoid = Some(failed);
+    }
+
+    #[inline]
+    pub(super) fn avoid(&self) -> Option<Avoid> {
+        self.avoid
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_waits_once_for_its_longest_delay_and_that_of_its_begin() {
+        let mut attempts = Attempts::default();
+        for delay in [30, 10] {
+            let actions = RuleActions {
+                delay: Some(delay),
+                ..RuleActions::default()
+            };
+            attempts.delay_for(Some(&actions), &Variables::default());
+        }
+        attempts.add_delay(5);
+        assert_eq!(attempts.take_delay(), Duration::from_millis(35));
+        assert!(!attempts.is_delayed());
+    }
+
+    #[test]
+    fn each_repeat_uses_up_a_retry() {
+        let variables = Variables {
+            query_retries: 2,
+            ..Variables::default()
+        };
+        let mut attempts = Attempts::default();
+        for expected in [[true, true], [true, false], [false, false]] {
+            let failures = [Failure::Lost, Failure::Refused];
+            let allowed = failures.map(|failure| attempts.has_retry(&variables, failure));
+            assert_eq!(allowed, expected);
+            attempts.repeat();
+        }
+    }
+}

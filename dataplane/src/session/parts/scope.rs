@@ -1,0 +1,64 @@
+//! The facts about a session that every part may read.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::config::Protocol;
+use crate::origin::Origin;
+use crate::stats::ProtocolCells;
+use crate::worker::WorkerContext;
+
+/// The worker, protocol and client of the session that calls a part.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) ctx: &'a Rc<WorkerContext>,
+    pub(crate) protocol: Protocol,
+    pub(crate) origin: &'a Arc<Origin>,
+}
+
+impl<'a> Scope<'a> {
+    /// The worker's counters for the session's protocol.
+    #[inline]
+    pub(crate) fn stats(self) -> &'a ProtocolCells {
+        self.ctx.stats(self.protocol)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod testing {
+    use super::*;
+    use crate::config::{HostgroupId, ProtocolConfig, ReplicationPair};
+    use crate::worker::testing::{Workers, config};
+
+    pub(crate) const WRITER: HostgroupId = HostgroupId(10);
+    pub(crate) const READER: HostgroupId = HostgroupId(20);
+
+    /// A worker and a client without a socket, and a configuration with one replication pair.
+    pub(crate) struct Fixture {
+        workers: Workers,
+        origin: Arc<Origin>,
+        pub(crate) side: ProtocolConfig,
+    }
+
+    impl Fixture {
+        pub(crate) fn new() -> Self {
+            let (writer, reader) = (WRITER, READER);
+            Self {
+                workers: Workers::new(1, config(1, &[])),
+                origin: Arc::default(),
+                side: ProtocolConfig {
+                    pairs: vec![ReplicationPair { writer, reader }],
+                    ..ProtocolConfig::default()
+                },
+            }
+        }
+
+        pub(crate) fn scope(&self) -> Scope<'_> {
+            Scope {
+                ctx: &self.workers.contexts[0],
+                protocol: Protocol::Mysql,
+                origin: &self.origin,
+            }
+        }
+    }
+}

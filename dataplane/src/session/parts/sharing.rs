@@ -1,0 +1,142 @@
+//! Stored code and connection sharing: the catalog by which a session's requests are judged, and
+//! the connections on which stored code may have left state.
+//!
+//! A session that only stored code pins keeps one connection in each failover domain, so rules
+//! that send its statements to several shards go on working. The connections of the other domains
+//! are *parked*.
+
+use std::rc::Rc;
+
+use super::reader::Route;
+use super::scope::Scope;
+use crate::config::{GuardMode, HostgroupId, ProtocolConfig};
+use crate::session::DefaultHostgroup;
+use crate::sharing::{Lookup, UserSharing, View};
+
+/// A session's catalog and its parked connections. `P` is a connection with the protocol's state.
+pub(crate) struct Sharing<P> {
+    lookup: Lookup,
+    /// A slice, because that is smaller than a `Vec` in every idle session.
+    parked: Box<[(HostgroupId, P)]>,
+}
+
+impl<P> Sharing<P> {
+    pub(crate) fn new(mode: UserSharing) -> Self {
+        Self {
+            lookup: Lookup::new(mode),
+            parked: Box::default(),
+        }
+    }
+
+    /// `attributes.sharing` of the session's user.
+    #[inline]
+    pub(crate) fn mode(&self) -> UserSharing {
+        self.lookup.mode
+    }
+
+    /// Changes the mode and forgets the catalog, which may be another user's.
+    pub(crate) fn set_mode(&mut self, mode: UserSharing) {
+        self.lookup = Lookup::new(mode);
+    }
+
+    /// The catalog for requests to `hostgroup`; `None` if the user's attributes overrule it. `name`
+    /// is the server account in MySQL, and the database in PostgreSQL.
+    #[inline]
+    pub(crate) fn view(
+        &self,
+        scope: Scope<'_>,
+        side: &ProtocolConfig,
+        hostgroup: HostgroupId,
+        name: &str,
+    ) -> Option<Rc<View>> {
+        (self.lookup).view(scope.ctx, (scope.protocol, side), hostgroup, name)
+    }
+
+    /// Whether, by the last catalog, only the routines that a text calls can leave state.
+    #[inline]
+    pub(crate) fn has_no_hidden_code(&self) -> bool {
+        self.lookup.has_no_hidden_code()
+    }
+
+    #[inline]
+    pub(crate) fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
+    pub(crate) fn parked(&self) -> impl Iterator<Item = &P> {
+        self.parked.iter().map(|(_, connection)| connection)
+    }
+
+    /// Parks a connection to a server of `hostgroup`.
+    pub(crate) fn park(&mut self, hostgroup: HostgroupId, connection: P) {
+        let mut parked = std::mem::take(&mut self.parked).into_vec();
+        parked.push((hostgroup, connection));
+        self.parked = parked.into();
+    }
+
+    /// Takes out the parked connection in the failover domain of `wanted`.
+    pub(crate) fn unpark(&mut self, side: &ProtocolConfig, wanted: HostgroupId) -> Option<P> {
+        let is_near = |(own, _): &(_, P)| side.writer_of(*own) == side.writer_of(wanted);
+        let at = self.parked.iter().position(is_near)?;
+        let mut parked = std::mem::take(&mut self.parked).into_vec();
+        let (_, connection) = parked.swap_remove(at);
+        self.parked = parked.into();
+        Some(connection)
+    }
+
+    pub(crate) fn close_parked(&mut self) {
+        self.parked = Box::default();
+    }
+}
+
+/// Whether the routing guard keeps the session from being pinned to a reader.
+pub(crate) fn is_guarded(side: &ProtocolConfig, user: &DefaultHostgroup) -> bool {
+    side.variables.routing_guard != GuardMode::Off && !user.is_fixed()
+}
+
+/// Moves a request that will pin its session to the writer. Returns false if the guard is off.
+pub(crate) fn pin_on_writer(
+    side: &ProtocolConfig,
+    user: &DefaultHostgroup,
+    route: &mut Route,
+) -> bool {
+    let is_guarded = is_guarded(side, user);
+    if is_guarded {
+        route.move_to_writer(route.writer(side));
+    }
+    is_guarded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::parts::scope::testing::{Fixture, READER, WRITER};
+
+    #[test]
+    fn a_parked_connection_serves_its_whole_domain_and_no_other() {
+        let (side, shard) = (Fixture::new().side, HostgroupId(30));
+        let mut sharing = Sharing::new(UserSharing::Verified);
+        sharing.park(WRITER, "pair");
+        sharing.park(shard, "shard");
+        assert_eq!(sharing.unpark(&side, HostgroupId(40)), None);
+        assert_eq!(sharing.unpark(&side, READER), Some("pair"));
+        assert_eq!(sharing.unpark(&side, WRITER), None);
+        assert_eq!(sharing.unpark(&side, shard), Some("shard"));
+        assert!(!sharing.has_parked());
+    }
+
+    #[test]
+    fn a_users_attribute_overrules_the_catalog() {
+        let fixture = Fixture::new();
+        let mut sharing = Sharing::<()>::new(UserSharing::Verified);
+        for (mode, has_catalog) in [
+            (UserSharing::Verified, true),
+            (UserSharing::Always, false),
+            (UserSharing::Never, false),
+        ] {
+            sharing.set_mode(mode);
+            let view = sharing.view(fixture.scope(), &fixture.side, READER, "app");
+            assert_eq!(view.is_some(), has_catalog);
+        }
+    }
+}
