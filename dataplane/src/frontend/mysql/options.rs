@@ -3,11 +3,12 @@
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
-use super::MysqlSession;
 use super::greeting::own_version;
+use super::{MysqlIdentity, MysqlSession};
 use crate::config::{Protocol, User, VersionSource};
 use crate::frontend::drive::Next;
 use crate::logins::versions::MARIADB_PREFIX;
+use crate::session::mysql::state::SessionState;
 
 /// The text of error 1044, if a login of `user` must not ask for this schema.
 pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
@@ -21,6 +22,16 @@ pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String
 
 fn locked(user: &str, schema: &str) -> String {
     format!("Access denied for user '{user}' to database '{schema}': the user has schema_locked")
+}
+
+impl MysqlIdentity {
+    /// Whether `schema_locked` keeps the session out of `schema`.
+    pub(super) fn is_locked_out(&self, state: &SessionState, schema: &str) -> bool {
+        let user = &self.user;
+        // Without a `default_schema`, the first that it enters counts.
+        let own = (user.default_schema.as_deref()).unwrap_or(&state.origin.schema);
+        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
+    }
 }
 
 impl MysqlSession {
@@ -45,14 +56,6 @@ impl MysqlSession {
             self.sharing.set_mode(user.sharing);
             self.account.login.born = 0;
         }
-    }
-
-    /// Whether `schema_locked` keeps the session out of `schema`.
-    pub(super) fn is_locked_out(&self, schema: &str) -> bool {
-        let user = &self.identity.user;
-        // Without a `default_schema`, the first that it enters counts.
-        let own = (user.default_schema.as_deref()).unwrap_or(&self.state.origin.schema);
-        user.options.schema_locked && !own.is_empty() && !schema.is_empty() && schema != own
     }
 
     #[cold]

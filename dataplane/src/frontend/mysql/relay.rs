@@ -11,7 +11,6 @@ use super::lost::{LossCause, TIMED_OUT};
 use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 use crate::session::parts::failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
@@ -49,11 +48,9 @@ impl MysqlSession {
             Ok(scanned) => scanned,
             Err(error) => return Break(self.on_loss(LossCause::Protocol(error))),
         };
+        let scope = self.state.scope(&self.ctx);
         if let Some(error) = &running.scanner.answer().error {
-            let (log, request) = (
-                Log::new(self.state.scope(&self.ctx), &self.session),
-                &running.request,
-            );
+            let (log, request) = (Log::new(scope, &self.session), &running.request);
             log.note_error(running.server.row(), &error.code, &error.message);
             if request.started.is_some() {
                 log.count_failure(request.admission.class(), request.route.hostgroup());
@@ -76,10 +73,7 @@ impl MysqlSession {
         if let Some(mirrored) = &mut running.request.mirrored {
             mirrored.on_bytes(&chunk);
         }
-        running
-            .request
-            .cache
-            .record(self.state.scope(&self.ctx), &chunk);
+        running.request.cache.record(scope, &chunk);
         let is_done = running.scanner.is_done();
         let spare = if is_done {
             running.spare_statements()
@@ -88,16 +82,11 @@ impl MysqlSession {
         };
         // The slot is free before the client can send its next statement by another session.
         if is_done {
-            running
-                .request
-                .admission
-                .finish(&mut self.transaction_slot, true);
+            let admission = &mut running.request.admission;
+            admission.finish(&mut self.transaction_slot, true);
         }
         if spare.is_empty() && !chunk.is_empty() {
-            self.ctx
-                .stats(Protocol::Mysql)
-                .bytes_sent
-                .add(chunk.len() as u64);
+            scope.stats().bytes_sent.add(chunk.len() as u64);
             self.link.send(chunk);
         }
         if !is_done {

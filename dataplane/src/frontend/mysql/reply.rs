@@ -192,7 +192,7 @@ impl MysqlSession {
             MysqlCommand::Set(MysqlSet::Settings(changes)) => {
                 !changes.asks && self.held.is_none() && self.state.begin.is_none()
             }
-            MysqlCommand::Use(schema) => self.is_locked_out(schema),
+            MysqlCommand::Use(schema) => self.identity.is_locked_out(&self.state, schema),
             MysqlCommand::Set(_) => false,
             MysqlCommand::Version(_) => self.local_version().is_some(),
             MysqlCommand::EndTransaction => !self.state.affinity.hard(),

@@ -64,26 +64,16 @@ impl Request {
 
     /// Settings that it changes, all of which the session can remember.
     pub(super) fn changes(&self) -> Option<&SettingChanges> {
-        match self
-            .facts
-            .command
-            .as_deref()
-            .filter(|_| self.command.runs())
-        {
-            Some(MysqlCommand::Set(MysqlSet::Settings(changes))) => Some(changes),
+        match self.running()? {
+            MysqlCommand::Set(MysqlSet::Settings(changes)) => Some(changes),
             _ => None,
         }
     }
 
     /// Whether all that a SET changes is in `ignore_session_variables`.
     pub(super) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
-        let Some(setup) = &self
-            .config
-            .mysql
-            .hostgroups
-            .of(self.route.hostgroup())
-            .setup
-        else {
+        let hostgroups = &self.config.mysql.hostgroups;
+        let Some(setup) = &hostgroups.of(self.route.hostgroup()).setup else {
             return false;
         };
         changes.autocommit.is_none()
@@ -98,13 +88,8 @@ impl Request {
 
     /// The schema that it changes to.
     pub(super) fn schema(&self) -> Option<&str> {
-        match self
-            .facts
-            .command
-            .as_deref()
-            .filter(|_| self.command.runs())
-        {
-            Some(MysqlCommand::Use(schema)) => Some(schema),
+        match self.running()? {
+            MysqlCommand::Use(schema) => Some(schema),
             _ => None,
         }
     }
@@ -119,6 +104,14 @@ impl Request {
     /// It runs on another connection than the statement before it, and reads this of that.
     pub(super) fn has_lost(&self, effect: Effects) -> bool {
         self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
+    }
+
+    /// The special command in the request's text, unless the text is only prepared.
+    fn running(&self) -> Option<&MysqlCommand> {
+        self.facts
+            .command
+            .as_deref()
+            .filter(|_| self.command.runs())
     }
 }
 

@@ -405,7 +405,7 @@ impl MysqlSession {
         self.end_request(&running.request, rows);
         if enters_schema {
             let schema = &running.server.state.settings.schema;
-            if self.is_locked_out(schema) {
+            if self.identity.is_locked_out(&self.state, schema) {
                 return self.end_outside_schema(schema);
             }
             self.state

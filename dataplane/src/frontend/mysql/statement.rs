@@ -332,7 +332,7 @@ impl MysqlSession {
             let _told = self.send_error(packet.sequence, error_code::DEADLOCK, String::from(text));
             return Next::End;
         }
-        if self.is_locked_out(&schema) {
+        if self.identity.is_locked_out(&self.state, &schema) {
             return self.refuse_schema(packet.sequence, &schema);
         }
         self.run_without_rules(packet, ServerCommand::Query, use_facts(schema))

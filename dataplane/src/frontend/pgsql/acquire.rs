@@ -58,10 +58,11 @@ impl PgsqlSession {
             return Break(MessageStep::Dialogue);
         }
         if !server.is_ready(&self.state, request) {
-            self.align();
+            self.guard.log.enter(logs::Phase::Connect);
+            server.align(&self.state);
         } else if self.begin.is_some() {
             self.send_begin(config, request);
-        } else if !self.begin_without_foreign_numbers(request) {
+        } else if !server.begin_without_foreign_numbers(self.state.sequences, request) {
             return Continue(());
         }
         Break(MessageStep::Hold)
@@ -129,6 +130,7 @@ impl PgsqlSession {
             rest: None,
             hides_rest: false,
             output: None,
+            chunks: self.ctx.chunks().clone(),
             request: Request::default(),
             exchange: Exchange::Plain,
             cancellation: None,
@@ -141,33 +143,6 @@ impl PgsqlSession {
             listens: None,
             transaction: TransactionChanges::default(),
         }));
-    }
-
-    /// Gives the connection the session's settings, and the names of those that it has had.
-    #[cold]
-    fn align(&mut self) {
-        self.guard.log.enter(logs::Phase::Connect);
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        let (settings, state) = (self.state.settings.clone(), &mut server.conn.state);
-        let unknown = self
-            .state
-            .made_names
-            .iter()
-            .filter(|name| !state.names.has(name));
-        let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
-        steps.extend(state.steps_to(&settings));
-        let mut commands = Vec::with_capacity(256);
-        state.encode_steps(&mut commands, &steps);
-        state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
-        self.state
-            .made_names
-            .iter()
-            .for_each(|name| state.names.add(name));
-        self.send_internal_command(OnSuccess::Align(settings), |out| {
-            out.extend_from_slice(&commands)
-        });
     }
 }
 
@@ -185,6 +160,28 @@ impl AttachedServer {
             && state.made_names.is_within(&self.conn.state.names)
             || self.conn.status == TransactionStatus::Failed
             || sets_transaction()
+    }
+
+    /// Gives the connection the session's settings, and the names of those that it has had.
+    #[cold]
+    fn align(&mut self, session: &SessionState) {
+        let (settings, state) = (session.settings.clone(), &mut self.conn.state);
+        let unknown = session
+            .made_names
+            .iter()
+            .filter(|name| !state.names.has(name));
+        let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+        steps.extend(state.steps_to(&settings));
+        let mut commands = Vec::with_capacity(256);
+        state.encode_steps(&mut commands, &steps);
+        state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
+        session
+            .made_names
+            .iter()
+            .for_each(|name| state.names.add(name));
+        self.send_internal_command(OnSuccess::Align(settings), |out| {
+            out.extend_from_slice(&commands)
+        });
     }
 }
 

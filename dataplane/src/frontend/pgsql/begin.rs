@@ -81,7 +81,9 @@ impl PgsqlSession {
         self.send_to_server(config, request);
         if let Some(server) = &mut self.server {
             server.note_local_settings(&facts, None);
+            server.send_internal_command(OnSuccess::Begin, |out| {
+                frontend::query(out, sql.as_bytes())
+            });
         }
-        self.send_internal_command(OnSuccess::Begin, |out| frontend::query(out, sql.as_bytes()));
     }
 }

@@ -66,7 +66,7 @@ impl PgsqlSession {
         if server.pins.has(Pin::Unread)
             && let Some(question) = server.question_of_settings()
         {
-            return self.send_internal_command(OnSuccess::ReadSettings, |out| {
+            return server.send_internal_command(OnSuccess::ReadSettings, |out| {
                 frontend::query(out, question.as_bytes())
             });
         }
@@ -77,7 +77,7 @@ impl PgsqlSession {
             if std::mem::take(&mut server.is_doubtful)
                 && let Some(question) = server.pins.question()
             {
-                self.send_internal_command(OnSuccess::Unpin, |out| {
+                server.send_internal_command(OnSuccess::Unpin, |out| {
                     frontend::query(out, question.as_bytes())
                 });
             }

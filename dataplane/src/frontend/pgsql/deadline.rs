@@ -60,25 +60,22 @@ impl AttachedServer {
             .attempts
             .time_limit(&config.pgsql, self.conn.hostgroup())
     }
-}
 
-impl PgsqlSession {
     /// The next statement of a batch is about to be sent. A server keeps its answers until the
     /// Sync, so where a time limit depends on it, it is asked to tell the end of the one before.
     #[inline]
     pub(super) fn separate_statements(&mut self, config: &Snapshot) {
-        let Some(server) = &mut self.server else {
+        let Some(before) = self.request.last_limit.take() else {
             return;
         };
-        let Some(before) = server.request.last_limit.take() else {
-            return;
-        };
-        let next = server.time_limit(config);
+        let next = self.time_limit(config);
         if before != next || next < WHOLE_BATCH_LIMIT {
-            self.write_to_server(frontend::flush);
+            self.write(frontend::flush);
         }
     }
+}
 
+impl PgsqlSession {
     /// Runs the session's timer for what the session is waiting for.
     pub(super) fn arm(&mut self) {
         let deadline = match &self.server {

@@ -11,6 +11,7 @@ use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
+use super::log::log_bind;
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::reply::{has_reserved_name, reserved_name_error};
 use super::statement::{SentAs, run_or_error};
@@ -121,7 +122,9 @@ impl PgsqlSession {
         let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
         if is_taken || self.state.has_too_many_statements(text.bytes()) {
             // Whether the text can be parsed is told before.
-            self.parse(0, &text.sql, parse.parameter_types);
+            if let Some(server) = &mut self.server {
+                server.parse(0, &text.sql, parse.parameter_types);
+            }
             let (code, text) = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
                 (
@@ -141,7 +144,9 @@ impl PgsqlSession {
             [SessionChange::Deallocate(name)]
                 if self.prepared_statement(name.as_bytes()).is_some() =>
             {
-                Some([b"DEALLOCATE ", &*self.parse(0, b"", b"")].concat())
+                self.server
+                    .as_mut()
+                    .map(|server| [b"DEALLOCATE ", &*server.parse(0, b"", b"")].concat())
             }
             _ => text.written().map(|_| text.sql.to_vec()),
         };
@@ -203,9 +208,7 @@ impl PgsqlSession {
         let length =
             u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
         if let Some(server) = &mut self.server {
-            let output = server
-                .output
-                .get_or_insert_with(|| self.ctx.chunks().take());
+            let output = server.output.get_or_insert_with(|| server.chunks.take());
             for part in [
                 b"B",
                 &length.to_be_bytes()[..],
@@ -228,7 +231,7 @@ impl PgsqlSession {
         self.state
             .portals
             .retain(|portal| *portal.name != *bind.portal);
-        let logged = self.log_bind(bind);
+        let logged = log_bind(&self.guard.log, bind);
         let (Some(text), Some(server)) = (text, &mut self.server) else {
             return;
         };
@@ -286,7 +289,9 @@ impl PgsqlSession {
         let (mirrored, workload, timeout) = (mirrored.take(), *workload, *timeout);
         let is_logged = self.log_execute(logged.as_deref());
         let config = self.config();
-        self.separate_statements(&config);
+        if let Some(server) = &mut self.server {
+            server.separate_statements(&config);
+        }
         let on_success = self.text_effects(&config, &text.scanned, changes, multiplex);
         let Some(server) = &mut self.server else {
             return;
@@ -339,7 +344,7 @@ impl PgsqlSession {
             return Ok(());
         };
         if server.request.evaluated == text.id {
-            self.separate_statements(config);
+            server.separate_statements(config);
             return Ok(());
         }
         server.request.evaluated = text.id;
@@ -367,8 +372,8 @@ impl PgsqlSession {
             server.request.multiplex = run.multiplex;
             server.request.mirror = run.mirror;
             server.pins.follow_rule(run.multiplex);
+            server.separate_statements(config);
         }
-        self.separate_statements(config);
         Ok(())
     }
 }

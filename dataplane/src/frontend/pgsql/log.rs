@@ -10,7 +10,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use super::statement::SentAs;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Variables;
-use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement, Trace};
+use crate::logs::{AuditEvent, EventError, EventKind, Parameters, SessionLog, Statement, Trace};
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::ServerRow;
 use crate::session::parts::log::SESSION_ENDED;
@@ -57,19 +57,6 @@ impl PgsqlSession {
             }
         });
         is_logged
-    }
-
-    /// The planned statement with the values of a Bind, to be kept with its portal.
-    #[inline]
-    pub(super) fn log_bind(&self, bind: &Bind<'_>) -> Option<Box<Statement>> {
-        let mut bound = None;
-        self.guard.log.with(|trace| {
-            bound = trace.planned(EventKind::Execute).map(Box::new);
-            if let Some(statement) = &mut bound {
-                statement.bind(|| parameters(bind));
-            }
-        });
-        bound
     }
 
     /// A portal is executed, perhaps long after its Bind. Returns `is_logged` of its response.
@@ -150,4 +137,17 @@ fn parameters(bind: &Bind<'_>) -> Option<String> {
         }
     }
     parameters.finish()
+}
+
+/// The planned statement with the values of a Bind, to be kept with its portal.
+#[inline]
+pub(super) fn log_bind(log: &SessionLog, bind: &Bind<'_>) -> Option<Box<Statement>> {
+    let mut bound = None;
+    log.with(|trace| {
+        bound = trace.planned(EventKind::Execute).map(Box::new);
+        if let Some(statement) = &mut bound {
+            statement.bind(|| parameters(bind));
+        }
+    });
+    bound
 }

@@ -363,9 +363,13 @@ impl PgsqlSession {
                 || server.conn.due.is_beginning()
                 || server.conn.status == backend::TransactionStatus::InTransaction
         };
-        if self.server.as_deref().is_some_and(must_fail) {
-            if !self.is_in_batch() {
-                self.discard_foreign_numbers();
+        if let Some(server) = self
+            .server
+            .as_deref_mut()
+            .filter(|server| must_fail(server))
+        {
+            if !server.conn.due.awaits_sync() {
+                server.discard_foreign_numbers(self.state.sequences);
             }
             // It fails where the client's message would have stood: such a statement never exists.
             self.write_to_server(|out| match ends_request {

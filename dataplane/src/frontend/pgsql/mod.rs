@@ -51,10 +51,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorumsql_io::{Chunk, Link, driver};
+use quorumsql_io::{Chunk, ChunkPool, Link, driver};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
@@ -78,9 +77,9 @@ use crate::session::parts::reader::OwnWrites;
 use crate::session::parts::scope::Scope;
 use crate::session::parts::sharing::Sharing;
 use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use crate::session::pgsql::pending::PendingResponse;
 use crate::session::pgsql::pins::PinSet;
-use crate::session::pgsql::prepared::{Names, ServerName, StatementText, next_id};
+use crate::session::pgsql::prepared::{Names, StatementText};
 use crate::session::pgsql::settings::Settings;
 use crate::sharing::pins::PinTickets;
 use crate::worker::WorkerContext;
@@ -252,6 +251,8 @@ struct AttachedServer {
     hides_rest: bool,
     /// Bytes for the server.
     output: Option<Chunk>,
+    /// The worker's buffers, for `output`.
+    chunks: ChunkPool,
     /// The request in flight, or the last one.
     request: Request,
     exchange: Exchange,
@@ -540,15 +541,10 @@ impl PgsqlSession {
         self.encode_to_client(|out| backend::ready_for_query(out, status));
     }
 
-    /// Appends messages of our own for the server.
+    /// Appends messages of our own for the server, if the session has one.
     fn write_to_server(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
-        let mut bytes = Vec::with_capacity(128);
-        encode(&mut bytes);
         if let Some(server) = &mut self.server {
-            server
-                .output
-                .get_or_insert_with(|| self.ctx.chunks().take())
-                .extend_from_slice(&bytes);
+            server.write(encode);
         }
     }
 
@@ -557,27 +553,6 @@ impl PgsqlSession {
         if let Some(server) = &mut self.server {
             server.conn.due.push(response);
         }
-    }
-
-    /// Sends a statement of our own. Unlike a Query, it leaves the client's unnamed portal open.
-    #[cold]
-    fn send_own_statement(&mut self, sql: &str) {
-        let name = ServerName::of(next_id());
-        self.send_internal_command(OnSuccess::Nothing, |out| {
-            frontend::parse(out, &name, sql.as_bytes(), b"");
-            frontend::bind(out, &name, &name, &[0; 6]);
-            frontend::execute(out, &name, 0);
-            frontend::close(out, Target::Portal, &name);
-            frontend::close(out, Target::Statement, &name);
-            frontend::sync(out);
-        });
-    }
-
-    /// Sends commands of our own, which yield one ReadyForQuery.
-    #[cold]
-    fn send_internal_command(&mut self, on_success: OnSuccess, encode: impl FnOnce(&mut Vec<u8>)) {
-        self.write_to_server(encode);
-        self.expect(PendingResponse::own(Expects::OwnCommands, on_success));
     }
 }
 

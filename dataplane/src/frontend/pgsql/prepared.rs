@@ -49,6 +49,56 @@ impl AttachedServer {
         }
         parsed.id
     }
+
+    /// Closes statements that nobody uses, so that their number is bounded.
+    pub(super) fn close_old_statements(&mut self) {
+        if self.conn.status == TransactionStatus::Failed {
+            return;
+        }
+        let old = self.conn.state.prepared.take_old();
+        if !old.is_empty() {
+            self.send_internal_command(OnSuccess::Nothing, |out| {
+                old.iter().for_each(|number| {
+                    frontend::close(out, Target::Statement, &ServerName::of(*number))
+                });
+                frontend::sync(out);
+            });
+        }
+    }
+
+    /// Sends Parse of a text and its types for the statement with this key, under a name of its own; 0 = it is used once.
+    pub(super) fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
+        let number = next_id();
+        let name = ServerName::of(number);
+        self.write(|out| frontend::parse(out, &name, sql, types));
+        self.conn.due.push(PendingResponse::own(
+            Expects::Parse,
+            OnSuccess::Hold { key, number },
+        ));
+        name
+    }
+
+    /// Sets parameters as part of the client's batch, by names that nothing else has.
+    fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
+        for step in steps {
+            let name = ServerName::of(next_id());
+            self.write(|out| {
+                frontend::parse(out, &name, SET, b"");
+                encode_step(out, &name, step);
+                frontend::close(out, Target::Statement, &name);
+            });
+            for expects in [
+                Expects::Parse,
+                Expects::Bind,
+                Expects::Execute,
+                Expects::Close,
+            ] {
+                self.conn
+                    .due
+                    .push(PendingResponse::own(expects, OnSuccess::Nothing));
+            }
+        }
+    }
 }
 
 impl PgsqlSession {
@@ -94,7 +144,7 @@ impl PgsqlSession {
         key: u64,
         header: Header,
     ) -> ControlFlow<MessageStep, ServerName> {
-        let Some(server) = &self.server else {
+        let Some(server) = &mut self.server else {
             return Break(MessageStep::Hold);
         };
         // An unnamed one that was executed at once, and nobody has asked what it means.
@@ -119,7 +169,7 @@ impl PgsqlSession {
         let steps = want.align_literals(&have);
         if !steps.is_empty() && server.conn.due.may_change_session() {
             // What is to be restored is known when that has been answered.
-            self.write_to_server(frontend::flush);
+            server.write(frontend::flush);
             return Break(MessageStep::Hold);
         }
         if steps.iter().any(|(name, _)| {
@@ -136,72 +186,21 @@ impl PgsqlSession {
                 header,
             ));
         }
-        self.set_all(steps);
-        let there = self.parse(key, &statement.text.sql, &parsed.types);
-        self.set_all(have.align_literals(want));
+        server.set_all(steps);
+        let there = server.parse(key, &statement.text.sql, &parsed.types);
+        server.set_all(have.align_literals(want));
         if is_plain {
             return Continue(there);
         }
-        self.write_to_server(|out| {
+        server.write(|out| {
             frontend::describe(out, Target::Statement, &there);
             frontend::flush(out);
         });
         let ParsedStatement { rows, .. } = **parsed;
-        self.expect(PendingResponse::own(
+        server.conn.due.push(PendingResponse::own(
             Expects::Describe,
             OnSuccess::Compare { key, rows },
         ));
         Break(MessageStep::Hold)
-    }
-
-    /// Sends Parse of a text and its types for the statement with this key, under a name of its own; 0 = it is used once.
-    pub(super) fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
-        let number = next_id();
-        let name = ServerName::of(number);
-        self.write_to_server(|out| frontend::parse(out, &name, sql, types));
-        self.expect(PendingResponse::own(
-            Expects::Parse,
-            OnSuccess::Hold { key, number },
-        ));
-        name
-    }
-
-    /// Closes statements that nobody uses, so that their number is bounded.
-    pub(super) fn close_old_statements(&mut self) {
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        if server.conn.status == TransactionStatus::Failed {
-            return;
-        }
-        let old = server.conn.state.prepared.take_old();
-        if !old.is_empty() {
-            self.send_internal_command(OnSuccess::Nothing, |out| {
-                old.iter().for_each(|number| {
-                    frontend::close(out, Target::Statement, &ServerName::of(*number))
-                });
-                frontend::sync(out);
-            });
-        }
-    }
-
-    /// Sets parameters as part of the client's batch, by names that nothing else has.
-    fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
-        for step in steps {
-            let name = ServerName::of(next_id());
-            self.write_to_server(|out| {
-                frontend::parse(out, &name, SET, b"");
-                encode_step(out, &name, step);
-                frontend::close(out, Target::Statement, &name);
-            });
-            for expects in [
-                Expects::Parse,
-                Expects::Bind,
-                Expects::Execute,
-                Expects::Close,
-            ] {
-                self.expect(PendingResponse::own(expects, OnSuccess::Nothing));
-            }
-        }
     }
 }

@@ -1,12 +1,15 @@
 //! The send step: a request becomes the one in flight on its connection.
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::frontend::{self, Target};
 
 use super::deadline::Deadline;
 use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
+use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use crate::session::pgsql::prepared::{ServerName, next_id};
 
 impl PgsqlSession {
     /// Hands the request to its server: its messages are forwarded from now on.
@@ -23,15 +26,19 @@ impl PgsqlSession {
         if self.identity.is_welcome_guessed {
             self.correct_welcome();
         }
-        self.begin_stored_code(&request);
-        self.close_old_statements();
-        self.begin_sequences(config, &request);
         self.deadline = Deadline::New;
         self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
-
         let Some(server) = &mut self.server else {
             return;
         };
+        server.begin_stored_code(self.guard.id(), self.identity.sharing.mode(), &request);
+        server.close_old_statements();
+        server.begin_sequences(
+            &mut self.state.sequences,
+            config,
+            &request,
+            self.begin.is_some(),
+        );
         (request.cache).on_sent(
             self.identity.scope(&self.ctx),
             &config.pgsql,
@@ -61,5 +68,40 @@ impl AttachedServer {
         self.pins.follow_rule(request.multiplex);
         self.awaits_write = request.writes;
         self.request = request;
+    }
+
+    /// Appends messages of our own for the server.
+    pub(super) fn write(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+        let mut bytes = Vec::with_capacity(128);
+        encode(&mut bytes);
+        let output = self.output.get_or_insert_with(|| self.chunks.take());
+        output.extend_from_slice(&bytes);
+    }
+
+    /// Sends a statement of our own. Unlike a Query, it leaves the client's unnamed portal open.
+    #[cold]
+    pub(super) fn send_own_statement(&mut self, sql: &str) {
+        let name = ServerName::of(next_id());
+        self.send_internal_command(OnSuccess::Nothing, |out| {
+            frontend::parse(out, &name, sql.as_bytes(), b"");
+            frontend::bind(out, &name, &name, &[0; 6]);
+            frontend::execute(out, &name, 0);
+            frontend::close(out, Target::Portal, &name);
+            frontend::close(out, Target::Statement, &name);
+            frontend::sync(out);
+        });
+    }
+
+    /// Sends commands of our own, which yield one ReadyForQuery.
+    #[cold]
+    pub(super) fn send_internal_command(
+        &mut self,
+        on_success: OnSuccess,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.write(encode);
+        self.conn
+            .due
+            .push(PendingResponse::own(Expects::OwnCommands, on_success));
     }
 }

@@ -8,7 +8,6 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::PgsqlSession;
 use super::begin::plain_end;
 use super::mirror::raises_isolation;
 use super::request::Request;
@@ -16,6 +15,7 @@ use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
 
+use super::AttachedServer;
 use crate::session::pgsql::pins::Pin;
 
 /// A server that reports this parameter knows `COMMIT AND CHAIN`.
@@ -67,16 +67,13 @@ impl Request {
     }
 }
 
-impl PgsqlSession {
+impl AttachedServer {
     /// Makes the connection forget the numbers that are not the session's latest; `false` = it has none.
-    pub(super) fn discard_foreign_numbers(&mut self) -> bool {
-        let Some(server) = &mut self.server else {
-            return false;
-        };
-        let stamp = server.conn.state.sequences;
-        let discards = stamp != 0 && !self.state.sequences.are_at(stamp);
+    pub(super) fn discard_foreign_numbers(&mut self, own: Sequences) -> bool {
+        let stamp = self.conn.state.sequences;
+        let discards = stamp != 0 && !own.are_at(stamp);
         if discards {
-            server.conn.state.sequences = 0;
+            self.conn.state.sequences = 0;
             self.send_own_statement("DISCARD SEQUENCES");
         }
         discards
@@ -86,14 +83,17 @@ impl PgsqlSession {
     /// to have no snapshot, such as SET TRANSACTION. Our DISCARD takes one, so the transaction
     /// begins anew. `true` = the statement waits for that.
     #[inline]
-    pub(super) fn begin_without_foreign_numbers(&mut self, first: &Request) -> bool {
-        let is_empty = self.server.as_ref().is_some_and(|server| {
-            server.conn.status == TransactionStatus::InTransaction && server.request.only_begins()
-        });
+    pub(super) fn begin_without_foreign_numbers(
+        &mut self,
+        own: Sequences,
+        first: &Request,
+    ) -> bool {
+        let is_empty =
+            self.conn.status == TransactionStatus::InTransaction && self.request.only_begins();
         let begins_anew = is_empty
             && !first.takes_snapshot()
             && !first.only_ends()
-            && self.discard_foreign_numbers();
+            && self.discard_foreign_numbers(own);
         if begins_anew {
             self.send_own_statement("COMMIT AND CHAIN");
         }
@@ -101,18 +101,21 @@ impl PgsqlSession {
     }
 
     /// A request begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
-    pub(super) fn begin_sequences(&mut self, config: &Snapshot, request: &Request) {
+    pub(super) fn begin_sequences(
+        &mut self,
+        own: &mut Sequences,
+        config: &Snapshot,
+        request: &Request,
+        has_deferred_begin: bool,
+    ) {
         const LOOKS: Effects = Effects::CALLS_UNKNOWN
             .with(Effects::NEXTVAL)
             .with(Effects::LAST_INSERT_ID)
             .with(Effects::EXECUTE_TEXT);
-        let Some(server) = &mut self.server else {
-            return;
-        };
-        if server.pins.has(Pin::Sequence) {
-            self.state.sequences.pinned_for = self.state.sequences.pinned_for.saturating_sub(1);
-            if self.state.sequences.pinned_for == 0 {
-                server.pins.remove(Pin::Sequence);
+        if self.pins.has(Pin::Sequence) {
+            own.pinned_for = own.pinned_for.saturating_sub(1);
+            if own.pinned_for == 0 {
+                self.pins.remove(Pin::Sequence);
             }
         }
         let is_read = matches!(
@@ -125,45 +128,42 @@ impl PgsqlSession {
         );
         let uses_sequences = request.effects.intersects(LOOKS)
             || !is_read && !matches!(request.class, StatementClass::Transaction(_));
-        match server.conn.status {
+        match self.conn.status {
             TransactionStatus::Idle if uses_sequences || request.begins => {
                 // The client before may still ask for its number, so an empty transaction leaves it.
                 let can_wait = request.only_begins()
-                    && self.begin.is_none()
+                    && !has_deferred_begin
                     && !request.text.as_deref().is_some_and(raises_isolation)
-                    && server.conn.state.reported(SINCE_VERSION_14).is_some();
+                    && self.conn.state.reported(SINCE_VERSION_14).is_some();
                 if !can_wait {
-                    self.discard_foreign_numbers();
+                    self.discard_foreign_numbers(*own);
                 }
             }
             TransactionStatus::InTransaction if !request.only_ends() => {
-                self.discard_foreign_numbers();
+                self.discard_foreign_numbers(*own);
             }
             _ => {}
         }
         if !uses_sequences {
             return;
         }
-        let Some(server) = &mut self.server else {
-            return;
-        };
         let reads = request.effects.contains(Effects::LAST_INSERT_ID);
-        self.state.sequences.are_read |= reads;
+        own.are_read |= reads;
         // What asks for a number may take one, too, by a column's default.
-        self.state.sequences.latest += 1;
-        server.conn.state.sequences = self.state.sequences.latest;
+        own.latest += 1;
+        self.conn.state.sequences = own.latest;
         let delay = config
             .variables(Protocol::Pgsql)
             .auto_increment_delay_multiplex;
-        let is_asked_for = self.state.sequences.are_read && !reads;
+        let is_asked_for = own.are_read && !reads;
         let is_named = request.effects.contains(Effects::NEXTVAL)
-            && server.conn.status == TransactionStatus::Idle;
+            && self.conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named)
             && delay > 0
             && request.multiplex != Some(Multiplex::AssumeStateless)
         {
-            server.pins.add(Pin::Sequence);
-            self.state.sequences.pinned_for = delay;
+            self.pins.add(Pin::Sequence);
+            own.pinned_for = delay;
         }
     }
 }

@@ -9,7 +9,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::messages::MessageStep;
 use super::request::Request;
-use super::{PgsqlIdentity, PgsqlSession};
+use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
 use crate::config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
 use crate::rules::Multiplex;
 use crate::session::parts::sharing::pin_on_writer;
@@ -72,6 +72,39 @@ impl PgsqlIdentity {
         ctx.rows
             .gate(Protocol::Pgsql)
             .is_paused(self.account.key.client().1)
+    }
+}
+
+impl AttachedServer {
+    /// A request begins. Routines pin when they are executed; what is not named may run while it is planned.
+    ///
+    /// The connection forgets its plans if other clients have made some that may hold their settings:
+    /// a time that a literal was read as, or the result of an IMMUTABLE function.
+    #[inline]
+    pub(super) fn begin_stored_code(&mut self, session: u32, mode: UserSharing, request: &Request) {
+        if let Some(pin) = request.verdict.pin.filter(|pin| *pin != Pin::Hidden) {
+            self.pins.add(pin);
+        } else if self.conn.state.has_login_trigger
+            && !request.verdict.is_verified
+            && mode == UserSharing::Verified
+        {
+            self.pins.add(Pin::StoredCode);
+        }
+        let is_idle = self.conn.status == TransactionStatus::Idle;
+        let state = &mut self.conn.state;
+        let is_foreign = state.planned_by != session && state.planned_by != 0;
+        let discards =
+            is_foreign && is_idle && (state.has_other_literals || request.verdict.freezes_settings);
+        state.planned_by = if is_foreign && !discards {
+            SEVERAL
+        } else {
+            session
+        };
+        if discards {
+            state.has_other_literals = false;
+            state.prepared.retire_private();
+            self.send_own_statement("DISCARD PLANS");
+        }
     }
 }
 
@@ -271,40 +304,6 @@ impl PgsqlSession {
             server.conn.claim();
             request.route.move_to_writer(server.conn.hostgroup());
             self.server = Some(server);
-        }
-    }
-
-    /// A request begins. Routines pin when they are executed; what is not named may run while it is planned.
-    ///
-    /// The connection forgets its plans if other clients have made some that may hold their settings:
-    /// a time that a literal was read as, or the result of an IMMUTABLE function.
-    #[inline]
-    pub(super) fn begin_stored_code(&mut self, request: &Request) {
-        let (Some(server), session) = (&mut self.server, self.guard.id()) else {
-            return;
-        };
-        if let Some(pin) = request.verdict.pin.filter(|pin| *pin != Pin::Hidden) {
-            server.pins.add(pin);
-        } else if server.conn.state.has_login_trigger
-            && !request.verdict.is_verified
-            && self.identity.sharing.mode() == UserSharing::Verified
-        {
-            server.pins.add(Pin::StoredCode);
-        }
-        let is_idle = server.conn.status == TransactionStatus::Idle;
-        let state = &mut server.conn.state;
-        let is_foreign = state.planned_by != session && state.planned_by != 0;
-        let discards =
-            is_foreign && is_idle && (state.has_other_literals || request.verdict.freezes_settings);
-        state.planned_by = if is_foreign && !discards {
-            SEVERAL
-        } else {
-            session
-        };
-        if discards {
-            state.has_other_literals = false;
-            state.prepared.retire_private();
-            self.send_own_statement("DISCARD PLANS");
         }
     }
 }
