@@ -7,7 +7,7 @@
 //! ```
 //! The usual path of a statement is synchronous: `on_event` decides and hands chunks to links, which never wait. What needs several
 //! waits in a row (opening a connection, bringing it to the session's state, a change of user) is seldom, and an async function in a box
-//! of its own. So a waiting session is one pointer and this poll.
+//! of its own. So a waiting session is one pointer and this poll. It owns no buffer: bytes arrive as a chunk.
 //!
 //! A query's user time goes mostly into fetching code that the kernel has pushed out of the caches since the last one. That is why what
 //! handles errors and rare commands is marked `#[cold]`: it keeps the usual path short and in one piece.

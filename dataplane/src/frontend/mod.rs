@@ -1,4 +1,10 @@
-//! Our side of a client's connection: login and the loop over its commands.
+//! The client side of the proxy: logins, and the sessions of both protocols.
+//!
+//! [`mysql`] and [`pgsql`] have the code that deals with a protocol's bytes. A step has the same file
+//! and function name in both; `run.rs` shows the order of the steps. The logic that both share is in
+//! [`crate::session::parts`]. [`drive`] is the event loop under every session, and [`tunnel`] passes
+//! bytes unchanged for replication. This module limits the time of a login, and reads the PROXY
+//! header and the TLS handshake before it.
 
 pub(crate) mod drive;
 pub(crate) mod mysql;

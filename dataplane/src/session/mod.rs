@@ -1,4 +1,7 @@
-//! One client's logical state: variables, transaction, prepared statements, pins. No sockets here.
+//! A client's state and the decisions about it, without sockets.
+//!
+//! [`mysql`] and [`pgsql`] have each protocol's variables, transaction, prepared statements and pins.
+//! [`parts`] has the features that both protocols share.
 
 mod default_hostgroup;
 pub(crate) mod mysql;

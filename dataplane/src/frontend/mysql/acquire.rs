@@ -23,7 +23,7 @@ use crate::logs;
 use crate::pool::{self, Dialect as _, PooledConnection};
 use crate::rules::Multiplex;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::account::may_take_idle;
+use crate::session::parts::may_take_idle;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 use crate::workload::Entry;
@@ -36,7 +36,7 @@ pub(super) enum Acquired {
 }
 
 impl SessionState {
-    /// Whether a connection lacks nothing for a command.
+    /// Whether `server` needs no commands of ours before `request`.
     fn is_ready(&self, server: &Backend, request: &Request) -> bool {
         server.state.settings == self.settings
             && self.begin.is_none()
@@ -49,13 +49,13 @@ impl SessionState {
             && !request.may_read_counts_of_others()
     }
 
-    /// `LAST_INSERT_ID()`, if the command may need it and its connection may not have it.
+    /// The session's `LAST_INSERT_ID()`, if the request may need it and `server` may not have it.
     fn lost_insert_id(&self, server: &Backend, request: &Request) -> Option<u64> {
         let (id, sent) = (self.last_insert_id, &request.traits);
         let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID)
             || sent.is_opaque()
             || sent.hides_insert_id();
-        // Setting it would take the counts away.
+        // Setting the id would replace the counts that the request asks for.
         let needs_counts = request.on_held && sent.effects.contains(Effects::FOUND_ROWS);
         (id != 0
             && request.command.runs()
@@ -118,8 +118,8 @@ impl MysqlSession {
         }
     }
 
-    /// Finds a connection for a command, brings it to the session's settings, and sends. Nothing of the command is sent before every step was
-    /// confirmed.
+    /// Finds a connection for a request, gives it the session's settings, and sends the request.
+    /// Nothing of the request is sent before the server has confirmed every step.
     pub(super) async fn prepare_and_send(
         &mut self,
         mut request: Request,
@@ -128,7 +128,8 @@ impl MysqlSession {
         if !request.on_held
             && let Some(held) = self.held.take()
         {
-            // It was kept for a few statements only, and this one goes elsewhere.
+            // The held connection was kept for a few statements only, and this request goes
+            // elsewhere.
             self.state.affinity.drop_soft();
             if Box::pin(self.give_back(held)).await == Next::End {
                 let _ = self.fail(request, error_code::SERVER_LOST, LOST);
@@ -174,7 +175,7 @@ impl MysqlSession {
                     Break(next) => next,
                 };
             }
-            // Behind a wait at a full pool it has most often just served a client like this one.
+            // After a wait at a full pool, the connection has usually just served a similar client.
             let is_plain = !request.on_held && !request.may_need_index();
             if is_plain && self.state.is_ready(&server, &request) && server.is_quiet() {
                 return self.send(server, request);
@@ -229,8 +230,8 @@ impl MysqlSession {
         Ok(self.session.watch(&mut self.link, acquire).await??)
     }
 
-    /// Whether a connection of the pool can be brought to the session's settings, perhaps after a change to another idle one, or a reset. What
-    /// others have taken from sequences on it is none of the session's, and goes with a reset only.
+    /// Whether a pooled connection can take the session's settings, perhaps after a swap for
+    /// another idle one, or a reset. Only a reset removes the sequence state of other clients.
     async fn can_have(&self, server: &mut PooledConnection<Mysql>, request: &Request) -> bool {
         let mut goal = self.state.settings.clone();
         if let Some(schema) = request.schema() {
@@ -244,7 +245,8 @@ impl MysqlSession {
         is_fit || reset(&self.ctx, server).await && can_become(server)
     }
 
-    /// Everything that goes before a command on its connection.
+    /// Sends the commands that must precede `request`: settings, the insert id, a prepare and a
+    /// deferred BEGIN.
     async fn align(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -269,7 +271,8 @@ impl MysqlSession {
                 server.select_row("SELECT 1 LIMIT 1").await?;
             }
             if let Some(id) = insert_id {
-                // Unless an INSERT has made a newer one here. Its answer does not say whether it has made its id or was given it.
+                // Keep a newer id that an INSERT has generated here. Its answer does not say
+                // whether the id was generated or given.
                 let _set = server
                     .run(&format!(
                         "DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))"
@@ -281,7 +284,7 @@ impl MysqlSession {
             if let Some(statement) = statement.filter(|it| !server.state.prepared.has(it)) {
                 prepare_again(server, settings, &statement.text).await?;
             }
-            // Last, so that no refusal leaves a transaction open.
+            // The BEGIN goes last, so that no refusal leaves a transaction open.
             if let Some(begin) = &self.state.begin {
                 server.cells().queries.add(1);
                 server
@@ -301,7 +304,8 @@ impl MysqlSession {
                 )
                 .await
             {
-                // It waits for the statement: here it would cost the transaction.
+                // Postpone the KILL QUERY until the statement is sent: here it would cost the
+                // transaction.
                 Ok(Err(Interruption::Signal(Signal::KillQuery))) if request.on_held => {
                     is_stopped = true
                 }

@@ -8,7 +8,7 @@ use quorumsql_wire::sql::Effects;
 use super::request::Request;
 use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
-use crate::session::parts::log::Log;
+use crate::session::parts::Log;
 use crate::stats::digests::RowCounts;
 use crate::workload::{Entry, Refusal};
 

@@ -1,4 +1,4 @@
-//! How a transaction begins: by a [deferred BEGIN](crate::session::parts::begin), or by a read with
+//! How a transaction begins: by a [deferred BEGIN](crate::session::parts::DeferredBegin), or by a read with
 //! autocommit off.
 
 use std::rc::Rc;
@@ -14,8 +14,7 @@ use crate::pipeline::{Context as _, Run, rules};
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::{Failed, StatementTraits};
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::begin::DeferredBegin;
-use crate::session::parts::reader::Route;
+use crate::session::parts::{DeferredBegin, Route};
 use crate::worker::Preview;
 
 const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";

@@ -16,11 +16,11 @@ use crate::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::cache::{Cache, CacheLookup};
+use crate::session::parts::{Cache, CacheLookup};
 use crate::stats::digests::RowCounts;
 
 impl MysqlSession {
-    /// Whether no server connection has anything of the session's but its followed settings.
+    /// Whether the session has no state on any server, apart from the settings that it tracks.
     fn has_no_state(&self) -> bool {
         !self.state.affinity.hard() && !self.sharing.has_parked() && self.state.settings.autocommit
     }

@@ -1,4 +1,6 @@
 //! How a session keeps its server connection between statements, and gives it back clean.
+//!
+//! The server's status flags and the session's `ConnectionAffinity` decide whether it is kept.
 
 use quorumsql_io::TICK;
 use quorumsql_wire::mysql::command::byte;

@@ -15,13 +15,13 @@ use crate::frontend::drive::Next;
 use crate::pipeline::attempts::Failure;
 use crate::pool::{Avoid, PooledConnection};
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::failover::doubt;
+use crate::session::parts::doubt;
 
-/// What an error says of the server, and not of the statement.
+/// A server's condition, as an error reveals it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Symptom {
     ReadOnly,
-    /// It shuts down, or has lost its Galera cluster or its group.
+    /// The server shuts down, or has lost its Galera cluster or its group.
     Leaving,
     StorageFull,
 }
@@ -39,11 +39,11 @@ impl Symptom {
     }
 }
 
-/// What is done in place of relaying an answer.
+/// The action that replaces the relay of an answer.
 pub(super) enum Remedy {
     /// The statement has changed nothing, and runs on another server.
     RunAgain(Avoid),
-    /// The same, in this writer hostgroup: a reader has refused it.
+    /// A reader has refused the statement, which runs in this writer hostgroup.
     RunOnWriter(HostgroupId),
     /// The transaction cannot be committed on this server: the session loses its connection.
     GiveUp,
@@ -54,7 +54,7 @@ pub(super) enum Remedy {
 }
 
 impl Request {
-    /// Whether its server may commit something while it runs.
+    /// Whether the server may commit something while the request runs.
     pub(super) fn may_commit(&self, session: &SessionState) -> bool {
         let in_transaction = session.affinity.transaction || !session.settings.autocommit;
         self.command.runs()

@@ -4,7 +4,7 @@ use super::request::ServerCommand;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::pool::PooledConnection;
-use crate::session::parts::inspect::HeldServer;
+use crate::session::parts::HeldServer;
 use crate::stats::inventory::{PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown};
 use crate::worker::inspect::{Inspect, ServerIds};
 

@@ -1,5 +1,5 @@
-//! What a MySQL session tells the logs. A statement is logged when the session is idle again,
-//! whichever way it has taken.
+//! MySQL's statements, parameters and errors as the logs get them. A statement is logged when the
+//! session is idle again, whichever way it has taken.
 
 use std::rc::Rc;
 

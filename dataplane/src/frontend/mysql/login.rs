@@ -1,4 +1,4 @@
-//! The login of a client.
+//! The login of a MySQL client, which drives the dialogue of `quorumsql_wire::mysql::server_auth`.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,10 +24,7 @@ use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::account::ServerAccount;
-use crate::session::parts::admission::TransactionSlot;
-use crate::session::parts::reader::OwnWrites;
-use crate::session::parts::sharing::Sharing;
+use crate::session::parts::{OwnWrites, ServerAccount, Sharing, TransactionSlot};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 

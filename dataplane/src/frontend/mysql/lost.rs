@@ -15,7 +15,7 @@ use crate::frontend::drive::Next;
 use crate::pipeline::attempts::Failure;
 use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
 use crate::session::mysql::affinity::ConnectionAffinity;
-use crate::session::parts::failover::{CommitWatch, note_loss};
+use crate::session::parts::{CommitWatch, note_loss};
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 

@@ -1,4 +1,4 @@
-//! Mirroring: what a session hands over of a statement, and how its copy is sent.
+//! Mirroring in MySQL: which statements can be copied, and the packets of a copy and its answer.
 
 use std::rc::Rc;
 
@@ -39,7 +39,7 @@ struct MysqlCopy {
     settings: Settings,
     /// The payload of its COM_STMT_PREPARE, if it is a prepared statement.
     prepare: Option<Vec<u8>>,
-    /// That of its COM_QUERY or COM_STMT_EXECUTE.
+    /// The payload of its COM_QUERY or COM_STMT_EXECUTE.
     command: Vec<u8>,
 }
 
@@ -89,7 +89,7 @@ impl MysqlSession {
         });
     }
 
-    /// The client has its answer: the copy may run.
+    /// Queues the copy of a request whose client has its answer.
     #[cold]
     pub(super) fn end_mirror(
         &self,

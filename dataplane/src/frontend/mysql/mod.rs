@@ -72,12 +72,9 @@ use crate::logs::EventError;
 use crate::pool::PooledConnection;
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::account::ServerAccount;
-use crate::session::parts::admission::TransactionSlot;
-use crate::session::parts::log::{Log, SESSION_ENDED};
-use crate::session::parts::reader::OwnWrites;
-use crate::session::parts::scope::Scope;
-use crate::session::parts::sharing::Sharing;
+use crate::session::parts::{
+    Log, OwnWrites, SESSION_ENDED, Scope, ServerAccount, Sharing, TransactionSlot,
+};
 use crate::sharing::View;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
@@ -88,7 +85,7 @@ use relay::RunningRequest;
 use request::Request;
 use run::Progress;
 
-/// How long a question of our own, or the reset of a connection, may take.
+/// How long an internal query, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);
 
 /// Starts the task of a client.
@@ -103,50 +100,50 @@ pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerCon
     login::log_in(link, session, ctx).await.is_some()
 }
 
-/// A logged-in client.
+/// The session of a logged-in client.
 struct MysqlSession {
     link: Link,
     session: SessionGuard,
     ctx: Rc<WorkerContext>,
-    /// What the sessions of this worker have prepared.
+    /// The texts that the sessions of this worker have prepared.
     texts: Rc<RefCell<Interner<StatementText>>>,
     account: ServerAccount<Mysql>,
     identity: MysqlIdentity,
     default_hostgroup: DefaultHostgroup,
     own_writes: OwnWrites,
-    /// What the client and we agreed on.
+    /// The capabilities negotiated with the client.
     capabilities: Capabilities,
     state: SessionState,
     commands: CommandReader,
     /// The server connection that the session keeps between commands, for the reasons in `state.affinity`.
     held: Option<PooledConnection<Mysql>>,
-    /// Tick at which it is given back, if it is kept for a soft reason.
+    /// The tick at which `held` is given back, if only a soft reason keeps it.
     kept_until: u64,
     sharing: Sharing<sharing::Parked>,
     transaction_slot: TransactionSlot,
     phase: Phase,
 }
 
-/// Who the client is.
+/// The client's user, and its places under the connection limits.
 struct MysqlIdentity {
     user: Arc<User>,
     _place: Permit,
     user_place: Permit,
 }
 
-/// What becomes of the client's command.
+/// The state of the client's command.
 enum Phase {
-    /// There is none.
+    /// No command is in progress.
     Idle,
-    /// A server answers it.
+    /// A server is answering the command.
     Running(Box<RunningRequest>),
-    /// Something takes several waits.
+    /// The session is about to run a dialogue.
     Dialogue(Box<Task>),
 }
 
-/// What takes several waits.
+/// Work that takes several waits in a row, and so runs as a dialogue.
 enum Task {
-    /// Runs a command on this connection, or one of the pool.
+    /// Prepares this connection, or one of the pool, and sends a request on it.
     Acquire(Request, Option<PooledConnection<Mysql>>),
     /// Runs a read again that has lost its connection to this server, unless it was killed there.
     RunUnlessKilled(Request, Server),
@@ -158,19 +155,19 @@ enum Task {
     AwaitResult(Request),
     /// Waits until the workload limits have room for a command.
     AwaitTurn(Request),
-    /// Asks a server what its answer could not tell.
+    /// Asks the server for session state that its answer could not tell.
     QuerySessionState(Box<RunningRequest>, SessionChanges),
     /// Passes a file of the client on to the server.
     Upload(Box<RunningRequest>, UploadScanner),
     /// Asks a server whether the session still has a lock.
     QueryLocks(PooledConnection<Mysql>),
-    /// Gives a connection back on which something may be left.
+    /// Cleans a connection on which state may be left, and gives it back.
     GiveBack(PooledConnection<Mysql>),
     Kill {
         id: u32,
         query_only: bool,
         sequence: u8,
-        /// The statements behind it in its text.
+        /// The statements after the KILL in the same text.
         rest: Option<packet::CommandPacket>,
     },
     ShowProcesses {
@@ -184,7 +181,8 @@ enum Task {
     End,
 }
 
-/// Serves one client to its end. Small while it waits: the login is in a box of its own.
+/// Serves one client to its end. The login is boxed, so that the task of a waiting session is
+/// small.
 async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>) {
     let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else {
         return;
@@ -256,7 +254,7 @@ impl Session for MysqlSession {
         let Phase::Dialogue(task) = std::mem::replace(&mut self.phase, Phase::Idle) else {
             return self.go_on(Next::Wait);
         };
-        // The large and rare ones have boxes of their own: each wait at a full pool copies this future.
+        // Large and rare tasks are boxed: each wait at a full pool copies this future.
         let next = match *task {
             Task::Acquire(request, server) => self.prepare_and_send(request, server).await,
             Task::RunUnlessKilled(request, server) => {
@@ -322,7 +320,7 @@ impl MysqlSession {
         matches!(self.phase, Phase::Idle)
     }
 
-    /// Runs the commands that have come until one has to wait, or there is none.
+    /// Runs the received commands until one has to wait or none is left.
     fn go_on(&mut self, mut next: Next) -> Next {
         while next == Next::Wait && self.is_idle() {
             if !self.state.affinity.transaction {
@@ -342,7 +340,7 @@ impl MysqlSession {
         next
     }
 
-    /// The wait for the next command begins, or for the rest of one.
+    /// Starts the wait for the next command, or for the rest of one.
     fn rest(&mut self) {
         self.session
             .activity
@@ -359,7 +357,7 @@ impl MysqlSession {
         self.end()
     }
 
-    /// The session ends; its connection goes back clean, or is closed.
+    /// Ends the session. Its connection goes back clean, or is closed.
     #[cold]
     fn end(&mut self) -> Next {
         if self.held.is_some() {
@@ -369,7 +367,8 @@ impl MysqlSession {
         }
     }
 
-    /// Deadline of the wait for a command, or when to look whether somebody needs the connection.
+    /// The time limit of the wait for a command, or the time until the session checks whether
+    /// another needs its connection.
     fn idle_limit(&self) -> Duration {
         let config = self.ctx.config();
         let variables = &config.side(Protocol::Mysql).variables;
@@ -391,7 +390,7 @@ impl MysqlSession {
         }
     }
 
-    /// Nothing came in time: a soft hold ends, or the session does.
+    /// Handles the idle deadline: frees a slot or a softly held connection, or ends the session.
     #[cold]
     fn on_idle_expired(&mut self) -> Next {
         if self.transaction_slot.awaits_execution() {

@@ -13,8 +13,7 @@ use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
-use crate::session::parts::failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
-use crate::session::parts::log::Log;
+use crate::session::parts::{CANCEL_LIMIT, CommitWatch, Log, UNACKNOWLEDGED};
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
 pub(super) const KILLS: usize = 3;
@@ -26,9 +25,9 @@ pub(super) struct RunningRequest {
     pub(super) scanner: ResponseScanner,
     /// Bytes of the server that are not scanned yet, or must be read together with those behind them.
     pub(super) kept: Option<Chunk>,
-    /// It may commit, and is being stopped.
+    /// Set while a request that may commit is being cancelled.
     pub(super) commit: Option<CommitWatch>,
-    /// It is being stopped because its time is over.
+    /// The request is being cancelled because its time is over.
     pub(super) is_overdue: bool,
 }
 
@@ -102,7 +101,8 @@ impl MysqlSession {
         running.server.end_write(false);
         match rest {
             None => running.server.state.due -= 1,
-            // It says why it closes. The answer holds, the connection does not: it never becomes clean, and is found dead if it was to be kept.
+            // The server has added why it closes. The answer is valid, but the connection never
+            // becomes clean, and is found dead if the session keeps it.
             Some(rest) => running.server.link().unread(rest),
         }
         if spare.is_empty() {

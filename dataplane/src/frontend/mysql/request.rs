@@ -15,10 +15,7 @@ use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::admission::Admission;
-use crate::session::parts::cache::Cache;
-use crate::session::parts::reader::Route;
-use crate::session::parts::rules::Attempts;
+use crate::session::parts::{Admission, Attempts, Cache, Route};
 
 /// A client's command for a server, with the state of each part that it passes.
 pub(super) struct Request {
@@ -62,7 +59,7 @@ impl Request {
         self.cache.leave();
     }
 
-    /// Settings that it changes, all of which the session can remember.
+    /// The settings that the request changes, if the session can remember all of them.
     pub(super) fn changes(&self) -> Option<&SettingChanges> {
         match self.running()? {
             MysqlCommand::Set(MysqlSet::Settings(changes)) => Some(changes),
@@ -70,7 +67,7 @@ impl Request {
         }
     }
 
-    /// Whether all that a SET changes is in `ignore_session_variables`.
+    /// Whether a SET changes only variables in the hostgroup's `ignore_session_variables`.
     pub(super) fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
         let hostgroups = &self.config.mysql.hostgroups;
         let Some(setup) = &hostgroups.of(self.route.hostgroup()).setup else {
@@ -86,7 +83,7 @@ impl Request {
                 .all(|(name, _)| setup.ignores(name))
     }
 
-    /// The schema that it changes to.
+    /// The schema to which the request changes.
     pub(super) fn schema(&self) -> Option<&str> {
         match self.running()? {
             MysqlCommand::Use(schema) => Some(schema),
@@ -94,14 +91,15 @@ impl Request {
         }
     }
 
-    /// What it runs out of sight may ask for the counts of the connection's last statement.
+    /// Whether code that the text does not show may read the counts of another client's statement.
     pub(super) fn may_read_counts_of_others(&self) -> bool {
         !self.on_held && self.pin.is_some()
             || self.has_lost(Effects::PREPARE_TEXT)
             || self.has_lost(Effects::EXECUTE_TEXT)
     }
 
-    /// It runs on another connection than the statement before it, and reads this of that.
+    /// Whether the request reads state of the previous statement, by `effect`, on another
+    /// connection.
     pub(super) fn has_lost(&self, effect: Effects) -> bool {
         self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
     }
@@ -115,15 +113,15 @@ impl Request {
     }
 }
 
-/// What it is to the protocol.
+/// The protocol command of a request.
 pub(super) enum ServerCommand {
     /// COM_QUERY, COM_INIT_DB, COM_REFRESH.
     Query,
     /// COM_FIELD_LIST.
     FieldList,
-    /// COM_STMT_PREPARE, under this id of the client's.
+    /// COM_STMT_PREPARE. The client will know the statement by `id`.
     Prepare { id: u32, text: Arc<StatementText> },
-    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE; whether it carries the types of its parameters.
+    /// COM_STMT_EXECUTE or COM_STMT_BULK_EXECUTE. `types_follow` if it has the parameter types.
     Execute { id: u32, types_follow: bool },
     /// COM_STMT_FETCH.
     Fetch { id: u32 },
@@ -134,12 +132,12 @@ pub(super) enum ServerCommand {
 }
 
 impl ServerCommand {
-    /// It runs a statement.
+    /// Whether the command runs a statement.
     pub(super) const fn runs(&self) -> bool {
         matches!(self, Self::Query | Self::Execute { .. })
     }
 
-    /// The prepared statement that it executes.
+    /// The prepared statement that the command executes.
     pub(super) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
         let Self::Execute { id, .. } = self else {
             return None;

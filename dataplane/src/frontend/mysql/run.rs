@@ -10,6 +10,10 @@ use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
 
 /// What moves a statement on.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only an argument; a box would allocate"
+)]
 pub(super) enum Progress {
     /// The client has sent a statement, or the wait of a request is over.
     Request(Source),
@@ -18,10 +22,6 @@ pub(super) enum Progress {
 }
 
 /// Where a request comes from.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "only an argument; a box would allocate"
-)]
 pub(super) enum Source {
     New(NewStatement),
     Planned(Request),

@@ -14,18 +14,20 @@ use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 
-/// What the client hears whose statement asks for counts that no connection of its has any more.
+/// The error for a statement that asks for counts which none of the session's connections has any
+/// more.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
      put both into one transaction or one text";
 
 impl MysqlSession {
-    /// Hands the command to its server.
+    /// Sends a request on a connection that is ready for it.
     pub(super) fn send(
         &mut self,
         mut server: PooledConnection<Mysql>,
         mut request: Request,
     ) -> Next {
-        // The fence first: a lease is renewed only when the placement that closes a writer is in force.
+        // Check the fence first: a lease is renewed only when the placement that closes a writer is
+        // in force.
         if let Some(text) = self.fenced(&request) {
             return self.refuse_fenced(request, Some(server), text);
         }
@@ -76,7 +78,7 @@ impl MysqlSession {
             .bytes_sent
             .add(request.packet.raw.len() as u64);
         if let Some(error) = server.link().take_send_error() {
-            // The connection had died: the command was not whole at the server.
+            // The connection was dead, so the server has not received the whole command.
             return self.lose(server, request, LossCause::Server(error.to_string()), None);
         }
         let mut scanner = ResponseScanner::new(

@@ -71,7 +71,7 @@ fn may_open_table(request: &Request) -> bool {
 }
 
 impl SessionState {
-    /// A SET that the session understands, or a USE, has run on a server.
+    /// Applies a tracked SET, or a USE, that has run on a server.
     fn note_settings(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -108,8 +108,8 @@ impl SessionState {
         server.state.settings.apply(changes);
     }
 
-    /// What the answer says of the session's transaction, and what ties the session to the connection.
-    /// Returns whether a transaction has begun.
+    /// Updates the session's transaction state and its reasons to keep the connection. Returns
+    /// whether a transaction has begun.
     fn note_affinity(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -192,7 +192,7 @@ impl SessionState {
         has_begun
     }
 
-    /// What the answer says of `LAST_INSERT_ID()`.
+    /// Notes what the answer says of `LAST_INSERT_ID()`.
     fn note_insert_id(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -222,7 +222,7 @@ impl SessionState {
         }
     }
 
-    /// What the answer means for prepared statements and their cursors.
+    /// Updates prepared statements and their cursors from the answer.
     fn note_prepared(
         &mut self,
         server: &mut PooledConnection<Mysql>,
@@ -424,7 +424,7 @@ impl MysqlSession {
         self.keep_or_release(running.server)
     }
 
-    /// A command is over: its time is counted, and its long data are used up.
+    /// Ends a request: counts its time, notes its write, and drops its long data.
     pub(super) fn end_request(&mut self, request: &Request, rows: RowCounts) {
         self.session.log.with(|trace| trace.stop(rows));
         if let ServerCommand::Execute { id, .. } = request.command {

@@ -15,7 +15,7 @@ use crate::pool::PooledConnection;
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::ConnectionAffinity;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::sharing::{is_guarded, pin_on_writer};
+use crate::session::parts::{is_guarded, pin_on_writer};
 use crate::sharing::{Judgement, UserSharing, View, leaves_domain, may_add_code, pins};
 
 /// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
@@ -50,7 +50,7 @@ impl MysqlSession {
         if request.is_judged {
             return Continue(());
         }
-        // These run no stored code, and do not wait for a writer.
+        // A plain SET or USE runs no stored code, and does not wait for a writer.
         let is_plain = matches!(
             request.traits.class,
             StatementClass::Set | StatementClass::Use
@@ -210,7 +210,7 @@ impl MysqlSession {
         false
     }
 
-    /// A command has run: the session is pinned if stored code may have left state, also by failing.
+    /// Pins the session after a request whose stored code may have left state, even by failing.
     #[inline]
     pub(super) fn note_stored_code(
         &mut self,

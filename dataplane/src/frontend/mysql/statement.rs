@@ -30,11 +30,7 @@ use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
 use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
-use crate::session::parts::admission::Admission;
-use crate::session::parts::begin::DeferredBegin;
-use crate::session::parts::cache::Cache;
-use crate::session::parts::reader::Route;
-use crate::session::parts::rules::Attempts;
+use crate::session::parts::{Admission, Attempts, Cache, DeferredBegin, Route};
 use crate::stats::ProtocolCells;
 use crate::stats::digests::RowCounts;
 use crate::workload::Class;
@@ -51,7 +47,7 @@ pub(super) struct NewStatement {
     config: Rc<Snapshot>,
 }
 
-/// What a session answers from its own state.
+/// An answer that the session gives from its own state.
 enum LocalAnswer {
     /// The error for a transaction that was lost with its connection.
     TransactionLost,
@@ -240,7 +236,7 @@ impl MysqlSession {
             Action::Local(LocalAnswer::TransactionLost) => {
                 let text = String::from(lost.unwrap_or_default());
                 let next = self.send_error(sequence, error_code::DEADLOCK, text);
-                // What is sent behind a BEGIN or USE must not run without it.
+                // Statements sent after a BEGIN or USE must not run without it.
                 return if facts.sets_context() {
                     Next::End
                 } else {
@@ -277,7 +273,8 @@ impl MysqlSession {
         }
     }
 
-    /// What is no statement goes to the held connection, or to the user's default hostgroup; a change of schema to that schema's.
+    /// Runs a command that is no statement on the held connection or in the user's default
+    /// hostgroup. A change of schema goes to the new schema's hostgroup.
     #[cold]
     pub(super) fn run_without_rules(
         &mut self,
@@ -491,7 +488,7 @@ impl SessionFacts for Sender<'_> {
     }
 }
 
-/// What COM_INIT_DB is as a statement.
+/// The facts of COM_INIT_DB, taken as a USE statement.
 pub(super) fn use_facts(schema: String) -> StatementFacts {
     StatementFacts {
         class: StatementClass::Use,
@@ -550,7 +547,7 @@ fn error_of(refusal: &RouteError) -> ErrorCode {
     }
 }
 
-/// The statements that `stats_mysql_global` counts by their kind. `is_answered` = no server gets it.
+/// Counts a statement by its kind in `stats_mysql_global`. `is_answered` = no server gets it.
 #[cold]
 fn count_kind(
     stats: &ProtocolCells,

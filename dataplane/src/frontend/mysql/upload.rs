@@ -1,7 +1,8 @@
 //! `LOAD DATA LOCAL`: the server's request for a file, and the file on its way from the client.
 //!
 //! A driver sends whatever file a server asks for. So a request reaches the client only if the
-//! client's own text names that file. The node never opens a file.
+//! client's own text names that file. The relay stops while the file passes. The node never opens a
+//! file.
 
 use std::future::poll_fn;
 

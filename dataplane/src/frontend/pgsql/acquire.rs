@@ -25,7 +25,7 @@ use super::deadline::CANCELLED;
 use super::request::Request;
 use crate::backend::pgsql::{PgBackend, Pgsql};
 use crate::pool::{AcquireError, Dialect as _, PooledConnection};
-use crate::session::parts::account::may_take_idle;
+use crate::session::parts::may_take_idle;
 use crate::session::pgsql::pins::PinSet;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
@@ -120,7 +120,8 @@ impl PgsqlSession {
                 sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
             });
         }
-        // A connection that learns its names would fit fewer clients afterwards.
+        // Prefer a connection that knows the session's custom settings: one that learns them fits
+        // fewer clients afterwards.
         let has_names = |other: &PgBackend| login.names.is_within(&other.state.names);
         if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
             conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
@@ -162,7 +163,7 @@ impl AttachedServer {
             || sets_transaction()
     }
 
-    /// Gives the connection the session's settings, and the names of those that it has had.
+    /// Sends the commands that give the connection the session's settings and custom setting names.
     #[cold]
     fn align(&mut self, session: &SessionState) {
         let (settings, state) = (session.settings.clone(), &mut self.conn.state);
@@ -185,7 +186,7 @@ impl AttachedServer {
     }
 }
 
-/// The client's text for a request that gets no connection. What stands behind it is in the detail.
+/// The error for a request that gets no connection. The detail has the cause.
 fn acquire_error(reason: &NoConnection) -> ErrorFields {
     match reason {
         NoConnection::Unavailable(AcquireError::Refused(refusal)) => {

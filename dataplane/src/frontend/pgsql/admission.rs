@@ -14,9 +14,7 @@ use super::messages::MessageStep;
 use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::admission::Admission;
-use crate::session::parts::reader::Route;
-use crate::session::parts::scope::Scope;
+use crate::session::parts::{Admission, Route, Scope};
 use crate::session::pgsql::pins::Pin;
 use crate::workload::{Class, Entry, Refusal, Standing};
 
@@ -94,7 +92,7 @@ impl PgsqlSession {
             Entry::Refuse(refusal) => {
                 let error = error_of(&refusal);
                 self.fail_transaction(&request, &error);
-                // What is sent behind a BEGIN or SET must not run without it.
+                // Statements sent after a BEGIN or SET must not run without it.
                 let is_idle = self.status() == TransactionStatus::Idle;
                 Break(
                     if request.sets_context && standing == Standing::Free && is_idle {
@@ -110,7 +108,6 @@ impl PgsqlSession {
 
 /// No code of class 53 is used, because pools take those for a broken connection.
 #[cold]
-
 pub(super) fn error_of(refusal: &Refusal) -> ErrorFields {
     if refusal.is_final() {
         ErrorFields::error(sqlstate::INSUFFICIENT_PRIVILEGE, refusal.to_string())

@@ -22,8 +22,7 @@ use crate::config::Protocol;
 use crate::pipeline::rewrite::Preparer;
 use crate::pipeline::{Action, rewrite};
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::admission::Admission;
-use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::{Admission, DeferredBegin};
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 use crate::workload::Ticket;
 

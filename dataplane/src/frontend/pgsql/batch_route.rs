@@ -11,7 +11,7 @@ use crate::config::Protocol;
 use crate::pipeline::workload::class;
 use crate::pipeline::{Action, Run};
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::reader::Route;
+use crate::session::parts::Route;
 use crate::session::pgsql::prepared::StatementText;
 use crate::workload::Ticket;
 

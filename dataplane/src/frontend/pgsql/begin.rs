@@ -1,4 +1,4 @@
-//! A [deferred BEGIN](crate::session::parts::begin) of a PostgreSQL session.
+//! A [deferred BEGIN](crate::session::parts::DeferredBegin) of a PostgreSQL session.
 
 use std::rc::Rc;
 
@@ -11,8 +11,7 @@ use super::request::Request;
 use crate::pipeline::Run;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::begin::DeferredBegin;
-use crate::session::parts::reader::Route;
+use crate::session::parts::{DeferredBegin, Route};
 use crate::session::pgsql::pending::OnSuccess;
 
 /// The command tag by which a server would answer `begin`.

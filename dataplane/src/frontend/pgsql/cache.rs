@@ -22,8 +22,7 @@ use crate::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use crate::frontend::drive::BACKLOG;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::cache::{Cache, CacheLookup};
-use crate::session::parts::scope::Scope;
+use crate::session::parts::{Cache, CacheLookup, Scope};
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
 
@@ -39,8 +38,8 @@ pub(super) struct CachedRequest {
 }
 
 impl Cache<CachedRequest> {
-    /// The server has failed the request. Only the text tells a cancel from a timeout; a translated
-    /// one counts as any other error.
+    /// Notes the server's error. Only the text tells a cancel from a timeout; a translated text
+    /// counts as any other error.
     pub(super) fn on_error(&mut self, fields: &ErrorFields) {
         match &*fields.message {
             CANCELLED => self.abandon(),
@@ -50,7 +49,7 @@ impl Cache<CachedRequest> {
     }
 }
 
-/// What a request does to the client's unnamed statement.
+/// A request's effect on the client's unnamed statement.
 #[derive(Debug)]
 enum Unnamed {
     Keeps,
@@ -61,7 +60,7 @@ enum Unnamed {
 /// A batch of the form `[Parse] Bind [Describe] Execute Sync`.
 #[derive(PartialEq, Eq, Debug)]
 struct Execution<'a> {
-    /// It parses the unnamed statement.
+    /// The batch parses the unnamed statement.
     parses: bool,
     statement: &'a [u8],
     /// Formats, values and result formats.
@@ -112,7 +111,7 @@ impl<'a> Execution<'a> {
 }
 
 impl PgsqlSession {
-    /// The way of a Query through the cache; `None` = it has none.
+    /// A Query's use of the cache; `None` if it may not use the cache.
     #[inline(never)]
     pub(super) fn cached_query(
         &self,
@@ -129,7 +128,8 @@ impl PgsqlSession {
         self.cache_for(policy, (b'Q', sql), for_hit)
     }
 
-    /// The same of the batch at the start of `input`, whose only statement is `text`.
+    /// Like [`Self::cached_query`], for the batch at the start of `input`, whose only statement is
+    /// `text`.
     #[inline(never)]
     pub(super) fn cached_batch(
         &self,

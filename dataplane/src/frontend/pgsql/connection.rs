@@ -20,11 +20,11 @@ use crate::session::pgsql::pins::Pin;
 use crate::worker::WorkerContext;
 use crate::worker::vacate::Vacating;
 
-/// Time for the good-bye of a client's state on its server connection.
+/// How long the reset of a connection may take after its session has ended.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 impl PgsqlSession {
-    /// The message at the front is the one that cannot be answered: its error, and the way on from there.
+    /// Fails the message at the front with `fields`, together with the request that it begins.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
         let request = self.phase.take_waiting();
@@ -52,7 +52,8 @@ impl PgsqlSession {
         }
     }
 
-    /// Gives the connection back if nothing ties the session to it.
+    /// Gives the connection back if the server is idle and no pin is left. Asks the server where
+    /// only it knows whether a pin is over, or what a setting is.
     pub(super) fn keep_or_release(&mut self) {
         let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
             return;
@@ -72,8 +73,9 @@ impl PgsqlSession {
         }
         if !server.pins.is_empty() {
             server.tickets.retain(server.pins.names());
-            // Only the server knows: a lock is given back as often as it was taken, a dropped table was not the temporary one, a transaction with all
-            // that it made was rolled back.
+            // Only the server knows whether the pin is over: a lock must be released as often as it
+            // was taken, a dropped table may not be the temporary one, and a rollback undoes what
+            // its transaction made.
             if std::mem::take(&mut server.is_doubtful)
                 && let Some(question) = server.pins.question()
             {
@@ -89,10 +91,11 @@ impl PgsqlSession {
         }
     }
 
-    /// Puts the connection away when the session ends: nobody sees what this client left on it.
+    /// Resets or closes the connection when the session ends, so that no other client sees its
+    /// state.
     #[cold]
     pub(super) fn give_up_connection(&mut self) {
-        // What runs is stopped: closing the socket alone lets it run on.
+        // Cancel a running statement: closing the socket alone lets it run on.
         let _ends_anyway = self.cancel_statement(CANCELLED);
         let Some(AttachedServer {
             mut conn,
@@ -112,7 +115,7 @@ impl PgsqlSession {
         {
             return;
         }
-        // Which no reset surely ends.
+        // No reset surely ends these pins, so the connection is closed.
         if pins.outlive_reset() {
             return;
         }
@@ -141,7 +144,7 @@ impl PgsqlSession {
             .unwrap_or_else(|| self.ctx.config())
     }
 
-    /// Lets go of the last request's configuration and of its slot if everything is answered.
+    /// Drops the last request's configuration, cache fill and slot once everything is answered.
     pub(super) fn release_config(&mut self) {
         if let Some(server) = &mut self.server
             && server.conn.due.is_empty()
@@ -156,7 +159,7 @@ impl PgsqlSession {
         }
     }
 
-    /// The server is in a batch of this client's.
+    /// Whether the server has received part of a batch, but not its Sync.
     pub(super) fn is_in_batch(&self) -> bool {
         self.server
             .as_ref()
@@ -165,7 +168,7 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
-    /// Whether the server takes data of the client.
+    /// Whether the server takes COPY data from the client.
     pub(super) fn is_copying(&self) -> bool {
         matches!(self.exchange, Exchange::Copying { .. })
     }
@@ -175,12 +178,14 @@ impl AttachedServer {
         !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle
     }
 
-    /// Whether a connection that is opened in its place may do what this one does not: what another client has set there may be why.
+    /// Whether a new connection may succeed where this one fails, because another client's settings
+    /// on this one may be the cause.
     pub(super) fn is_replaceable(&self) -> bool {
         !self.is_kept() && self.conn.state.settings != self.conn.state.opened
     }
 
-    /// DDL is sent: if it needs a database to itself, pooled connections to that are closed.
+    /// Closes the pooled connections to a database if the DDL in `sql` needs that database to
+    /// itself.
     #[cold]
     pub(super) fn vacate_for(&mut self, ctx: &Rc<WorkerContext>, session: u32, sql: &[u8]) {
         if let Some(database) = exclusive_database(sql) {

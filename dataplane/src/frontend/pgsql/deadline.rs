@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::{frontend, sqlstate};
 use super::{AttachedServer, End, PgsqlSession, shutdown};
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::failover::CANCEL_LIMIT;
+use crate::session::parts::CANCEL_LIMIT;
 use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
 use crate::workload::Ticket;

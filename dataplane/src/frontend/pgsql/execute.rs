@@ -18,7 +18,7 @@ use super::statement::{SentAs, run_or_error};
 use super::{Exchange, PgsqlSession, Portal, SessionState};
 use crate::logs::EventKind;
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::admission::Admission;
+use crate::session::parts::Admission;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::{ServerName, StatementText, is_ours, next_id};

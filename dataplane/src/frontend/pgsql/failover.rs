@@ -1,4 +1,4 @@
-//! What a session sees when the writer moves, stalls, or the node is fenced.
+//! A PostgreSQL session when the writer moves or stalls, or the node is fenced.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
@@ -22,7 +22,7 @@ use crate::backend::pgsql::{CancelKey, ack_wait, send_cancel};
 use crate::config::Protocol;
 use crate::fence;
 use crate::rules::Multiplex;
-use crate::session::parts::failover::{UNACKNOWLEDGED, doubt};
+use crate::session::parts::{UNACKNOWLEDGED, doubt};
 use crate::session::pgsql::pins::PinSet;
 use crate::worker::WorkerContext;
 
@@ -30,7 +30,7 @@ use crate::worker::WorkerContext;
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 impl AttachedServer {
-    /// Whether its server may commit something while the request runs.
+    /// Whether the server may commit something while the request runs.
     pub(super) fn may_commit(&self) -> bool {
         let rolls_back = self.request.class == StatementClass::Transaction(Transaction::Rollback);
         !rolls_back
@@ -51,7 +51,7 @@ impl AttachedServer {
             && !(runs_alone() && !self.conn.due.awaits_sync() && self.conn.row().is_drained())
     }
 
-    /// Its server is a standby, and the session loses nothing with it but an open transaction.
+    /// Whether the server is a standby, and the session has nothing there but an open transaction.
     pub(super) fn has_transaction_on_standby(&self) -> bool {
         let is_open = self.conn.status == TransactionStatus::InTransaction && !self.request.ends;
         is_open
@@ -111,7 +111,7 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
 }
 
 impl Request {
-    /// A SET that ties the session to no connection does not wait for a writer.
+    /// Sends a SET that pins nothing to stand-in readers, so that it does not wait for a writer.
     pub(super) fn place_set(
         &mut self,
         ctx: &WorkerContext,
@@ -203,7 +203,7 @@ impl PgsqlSession {
     }
 
     /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
-    /// sent. A commit that waits for its standby is not cancelled ([`crate::session::parts::failover`]).
+    /// sent. A commit that waits for its standby is not cancelled ([`crate::session::parts::CommitWatch`]).
     pub(super) fn cancel_statement(&mut self, reason: &'static str) -> Result<(), End> {
         let running = self
             .server

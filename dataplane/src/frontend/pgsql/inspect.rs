@@ -3,7 +3,7 @@
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use super::{AttachedServer, PgsqlSession};
-use crate::session::parts::inspect::HeldServer;
+use crate::session::parts::HeldServer;
 use crate::session::pgsql::pins::Pin;
 use crate::stats::inventory::{
     PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,

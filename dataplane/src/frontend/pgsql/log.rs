@@ -1,5 +1,5 @@
-//! What a PostgreSQL session tells the logs. Each Query, Parse and Execute that goes to a server
-//! opens an execution, and the response that is marked `is_logged` ends it.
+//! PostgreSQL's statements, parameters and errors as the logs get them. Each Query, Parse and Execute
+//! that goes to a server opens an execution, and the response that is marked `is_logged` ends it.
 
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ use crate::config::Variables;
 use crate::logs::{AuditEvent, EventError, EventKind, Parameters, SessionLog, Statement, Trace};
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::ServerRow;
-use crate::session::parts::log::SESSION_ENDED;
+use crate::session::parts::SESSION_ENDED;
 use crate::session::pgsql::pending::{Audience, Expects, PendingResponse};
 
 impl From<&ErrorFields> for EventError {

@@ -1,4 +1,5 @@
-//! From the first byte to the first ReadyForQuery.
+//! The login of a PostgreSQL client, from its first byte to the first ReadyForQuery. It drives the
+//! dialogue of `quorumsql_wire::pgsql::auth`.
 
 use std::io;
 use std::rc::Rc;
@@ -30,9 +31,7 @@ use crate::pool::KeyParts;
 use crate::pool::snapshot::Snapshot;
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
-use crate::session::parts::account::ServerAccount;
-use crate::session::parts::reader::OwnWrites;
-use crate::session::parts::sharing::Sharing;
+use crate::session::parts::{OwnWrites, ServerAccount, Sharing};
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};

@@ -19,8 +19,7 @@ use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::begin::DeferredBegin;
-use crate::session::parts::failover::note_loss;
+use crate::session::parts::{DeferredBegin, note_loss};
 use crate::session::pgsql::pending::Unfinished;
 
 /// A failed transaction that no server has.

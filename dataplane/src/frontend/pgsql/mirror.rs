@@ -1,7 +1,8 @@
-//! Mirroring: what a session hands over of a statement, and how its copy is sent.
+//! Mirroring in PostgreSQL: which statements can be copied, and the messages of a copy and its
+//! answer.
 //!
-//! A capture goes with the response of its Query or Execute. So a statement that is skipped behind
-//! an error, or that fails before it runs, is not copied, and one that runs again is copied once.
+//! A capture goes with the response of its Query or Execute. So a statement that is skipped after an
+//! error, or that fails before it runs, is not copied, and one that runs again is copied once.
 
 use std::rc::Rc;
 

@@ -68,14 +68,9 @@ use crate::origin::Origin;
 use crate::pool::PooledConnection;
 use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
-use crate::session::parts::account::ServerAccount;
-use crate::session::parts::admission::TransactionSlot;
-use crate::session::parts::begin::DeferredBegin;
-use crate::session::parts::failover::CommitWatch;
-use crate::session::parts::log::Log;
-use crate::session::parts::reader::OwnWrites;
-use crate::session::parts::scope::Scope;
-use crate::session::parts::sharing::Sharing;
+use crate::session::parts::{
+    CommitWatch, DeferredBegin, Log, OwnWrites, Scope, ServerAccount, Sharing, TransactionSlot,
+};
 use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::PendingResponse;
 use crate::session::pgsql::pins::PinSet;
@@ -97,7 +92,8 @@ use statement::StartFlags;
 use unread::Unread;
 use worker::PgWorker;
 
-/// Longest message but for statements, their values and data; a batch is looked at twice so far ahead.
+/// The longest message other than a statement, its values or COPY data. The look-ahead in a batch
+/// covers twice this length.
 const SMALL_MESSAGE: usize = 64 * 1024;
 
 /// Starts the task of a client.
@@ -131,7 +127,7 @@ async fn serve(pending: Box<PendingLogin>) {
     }
 }
 
-/// A connection of which nothing is known yet.
+/// A client that has not logged in yet.
 struct PendingLogin {
     link: Link,
     session: SessionGuard,
@@ -149,7 +145,7 @@ struct PgsqlSession {
     /// Bytes for the client.
     output: Option<Chunk>,
     phase: Phase,
-    /// In a box, so that an idle client does not pay for it.
+    /// The server connection, boxed so that an idle session stays small.
     server: Option<Box<AttachedServer>>,
 
     /// The BEGIN of a transaction that no server has opened yet.
@@ -159,35 +155,38 @@ struct PgsqlSession {
     own_writes: OwnWrites,
 }
 
-/// What a server would remember of the client, which goes with it from connection to connection.
+/// The state that a server would keep for the client. It follows the session from connection to
+/// connection.
 #[derive(Default)]
 struct SessionState {
-    /// What it asked for at start-up, with what it has set since.
+    /// The start-up parameters, with every later change.
     settings: Settings,
-    /// The `application_name` that it has read last.
+    /// The `application_name` that was last reported to the client.
     told_name: Box<[u8]>,
-    /// The custom settings that it has surely defined: each connection is to know them.
+    /// The custom settings that the session has surely defined. Every connection it uses must know
+    /// them.
     made_names: SettingNames,
     statements: Names,
     sequences: Sequences,
     flags: StartFlags,
-    /// What was bound in the open transaction. Kept here so that its memory serves the next.
+    /// The portals of the open transaction. The list is kept so that the next one reuses its
+    /// memory.
     portals: Vec<Portal>,
 }
 
-/// Who the client is, and what its server connections are like.
+/// The client's identity, and its account on the servers.
 struct PgsqlIdentity {
     worker: Rc<PgWorker>,
     account: ServerAccount<Pgsql>,
     origin: Arc<Origin>,
     default_hostgroup: DefaultHostgroup,
-    /// What it asked for at start-up.
+    /// The client's start-up parameters.
     start: Settings,
-    /// `standard_conforming_strings` is off by the settings of its role or database.
+    /// The settings of the role or database turn `standard_conforming_strings` off.
     has_legacy_strings: bool,
     /// The login had no server to ask for its parameters, and none has corrected them yet.
     is_welcome_guessed: bool,
-    /// It gets a tunnel in place of a session.
+    /// Set if the client gets a tunnel in place of a session.
     tunnel: Option<tunnel::TunnelKind>,
     sharing: Sharing<Box<AttachedServer>>,
     _places: (Permit, Permit),
@@ -205,19 +204,19 @@ impl PgsqlIdentity {
     }
 }
 
-/// What becomes of the client's next message.
+/// How the session treats the client's next message.
 #[derive(Debug, Default)]
 enum Phase {
-    /// It is served, as soon as the request before it is answered.
+    /// The message is served as soon as the previous request is answered.
     #[default]
     Serving,
-    /// It begins this request, which waits for a connection with the session's settings.
+    /// The message begins this request, which cannot be sent yet.
     Waiting(Box<Request>),
-    /// Its batch has failed: everything up to the Sync is thrown away.
+    /// The message's batch has failed, so everything up to the Sync is dropped.
     SkipToSync,
-    /// Its batch is answered without a server.
+    /// The message's batch is answered without a server.
     Local(Box<LocalBatch>),
-    /// It is a BEGIN or SET that has failed here: the session ends with this error.
+    /// The message is a BEGIN or SET that has failed here. The session ends with this error.
     Ending(Box<ErrorFields>),
 }
 
@@ -231,7 +230,7 @@ impl Phase {
         }
     }
 
-    /// Ends that wait; any other phase stays.
+    /// Takes the waiting request out. Any other phase stays as it is.
     fn take_waiting(&mut self) -> Option<Box<Request>> {
         self.waiting()?;
         if let Self::Waiting(request) = std::mem::take(self) {
@@ -245,9 +244,9 @@ impl Phase {
 /// The server connection in use.
 struct AttachedServer {
     conn: PooledConnection<Pgsql>,
-    /// Bytes of the server that are not understood yet.
+    /// Bytes from the server that do not make a message yet.
     rest: Option<Chunk>,
-    /// The client does not see the rest of the message of which the start has come.
+    /// The rest of a partly received message is hidden from the client.
     hides_rest: bool,
     /// Bytes for the server.
     output: Option<Chunk>,
@@ -257,15 +256,15 @@ struct AttachedServer {
     request: Request,
     exchange: Exchange,
     cancellation: Option<Cancellation>,
-    /// The request in flight is a write to a fence, and has not failed.
+    /// The fence counts the request in flight as a write, and the request has not failed.
     awaits_write: bool,
     pins: PinSet,
-    /// The statements that have made them.
+    /// The statements that have caused `pins`.
     tickets: PinTickets,
     unread: Unread,
-    /// Pins may be over since the server was asked last.
+    /// A pin may have ended since the server was last asked.
     is_doubtful: bool,
-    /// A statement on it was to be copied, so a response may have a capture.
+    /// A statement on this connection was mirrored, so a response may have a capture.
     has_mirrored: bool,
     listens: Option<ListenStart>,
     transaction: TransactionChanges,
@@ -277,11 +276,11 @@ enum Exchange {
     /// Messages and answers are passed on.
     #[default]
     Plain,
-    /// The client has read nothing of its answer, and it can run again.
+    /// The client has read nothing of the answer, so the request can run again.
     Repeatable(Replay),
-    /// It needs a database to itself.
+    /// The request needs exclusive use of a database.
     Vacating { _guard: Vacating },
-    /// A COPY of its batch may ask for data.
+    /// A COPY in the batch may ask for data.
     CopyExpected,
     /// The server takes data. A Sync that came before the first data was kept back, and is due if the COPY fails.
     Copying { has_early_sync: bool },
@@ -291,58 +290,59 @@ enum Exchange {
         query_only: bool,
         warning: Box<[u8]>,
     },
-    /// That session was ours: the next row is to say so.
+    /// The session to be ended was one of ours, so the next row must say true.
     Killed,
 }
 
-/// The request in flight is being cancelled.
+/// The cancellation of the request in flight.
 #[derive(Default)]
 struct Cancellation {
-    /// The text of its error.
+    /// The error text for the client.
     reason: &'static str,
-    /// What the server has said of its commit; nothing if it cannot commit.
+    /// The server's report on the commit. Stays empty if the request cannot commit.
     commit: CommitWatch,
 }
 
-/// What the open transaction has done that its end undoes, or puts in force.
+/// The changes of the open transaction, which its end undoes or puts in force.
 #[derive(Default)]
 struct TransactionChanges {
     /// The session's settings before the first change.
     before: Option<Settings>,
-    /// It has had a savepoint or a procedure: its end does not tell what becomes of its settings.
+    /// The transaction has had a savepoint or a procedure, so its end does not tell which settings
+    /// remain.
     is_opaque: bool,
-    /// The parameters that it has set before that; empty = all.
+    /// The parameters that were set before `is_opaque`; an empty name means all.
     changed: Vec<String>,
-    /// Shared statements that it has used under other settings than theirs.
+    /// Shared prepared statements that ran under other settings than they were parsed with.
     spoiled: Vec<u64>,
-    /// It has set DateStyle, perhaps one half of it.
+    /// The transaction has set DateStyle, perhaps only one of its two halves.
     sets_date_style: bool,
     /// Parameters that have values for this transaction only.
     local: Vec<String>,
     /// Any setting may have a value for this transaction only: also a custom one, or by a function.
     has_local_settings: bool,
-    /// It has made or changed functions, which nobody else sees yet.
+    /// The transaction has created or changed functions, which no other connection sees yet.
     has_new_functions: bool,
-    /// It may have changed stored code.
+    /// The transaction may have changed stored code.
     has_ddl: bool,
-    /// It has changed what new sessions begin with.
+    /// The transaction has changed the defaults of new sessions.
     redefines: bool,
     slot: TransactionSlot,
 }
 
-/// What was bound to a portal.
+/// A statement that is bound to a portal.
 struct Portal {
     name: Box<[u8]>,
     text: Rc<StatementText>,
-    /// What it changes, with the values that were bound.
+    /// The statement's changes to the session, with the bound values.
     changes: Option<Vec<SessionChange>>,
-    /// What a rule says of its statement.
+    /// `multiplex` of the statement's rules.
     multiplex: Option<Multiplex>,
     timeout: Option<u32>,
     workload: Class,
-    /// Its statement as the logs get it.
+    /// The statement as the logs get it.
     logged: Option<Box<Statement>>,
-    /// The copy of its statement, until it is executed.
+    /// The capture for the statement's mirror copy, until the portal is executed.
     mirrored: Cell<Option<Box<Capture>>>,
 }
 
@@ -355,7 +355,7 @@ enum End {
     Fatal(ErrorFields),
 }
 
-/// What a session reads that is told to stop.
+/// The error for a client whose session is told to stop.
 fn shutdown() -> ErrorFields {
     ErrorFields::fatal(
         sqlstate::ADMIN_SHUTDOWN,
@@ -405,7 +405,7 @@ impl Session for PgsqlSession {
             }
             SessionEvent::Server => self.on_server(),
             SessionEvent::Client | SessionEvent::Sent => Ok(()),
-            // What stands before its good-bye is finished, whether the client waits for it or not.
+            // Messages before a Terminate still run, whether the client waits or not.
             SessionEvent::ClientClosed if self.input.has_said_goodbye() => {
                 self.input.has_closed = true;
                 Ok(())
@@ -450,7 +450,7 @@ impl PgsqlSession {
         Log::new(self.scope(), &self.guard)
     }
 
-    /// Deals with what the client has sent, as far as that is possible now, and says what is to be said.
+    /// Handles the client's messages as far as possible without a wait, or ends the session.
     fn go_on(&mut self, outcome: Result<(), End>) -> Next {
         outcome
             .and_then(|()| self.advance())
@@ -460,7 +460,7 @@ impl PgsqlSession {
     #[cold]
     fn end(&mut self, end: End) -> Next {
         self.log_close(&end);
-        // Within a message it would be read as a part of that.
+        // In the middle of a server's message, the client would read the error as part of it.
         let is_within = self
             .server
             .as_ref()
@@ -474,7 +474,7 @@ impl PgsqlSession {
         Next::End
     }
 
-    /// Nothing runs, and no transaction is open.
+    /// Whether nothing runs and no transaction is open.
     fn is_idle(&self) -> bool {
         let is_idle = |server: &AttachedServer| {
             server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle
@@ -494,7 +494,7 @@ impl PgsqlSession {
         }
     }
 
-    /// Hands over what was collected in one event.
+    /// Sends the bytes that one event has collected for the client and the server.
     fn flush(&mut self) {
         if let Some(output) = self.output.take() {
             self.ctx
@@ -548,7 +548,7 @@ impl PgsqlSession {
         }
     }
 
-    /// The server will answer what was sent last.
+    /// Queues the response that the server owes for the last message.
     fn expect(&mut self, response: PendingResponse) {
         if let Some(server) = &mut self.server {
             server.conn.due.push(response);

@@ -25,7 +25,7 @@ use crate::logs::EventKind;
 use crate::pipeline::firewall::judge_command;
 use crate::pipeline::{Action, Plan, Text};
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::DeferredBegin;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 

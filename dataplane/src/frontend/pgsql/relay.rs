@@ -19,12 +19,13 @@ use super::repeat::RepeatOn;
 use super::run::Progress;
 use super::{End, Exchange, PgsqlSession, Phase};
 use crate::backend::pgsql::ends_connection;
-use crate::session::parts::log::Log;
+use crate::session::parts::Log;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::renamed;
 
-/// What the client gets in place of a message; `None` = the message. An error = the connection cannot go on, and why.
+/// The bytes that the client gets in place of a message; `None` = the message itself. An error says
+/// why the connection cannot go on.
 pub(super) type Replacement = Result<Option<Vec<u8>>, Box<dyn Error>>;
 
 /// The server has refused a write that is to run on the next writer.

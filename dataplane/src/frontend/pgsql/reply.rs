@@ -15,7 +15,7 @@ use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::{AttachedServer, PgsqlSession, Phase, SessionState};
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
-use crate::session::parts::begin::DeferredBegin;
+use crate::session::parts::DeferredBegin;
 use crate::session::pgsql::pending::StatementTimer;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;

@@ -17,10 +17,7 @@ use crate::pipeline::mirror::MirrorPlan;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
-use crate::session::parts::admission::Admission;
-use crate::session::parts::cache::Cache;
-use crate::session::parts::reader::Route;
-use crate::session::parts::rules::Attempts;
+use crate::session::parts::{Admission, Attempts, Cache, Route};
 
 /// A request with what is known of its statements, and the state of each part that it passes.
 #[derive(Debug, Default)]

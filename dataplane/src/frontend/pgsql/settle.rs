@@ -35,7 +35,8 @@ const SETS: Effects = Effects::SESSION_SETTING
     .with(Effects::DISCARD_ALL);
 
 impl PgsqlSession {
-    /// What a text that is sent now leaves in its session; `bound` = its changes with values, `multiplex` = what a rule says of it.
+    /// The effects that a text will have on its session if it succeeds. `bound` = its changes with
+    /// values; `multiplex` is that of its rules.
     pub(super) fn text_effects(
         &mut self,
         config: &Snapshot,
@@ -103,7 +104,7 @@ impl PgsqlSession {
         }))
     }
 
-    /// A response is complete, and no error.
+    /// Handles a response that is complete and no error.
     pub(super) fn on_success(&mut self, done: PendingResponse) {
         if done.limit.is_some() {
             self.deadline.end_statement();
@@ -226,7 +227,7 @@ impl PgsqlSession {
         }
     }
 
-    /// The server is ready for the next request.
+    /// Settles a request whose ReadyForQuery has arrived.
     pub(super) fn settle(&mut self) {
         const ENDS: Effects = Effects::MAY_UNPIN
             .with(Effects::UNLISTEN)
@@ -319,7 +320,7 @@ pub(super) fn rows_of(tag: &[u8]) -> RowCounts {
 }
 
 impl AttachedServer {
-    /// A statement has changed the session.
+    /// Applies a statement's change to the session and its open transaction.
     #[cold]
     fn change(
         &mut self,
@@ -365,7 +366,7 @@ impl AttachedServer {
         self.follow(state, identity, change);
     }
 
-    /// The session and its connection have this change.
+    /// Applies `change` to the settings of the session and of its connection.
     pub(super) fn follow(
         &mut self,
         state: &mut SessionState,
@@ -413,7 +414,7 @@ impl AttachedServer {
         );
     }
 
-    /// The open transaction was rolled back, or will be.
+    /// Restores the settings from before a transaction that was, or will be, rolled back.
     #[cold]
     pub(super) fn undo_settings(&mut self, state: &mut SessionState) {
         if !self.transaction.is_opaque

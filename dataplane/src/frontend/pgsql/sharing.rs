@@ -12,7 +12,7 @@ use super::request::Request;
 use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
 use crate::config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
 use crate::rules::Multiplex;
-use crate::session::parts::sharing::pin_on_writer;
+use crate::session::parts::pin_on_writer;
 use crate::session::pgsql::names::UNKNOWN_NAMES;
 use crate::session::pgsql::pins::Pin;
 use crate::sharing::{Judgement, UserSharing, View, leaves_domain, pins};
@@ -148,7 +148,7 @@ impl PgsqlSession {
         view.judge_calls("", facts)
     }
 
-    /// What stored code may do in a text that the connection in hand runs.
+    /// Judges the stored code of a text that the connection in hand runs.
     #[inline]
     pub(super) fn judge_text(
         &self,
@@ -156,7 +156,7 @@ impl PgsqlSession {
         hostgroup: HostgroupId,
         facts: &StatementFacts,
     ) -> Judgement {
-        // Its request has been judged by this database.
+        // The text's request has been judged by this database's catalog already.
         if !facts.effects.contains(Effects::CALLS_UNKNOWN)
             && self.identity.sharing.has_no_hidden_code()
         {

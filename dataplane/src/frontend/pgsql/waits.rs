@@ -10,7 +10,7 @@ use super::admission::error_of;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::logs;
-use crate::session::parts::admission::Admission;
+use crate::session::parts::Admission;
 use crate::worker::session::Interruption;
 
 impl PgsqlSession {

@@ -14,7 +14,7 @@ use super::{PgsqlIdentity, PgsqlSession, shutdown};
 use crate::backend::pgsql::BackendError;
 use crate::config::{HostgroupId, Protocol};
 use crate::pool::AcquireError;
-use crate::session::parts::account::ServerAccount;
+use crate::session::parts::ServerAccount;
 use crate::worker::WorkerContext;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard};
 

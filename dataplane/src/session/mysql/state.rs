@@ -12,8 +12,7 @@ use super::statements::{LongData, Statements};
 use crate::backend::mysql::settings::Settings;
 use crate::config::Protocol;
 use crate::origin::Origin;
-use crate::session::parts::begin::DeferredBegin;
-use crate::session::parts::scope::Scope;
+use crate::session::parts::{DeferredBegin, Scope};
 use crate::worker::WorkerContext;
 
 /// One client's logical state.

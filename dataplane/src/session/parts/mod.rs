@@ -10,19 +10,19 @@
 //!
 //! | Part | Belongs to | Steps |
 //! |---|---|---|
-//! | [`reader::Route`] | the request | plan; judge, admit and acquire may change the hostgroup |
-//! | [`reader::OwnWrites`] | the session | plan, settle |
-//! | [`rules::Attempts`] | the request | plan, delay, acquire, send; relay after a failure |
-//! | [`begin::DeferredBegin`] | the transaction | plan, acquire |
-//! | [`sharing::Sharing`] | the session | judge, settle |
-//! | [`cache::Cache`] | the request | plan, cache, send, relay, settle |
-//! | [`admission::Admission`] | the request | plan, admit, acquire; freed with the answer |
-//! | [`admission::TransactionSlot`] | the transaction | admit |
-//! | [`account::ServerAccount`] | the session | judge, acquire |
-//! | [`failover::CommitWatch`] | the request | relay |
+//! | [`Route`] | the request | plan; judge, admit and acquire may change the hostgroup |
+//! | [`OwnWrites`] | the session | plan, settle |
+//! | [`Attempts`] | the request | plan, delay, acquire, send; relay after a failure |
+//! | [`DeferredBegin`] | the transaction | plan, acquire |
+//! | [`Sharing`] | the session | judge, settle |
+//! | [`Cache`] | the request | plan, cache, send, relay, settle |
+//! | [`Admission`] | the request | plan, admit, acquire; freed with the answer |
+//! | [`TransactionSlot`] | the transaction | admit |
+//! | [`ServerAccount`] | the session | judge, acquire |
+//! | [`CommitWatch`] | the request | relay |
 //! | [`crate::mirror::Capture`] | each statement | plan or send, relay, settle |
-//! | [`log::Log`] | the session | all |
-//! | [`inspect::HeldServer`] | process lists | none |
+//! | [`Log`] | the session | all |
+//! | [`HeldServer`] | process lists | none |
 //!
 //! # The order of waits
 //!
@@ -38,29 +38,41 @@
 //! connection at once gives its slot back. If the limits are full when its connection comes, it
 //! gives the connection back and returns to `admit`. A session with an open transaction or with
 //! locks waits neither for the cache nor for a pause, a slot or the pool, because other sessions
-//! may be waiting for it. A lone BEGIN opens nothing yet ([`begin`]). The cache comes before
+//! may be waiting for it. A lone BEGIN opens nothing yet ([`DeferredBegin`]). The cache comes before
 //! admission, so a hit needs no slot.
 //!
 //! # Adding a part
 //!
-//! 1. Write a type with private fields in a file here. Its methods take a [`scope::Scope`], other
+//! 1. Write a type with private fields in a file here. Its methods take a [`Scope`], other
 //!    parts and plain values, never a session or a socket. They return a decision, which the
 //!    protocol turns into bytes. Where the protocols differ, the caller passes the difference in.
-//! 2. If two parts must agree, let the method of one take the other, as [`cache::Cache::look_up`]
-//!    takes the time limit and [`admission::Admission::enter`] the route.
+//! 2. If two parts must agree, let the method of one take the other, as [`Cache::look_up`]
+//!    takes the time limit and [`Admission::enter`] the route.
 //! 3. Give the `Request` or the session of each protocol a field of that type, and call it from
 //!    the steps that it concerns. If the part can wait or answer, add a step to both `run`s.
 //!
 //! A part that is not configured must cost one branch and no allocation.
 
-pub(crate) mod account;
-pub(crate) mod admission;
-pub(crate) mod begin;
-pub(crate) mod cache;
-pub(crate) mod failover;
-pub(crate) mod inspect;
-pub(crate) mod log;
-pub(crate) mod reader;
-pub(crate) mod rules;
-pub(crate) mod scope;
-pub(crate) mod sharing;
+mod account;
+mod admission;
+mod begin;
+mod cache;
+mod failover;
+mod inspect;
+mod log;
+mod reader;
+mod rules;
+mod scope;
+mod sharing;
+
+pub(crate) use account::{ServerAccount, may_take_idle};
+pub(crate) use admission::{Admission, TransactionSlot};
+pub(crate) use begin::DeferredBegin;
+pub(crate) use cache::{Cache, CacheLookup};
+pub(crate) use failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED, doubt, note_loss};
+pub(crate) use inspect::HeldServer;
+pub(crate) use log::{Log, SESSION_ENDED};
+pub(crate) use reader::{OwnWrites, Route};
+pub(crate) use rules::Attempts;
+pub(crate) use scope::Scope;
+pub(crate) use sharing::{Sharing, is_guarded, pin_on_writer};

@@ -18,7 +18,7 @@ use crate::frontend::pgsql::failover::ends_ack_wait;
 use crate::frontend::tunnel::ending::{Activity, Ending};
 use crate::frontend::tunnel::{FAST_FORWARD, Listening, Passed, Stream};
 use crate::pool::PooledConnection;
-use crate::session::parts::failover::{CommitWatch, UNACKNOWLEDGED, doubt};
+use crate::session::parts::{CommitWatch, UNACKNOWLEDGED, doubt};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 
@@ -120,7 +120,7 @@ impl Stream for PgsqlStream<'_> {
         self.dialogue.has_said_goodbye || self.dialogue.has_failed
     }
 
-    /// Any statement may commit; one that waits for its standby is not cancelled ([`crate::session::parts::failover`]).
+    /// Any statement may commit; one that waits for its standby is not cancelled ([`crate::session::parts::CommitWatch`]).
     fn cancel(&mut self, server: &PooledConnection<Pgsql>) -> Result<(), Ending> {
         let is_running = self.dialogue.activity() == Activity::Running;
         let Some(key) = server.state.key.clone().filter(|_| is_running) else {
