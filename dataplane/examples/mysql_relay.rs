@@ -6,11 +6,11 @@ use std::collections::HashMap;
 use std::io::Read;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
     Server, ServerAddress, User,
 };
-use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 
 fn server(hostgroup: u32, address: &str) -> Server {

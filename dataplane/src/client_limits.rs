@@ -2,35 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
-
-use crate::ids::Protocol;
-
-/// A number of things that exist, with a limit that the taker names.
-#[derive(Debug, Default)]
-pub(crate) struct Gauge(AtomicU32);
-
-impl Gauge {
-    /// Counts one more unless `max` are counted already.
-    pub(crate) fn try_take(&self, max: u32) -> bool {
-        self.0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |held| {
-                (held < max).then_some(held + 1)
-            })
-            .is_ok()
-    }
-
-    pub(crate) fn put_back(&self) {
-        let before = self.0.fetch_sub(1, Ordering::SeqCst);
-        debug_assert!(before > 0, "more was put back than taken");
-    }
-
-    pub(crate) fn get(&self) -> u32 {
-        self.0.load(Ordering::SeqCst)
-    }
-}
+use quorumsql_servers::gauge::Gauge;
+use quorumsql_types::Protocol;
 
 /// Clients per protocol and per user, all workers together.
 #[derive(Debug, Default)]

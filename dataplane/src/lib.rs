@@ -20,42 +20,14 @@
 //! a configuration and serves with it until it is given another, for ever if need be.
 #![forbid(unsafe_code)]
 
-pub mod access;
-pub(crate) mod attributes;
-mod backend;
-pub mod cache;
 pub mod client_limits;
-mod compression;
-pub mod config;
-mod consistency;
 mod data_plane;
-pub(crate) mod dns;
-pub mod explain;
-pub mod fence;
-pub mod firewall;
 pub(crate) mod frontend;
-pub(crate) mod intern;
 pub mod logins;
-pub mod logs;
 pub mod mirror;
-mod notifiers;
-mod options;
-pub mod origin;
-pub(crate) mod pipeline;
-pub mod pool;
 pub mod private;
-pub mod probe;
-pub mod rules;
 pub(crate) mod session;
-pub mod sharing;
-pub mod stats;
-pub mod tls;
-pub mod vector;
 pub mod worker;
-pub mod workload;
 
-pub use consistency::PositionWatcher;
 pub use data_plane::{DataPlane, DataPlaneOptions};
 pub use quorumsql_io::{DriverKind, NoIoUring};
-pub use quorumsql_types as ids;
-pub use stats::Stats;

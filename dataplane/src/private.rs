@@ -13,10 +13,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol, User, UserSharing};
 use quorumsql_io::Listener;
-
-use crate::config::{HostgroupId, Protocol, User, UserSharing};
-use crate::workload::Class;
 
 /// What the ids of the targets begin with that retrieval reads and writes through.
 const INGEST_PREFIX: &str = "rag/";

@@ -7,8 +7,8 @@ use clap::{Args, Parser, Subcommand};
 use quorumsql_ai::stdio::StdioArgs;
 use quorumsql_ctl::args::{CtlArgs, TokenArgs};
 use quorumsql_ctl::output::Format;
-use quorumsql_dataplane::tls::Fingerprint;
 use quorumsql_demo::DemoArgs;
+use quorumsql_servers::known_servers::Fingerprint;
 
 use crate::BUILD;
 

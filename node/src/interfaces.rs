@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};

@@ -1,8 +1,8 @@
 //! What one data plane asks another to end, over the peer port: sessions and statements (KILL, cancel requests), and idle connections to a
 //! database that is dropped.
 
+use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::worker::find::Found;
 use quorumsql_dataplane::worker::kill::{KillAuthority, KillOutcome, KillRequest};
 use quorumsql_proto::peer::{self as pb, kill_request::Authority};

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use quorumsql_ctl::output::Format;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::logs::binary;
 use quorumsql_host::own_file;
+use quorumsql_observe::logs::binary;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Begins new files. Like the node's own log, they are an operator's to move away afterwards.

@@ -254,7 +254,7 @@ async fn raft_rebuild(args: &ConfigArgs, output: Format) -> anyhow::Result<()> {
 fn accept_server(args: &AcceptServerArgs, output: Format) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let file = wiring::known_servers(&config);
-    quorumsql_dataplane::tls::accept(&file, &args.server, args.fingerprint)
+    quorumsql_servers::known_servers::accept(&file, &args.server, args.fingerprint)
         .with_context(|| format!("cannot write {}", file.display()))?;
     output.print(&json!({ "server": args.server }), |_| {
         format!(

@@ -94,7 +94,7 @@ pub(crate) async fn drain(limits: &DrainSection, life: &Lifecycle, dataplane: &D
     let first = *requests.borrow_and_update();
     let most = life.longest_wait();
     let limit = |wait: Duration| most.map_or(wait, |most| wait.min(most));
-    let sessions = |stats: quorumsql_dataplane::Stats| {
+    let sessions = |stats: quorumsql_observe::stats::Stats| {
         stats
             .sessions
             .iter()

@@ -1,10 +1,10 @@
 //! Turns the data plane's sampled statements into OpenTelemetry's spans (docs/tracing.md).
 
+use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::logs::{EventKind, QueryEvent, SpanSettings, StatementSpan};
 use quorumsql_host::config::OtelSection;
 use quorumsql_host::telemetry::{Span, SpanKind, SpanTree, Telemetry, Value};
+use quorumsql_observe::logs::{EventKind, QueryEvent, SpanSettings, StatementSpan};
 
 type Attributes = Vec<(&'static str, Value)>;
 

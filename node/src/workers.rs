@@ -1,7 +1,7 @@
 //! Starts the data plane's workers on the driver that `[node] io` asks for.
 
 use anyhow::Context as _;
-use quorumsql_dataplane::config::RuntimeState;
+use quorumsql_config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions, DriverKind, NoIoUring};
 use quorumsql_host::config::{Io, NodeSection};
 

@@ -58,7 +58,7 @@ pub enum ConditionError {
 
 /// The condition that a client does not meet.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unmet {
+pub enum Unmet {
     #[error("the client is outside allowed_networks")]
     Network,
     #[error("spiffe_id cannot be checked: {0}")]
@@ -103,7 +103,7 @@ impl Access {
     }
 
     /// `address` is `None` for a Unix socket. `identify` is called only if its result matters.
-    pub(crate) fn check(
+    pub fn check(
         &self,
         address: Option<IpAddr>,
         identify: impl FnOnce() -> Result<String, NoIdentity>,

@@ -1,15 +1,11 @@
-//! What the configuration says of accounts beyond the users' own rows.
+//! Accounts beyond the users' own rows: backend users, `pgsql_databases`, lookups, and the monitor's login.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_types::HostgroupId;
 pub use quorumsql_wire::pgsql::auth::Method as AuthMethod;
-
-use crate::config::{HostgroupId, ProtocolConfig, User};
-use crate::firewall::Account;
-use crate::origin::Origin;
 
 /// The name of the row that stands for all users, or all databases, without a row. Nobody logs in
 /// by this name.
@@ -92,44 +88,21 @@ impl fmt::Debug for Accounts {
     }
 }
 
-impl ProtocolConfig {
-    /// The row whose settings apply to a user: its own, or `*` if it is looked up.
-    #[must_use]
-    pub fn user(&self, name: &str) -> Option<&Arc<User>> {
-        self.users.get(name).or_else(|| self.template_for(name))
-    }
+/// As whom.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct ProbeAccount {
+    /// User.
+    pub user: String,
+    /// Password in clear.
+    pub password: String,
+    /// Database (PostgreSQL).
+    pub database: String,
+}
 
-    /// The same for a session, which gets `*` only if it has logged in by it.
-    pub(crate) fn user_of(&self, origin: &Origin) -> Option<&Arc<User>> {
-        if origin.is_looked_up {
-            self.user(&origin.user)
-        } else {
-            self.users.get(&*origin.user)
-        }
-    }
-
-    /// The `client_address` of the firewall's rows that apply to a session, and what they say.
-    pub(crate) fn firewall_account<'a>(&self, origin: &'a Origin) -> (&'a str, Option<&Account>) {
-        let name = if origin.is_looked_up {
-            self.firewall_name(&origin.user)
-        } else {
-            &origin.user
-        };
-        self.firewall.account(name, &origin.client_addr)
-    }
-
-    /// The row `*`, if servers are asked about this name. An inactive row keeps its user out.
-    pub(crate) fn template_for(&self, name: &str) -> Option<&Arc<User>> {
-        let template = self.users.get(ANY_NAME)?;
-        (!self.accounts.names.contains(name) && self.accounts.has_lookups()).then_some(template)
-    }
-
-    /// The name by which the firewall's tables know a user: `*` for a looked-up one without rows there.
-    pub(crate) fn firewall_name<'a>(&self, user: &'a str) -> &'a str {
-        if self.template_for(user).is_some() && !self.firewall.has_rows(user) {
-            ANY_NAME
-        } else {
-            user
-        }
+impl fmt::Debug for ProbeAccount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProbeAccount")
+            .field("user", &self.user)
+            .finish_non_exhaustive()
     }
 }

@@ -1,11 +1,10 @@
-//! `*_hostgroup_attributes` and the variables that they override, as pools and sessions read them.
+//! `*_hostgroup_attributes` and the variables that they override, and pairs of writer and reader hostgroups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::ids::HostgroupId;
-use crate::pool::choice::ServerChoice;
+use quorumsql_types::{HostgroupId, ServerAddress};
 
 /// The attributes of all hostgroups of a protocol.
 #[derive(Clone, Debug, Default)]
@@ -84,7 +83,64 @@ pub struct ConnectionSetup {
 }
 
 impl ConnectionSetup {
-    pub(crate) fn ignores(&self, variable: &str) -> bool {
+    pub fn ignores(&self, variable: &str) -> bool {
         self.ignored.iter().any(|name| name == variable)
     }
+}
+
+/// `balance` of `hostgroup_settings`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Balance {
+    /// At random, in proportion to the weights.
+    #[default]
+    Weight,
+    /// The server with the fewest connections in use for its weight.
+    LeastConnections,
+    /// The servers whose pings are at most this much slower than the fastest.
+    Latency(Duration),
+}
+
+/// How one hostgroup chooses.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct ServerChoice {
+    /// `balance`, with `latency_window_us`.
+    pub balance: Balance,
+    /// `slow_start_ms`: the time in which a server that returns gets its share back.
+    pub slow_start: Duration,
+    /// `zones`: each `host` or `host:port`, with its zone.
+    pub zones: Vec<ZoneMember>,
+    /// `min_num_servers_lantency_awareness`: among so many servers or more, those that are slower
+    /// than the average are left out. 0 = never.
+    pub latency_aware_from: usize,
+}
+
+/// A server or a host in a zone.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ZoneMember {
+    /// The zone's name.
+    pub zone: String,
+    /// As `hostname` has it.
+    pub host: String,
+    /// `None` = all servers of the host.
+    pub port: Option<u16>,
+}
+
+impl ServerChoice {
+    /// The zone of a server. An entry with its port wins over one for its host.
+    pub fn zone_of(&self, server: &ServerAddress) -> Option<&str> {
+        let find = |port| {
+            let mut members = self.zones.iter();
+            members.find(|member| member.port == port && *member.host == *server.host)
+        };
+        Some(&find(Some(server.port)).or_else(|| find(None))?.zone)
+    }
+}
+
+/// A pair of hostgroups whose reader side the routing guard protects.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplicationPair {
+    /// `writer_hostgroup`.
+    pub writer: HostgroupId,
+    /// `reader_hostgroup`.
+    pub reader: HostgroupId,
 }

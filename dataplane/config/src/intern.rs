@@ -7,11 +7,11 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A map whose keys are hashes already.
-pub(crate) type HashedMap<T> = HashMap<u64, T, BuildHasherDefault<PassThrough>>;
+pub type HashedMap<T> = HashMap<u64, T, BuildHasherDefault<PassThrough>>;
 
 /// Passes a `u64` through.
 #[derive(Debug, Default)]
-pub(crate) struct PassThrough(u64);
+pub struct PassThrough(u64);
 
 impl Hasher for PassThrough {
     fn finish(&self) -> u64 {
@@ -32,7 +32,7 @@ const FEW: usize = 64;
 
 /// Holds at most twice as many values as are in use, or [`FEW`].
 #[derive(Debug)]
-pub(crate) struct Interner<T> {
+pub struct Interner<T> {
     known: HashSet<Arc<T>>,
     /// Number from which on unused ones are looked for.
     full: usize,
@@ -49,7 +49,7 @@ impl<T> Default for Interner<T> {
 
 impl<T: Eq + Hash> Interner<T> {
     /// The one value that equals `value`.
-    pub(crate) fn intern(&mut self, value: T) -> Arc<T> {
+    pub fn intern(&mut self, value: T) -> Arc<T> {
         if let Some(known) = self.known.get(&value) {
             return Arc::clone(known);
         }
@@ -65,7 +65,7 @@ impl<T: Eq + Hash> Interner<T> {
 
 /// Values by their hashes. Two generations are kept: what was not used while one filled up is forgotten.
 #[derive(Debug)]
-pub(crate) struct Recent<T> {
+pub struct Recent<T> {
     young: Generation<T>,
     old: Generation<T>,
     /// Of the young ones.
@@ -79,7 +79,7 @@ type Generation<T> = HashedMap<(usize, T)>;
 
 impl<T: Clone> Recent<T> {
     /// For so many values and bytes in a generation.
-    pub(crate) fn new(max: usize, max_bytes: usize) -> Self {
+    pub fn new(max: usize, max_bytes: usize) -> Self {
         Self {
             young: HashMap::default(),
             old: HashMap::default(),
@@ -90,7 +90,7 @@ impl<T: Clone> Recent<T> {
     }
 
     /// The value with this hash, if it `is` the one.
-    pub(crate) fn get(&mut self, hash: u64, is: impl Fn(&T) -> bool) -> Option<T> {
+    pub fn get(&mut self, hash: u64, is: impl Fn(&T) -> bool) -> Option<T> {
         if let Some((_, value)) = self.young.get(&hash).filter(|(_, value)| is(value)) {
             return Some(value.clone());
         }
@@ -101,7 +101,7 @@ impl<T: Clone> Recent<T> {
     }
 
     /// Remembers a value that takes so many bytes, unless that is too much for one.
-    pub(crate) fn insert(&mut self, hash: u64, bytes: usize, value: T) {
+    pub fn insert(&mut self, hash: u64, bytes: usize, value: T) {
         if bytes > self.max_bytes {
             return;
         }
@@ -115,12 +115,13 @@ impl<T: Clone> Recent<T> {
     }
 
     /// Forgets all.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         *self = Self::new(self.max, self.max_bytes);
     }
 
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
+    /// The number of entries.
+    #[expect(clippy::len_without_is_empty, reason = "only bounds are checked by it")]
+    pub fn len(&self) -> usize {
         self.young.len() + self.old.len()
     }
 }

@@ -94,22 +94,22 @@ impl LogSettings {
     }
 
     /// Whether events go anywhere.
-    pub(crate) fn keeps_events(&self) -> bool {
+    pub fn keeps_events(&self) -> bool {
         self.file(LogKind::Events).is_some() || self.ring_events > 0
     }
 
     /// Whether a statement is an event, by the column `log` of its rules.
-    pub(crate) fn selects(&self, rule: Option<bool>) -> bool {
+    pub fn selects(&self, rule: Option<bool>) -> bool {
         self.keeps_events() && rule.unwrap_or(self.default_log)
     }
 
     /// Whether any log needs to follow statements.
-    pub(crate) fn traces(&self) -> bool {
+    pub fn traces(&self) -> bool {
         self.keeps_events() || self.judges_outcome() || self.times_servers
     }
 
     /// Whether a statement may be logged for how it ends, whatever its rules say.
-    pub(crate) fn judges_outcome(&self) -> bool {
+    pub fn judges_outcome(&self) -> bool {
         self.file(LogKind::Slow).is_some() || self.errors || self.warnings
     }
 }

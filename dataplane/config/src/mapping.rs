@@ -8,31 +8,30 @@
 //! Who has a looked-up name is the server's word, and can change: an account is dropped and made
 //! anew for somebody else. So these keys also have a hash of such a user's password.
 
+use quorumsql_types::HostgroupId;
 use sha2::{Digest, Sha256};
 
-use super::Secret;
-use super::config::ANY_NAME;
-use crate::config::{HostgroupId, ProtocolConfig};
-use crate::pool::KeyParts;
+use crate::accounts::ANY_NAME;
+use crate::runtime::ProtocolConfig;
 
 /// What becomes of a client's names.
 #[derive(Default)]
-pub(crate) struct Mapping<'a> {
+pub struct Mapping<'a> {
     /// Name and stored password of the account on the servers; `None` = the client's own.
-    pub(crate) backend: Option<(&'a str, &'a str)>,
+    pub backend: Option<(&'a str, &'a str)>,
     /// `None` = the database that the client names.
-    pub(crate) dbname: Option<&'a str>,
+    pub dbname: Option<&'a str>,
     /// `None` = the user's `default_hostgroup`.
-    pub(crate) hostgroup: Option<HostgroupId>,
+    pub hostgroup: Option<HostgroupId>,
     /// The user's settings are those of the row `*`.
-    pub(crate) is_looked_up: bool,
+    pub is_looked_up: bool,
     /// For the pool key.
-    credential: u64,
+    pub credential: u64,
 }
 
 /// Why a client whose password is right is not let in.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum MappingError {
+pub enum MappingError {
     #[error("database \"{0}\" does not exist")]
     Database(String),
     #[error("backend_user \"{0}\" has no active row with backend = 1")]
@@ -41,7 +40,7 @@ pub(crate) enum MappingError {
 
 impl ProtocolConfig {
     /// For a user, and for PostgreSQL's database.
-    pub(crate) fn mapping(&self, user: &str, database: &str) -> Result<Mapping<'_>, MappingError> {
+    pub fn mapping(&self, user: &str, database: &str) -> Result<Mapping<'_>, MappingError> {
         let (accounts, is_looked_up) = (&*self.accounts, self.template_for(user).is_some());
         let row = accounts.database(database);
         if row.is_some_and(|row| !row.is_active) {
@@ -81,29 +80,13 @@ impl ProtocolConfig {
 
 impl Mapping<'_> {
     /// The same for a client that has proved this password, or this stored form of one.
-    pub(crate) fn proved(mut self, password: &[u8], secret: &Secret) -> Self {
+    pub fn proved(mut self, password: &[u8], secret: &[u8; 32]) -> Self {
         if self.is_looked_up {
-            let hash = Sha256::new()
-                .chain_update("pool key")
-                .chain_update(secret.bytes());
+            let hash = Sha256::new().chain_update("pool key").chain_update(secret);
             let [a, b, c, d, e, f, g, h, ..]: [u8; 32] =
                 hash.chain_update(password).finalize().into();
             self.credential = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         }
         self
-    }
-
-    /// The pool key of a client, from that with its own names.
-    pub(crate) fn key(&self, mut own: KeyParts) -> KeyParts {
-        own.credential = self.credential;
-        if self.backend.is_none() && self.dbname.is_none() && self.hostgroup.is_none() {
-            return own;
-        }
-        KeyParts {
-            user: self.backend.map_or(&*own.user, |(name, _)| name).into(),
-            database: self.dbname.unwrap_or(&own.database).into(),
-            client: Some(Box::new((own.user, own.database))),
-            ..own
-        }
     }
 }

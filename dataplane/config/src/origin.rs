@@ -23,7 +23,7 @@ pub struct Origin {
 
 /// What was found last, and for whom: found again at a glance for the same origin.
 #[derive(Debug)]
-pub(crate) struct OriginCache<T>(RefCell<Option<(Arc<Origin>, T)>>);
+pub struct OriginCache<T>(RefCell<Option<(Arc<Origin>, T)>>);
 
 impl<T> Default for OriginCache<T> {
     fn default() -> Self {
@@ -33,7 +33,7 @@ impl<T> Default for OriginCache<T> {
 
 impl<T> OriginCache<T> {
     /// Works with what was found, if it `holds` and is that of `origin`: of the same one, or of another by `is_of`. Else with what `find` finds.
-    pub(crate) fn with<R>(
+    pub fn with<R>(
         &self,
         origin: &Arc<Origin>,
         holds: impl Fn(&T) -> bool,
@@ -60,7 +60,7 @@ impl<T> OriginCache<T> {
     }
 
     /// Forgets it.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.0.take();
     }
 }

@@ -1,10 +1,54 @@
-//! What a user's row asks of its sessions, and the variables that go with it.
+//! A row of `mysql_users` or `pgsql_users`, with its attributes parsed.
 
-use std::time::Duration;
+use std::fmt;
 
-use crate::config::{ProtocolConfig, User};
-use crate::firewall::{Account, Mode};
-use crate::origin::Origin;
+use quorumsql_types::HostgroupId;
+
+use crate::access::Access;
+use crate::consistency::ReadConsistency;
+use crate::workload::Class;
+
+/// One row of `*_users`.
+#[derive(Clone, PartialEq, Eq)]
+pub struct User {
+    /// `username`.
+    pub name: String,
+    /// `password` as stored: clear text, `*HEX`, `$A$005$…`, `SCRAM-SHA-256$…`, `md5…`; empty = no password.
+    pub password: String,
+    /// `attributes.additional_password`, in the same forms.
+    pub additional_password: Option<String>,
+    /// `attributes.sharing`.
+    pub sharing: UserSharing,
+    /// `use_ssl`: the client must use TLS.
+    pub require_tls: bool,
+    /// `attributes.allowed_networks` and `attributes.spiffe_id`.
+    pub access: Access,
+    /// `default_hostgroup`.
+    pub default_hostgroup: HostgroupId,
+    /// `default_schema`; `None` = the variable `default_schema`. Not used by PostgreSQL.
+    pub default_schema: Option<String>,
+    /// `fast_forward`, `schema_locked` and the isolation level.
+    pub options: UserOptions,
+    /// `transaction_persistent`.
+    pub transaction_persistent: bool,
+    /// `attributes.hints`: the comment hints of its statements count.
+    pub hints: bool,
+    /// `attributes.read_consistency`; `None` = the variable.
+    pub read_consistency: Option<ReadConsistency>,
+    /// `attributes.workload_class`; `None` = the text of each statement decides.
+    pub workload_class: Option<Class>,
+    /// `max_connections` of clients.
+    pub max_connections: u32,
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("User")
+            .field("name", &self.name)
+            .field("default_hostgroup", &self.default_hostgroup)
+            .finish_non_exhaustive()
+    }
+}
 
 /// Of a row of `*_users`. A session keeps those of its login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -38,55 +82,33 @@ impl Isolation {
         Self::LEVELS.into_iter().find(is_it).map(Self)
     }
 
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         self.0
     }
 }
 
-/// The variables.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OptionVariables {
-    /// `fast_forward_grace_close_ms`: time for a client to take the end of its stream.
-    pub grace_close: Duration,
-    /// `ffto_max_buffer_size`, if `ffto_enabled`: the longest statement of a `fast_forward` session
-    /// that is counted under its digest.
-    pub observed_length: Option<usize>,
-    /// `select_version_forwarding`.
-    pub version_source: VersionSource,
+/// `attributes.sharing` of a user.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum UserSharing {
+    /// As the catalog allows.
+    #[default]
+    Verified,
+    /// The operator vouches for all stored code. The catalog is not read.
+    Always,
+    /// Each session keeps its connection.
+    Never,
 }
 
-impl Default for OptionVariables {
-    fn default() -> Self {
-        Self {
-            grace_close: Duration::from_secs(5),
-            observed_length: None,
-            version_source: VersionSource::Server,
+impl UserSharing {
+    /// By its name in the attributes.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        match name.to_ascii_lowercase().as_str() {
+            "verified" => Some(Self::Verified),
+            "always" => Some(Self::Always),
+            "never" => Some(Self::Never),
+            _ => None,
         }
-    }
-}
-
-/// Who answers `SELECT VERSION()`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum VersionSource {
-    /// 0: the node, with the version of its greeting.
-    Greeting,
-    /// 2: the node, with a server's version if it knows one.
-    Remembered,
-    /// 1 and 3.
-    Server,
-}
-
-impl ProtocolConfig {
-    /// Whether the firewall must see all that this client sends.
-    pub(crate) fn protects(&self, origin: &Origin) -> bool {
-        self.variables.firewall_enabled
-            && Account::mode(self.firewall_account(origin).1) == Mode::Protecting
-    }
-
-    /// Whether a session of `user` goes past the rules. One that the firewall protects is an
-    /// ordinary session.
-    pub(crate) fn forwards_fast(&self, user: &User, origin: &Origin) -> bool {
-        user.options.fast_forward && !self.protects(origin)
     }
 }
 

@@ -1,11 +1,6 @@
-//! What is in force: the committed configuration, and beside it where servers stand now. Both are immutable and swapped whole.
-//!
-//! `node::runtime` parses committed rows into these types ("parse, don't validate"); sessions, rules, routing and
-//! pools only read them. A statement sees one `RuntimeConfig` from its first byte to its end; the pool looks at the newest
-//! `Placement` whenever it chooses a server.
+//! The global variables that have an effect on the data plane.
 
-use std::collections::HashMap;
-use std::fmt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,283 +8,14 @@ use quorumsql_wire::mysql::compression::DEFAULT_LEVEL;
 use quorumsql_wire::proxy_protocol::Networks;
 use quorumsql_wire::sql::ScanOptions;
 
-pub use crate::access::Access;
-pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
-pub use crate::cache::CacheSettings;
-pub use crate::consistency::ReadConsistency;
-use crate::firewall::Whitelist;
-pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
-pub use crate::logins::config::{ANY_NAME, Accounts, AuthMethod, Database, LoginSettings};
+use crate::consistency::ReadConsistency;
 use crate::logs::LogSettings;
-pub use crate::options::{Isolation, OptionVariables, UserOptions, VersionSource};
-pub use crate::pool::Paused;
-pub use crate::pool::choice::{Balance, ServerChoice, ZoneMember};
-use crate::probe::ProbeAccount;
-use crate::rules::RuleSet;
-pub use crate::sharing::UserSharing;
-use crate::stats::StatsSettings;
-use crate::tls::{ClientTls, ServerTls};
-use crate::workload::{Class, WorkloadConfig};
 
 /// The version of a MySQL greeting where none is set and no server has told its own.
 pub const FALLBACK_VERSION: &str = "8.0.11";
 
 /// The default of `max_allowed_packet`.
-pub(crate) const MAX_PACKET: u32 = 64 << 20;
-
-/// What is in force on a node. Published in one step, so that rules never name a hostgroup whose servers are yet to come; a part
-/// that has not changed keeps its `Arc`, and nothing is derived from it anew.
-#[derive(Clone, Debug, Default)]
-pub struct RuntimeState {
-    /// What the cluster has committed.
-    pub config: Arc<RuntimeConfig>,
-    /// What this node observes.
-    pub placement: Arc<Placement>,
-}
-
-/// Everything that is committed and that a worker needs to serve, of one log index.
-#[derive(Clone, Debug, Default)]
-pub struct RuntimeConfig {
-    /// Log index of the last entry that is part of this configuration.
-    pub index: u64,
-    /// Number of the last change of RUNTIME.
-    pub revision: u64,
-    /// The MySQL side.
-    pub mysql: Arc<ProtocolConfig>,
-    /// The PostgreSQL side.
-    pub pgsql: Arc<ProtocolConfig>,
-}
-
-impl RuntimeConfig {
-    /// The side that `protocol` names.
-    #[must_use]
-    pub fn side(&self, protocol: Protocol) -> &Arc<ProtocolConfig> {
-        match protocol {
-            Protocol::Mysql => &self.mysql,
-            Protocol::Pgsql => &self.pgsql,
-        }
-    }
-}
-
-/// One protocol's part of the configuration.
-#[derive(Clone, Debug, Default)]
-pub struct ProtocolConfig {
-    /// Active frontend users by name.
-    pub users: HashMap<String, Arc<User>>,
-    /// Accounts on the servers, names of databases, and how other users are looked up.
-    pub accounts: Arc<Accounts>,
-    /// Active rules, compiled.
-    pub rules: Arc<RuleSet>,
-    /// The firewall's rows. They count only if [`Variables::firewall_enabled`].
-    pub firewall: Arc<Whitelist>,
-    /// Routes, limits, tenants and breakers; `None` = there is no active row.
-    pub workload: Option<Arc<WorkloadConfig>>,
-    /// The writer and reader hostgroups of each domain: replication pairs, Galera clusters, replication groups.
-    pub pairs: Vec<ReplicationPair>,
-    /// Attributes by hostgroup.
-    pub hostgroups: Hostgroups,
-    /// Variables with an effect.
-    pub variables: Arc<Variables>,
-    /// What clients that ask for TLS get; `None` = it is not offered.
-    pub client_tls: Option<Arc<ClientTls>>,
-    /// The monitor's account; `None` = the monitor is disabled.
-    pub monitor: Option<Arc<ProbeAccount>>,
-}
-
-impl ProtocolConfig {
-    /// Whether statements are timed: for their digests, or for the breakers.
-    #[inline]
-    pub(crate) fn times_statements(&self) -> bool {
-        self.variables.query_digests || self.workload.is_some()
-    }
-
-    /// Whether `hostgroup` is the writer hostgroup of a domain.
-    pub(crate) fn is_writer(&self, hostgroup: HostgroupId) -> bool {
-        self.pairs.iter().any(|pair| pair.writer == hostgroup)
-    }
-
-    /// The hostgroup where what `hostgroup` has is written.
-    #[inline]
-    pub(crate) fn writer_of(&self, hostgroup: HostgroupId) -> HostgroupId {
-        let pair = self.pairs.iter().find(|pair| pair.reader == hostgroup);
-        pair.map_or(hostgroup, |pair| pair.writer)
-    }
-
-    /// Whether it is the writer or the reader hostgroup of one.
-    pub(crate) fn is_in_domain(&self, hostgroup: HostgroupId) -> bool {
-        self.pairs
-            .iter()
-            .any(|pair| pair.writer == hostgroup || pair.reader == hostgroup)
-    }
-
-    /// How long a statement may run: the `timeout` of its rules in milliseconds, else its hostgroup's, else the variable. Zero = no limit.
-    pub(crate) fn query_timeout(&self, rule: Option<u32>, hostgroup: HostgroupId) -> Duration {
-        let default = self
-            .hostgroups
-            .of(hostgroup)
-            .query_timeout
-            .unwrap_or(self.variables.default_query_timeout);
-        rule.filter(|millis| *millis > 0)
-            .map_or(default, |millis| Duration::from_millis(millis.into()))
-    }
-}
-
-/// A pair of hostgroups whose reader side the routing guard protects.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReplicationPair {
-    /// `writer_hostgroup`.
-    pub writer: HostgroupId,
-    /// `reader_hostgroup`.
-    pub reader: HostgroupId,
-}
-
-/// One row of `*_users`.
-#[derive(Clone, PartialEq, Eq)]
-pub struct User {
-    /// `username`.
-    pub name: String,
-    /// `password` as stored: clear text, `*HEX`, `$A$005$…`, `SCRAM-SHA-256$…`, `md5…`; empty = no password.
-    pub password: String,
-    /// `attributes.additional_password`, in the same forms.
-    pub additional_password: Option<String>,
-    /// `attributes.sharing`.
-    pub sharing: UserSharing,
-    /// `use_ssl`: the client must use TLS.
-    pub require_tls: bool,
-    /// `attributes.allowed_networks` and `attributes.spiffe_id`.
-    pub access: Access,
-    /// `default_hostgroup`.
-    pub default_hostgroup: HostgroupId,
-    /// `default_schema`; `None` = the variable `default_schema`. Not used by PostgreSQL.
-    pub default_schema: Option<String>,
-    /// `fast_forward`, `schema_locked` and the isolation level.
-    pub options: UserOptions,
-    /// `transaction_persistent`.
-    pub transaction_persistent: bool,
-    /// `attributes.hints`: the comment hints of its statements count.
-    pub hints: bool,
-    /// `attributes.read_consistency`; `None` = the variable.
-    pub read_consistency: Option<ReadConsistency>,
-    /// `attributes.workload_class`; `None` = the text of each statement decides.
-    pub workload_class: Option<Class>,
-    /// `max_connections` of clients.
-    pub max_connections: u32,
-}
-
-impl fmt::Debug for User {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("User")
-            .field("name", &self.name)
-            .field("default_hostgroup", &self.default_hostgroup)
-            .finish_non_exhaustive()
-    }
-}
-
-/// Which server stands in which hostgroup now: configured servers, moved by what this node observes of them.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Placement {
-    /// MySQL's and PostgreSQL's servers in the order (hostgroup, hostname, port).
-    servers: [Vec<Arc<Server>>; 2],
-    demotions: Vec<Demotion>,
-}
-
-/// A member of a domain that is not a writer now. If it was one, this says what becomes of the work that is still on it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Demotion {
-    /// The domain's protocol.
-    pub protocol: Protocol,
-    /// Its writer hostgroup.
-    pub hostgroup: HostgroupId,
-    /// The server.
-    pub address: ServerAddress,
-    /// How long transactions and pinned connections may go on after a planned change; zero = a failover, which ends everything at once.
-    pub drain: Duration,
-}
-
-impl Placement {
-    /// Of servers in any order.
-    #[must_use]
-    pub fn new(mysql: Vec<Server>, pgsql: Vec<Server>) -> Self {
-        let sorted = |mut servers: Vec<Server>| {
-            servers.sort_by(|a, b| (a.hostgroup, &a.address).cmp(&(b.hostgroup, &b.address)));
-            servers.into_iter().map(Arc::new).collect()
-        };
-        Self {
-            servers: [sorted(mysql), sorted(pgsql)],
-            demotions: Vec::new(),
-        }
-    }
-
-    /// With the members of domains that are not writers.
-    #[must_use]
-    pub fn with_demotions(self, demotions: Vec<Demotion>) -> Self {
-        Self { demotions, ..self }
-    }
-
-    /// The members of domains that are not writers.
-    #[must_use]
-    pub fn demotions(&self) -> &[Demotion] {
-        &self.demotions
-    }
-
-    /// All servers of a protocol.
-    #[must_use]
-    pub fn servers(&self, protocol: Protocol) -> &[Arc<Server>] {
-        match protocol {
-            Protocol::Mysql => &self.servers[0],
-            Protocol::Pgsql => &self.servers[1],
-        }
-    }
-}
-
-/// One row of `*_servers` as it is in force on this node.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Server {
-    /// Hostgroup in which it is now.
-    pub hostgroup: HostgroupId,
-    /// Address.
-    pub address: ServerAddress,
-    /// Status of the row combined with this node's observations.
-    pub status: ServerStatus,
-    /// Share of traffic; 0 = never chosen.
-    pub weight: u32,
-    /// Most connections of this node to it in this hostgroup, used and free together.
-    pub max_connections: u32,
-    /// `use_ssl` and `*-ssl_p2s_*` resolved.
-    pub tls: ServerTls,
-    /// The level, if its row asks for `compression` (MySQL).
-    pub compression: Option<u32>,
-    /// Those of its hostgroup.
-    pub attributes: Arc<HostgroupAttributes>,
-    /// Last monitor ping in microseconds; 0 = unknown.
-    pub latency_us: u64,
-    /// Why the monitor finds it unreachable, for the texts of statements that wait for it in vain.
-    pub trouble: Option<Arc<str>>,
-    /// For a domain's writer that has a host name: the address at which the monitor checked it.
-    /// If the name has moved since, nobody knows yet whether the new machine may get writes.
-    pub probed_at: Option<std::net::IpAddr>,
-}
-
-impl Server {
-    /// One that is ONLINE with a weight of 1, without TLS, and of which nothing has been observed.
-    #[must_use]
-    pub fn new(hostgroup: HostgroupId, address: ServerAddress, max_connections: u32) -> Self {
-        let (status, tls) = (ServerStatus::Online, ServerTls::DISABLE);
-        Self {
-            hostgroup,
-            address,
-            status,
-            weight: 1,
-            max_connections,
-            tls,
-            compression: None,
-            attributes: Arc::default(),
-            latency_us: 0,
-            trouble: None,
-            probed_at: None,
-        }
-    }
-}
+pub const MAX_PACKET: u32 = 64 << 20;
 
 /// Variables with an effect on the data plane. One struct for both protocols: the prefix (`mysql-`, `pgsql-`) decides
 /// which instance a variable fills; a field that a protocol does not have keeps its default.
@@ -542,5 +268,106 @@ impl Default for Variables {
             auto_increment_delay_multiplex: 5,
             auto_increment_delay_multiplex_timeout: Duration::from_millis(10_000),
         }
+    }
+}
+
+/// The variables.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OptionVariables {
+    /// `fast_forward_grace_close_ms`: time for a client to take the end of its stream.
+    pub grace_close: Duration,
+    /// `ffto_max_buffer_size`, if `ffto_enabled`: the longest statement of a `fast_forward` session
+    /// that is counted under its digest.
+    pub observed_length: Option<usize>,
+    /// `select_version_forwarding`.
+    pub version_source: VersionSource,
+}
+
+impl Default for OptionVariables {
+    fn default() -> Self {
+        Self {
+            grace_close: Duration::from_secs(5),
+            observed_length: None,
+            version_source: VersionSource::Server,
+        }
+    }
+}
+
+/// Who answers `SELECT VERSION()`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VersionSource {
+    /// 0: the node, with the version of its greeting.
+    Greeting,
+    /// 2: the node, with a server's version if it knows one.
+    Remembered,
+    /// 1 and 3.
+    Server,
+}
+
+/// The variables of the cache.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CacheSettings {
+    /// `query_cache_size_MB`, in bytes; 0 = off.
+    pub size: usize,
+    /// `threshold_resultset_size`: bytes of the largest result that is stored.
+    pub max_result: usize,
+    /// `query_cache_soft_ttl_pct`; 0 = off.
+    pub soft_ttl_pct: u8,
+    /// `query_cache_stores_empty_result`.
+    pub stores_empty_result: bool,
+    /// `query_cache_handle_warnings`: results with warnings are stored, without them.
+    pub handle_warnings: bool,
+}
+
+impl Default for CacheSettings {
+    fn default() -> Self {
+        Self {
+            size: 256 << 20,
+            max_result: 4 << 20,
+            soft_ttl_pct: 0,
+            stores_empty_result: true,
+            handle_warnings: false,
+        }
+    }
+}
+
+/// Of one protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct StatsSettings {
+    /// `commands_stats`.
+    pub counts_commands: bool,
+    /// `stats_time_query_processor`.
+    pub times_rules: bool,
+    /// `processlist_max_query_length`.
+    pub process_text_bytes: usize,
+    /// `show_processlist_extended` is 2.
+    pub indents_extended_info: bool,
+}
+
+impl Default for StatsSettings {
+    fn default() -> Self {
+        Self {
+            counts_commands: true,
+            times_rules: false,
+            process_text_bytes: 2 << 20,
+            indents_extended_info: false,
+        }
+    }
+}
+
+/// The databases whose clients wait instead of getting a connection.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Paused {
+    /// Every database, whatever `databases` says.
+    pub all: bool,
+    /// Those that were paused by name.
+    pub databases: BTreeSet<String>,
+}
+
+impl Paused {
+    /// Whether the clients of `database` wait.
+    #[must_use]
+    pub fn covers(&self, database: &str) -> bool {
+        self.all || self.databases.contains(database)
     }
 }

@@ -1,19 +1,7 @@
-//! The firewall: which digests each user may run in each schema.
-//!
-//! [`Whitelist`] is the configuration, `pipeline/firewall.rs` the step that asks it, `unlisted`
-//! what a worker remembers of statements that it does not list, and `learn` the way from this
-//! node's traffic to new entries.
-
-pub(crate) mod injection;
-mod learn;
-mod unlisted;
+//! The firewall's tables: each user's mode, and the digests that the user may run in each schema.
 
 use std::collections::{HashMap, HashSet};
 use std::str::FromStr;
-
-pub(crate) use learn::learn;
-pub use unlisted::UnlistedRow;
-pub(crate) use unlisted::{Unlisted, merge};
 
 /// What becomes of a user's statements that are not listed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -85,32 +73,11 @@ pub struct Whitelist {
 
 /// A user, from one address or from any.
 #[derive(Debug, Default)]
-pub(crate) struct Account {
+pub struct Account {
     /// `None` = it has entries, but no row that names a mode.
     mode: Option<Mode>,
     /// Flags and digests by schema.
     listed: HashMap<String, HashSet<(u32, u64)>>,
-}
-
-/// What the firewall has found of a statement.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Verdict<'a> {
-    pub(crate) mode: Mode,
-    /// Address, flag and digest of the [`Entry`] that lists it, or would.
-    pub(crate) client_address: &'a str,
-    pub(crate) flag: u32,
-    pub(crate) digest: u64,
-    pub(crate) is_listed: bool,
-    /// The fingerprint for which it is refused in either mode, listed or not.
-    pub(crate) injection: Option<&'a str>,
-    /// Its digest text.
-    pub(crate) text: &'a [u8],
-}
-
-impl Verdict<'_> {
-    pub(crate) fn blocks(&self) -> bool {
-        self.injection.is_some() || self.mode == Mode::Protecting && !self.is_listed
-    }
 }
 
 impl Whitelist {
@@ -156,7 +123,7 @@ impl Whitelist {
     }
 
     /// The `client_address` of the rows that apply to a client, and what they say.
-    pub(crate) fn account<'a>(&self, user: &str, client: &'a str) -> (&'a str, Option<&Account>) {
+    pub fn account<'a>(&self, user: &str, client: &'a str) -> (&'a str, Option<&Account>) {
         let Some(accounts) = self.users.get(user) else {
             return ("", None);
         };
@@ -169,13 +136,13 @@ impl Whitelist {
 
 impl Account {
     /// A user without a row is protected, so that a forgotten one is no way in.
-    pub(crate) fn mode(account: Option<&Self>) -> Mode {
+    pub fn mode(account: Option<&Self>) -> Mode {
         account
             .and_then(|account| account.mode)
             .unwrap_or(Mode::Protecting)
     }
 
-    pub(crate) fn lists(&self, schema: &str, flag: u32, digest: u64) -> bool {
+    pub fn lists(&self, schema: &str, flag: u32, digest: u64) -> bool {
         let digests = self.listed.get(schema);
         digests.is_some_and(|digests| digests.contains(&(flag, digest)))
     }

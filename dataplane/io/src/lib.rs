@@ -13,6 +13,7 @@ pub mod connect;
 pub mod driver;
 mod link;
 mod listen;
+pub mod random;
 pub mod ticker;
 mod tls;
 

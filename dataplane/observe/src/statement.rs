@@ -1,63 +1,48 @@
-//! The scan step: digest, class and effects of a text. A worker remembers them, so that a text that
+//! The digest, class and effects of a text. A worker remembers them, so that a text that
 //! differs from an earlier one only in its literals is not read again.
 
 use std::ops::Deref;
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::intern::Recent;
+use quorumsql_config::origin::OriginCache;
+use quorumsql_config::rules::CandidateRules;
 use quorumsql_wire::sql::{
     Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql, skeleton,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Context;
-use crate::config::{Protocol, ProtocolConfig};
-use crate::intern::Recent;
-use crate::origin::OriginCache;
-use crate::rules::CandidateRules;
 use crate::stats::digests::Counted;
 
 /// Texts that are surely remembered, unless they take more than [`MAX_BYTES`].
 const MAX_TEXTS: usize = 2048;
 const MAX_BYTES: usize = 2 << 20;
 
-/// Scans `sql`, or finds the scan of a text like it. `mode` tells how the session reads texts, and
-/// is called only where that matters.
-#[inline]
-pub(crate) fn scan(
-    context: &impl Context,
-    protocol: Protocol,
-    side: &ProtocolConfig,
-    sql: &[u8],
-    mode: impl FnOnce(&mut ScanOptions) -> Encoding,
-) -> Rc<KnownStatement> {
-    let options = &side.variables.digest_options;
-    context.statements(protocol).scan(sql, options, mode)
-}
-
 /// What is known of a statement text, and what came of it last. Derefs to the scan.
 #[derive(Debug, Default)]
-pub(crate) struct KnownStatement {
+pub struct KnownStatement {
     scan: StatementFacts,
     /// What it has in common with other texts, if it is remembered.
     skeleton: Box<[u8]>,
     /// The rules that its last execution had to try.
-    pub(crate) rules: OriginCache<Rc<CandidateRules>>,
+    pub rules: OriginCache<Rc<CandidateRules>>,
     /// Where its last execution was counted, and whose that was.
-    pub(crate) counted: OriginCache<Counted>,
+    pub counted: OriginCache<Counted>,
     /// Of a prepared statement that rules have rewritten: what its client has written.
-    pub(crate) written: Option<Box<Written>>,
+    pub written: Option<Box<Written>>,
 }
 
 /// A text as rules see it, with its scan.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
-    pub(crate) sql: Box<[u8]>,
-    pub(crate) facts: Rc<KnownStatement>,
+pub struct Written {
+    pub sql: Box<[u8]>,
+    pub facts: Rc<KnownStatement>,
 }
 
 impl KnownStatement {
     /// Of a text that has been scanned.
-    pub(crate) fn new(scan: StatementFacts) -> Rc<Self> {
+    pub fn new(scan: StatementFacts) -> Rc<Self> {
         Rc::new(Self {
             scan,
             ..Self::default()
@@ -65,7 +50,7 @@ impl KnownStatement {
     }
 
     /// One to hold for long: this one, unless its buffer is larger than what is in it.
-    pub(crate) fn kept(self: Rc<Self>) -> Rc<Self> {
+    pub fn kept(self: Rc<Self>) -> Rc<Self> {
         let fits = self.scan.digest_text.capacity() == self.scan.digest_text.len();
         if fits || self.written.is_some() {
             self
@@ -75,12 +60,12 @@ impl KnownStatement {
     }
 
     /// The bytes of the client's text that it holds.
-    pub(crate) fn written_len(&self) -> usize {
+    pub fn written_len(&self) -> usize {
         self.written.as_ref().map_or(0, |written| written.sql.len())
     }
 
     /// A copy for one prepared statement, to hold for long.
-    pub(super) fn rewritten_from(&self, written: Written) -> Rc<Self> {
+    pub fn rewritten_from(&self, written: Written) -> Rc<Self> {
         Rc::new(Self {
             scan: self.scan.clone(),
             written: Some(Box::new(written)),
@@ -99,7 +84,7 @@ impl Deref for KnownStatement {
 
 /// The texts of one protocol. Bounded; forgets everything when digests are to be made in another way.
 #[derive(Debug)]
-pub(crate) struct StatementCache {
+pub struct StatementCache {
     dialect: Dialect,
     options: ScanOptions,
     known: Recent<Rc<KnownStatement>>,
@@ -110,7 +95,7 @@ pub(crate) struct StatementCache {
 }
 
 impl StatementCache {
-    pub(crate) fn new(protocol: Protocol) -> Self {
+    pub fn new(protocol: Protocol) -> Self {
         let (dialect, options) = match protocol {
             Protocol::Mysql => (Dialect::Mysql, ScanOptions::MYSQL),
             Protocol::Pgsql => (Dialect::Pgsql, ScanOptions::PGSQL),
@@ -126,7 +111,7 @@ impl StatementCache {
 
     /// Reads `sql` by the `options` of the configuration, or finds what the scan of another text of its skeleton gave. That is the same however
     /// a session reads texts, which `own` says when it matters.
-    fn scan(
+    pub fn scan(
         &mut self,
         sql: &[u8],
         options: &ScanOptions,
@@ -202,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    fn scan(scans: &mut StatementCache, sql: &str) -> Rc<KnownStatement> {
+    pub fn scan(scans: &mut StatementCache, sql: &str) -> Rc<KnownStatement> {
         scans.scan(sql.as_bytes(), &ScanOptions::MYSQL, |_| Encoding::Plain)
     }
 

@@ -12,7 +12,7 @@ struct Compression {
 }
 
 /// Right behind a login: compresses from now on, if the agreed `capabilities` say so.
-pub(crate) fn start(link: &mut Link, role: Role, capabilities: Capabilities, level: u32) {
+pub fn start(link: &mut Link, role: Role, capabilities: Capabilities, level: u32) {
     if let Some(algorithm) = Algorithm::of(capabilities) {
         let (frames, peer) = (Frames::new(role, algorithm, level), *link.peer_addr());
         link.start_codec(Box::new(Compression { frames, peer }));

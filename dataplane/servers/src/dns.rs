@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_config::{ServerAddress, Variables};
 use quorumsql_io::{ChunkPool, Link, connect};
-
-use crate::config::{ServerAddress, Variables};
 
 /// A name at whose addresses nobody answers is looked up this often: the server may have moved.
 const RETRY: Duration = Duration::from_secs(1);
@@ -36,7 +35,7 @@ impl AddressWatch {
 
 /// The names of one protocol's servers.
 #[derive(Default)]
-pub(crate) struct NameCache(Mutex<Names>);
+pub struct NameCache(Mutex<Names>);
 
 #[derive(Default)]
 struct Names {
@@ -68,7 +67,7 @@ struct CachedName {
 
 impl NameCache {
     /// Takes over the variables, and forgets what has expired.
-    pub(crate) fn configure(&self, variables: &Variables) {
+    pub fn configure(&self, variables: &Variables) {
         let mut names = self.0.lock();
         let ttl = if variables.dns_refresh_interval.is_zero() {
             Duration::ZERO

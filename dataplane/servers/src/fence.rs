@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use quorumsql_types::{HostgroupId, Protocol};
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 use rustix::time::{ClockId, clock_gettime};
-
-use crate::ids::{HostgroupId, Protocol};
 
 /// A moment on a monotonic clock that, unlike `Instant`, keeps running while the machine is suspended, and is the same
 /// for all its processes.
@@ -88,7 +87,7 @@ impl Fence {
 }
 
 /// Effects by which a statement of any class may change data.
-pub(crate) const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
+pub const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
     .with(Effects::NEXTVAL)
     .with(Effects::EXECUTE_TEXT)
     .with(Effects::AMBIGUOUS)
@@ -97,11 +96,7 @@ pub(crate) const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
 
 /// Whether a statement is a write to a fence: all but what is known to change no data. `in_write_transaction` = the open transaction
 /// has had such a statement, which a BEGIN that is not READ ONLY is, too.
-pub(crate) fn may_write(
-    class: StatementClass,
-    effects: Effects,
-    in_write_transaction: bool,
-) -> bool {
+pub fn may_write(class: StatementClass, effects: Effects, in_write_transaction: bool) -> bool {
     let reads = class.is_plain_read() || class.is_neutral() || class == StatementClass::Set;
     !reads
         || effects.intersects(UNSEEN_WRITES)

@@ -12,11 +12,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use parking_lot::Mutex;
+use quorumsql_types::ServerAddress;
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
-
-use crate::ids::ServerAddress;
 
 /// SHA-256 of a server's public key or certificate (DER).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

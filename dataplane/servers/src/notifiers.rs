@@ -9,15 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-
-use crate::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 
 /// A server's process.
 type ProcessId = (ServerAddress, u32);
 
 /// The [`Notifier`]s of all workers. Locked at a connection's first write, at its end, and for a notification.
 #[derive(Default)]
-pub(crate) struct Notifiers {
+pub struct Notifiers {
     clock: AtomicU64,
     turns: Mutex<HashMap<ProcessId, Arc<Mutex<NotifierTurn>>>>,
 }
@@ -31,11 +30,11 @@ struct NotifierTurn {
 
 /// When a session began to listen.
 #[derive(Clone, Copy)]
-pub(crate) struct ListenStart(u64);
+pub struct ListenStart(u64);
 
 impl Notifiers {
     /// Adds a connection, until the result is dropped.
-    pub(crate) fn register(self: &Arc<Self>, server: &ServerAddress, pid: u32) -> Notifier {
+    pub fn register(self: &Arc<Self>, server: &ServerAddress, pid: u32) -> Notifier {
         let (process, turn) = ((server.clone(), pid), Arc::default());
         self.turns.lock().insert(process.clone(), Arc::clone(&turn));
         Notifier {
@@ -47,24 +46,19 @@ impl Notifiers {
     }
 
     /// A session sends its first LISTEN.
-    pub(crate) fn listen(&self) -> ListenStart {
+    pub fn listen(&self) -> ListenStart {
         ListenStart(self.clock.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
     /// The session of this node that has surely sent a notification of this process.
-    pub(crate) fn sender(
-        &self,
-        start: ListenStart,
-        server: &ServerAddress,
-        pid: u32,
-    ) -> Option<u32> {
+    pub fn sender(&self, start: ListenStart, server: &ServerAddress, pid: u32) -> Option<u32> {
         let turn = *self.turns.lock().get(&(server.clone(), pid))?.lock();
         (turn.session != 0 && turn.since < start.0).then_some(turn.session)
     }
 }
 
 /// A connection on which something has run that may notify.
-pub(crate) struct Notifier {
+pub struct Notifier {
     all: Arc<Notifiers>,
     process: ProcessId,
     turn: Arc<Mutex<NotifierTurn>>,
@@ -74,7 +68,7 @@ pub(crate) struct Notifier {
 
 impl Notifier {
     /// A statement of `session` begins.
-    pub(crate) fn begin(&self, session: u32) {
+    pub fn begin(&self, session: u32) {
         let mut turn = self.turn.lock();
         if turn.session != session {
             *turn = NotifierTurn {
@@ -85,7 +79,7 @@ impl Notifier {
     }
 
     /// It has ended.
-    pub(crate) fn end(&mut self) {
+    pub fn end(&mut self) {
         self.ended = self.all.clock.load(Ordering::SeqCst);
     }
 }

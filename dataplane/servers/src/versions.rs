@@ -4,32 +4,31 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorumsql_types::ServerAddress;
 use quorumsql_wire::mysql::handshake::Greeting;
 use quorumsql_wire::mysql::{Capabilities, Status};
-
-use crate::ids::ServerAddress;
 
 /// Servers that are remembered.
 const MAX_SERVERS: usize = 100_000;
 /// Characters of a version that are kept.
 const MAX_TEXT: usize = 100;
 /// MariaDB 10 puts it before its version, and drivers take it off.
-pub(crate) const MARIADB_PREFIX: &str = "5.5.5-";
+pub const MARIADB_PREFIX: &str = "5.5.5-";
 
 /// One server's greeting.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ServerVersion {
+pub struct ServerVersion {
     /// As the server has sent it.
-    pub(crate) text: String,
-    pub(crate) collation: u8,
-    pub(crate) has_extended_metadata: bool,
-    pub(crate) has_bulk: bool,
+    pub text: String,
+    pub collation: u8,
+    pub has_extended_metadata: bool,
+    pub has_bulk: bool,
     /// Its global `sql_mode` has NO_BACKSLASH_ESCAPES.
-    pub(crate) no_backslash_escapes: bool,
+    pub no_backslash_escapes: bool,
 }
 
 impl ServerVersion {
-    pub(crate) fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
+    pub fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
         Self {
             text: text.chars().take(MAX_TEXT).collect(),
             collation,
@@ -40,7 +39,7 @@ impl ServerVersion {
     }
 
     /// Major, minor and patch.
-    pub(crate) fn numbers(&self) -> Vec<u32> {
+    pub fn numbers(&self) -> Vec<u32> {
         numbers(&self.text)
     }
 }
@@ -64,7 +63,7 @@ pub(crate) fn has_0900_collations(version: &str) -> bool {
 }
 
 /// Whether a version is one of MariaDB.
-pub(crate) fn is_mariadb(version: &str) -> bool {
+pub fn is_mariadb(version: &str) -> bool {
     version.contains("MariaDB")
 }
 
@@ -117,12 +116,12 @@ impl ServerVersions {
         self.known.lock().contains_key(address)
     }
 
-    pub(crate) fn of(&self, address: &ServerAddress) -> Option<ServerVersion> {
+    pub fn of(&self, address: &ServerAddress) -> Option<ServerVersion> {
         self.known.lock().get(address)?.clone()
     }
 
     /// Grows whenever a server greets otherwise than before.
-    pub(crate) fn changes(&self) -> u64 {
+    pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 

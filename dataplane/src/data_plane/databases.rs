@@ -1,8 +1,10 @@
 //! The PostgreSQL pools by database, as clients name it: what PgBouncer's console asks and orders.
 
+use quorumsql_config::Paused;
+use quorumsql_config::Protocol::Pgsql;
+use quorumsql_servers::pool::{OpenConnection, TrafficReport};
+
 use super::DataPlane;
-use crate::config::Protocol::Pgsql;
-use crate::pool::{OpenConnection, Paused, TrafficReport};
 
 impl DataPlane {
     /// The pauses in force. No connection to these databases is used that

@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::Protocol;
+use quorumsql_config::logs::LogKind;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::logs::tail::{TailEvents, TailFilter, TooManyReaders};
+use quorumsql_observe::logs::{
+    AuditEvent, AuditRecord, LogStats, QueryEvent, SpanSettings, SpanSink, StatementSpan,
+};
 
 use super::DataPlane;
-use crate::config::Protocol;
-use crate::logs::tail::{TailEvents, TailFilter, TooManyReaders};
-use crate::logs::{
-    AuditEvent, AuditRecord, LogKind, LogStats, QueryEvent, SpanSettings, SpanSink, StatementSpan,
-};
 
 /// Longest wait for workers and the disk, of an operator's command and at the end of the process.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -102,7 +103,7 @@ impl DataPlane {
 
     async fn collect_logs(&self) {
         let shared = &self.plane.shared;
-        let mut answers = shared.ask(|ctx| ctx.flush_logs(u64::MAX)).await;
+        let mut answers = shared.ask(|ctx| ctx.logs.flush(u64::MAX)).await;
         while answers.recv().await.is_some() {}
     }
 

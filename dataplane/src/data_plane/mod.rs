@@ -16,27 +16,27 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_io::{DriverKind, Listener};
-use tokio::sync::broadcast;
-
-use crate::config::{
+use quorumsql_config::{
     HostgroupId, Placement, Protocol, RuntimeConfig, RuntimeState, Server, ServerAddress,
 };
-use crate::consistency::PositionWatcher;
-use crate::explain::{self, ExplainQuery, ExplainStep};
-use crate::fence::Fence;
-use crate::logins::ServerVersions;
-use crate::pool::WriteStall;
+use quorumsql_io::{DriverKind, Listener};
+use quorumsql_observe::stats::Stats;
+use quorumsql_policy::explain::{self, ExplainQuery, ExplainStep};
+use quorumsql_policy::vector::VectorIndex;
+use quorumsql_policy::workload::{Scene, Workload};
+use quorumsql_servers::consistency::PositionWatcher;
+use quorumsql_servers::fence::Fence;
+use quorumsql_servers::pool::WriteStall;
+use quorumsql_servers::probe::Prober;
+use quorumsql_servers::versions::ServerVersions;
+use tokio::sync::broadcast;
+
 use crate::private::{PrivateListener, Target};
-use crate::probe::Prober;
-use crate::stats::Stats;
-use crate::vector::VectorIndex;
 use crate::worker::find::{Found, RemoteFind};
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
 use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
-use crate::workload::{Scene, Workload};
 
 /// Facts that do not change while the process runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -249,7 +249,7 @@ impl DataPlane {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let (logins, config) = (&self.plane.shared.logins, self.config());
             let variables = &config.side(protocol).variables;
-            logins.names[protocol.index()].configure(variables);
+            self.plane.shared.dialer.names[protocol.index()].configure(variables);
             logins.hosts[protocol.index()]
                 .configure(variables.host_cache_size, variables.host_error_limit);
         }
@@ -260,7 +260,7 @@ impl DataPlane {
     /// # Errors
     /// It cannot be read.
     pub fn keep_known_servers(&self, file: PathBuf) -> io::Result<()> {
-        self.plane.shared.logins.known_servers.keep_in(file)
+        self.plane.shared.dialer.known_servers.keep_in(file)
     }
 
     /// Starts the thread of a monitor's connections; they log in as those of clients do.
@@ -268,7 +268,7 @@ impl DataPlane {
     /// # Errors
     /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
     pub fn start_prober(&self) -> io::Result<Prober> {
-        Prober::start("prober", Arc::clone(&self.plane.shared.logins))
+        Prober::start("prober", Arc::clone(&self.plane.shared.dialer))
     }
 
     /// Starts a thread for connections that read binary logs, which must not delay health checks.
@@ -276,18 +276,23 @@ impl DataPlane {
     /// # Errors
     /// As for [`Self::start_prober`].
     pub fn start_binlog_reader(&self) -> io::Result<Prober> {
-        Prober::start("binlog", Arc::clone(&self.plane.shared.logins))
+        Prober::start("binlog", Arc::clone(&self.plane.shared.dialer))
     }
 
     /// Starts the thread that asks servers for their positions, as [`ProtocolConfig::monitor`].
     /// Without it, reads that must see a write all go to the writer. Call it once.
     ///
-    /// [`ProtocolConfig::monitor`]: crate::config::ProtocolConfig::monitor
+    /// [`ProtocolConfig::monitor`]: quorumsql_config::ProtocolConfig::monitor
     ///
     /// # Errors
     /// As for [`Self::start_prober`].
     pub fn watch_positions(&self) -> io::Result<PositionWatcher> {
-        PositionWatcher::start(Arc::clone(&self.plane.shared))
+        let shared = &self.plane.shared;
+        PositionWatcher::start(
+            Arc::clone(&shared.domains),
+            Arc::clone(&shared.rows),
+            Arc::clone(&shared.dialer),
+        )
     }
 
     /// Gives the data plane its way to the sessions of other nodes, for KILL and cancel requests that reach this one. The first call counts.
@@ -333,7 +338,7 @@ impl DataPlane {
         shared.rows.retire_connections(protocol);
         if protocol == Protocol::Pgsql {
             // What servers have told logins so far is not told again from memory.
-            shared.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+            shared.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
         }
         let mut swept = shared.ask(|ctx| ctx.sweep_pools()).await;
         while swept.recv().await.is_some() {}
@@ -342,7 +347,7 @@ impl DataPlane {
     /// How MySQL servers have greeted this node.
     #[must_use]
     pub fn server_versions(&self) -> &ServerVersions {
-        &self.plane.shared.logins.versions
+        &self.plane.shared.dialer.versions
     }
 
     /// Admission under the workload limits, and its counters.

@@ -4,26 +4,25 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::whitelist::Entry;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::TICK;
-
-use super::DataPlane;
-use crate::access::HostErrors;
-use crate::backend::mysql::Mysql;
-use crate::backend::pgsql::Pgsql;
-use crate::config::{HostgroupId, Protocol};
-use crate::firewall::{self, Entry, UnlistedRow};
-use crate::mirror::{self, MirrorKey, MirrorRow};
-use crate::stats::digests::merge;
-use crate::stats::errors::ServerErrors;
-use crate::stats::inventory::{
+use quorumsql_observe::mirror::{self, MirrorKey, MirrorRow};
+use quorumsql_observe::stats::classes::ClassRow;
+use quorumsql_observe::stats::digests::merge;
+use quorumsql_observe::stats::errors::ServerErrors;
+use quorumsql_observe::stats::inventory::{
     IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges, shown,
 };
-use crate::stats::{
+use quorumsql_observe::stats::{
     CommandRow, ConnectionWaits, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands,
 };
+use quorumsql_policy::firewall::{self, UnlistedRow};
+
+use super::DataPlane;
+use crate::logins::HostErrors;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
-use crate::workload::ClassRow;
 
 impl DataPlane {
     /// Statements by digest, summed over the workers; `take` empties them.
@@ -236,13 +235,13 @@ impl DataPlane {
 
     /// The verdicts on the databases in use.
     #[must_use]
-    pub fn sharing(&self, protocol: Protocol) -> Vec<crate::sharing::SharingRow> {
+    pub fn sharing(&self, protocol: Protocol) -> Vec<quorumsql_servers::sharing::SharingRow> {
         self.plane.shared.databases.rows(protocol)
     }
 
     /// What has pinned sessions.
     #[must_use]
-    pub fn pins(&self, protocol: Protocol) -> Vec<crate::sharing::PinRow> {
+    pub fn pins(&self, protocol: Protocol) -> Vec<quorumsql_servers::pins::PinRow> {
         self.plane.shared.pins.rows(protocol)
     }
 
@@ -316,7 +315,7 @@ fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
 fn idle_connections(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<IdleRow> {
     let mut rows = Vec::new();
     match protocol {
-        Protocol::Mysql => ctx.pool::<Mysql>().each_idle(|backend, _, mut row| {
+        Protocol::Mysql => ctx.mysql_pool.each_idle(|backend, _, mut row| {
             let settings = &backend.state.settings;
             let [time_zone, sql_mode] = ["time_zone", "sql_mode"]
                 .map(|name| Some(settings.variables.get(name)?.trim_matches('\'').to_owned()));
@@ -329,7 +328,7 @@ fn idle_connections(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<IdleRow>
                 ..row
             });
         }),
-        Protocol::Pgsql => ctx.pool::<Pgsql>().each_idle(|backend, _, mut row| {
+        Protocol::Pgsql => ctx.pgsql_pool.each_idle(|backend, _, mut row| {
             row.ends.id = backend.state.key.as_ref().map(|key| key.pid);
             rows.push(IdleRow {
                 time_zone: backend.state.reported("TimeZone").map(String::from),
@@ -348,10 +347,10 @@ fn prepared_statements(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<Prepa
             .inspect(|session| session.add_prepared(&mut handles));
     });
     match protocol {
-        Protocol::Mysql => ctx.pool::<Mysql>().each_idle(|backend, key, _| {
+        Protocol::Mysql => ctx.mysql_pool.each_idle(|backend, key, _| {
             handles.add_server(key.hash(), backend.state.prepared.keys())
         }),
-        Protocol::Pgsql => ctx.pool::<Pgsql>().each_idle(|backend, key, _| {
+        Protocol::Pgsql => ctx.pgsql_pool.each_idle(|backend, key, _| {
             handles.add_server(key.hash(), backend.state.prepared.keys())
         }),
     }

@@ -6,15 +6,14 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{HostgroupId, ProtocolConfig};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::route::{Affinity, HeldConnection};
+use quorumsql_policy::pipeline::{Run, attempts};
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::consistency::ReadRoute;
 use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, Transaction, lexemes};
-
-use crate::config::{HostgroupId, ProtocolConfig};
-use crate::pipeline::reader::ReadRoute;
-use crate::pipeline::route::{Affinity, HeldConnection};
-use crate::pipeline::scan::KnownStatement;
-use crate::pipeline::{Run, attempts};
-use crate::rules::Multiplex;
-use crate::workload::Ticket;
 
 /// Longest text that is deferred, with its comments.
 const MAX_TEXT: usize = 4096;

@@ -8,8 +8,9 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::backend::AckWait;
-use crate::pool::{Dialect, PooledConnection};
+use quorumsql_servers::backend::AckWait;
+use quorumsql_servers::pool::{Dialect, PooledConnection};
+
 use crate::worker::session::{SessionEntry, Signal};
 
 /// Time for a statement to end that was stopped because its time was over.

@@ -17,12 +17,12 @@ use std::future::{Future, poll_fn};
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use quorumsql_config::Protocol;
 use quorumsql_io::{Chunk, Link};
+use quorumsql_observe::stats::ProtocolCells;
+use quorumsql_servers::pool::{Dialect, PooledConnection};
 
 use super::pace::Pace;
-use crate::config::Protocol;
-use crate::pool::{Dialect, PooledConnection};
-use crate::stats::ProtocolCells;
 use crate::worker::inspect::Inspect;
 use crate::worker::session::{SessionEntry, Signal};
 

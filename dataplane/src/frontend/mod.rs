@@ -12,11 +12,11 @@ mod waits;
 use std::future::poll_fn;
 use std::task::Poll;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::{ClientTls, TlsError};
 use quorumsql_io::{Link, TlsRole};
 use quorumsql_wire::proxy_protocol::ProxyHeader;
 
-use crate::config::Protocol;
-use crate::tls::{ClientTls, TlsError};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 

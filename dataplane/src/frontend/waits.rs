@@ -16,8 +16,7 @@
 use std::time::Duration;
 
 use quorumsql_io::driver;
-
-use crate::workload::Ticket;
+use quorumsql_policy::workload::Ticket;
 
 /// Time for a login, or for an idle connection to come over from another worker.
 const AT_ONCE: Duration = Duration::from_millis(250);

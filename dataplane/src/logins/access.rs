@@ -4,32 +4,25 @@
 //! A client that fails a user's conditions is treated as one that names no user. It learns neither
 //! that the user exists nor whether its password is right; the reason goes to the log.
 
-mod conditions;
-mod host_cache;
-
+use quorumsql_config::tls::NoIdentity;
+use quorumsql_config::{Protocol, User};
 use quorumsql_io::Link;
 
-pub use conditions::{Access, ConditionError};
-pub(crate) use host_cache::HostCache;
-pub use host_cache::HostErrors;
-
-use crate::config::{Protocol, User};
 use crate::logins::Account;
-use crate::tls::NoIdentity;
-use crate::worker::WorkerContext;
+use crate::logins::WorkerLogins;
 
 /// `account`, or that of an unknown name if the client on `link` may not use it.
 pub(crate) fn screen(
-    ctx: &WorkerContext,
+    logins: &WorkerLogins,
     protocol: Protocol,
     link: &Link,
     account: &Account,
 ) -> Account {
     let name = &account.user.name;
-    if admits(ctx, protocol, link, name, &account.user) {
+    if admits(logins, protocol, link, name, &account.user) {
         account.clone()
     } else {
-        ctx.config().stand_in(protocol, name, &ctx.logins.secret)
+        logins.stand_in(protocol, name)
     }
 }
 
@@ -43,14 +36,14 @@ pub(crate) fn is_enough(account: &Account) -> bool {
 
 /// Whether the client on `link` meets the conditions of the user that it calls `name`.
 pub(crate) fn admits(
-    ctx: &WorkerContext,
+    logins: &WorkerLogins,
     protocol: Protocol,
     link: &Link,
     name: &str,
     user: &User,
 ) -> bool {
     let identify = || {
-        let config = ctx.config();
+        let config = logins.worker.config();
         let tls = config.side(protocol).client_tls.as_ref();
         let authorities = tls.and_then(|tls| tls.authorities());
         let chain = link.tls().and_then(|tls| tls.peer_certificates());
@@ -62,38 +55,36 @@ pub(crate) fn admits(
         return true;
     };
     let reason = format!("user '{name}': {unmet}");
-    ctx.logins.refusals.log(&link.peer_addr().host(), &reason);
+    logins.refusals.log(&link.peer_addr().host(), &reason);
     false
 }
 
 /// What to tell the client on `link` if its address is blocked.
-pub(crate) fn blocked(ctx: &WorkerContext, protocol: Protocol, link: &Link) -> Option<String> {
+pub(crate) fn blocked(logins: &WorkerLogins, protocol: Protocol, link: &Link) -> Option<String> {
     let address = link.peer_addr().ip()?;
-    ctx.logins.hosts[protocol.index()]
-        .is_blocked(address)
-        .then(|| {
-            ctx.stats(protocol).denied_host.add(1);
-            let name = match protocol {
-                Protocol::Mysql => "MYSQL",
-                Protocol::Pgsql => "PGSQL",
-            };
-            format!(
-                "Host '{address}' is blocked because of many failed logins; \
+    logins.hosts[protocol.index()].is_blocked(address).then(|| {
+        logins.worker.stats(protocol).denied_host.add(1);
+        let name = match protocol {
+            Protocol::Mysql => "MYSQL",
+            Protocol::Pgsql => "PGSQL",
+        };
+        format!(
+            "Host '{address}' is blocked because of many failed logins; \
                  unblock with PROXYSQL FLUSH {name} CLIENT HOSTS"
-            )
-        })
+        )
+    })
 }
 
 /// Counts a refused name or password against the client's address.
-pub(crate) fn note_failure(ctx: &WorkerContext, protocol: Protocol, link: &Link) {
+pub(crate) fn note_failure(logins: &WorkerLogins, protocol: Protocol, link: &Link) {
     if let Some(address) = link.peer_addr().ip() {
-        ctx.logins.hosts[protocol.index()].note_failure(address);
+        logins.hosts[protocol.index()].note_failure(address);
     }
 }
 
 /// Forgets the failures of the client's address.
-pub(crate) fn note_success(ctx: &WorkerContext, protocol: Protocol, link: &Link) {
+pub(crate) fn note_success(logins: &WorkerLogins, protocol: Protocol, link: &Link) {
     if let Some(address) = link.peer_addr().ip() {
-        ctx.logins.hosts[protocol.index()].note_success(address);
+        logins.hosts[protocol.index()].note_success(address);
     }
 }

@@ -4,11 +4,11 @@
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
+use quorumsql_config::{AuthMethod, HostgroupId, Protocol, User};
 use quorumsql_wire::{mysql, pgsql};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::lookup::Key;
-use crate::config::{AuthMethod, HostgroupId, Protocol, User};
 
 /// Who a client says it is.
 #[derive(Clone, Debug)]

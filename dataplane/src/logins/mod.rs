@@ -14,31 +14,27 @@
 //! And what they can learn: not whether a user exists. Who does not has an account too, with a password that nobody knows
 //! (`accounts`), and a refusal comes so long after the client's last word as if the dearest check had been made.
 
+pub(crate) mod access;
 pub(crate) mod accounts;
-pub(crate) mod config;
+mod host_cache;
 pub(crate) mod lookup;
-pub(crate) mod mapping;
-pub(crate) mod versions;
+mod worker;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex as StdMutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_servers::hashing::Hashing;
 use quorumsql_wire::mysql::server_auth::ServerKey;
-use quorumsql_wire::pgsql::client_keys::KnownKeys;
-use tokio::sync::{Mutex as Turn, oneshot};
 use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
 pub(crate) use accounts::{Account, Secret};
-pub use versions::ServerVersions;
-
-use crate::access::HostCache;
-use crate::dns::NameCache;
-use crate::tls::KnownServers;
+pub(crate) use host_cache::HostCache;
+pub use host_cache::HostErrors;
+pub(crate) use worker::WorkerLogins;
 
 /// Ticks from a client's last word to its refusal. A tick is longer than any check takes, and one more because the first is not whole.
 pub(crate) const REFUSAL_TICKS: u64 = 2;
@@ -55,29 +51,14 @@ pub(crate) struct Logins {
     pub(crate) refusals: RefusalLog,
     /// Checks the passwords of clients.
     pub(crate) clients: Hashing,
-    /// Derives what servers want as proof, and does not wait behind strangers for it.
-    pub(crate) servers: Hashing,
     /// Passwords behind MySQL's stored hashes.
     pub(crate) known: Arc<KnownPasswords>,
     /// For MySQL's clients without TLS; unless one is set, it follows from `secret`.
     pub(crate) rsa_key: OnceLock<Arc<ServerKey>>,
     /// Users that are not in the tables.
     pub(crate) lookups: lookup::Lookups,
-    /// Keys that PostgreSQL's servers have asked for.
-    pub(crate) keys: Arc<StdMutex<KnownKeys>>,
-    /// Addresses of MySQL's and PostgreSQL's servers.
-    pub(crate) names: [NameCache; 2],
     /// Failed logins of MySQL's and PostgreSQL's clients.
     pub(crate) hosts: [HostCache; 2],
-    /// Who may read passwords.
-    pub(crate) known_servers: KnownServers,
-    /// How MySQL servers have greeted.
-    pub(crate) versions: ServerVersions,
-    /// The largest `max_allowed_packet` that a MySQL server has told a login.
-    pub(crate) max_packet: AtomicU32,
-    /// Goes up when older server connections no longer suit somebody: what new PostgreSQL sessions
-    /// begin with has changed (`ALTER ROLE … SET`), or a catalog has shown code that leaves state.
-    pub(crate) new_defaults: AtomicU64,
 }
 
 impl Logins {
@@ -104,48 +85,6 @@ impl KnownPasswords {
             known.clear();
         }
         known.insert(stored.to_owned(), clear.clone());
-    }
-}
-
-/// Askers that are remembered before those who have gone are forgotten.
-const MANY: usize = 1000;
-
-/// Hashes one password at a time. Those who ask take turns, so that one who asks a thousand times keeps nobody else waiting; what nobody waits
-/// for any more is not done.
-#[derive(Debug, Default)]
-pub struct Hashing {
-    turn: Arc<Turn<()>>,
-    /// Each waits for one turn at a time.
-    askers: Mutex<HashMap<Box<str>, Arc<Turn<()>>>>,
-}
-
-impl Hashing {
-    /// Runs `work` when it is `asker`'s turn: the address of a client or server. `None` = it panicked, or the system has no thread left.
-    /// Works on any runtime; who stops waiting gives up its turn.
-    pub async fn run<T: Send + 'static>(
-        &self,
-        asker: &str,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let own = {
-            let mut askers = self.askers.lock();
-            if askers.len() >= MANY {
-                askers.retain(|_, own| Arc::strong_count(own) > 1);
-            }
-            Arc::clone(askers.entry(asker.into()).or_default())
-        };
-        let _own = own.lock().await;
-        let turn = Arc::clone(&self.turn).lock_owned().await;
-        let (tell, told) = oneshot::channel();
-        let hashing = move || {
-            // Whoever has stopped waiting meanwhile needs no answer.
-            let _ = tell.send(work());
-            drop(turn);
-        };
-        if let Err(error) = thread::Builder::new().name("hashing".into()).spawn(hashing) {
-            tracing::error!(%error, "no thread for the passwords of clients and servers: a login fails");
-        }
-        told.await.ok()
     }
 }
 

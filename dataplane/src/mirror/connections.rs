@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::{HostgroupId, Protocol, Server};
 use quorumsql_io::{IdleCheck, driver};
-
-use super::{Backend, Job, Request};
-use crate::config::{HostgroupId, Protocol, Server};
-use crate::pool::pick::pick;
-use crate::pool::{
+use quorumsql_servers::pool::pick::pick;
+use quorumsql_servers::pool::{
     ConnectError, DatabaseUse, Dialect, LastWord, PoolKey, ServerRow, close_and_wait,
 };
+
+use super::{Backend, Job, Request};
 use crate::worker::WorkerContext;
 
 /// How long a connection stays open without a copy.

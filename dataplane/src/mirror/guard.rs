@@ -6,15 +6,16 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use quorumsql_config::{ProbeAccount, Server, ServerAddress};
+use quorumsql_observe::mirror::Unanswered;
+use quorumsql_servers::pool::{ConnectError, Dialect, PoolKey};
+use quorumsql_servers::probe::{Identity, ProbeConnector, ProbedServer, Replication};
+use quorumsql_servers::sharing::ClientLogin;
 use quorumsql_wire::sql::StatementClass;
 use tokio::sync::Mutex;
 
 use super::connections::Connection;
-use super::{Job, Request, Unanswered};
-use crate::config::{Server, ServerAddress};
-use crate::pool::{ConnectError, Dialect, PoolKey};
-use crate::probe::{Identity, ProbeAccount, ProbeConnector, ProbedServer, Replication};
-use crate::sharing::ClientLogin;
+use super::{Job, Request};
 use crate::worker::WorkerContext;
 
 /// Time for one server to tell its identity, with the logins.

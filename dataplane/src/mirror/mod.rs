@@ -8,29 +8,22 @@
 //! shun no server, and cannot carry state to a client. Each session kind says how its copies are
 //! sent, as a `Request`.
 
-mod answer;
 mod connections;
 mod guard;
 mod queue;
-mod report;
 
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub(crate) use answer::{Answer, Tally};
-pub use report::{MirrorKey, MirrorRow};
-pub(crate) use report::{Report, merge};
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{Protocol, Server};
+use quorumsql_observe::mirror::MirrorPlan;
+use quorumsql_observe::mirror::{Answer, Capture, Tally};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::pool::{Dialect, PoolKey};
+use quorumsql_servers::sharing::ClientLogin;
 
-use crate::config::{Protocol, Server};
-use crate::origin::Origin;
-use crate::pipeline::mirror::MirrorPlan;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::{Dialect, PoolKey};
-use crate::sharing::ClientLogin;
 use crate::worker::WorkerContext;
-
-/// Most bytes of a statement with its values. Copying a longer one would delay its session.
-pub(crate) const MAX_STATEMENT: usize = 1 << 20;
 
 type Backend<R> = <<R as Request>::Dialect as Dialect>::Backend;
 type Login<R> = <<R as Request>::Dialect as Dialect>::Login;
@@ -68,29 +61,6 @@ pub(crate) struct Client<R: Request> {
     pub(crate) leaves_state: bool,
 }
 
-/// Why a queued copy has no answer.
-enum Unanswered {
-    Skipped(String),
-    Failed(String),
-}
-
-impl From<String> for Unanswered {
-    fn from(cause: String) -> Self {
-        Self::Failed(cause)
-    }
-}
-
-/// A statement that is running, and will be copied.
-#[derive(Debug)]
-pub(crate) struct Capture {
-    pub(crate) plan: Rc<MirrorPlan>,
-    pub(crate) facts: Rc<KnownStatement>,
-    /// Of the original's answer.
-    pub(crate) tally: Tally,
-    /// The messages of the copy, where they are not at hand at the original's end.
-    pub(crate) messages: Vec<u8>,
-}
-
 /// A copy that waits or runs.
 struct Job<R: Request> {
     plan: Rc<MirrorPlan>,
@@ -101,50 +71,53 @@ struct Job<R: Request> {
     request: R,
 }
 
-impl Capture {
-    /// Begins to follow a statement that is about to run. `None` = it is not copied, because of its
-    /// plan, a full queue, or because the session `cannot` have it copied.
-    #[cold]
-    pub(crate) fn begin(
-        ctx: &WorkerContext,
-        protocol: Protocol,
-        plan: Rc<MirrorPlan>,
-        facts: &Rc<KnownStatement>,
-        cannot: bool,
-    ) -> Option<Box<Self>> {
-        if cannot || plan.skipped.is_some() {
-            ctx.stats(protocol).mirror_skipped.add(1);
-            return None;
-        }
-        // While a mirror hangs, statements do not pay for copies that would be dropped.
-        if queue::is_full(ctx, protocol) {
-            ctx.stats(protocol).mirror_dropped.add(1);
-            return None;
-        }
-        Some(Box::new(Self {
-            tally: Tally::new(plan.compares),
-            plan,
-            facts: Rc::clone(facts),
-            messages: Vec::new(),
-        }))
+/// Begins to follow a statement that is about to run. `None` = it is not copied, because of its
+/// plan, a full queue, or because the session `cannot` have it copied.
+#[cold]
+pub(crate) fn capture(
+    ctx: &WorkerContext,
+    protocol: Protocol,
+    plan: Rc<MirrorPlan>,
+    facts: &Rc<KnownStatement>,
+    cannot: bool,
+) -> Option<Box<Capture>> {
+    if cannot || plan.skipped.is_some() {
+        ctx.stats(protocol).mirror_skipped.add(1);
+        return None;
     }
+    // While a mirror hangs, statements do not pay for copies that would be dropped.
+    if queue::is_full(ctx, protocol) {
+        ctx.stats(protocol).mirror_dropped.add(1);
+        return None;
+    }
+    Some(Box::new(Capture {
+        tally: Tally::new(plan.compares),
+        plan,
+        facts: Rc::clone(facts),
+        messages: Vec::new(),
+    }))
+}
 
-    /// The original has been answered: queues the copy, or counts why not.
-    pub(crate) fn submit<R: Request>(self, ctx: &Rc<WorkerContext>, client: Client<R>, request: R) {
-        let original = self.tally.finish();
-        // A write that has failed is sent again by its application, and would be applied twice.
-        if self.plan.may_write && original.error.is_some() {
-            return ctx.stats(R::Dialect::PROTOCOL).mirror_skipped.add(1);
-        }
-        let job = Job {
-            plan: self.plan,
-            facts: self.facts,
-            original,
-            client,
-            request,
-        };
-        queue::Queue::of(ctx).push(ctx, job);
+/// The original has been answered: queues the copy, or counts why not.
+pub(crate) fn submit<R: Request>(
+    capture: Capture,
+    ctx: &Rc<WorkerContext>,
+    client: Client<R>,
+    request: R,
+) {
+    let original = capture.tally.finish();
+    // A write that has failed is sent again by its application, and would be applied twice.
+    if capture.plan.may_write && original.error.is_some() {
+        return ctx.stats(R::Dialect::PROTOCOL).mirror_skipped.add(1);
     }
+    let job = Job {
+        plan: capture.plan,
+        facts: capture.facts,
+        original,
+        client,
+        request,
+    };
+    queue::Queue::of(ctx).push(ctx, job);
 }
 
 impl<R: Request> Job<R> {

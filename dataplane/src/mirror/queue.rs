@@ -4,18 +4,20 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::workload::Class;
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::mirror::{Answer, Tally, Unanswered};
+use quorumsql_policy::workload::{Entry, Standing, Ticket};
+use quorumsql_servers::backend::STOP_LIMIT;
+use quorumsql_servers::pool::Dialect;
 use quorumsql_wire::sql::StatementClass;
 
 use super::connections::Connections;
 use super::guard::WriteGuard;
-use super::{Answer, Job, Request, Tally, Unanswered};
-use crate::backend::STOP_LIMIT;
-use crate::config::Protocol;
-use crate::pool::Dialect;
+use super::{Job, Request};
 use crate::worker::WorkerContext;
-use crate::workload::{Class, Entry, Standing, Ticket};
 
 /// Most memory of a node's waiting copies, per protocol.
 const MAX_BYTES: usize = 64 << 20;
@@ -105,7 +107,14 @@ impl<R: Request> Queue<R> {
             if admit(&ctx, &job, ticket.as_deref_mut()).await {
                 let outcome = self.run(&ctx, &job).await;
                 let mut report = ctx.mirrored(protocol).borrow_mut();
-                report.add(ctx.stats(protocol), &job, &outcome);
+                let copy = (&*job.client.origin, job.plan.hostgroup);
+                report.add(
+                    ctx.stats(protocol),
+                    copy,
+                    &job.facts,
+                    &job.original,
+                    &outcome,
+                );
             } else {
                 ctx.stats(protocol).mirror_dropped.add(1);
             }
@@ -188,7 +197,7 @@ async fn admit<R: Request>(
     let Some(ticket) = ticket else {
         return true;
     };
-    let gate = (ctx, R::Dialect::PROTOCOL);
+    let gate = (&ctx.workload, R::Dialect::PROTOCOL);
     match ticket.enter(gate, &job.client.origin, job.plan.hostgroup, Standing::Free) {
         Entry::Run => true,
         Entry::Wait => ticket.turn().await.is_ok(),

@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 
-use crate::config::{ANY_NAME, HostgroupId, Protocol, ReadConsistency, RuntimeConfig, User};
-use crate::logins::mapping::Mapping;
-use crate::workload::Class;
+use quorumsql_config::mapping::Mapping;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{ANY_NAME, HostgroupId, Protocol, ReadConsistency, RuntimeConfig, User};
 
 /// The default hostgroup of a session: that of its user's row in force. A session whose user is gone keeps the last one.
 #[derive(Debug)]
@@ -105,8 +105,9 @@ impl DefaultHostgroup {
 mod tests {
     use std::sync::Arc;
 
+    use quorumsql_config::ProtocolConfig;
+
     use super::*;
-    use crate::config::ProtocolConfig;
 
     fn user(default_hostgroup: u32) -> User {
         User {

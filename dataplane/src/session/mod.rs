@@ -2,6 +2,5 @@
 
 mod default_hostgroup;
 pub(crate) mod mysql;
-pub(crate) mod pgsql;
 
 pub(crate) use default_hostgroup::DefaultHostgroup;

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_config::Protocol;
 use quorumsql_io::{Acceptor, Backlog, Link, Listener, connect, driver};
 use tokio::sync::Notify;
 
 use super::WorkerContext;
 use super::runtime::{Message, SessionPlace};
 use super::session::Signal;
-use crate::config::Protocol;
 
 /// Pause after a failed accept (no descriptors left), so that the worker does not spin.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -7,11 +7,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
+
 use super::WorkerContext;
 use super::kill::{KillAuthority, KillOutcome, KillRequest};
 use super::runtime::SharedState;
 use super::sessions::slot_of;
-use crate::config::Protocol;
 
 /// Longest wait for the other nodes.
 const SEARCH_LIMIT: Duration = Duration::from_secs(2);

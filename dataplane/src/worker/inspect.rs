@@ -4,8 +4,7 @@ use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Weak;
 
 use quorumsql_io::Endpoint;
-
-use crate::stats::inventory::{PreparedHandles, SessionRow, SessionSummary};
+use quorumsql_observe::stats::inventory::{PreparedHandles, SessionRow, SessionSummary};
 
 /// A logged-in session, as statistics see it.
 pub(crate) trait Inspect {

@@ -5,6 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::OnceLock;
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::pgsql::password;
 use tokio::sync::Semaphore;
 
@@ -12,7 +13,6 @@ use super::find::RemoteFind;
 use super::runtime::SharedState;
 use super::session::{SessionEntry, Signal};
 use super::sessions::slot_of;
-use crate::config::Protocol;
 
 /// Requests for other nodes that are under way at once; further ones are dropped. Whoever sends a cancel request has not logged in.
 const MAX_REMOTE: usize = 64;
@@ -177,8 +177,10 @@ impl std::fmt::Debug for KillAuthority {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_servers::testing::{block_on, config, poll_once};
+
     use super::*;
-    use crate::worker::testing::{Workers, block_on, client, config, poll_once};
+    use crate::worker::testing::{Workers, client};
 
     #[test]
     fn who_may_end_what() {

@@ -13,6 +13,7 @@
 //! ```
 
 mod accept;
+mod audit;
 pub mod find;
 pub(crate) mod inspect;
 pub mod kill;
@@ -33,45 +34,52 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::intern::Interner;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::RuleCache;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::{Link, ticker};
+use quorumsql_observe::logs::WorkerLogs;
+use quorumsql_observe::mirror::Report;
+use quorumsql_observe::statement::{KnownStatement, StatementCache};
+use quorumsql_observe::stats::commands::classify;
+use quorumsql_observe::stats::digests::{Counted, DigestKey, Digests, RowCounts};
+use quorumsql_policy::firewall::Unlisted;
+use quorumsql_policy::pipeline::hints::IgnoredKeys;
+use quorumsql_policy::workload::Admission;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::backend::pgsql::Pgsql;
+use quorumsql_servers::consistency::Readers;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{Pool, Upkeep, WorkerResources};
+use quorumsql_servers::sharing::Catalogs;
 
-pub(crate) use planning::Preview;
-pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
-
-use crate::config::{HostgroupId, Protocol};
-use crate::firewall::Unlisted;
-use crate::intern::Interner;
-use crate::logs::LogBuffers;
-use crate::mirror::Report;
-use crate::origin::Origin;
-use crate::pipeline::hints::IgnoredKeys;
-use crate::pipeline::scan::{KnownStatement, StatementCache};
-use crate::pool::snapshot::Snapshot;
-use crate::pool::{Dialect, Pool, Sweep, WorkerResources};
-use crate::rules::RuleCache;
-use crate::stats::commands::classify;
-use crate::stats::digests::{Counted, DigestKey, Digests, RowCounts};
-use crate::workload::stats::WorkerClasses;
-use crate::workload::{Accounts, Class};
+use crate::logins::WorkerLogins;
 use sessions::Sessions;
+
+pub(crate) use planning::{Preparer, Preview};
+pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
 /// Everything that the sessions of one worker share. Derefs to what its pools share with them.
 pub struct WorkerContext {
     shared: Arc<SharedState>,
     resources: Rc<WorkerResources>,
     sessions: Rc<Sessions>,
+    pub(crate) logins: WorkerLogins,
+    pub(crate) logs: Rc<WorkerLogs>,
+    pub(crate) readers: Readers,
+    pub(crate) catalogs: Rc<Catalogs>,
+    pub(crate) workload: Rc<Admission>,
+    pub(crate) mysql_pool: Rc<Pool<Mysql>>,
+    pub(crate) pgsql_pool: Rc<Pool<Pgsql>>,
+    pub(crate) upkeep: Upkeep,
     extensions: RefCell<HashMap<TypeId, Rc<dyn Any>>>,
     /// Tick at which this worker learned that the node drains.
     draining_since: Cell<Option<u64>>,
-    pools: RefCell<Vec<Rc<dyn Sweep>>>,
-    /// What was in force at the last sweep, and its tick.
-    swept: Cell<(u64, u64)>,
     statements: [RefCell<StatementCache>; 2],
     rules: [RefCell<RuleCache>; 2],
     digests: [RefCell<Digests>; 2],
-    pub(crate) classes: [WorkerClasses; 2],
-    pub(crate) accounts: [Accounts; 2],
-    log_buffers: [RefCell<LogBuffers>; 2],
     unlisted: [RefCell<Unlisted>; 2],
     mirrored: [RefCell<Report>; 2],
     origins: RefCell<Interner<Origin>>,
@@ -82,19 +90,21 @@ pub struct WorkerContext {
 
 impl WorkerContext {
     pub(crate) fn new(shared: Arc<SharedState>, seat: Arc<WorkerSeat>) -> Rc<Self> {
-        let (cells, rows, logins) = (
-            Arc::clone(&seat.cells),
-            Arc::clone(&shared.rows),
-            Arc::clone(&shared.logins),
-        );
         let resources = Rc::new(WorkerResources::new(
             seat.index,
-            random_u64(),
             &shared.state,
-            cells,
-            rows,
-            logins,
+            Arc::clone(&seat.cells),
+            Arc::clone(&shared.rows),
+            Arc::clone(&shared.dialer),
         ));
+        let logs = WorkerLogs::new(
+            Arc::clone(&shared.logs),
+            Arc::clone(&shared.state),
+            Arc::clone(&seat.cells),
+            resources.ticker().clone(),
+        );
+        let worker = || Rc::clone(&resources);
+        let upkeep = Upkeep::new(worker());
         let sessions = Sessions::new(
             Arc::clone(&shared.ids),
             seat,
@@ -102,19 +112,22 @@ impl WorkerContext {
             shared.seats.len(),
         );
         Rc::new(Self {
+            logins: WorkerLogins::new(worker(), Arc::clone(&shared.logins)),
+            logs: Rc::new(logs),
+            readers: Readers::new(worker(), Arc::clone(&shared.domains)),
+            catalogs: Rc::new(Catalogs::new(worker(), Arc::clone(&shared.databases))),
+            workload: Rc::new(Admission::new(worker(), Arc::clone(&shared.workload))),
+            mysql_pool: upkeep.add_pool(),
+            pgsql_pool: upkeep.add_pool(),
+            upkeep,
             resources,
             sessions,
             extensions: RefCell::default(),
             draining_since: Cell::new(None),
-            pools: RefCell::default(),
-            swept: Cell::new((0, 0)),
             statements: [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| RefCell::new(StatementCache::new(protocol))),
             rules: Default::default(),
             digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
-            classes: Default::default(),
-            accounts: Default::default(),
-            log_buffers: Default::default(),
             unlisted: [0; 2].map(|_| RefCell::new(Unlisted::new(shared.seats.len()))),
             mirrored: [0; 2].map(|_| RefCell::new(Report::new(shared.seats.len()))),
             origins: RefCell::default(),
@@ -139,7 +152,8 @@ impl WorkerContext {
         let tick = self.ticker().now();
         let taken = ticker::micros().saturating_sub(started);
         let variables = config.variables(protocol);
-        let cells = || hostgroup.map(|hostgroup| self.class_cells(protocol, class, hostgroup));
+        let cells =
+            || hostgroup.map(|hostgroup| self.workload.class_cells(protocol, class, hostgroup));
         if !variables.query_digests {
             cells().iter().for_each(|cells| cells.record(taken));
             return taken;
@@ -193,11 +207,6 @@ impl WorkerContext {
     /// One protocol's statements by digest.
     pub(crate) fn digests(&self, protocol: Protocol) -> &RefCell<Digests> {
         &self.digests[protocol.index()]
-    }
-
-    /// One protocol's records that the logs' writers do not have yet.
-    pub(crate) fn log_buffers(&self, protocol: Protocol) -> &RefCell<LogBuffers> {
-        &self.log_buffers[protocol.index()]
     }
 
     /// Those that the firewall does not list.
@@ -255,17 +264,6 @@ impl WorkerContext {
         made
     }
 
-    /// This worker's pool of a dialect. Look it up once per session.
-    pub fn pool<D: Dialect>(self: &Rc<Self>) -> Rc<Pool<D>> {
-        self.extension(|ctx| {
-            let pool = Rc::new(Pool::<D>::new(Rc::clone(&ctx.resources)));
-            ctx.pools
-                .borrow_mut()
-                .push(Rc::clone(&pool) as Rc<dyn Sweep>);
-            pool
-        })
-    }
-
     pub(crate) fn sessions(&self) -> &Rc<Sessions> {
         &self.sessions
     }
@@ -277,9 +275,4 @@ impl Deref for WorkerContext {
     fn deref(&self) -> &WorkerResources {
         &self.resources
     }
-}
-
-/// Random bits of the operating system; a constant if it has none, which costs spreading but no correctness.
-pub(crate) fn random_u64() -> u64 {
-    getrandom::u64().unwrap_or(0x9E37_79B9_7F4A_7C15)
 }

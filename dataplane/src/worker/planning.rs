@@ -1,22 +1,25 @@
 //! A worker's part in the statement pipeline: its caches, its counters and its log.
 
 use std::cell::RefMut;
+use std::sync::Arc;
 use std::time::Instant;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::{RuleInput, RuleOutcome};
+use quorumsql_config::whitelist::Mode;
+use quorumsql_config::{
+    HintOrder, HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair,
+};
+use quorumsql_observe::statement::{KnownStatement, StatementCache};
+use quorumsql_policy::firewall::Verdict;
+use quorumsql_policy::pipeline::Context;
+use quorumsql_policy::pipeline::hints::{self, HintResult};
+use quorumsql_policy::pipeline::route::{Destination, Route, RouteError, RouteInput};
+use quorumsql_policy::pipeline::rules::input;
+use quorumsql_servers::consistency::{ReaderChoice, Refusals};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::WorkerContext;
-use crate::config::{
-    HintOrder, HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair,
-};
-use crate::consistency::{self, ReaderChoice, Refusals};
-use crate::firewall::{Mode, Verdict};
-use crate::origin::Origin;
-use crate::pipeline::Context;
-use crate::pipeline::hints::{self, HintResult};
-use crate::pipeline::route::{Destination, Route, RouteError, RouteInput};
-use crate::pipeline::scan::{KnownStatement, StatementCache};
-use crate::rules::{RuleInput, RuleOutcome};
 
 /// Most digests for which the routing guard is logged; further ones are only counted.
 const MAX_TOLD: usize = 4096;
@@ -82,7 +85,7 @@ impl Context for WorkerContext {
     }
 
     fn has_caught_up(&self, protocol: Protocol, pair: ReplicationPair, since: u64) -> bool {
-        consistency::has_caught_up(self, protocol, pair, since)
+        self.readers.has_caught_up(protocol, pair, since)
     }
 
     #[inline]
@@ -96,7 +99,7 @@ impl Context for WorkerContext {
         if level == ReadConsistency::Session && since == 0 {
             return ReaderChoice::Ready(0);
         }
-        consistency::choose(self, protocol, pair, level, since)
+        self.readers.choose(protocol, pair, level, since)
     }
 
     #[inline]
@@ -172,6 +175,32 @@ impl Context for Preview<'_> {
         if let Route::Server(_) = route {
             self.0.on_route(protocol, side, input, facts, route);
         }
+    }
+}
+
+/// A session that prepares a statement.
+pub(crate) struct Preparer<'a> {
+    pub(crate) ctx: &'a WorkerContext,
+    pub(crate) protocol: Protocol,
+    pub(crate) side: &'a ProtocolConfig,
+    pub(crate) origin: &'a Arc<Origin>,
+    /// The flag at which its rules start.
+    pub(crate) flag: u32,
+    /// Its id, so that it draws the same among `flagOUTs` each time that it asks about a text.
+    pub(crate) id: u32,
+}
+
+impl Preparer<'_> {
+    /// The text that servers prepare in place of `sql`; `None` = that itself. Counts no hits.
+    #[cold]
+    pub(crate) fn rewrite(&self, sql: &[u8], facts: &KnownStatement) -> Option<Vec<u8>> {
+        let input = RuleInput {
+            flag: self.flag,
+            seed: self.id.max(1),
+            ..input(self.origin, sql, facts)
+        };
+        let rules = Preview(self.ctx).evaluate(self.protocol, self.side, &input, facts);
+        rules.rewritten.map(|text| text.sql)
     }
 }
 

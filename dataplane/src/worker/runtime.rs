@@ -9,39 +9,38 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorumsql_config::{Protocol, RuntimeState};
 use quorumsql_io::driver;
+use quorumsql_io::random::random_u64;
 use quorumsql_io::{DriverKind, Link, TICK};
+use quorumsql_observe::logs::Logs;
+use quorumsql_observe::stats::WorkerCells;
+use quorumsql_policy::cache::QueryCache;
+use quorumsql_policy::pipeline::hints::IgnoredKeys;
+use quorumsql_policy::vector::VectorIndex;
+use quorumsql_policy::workload::Workload;
+use quorumsql_servers::consistency::{Domains, Refusals};
+use quorumsql_servers::dialer::Dialer;
+use quorumsql_servers::notifiers::Notifiers;
+use quorumsql_servers::pins::PinCauses;
+use quorumsql_servers::pool::{PoolKey, ServerRows};
+use quorumsql_servers::sharing::Databases;
 use tokio::sync::{Notify, mpsc};
 
+use super::WorkerContext;
 use super::accept::{self, NewClient, Ports};
 use super::kill::OtherNodes;
 use super::placement::{self, LoadMeter, WorkerLoad};
-use super::session::{SessionGuard, Signal};
+use super::session::{SessionEntry, SessionGuard, Signal};
 use super::sessions::SessionIds;
 use super::vacate::OtherPools;
-use super::{WorkerContext, random_u64};
 use crate::DataPlaneOptions;
-use crate::cache::QueryCache;
 use crate::client_limits::ClientLimits;
-use crate::config::{Protocol, RuntimeState};
-use crate::consistency::{Domains, Refusals};
-use crate::logins::{Hashing, Logins};
-use crate::logs::Logs;
-use crate::notifiers::Notifiers;
-use crate::pipeline::hints::IgnoredKeys;
-use crate::pool::{PoolKey, ServerRows};
+use crate::logins::Logins;
 use crate::private::Targets;
-use crate::sharing::Databases;
-use crate::sharing::pins::PinCauses;
-use crate::stats::WorkerCells;
-use crate::vector::VectorIndex;
-use crate::workload::Workload;
 
 /// Accepted clients that may wait for a busy worker before accepting waits, too.
 const INBOX: usize = 1024;
-
-/// Ticks between two sweeps of the pools (one second).
-const SWEEP_TICKS: u64 = 10;
 
 /// Starts the task of a client (`driver::spawn` of the protocol's `serve`, without a box around it).
 pub(crate) type Serve = fn(Link, SessionGuard, Rc<WorkerContext>);
@@ -64,24 +63,23 @@ pub(crate) struct SharedState {
     pub(crate) ended: Arc<Notify>,
     pub(crate) handlers: Handlers,
     pub(crate) rows: Arc<ServerRows>,
-    pub(crate) domains: Domains,
+    pub(crate) domains: Arc<Domains>,
     /// MySQL's and PostgreSQL's.
     pub(crate) refusals: [Refusals; 2],
     /// MySQL's and PostgreSQL's. Only statements with a `cache_ttl` touch them.
     pub(crate) caches: [Arc<QueryCache>; 2],
     /// Only statements that a workload limit, tenant or breaker concerns touch it.
-    pub(crate) workload: Workload,
+    pub(crate) workload: Arc<Workload>,
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
+    pub(crate) dialer: Arc<Dialer>,
     pub(crate) targets: Targets,
-    pub(crate) logs: Logs,
+    pub(crate) logs: Arc<Logs>,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
     pub(crate) vector_index: OnceLock<Arc<dyn VectorIndex>>,
     pub(crate) notifiers: Arc<Notifiers>,
-    pub(crate) databases: Databases,
-    /// Judges catalogs, one at a time.
-    pub(crate) catalog_work: Hashing,
+    pub(crate) databases: Arc<Databases>,
     pub(crate) pins: PinCauses,
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
 }
@@ -161,9 +159,9 @@ impl SharedState {
         let (seats, inboxes) = (0..workers).map(seat).unzip();
         let rows = Arc::new(ServerRows::new(workers));
         rows.apply(&state);
-        let domains = Domains::default();
+        let domains = Arc::<Domains>::default();
         domains.follow(&state, &rows);
-        let workload = Workload::default();
+        let workload = Arc::<Workload>::default();
         workload.follow(&state);
         #[expect(clippy::cast_possible_truncation, reason = "random bits")]
         let first_id = random_u64() as u32;
@@ -184,14 +182,14 @@ impl SharedState {
             workload,
             limits: ClientLimits::default(),
             logins: Arc::default(),
+            dialer: Arc::default(),
             targets: Targets::default(),
-            logs: Logs::default(),
+            logs: Arc::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
             vector_index: OnceLock::new(),
             notifiers: Arc::default(),
-            databases: Databases::default(),
-            catalog_work: Hashing::default(),
+            databases: Arc::default(),
             pins: PinCauses::default(),
             ignored_hints: Mutex::default(),
         };
@@ -277,7 +275,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                     // In a task, so that a panic ends the work and not the worker.
                     driver::spawn(async move { work(&ctx) });
                 }
-                None | Some(Message::Stop) => return ctx.flush_logs(u64::MAX),
+                None | Some(Message::Stop) => return ctx.logs.flush(u64::MAX),
             },
             // Counted by the clock that wakes: by any other, a tick may look like the one before it, and deadlines come early.
             passed = driver::next_tick() => {
@@ -294,7 +292,7 @@ impl WorkerContext {
     pub(crate) fn on_tick(&self, tick: u64) {
         self.ticker().advance_to(tick);
         self.keep_up();
-        self.flush_logs(tick);
+        self.logs.flush(tick);
         if let Some(spread) = self.shared.drain() {
             let since = self.draining_since.get().unwrap_or(tick);
             self.draining_since.set(Some(since));
@@ -305,25 +303,29 @@ impl WorkerContext {
 
     /// Tells sessions whose server has gone out of service, and looks after the pools.
     fn keep_up(&self) {
-        // Asking for the configuration brings the generation up to date.
-        let (_config, tick) = (self.config(), self.ticker().now());
-        let generation = self.generation() + self.rows.advance();
-        let (swept, at) = self.swept.get();
-        if swept != generation {
-            let cut = self.rows.cut();
-            self.sessions.signal_all(Signal::ServerGone, |entry| {
-                cut.contains(&entry.holder().get())
-            });
-        }
-        if swept != generation || tick >= at + SWEEP_TICKS {
-            self.swept.set((generation, tick));
-            self.sweep_pools();
+        let cut = |rows: &[u64]| {
+            let is_cut = |entry: &SessionEntry| rows.contains(&entry.holder().get());
+            self.sessions.signal_all(Signal::ServerGone, is_cut);
+        };
+        if self.upkeep.keep_up(cut, &|key| self.has_client(key)) {
             self.sweep_caches();
             self.end_long_transactions();
             (self.sessions).signal_all(Signal::Review, |entry| entry.is_dedicated.get());
-        } else {
-            self.serve_waiters();
         }
+    }
+
+    /// Closes the idle connections that are not wanted any more.
+    pub(crate) fn sweep_pools(&self) {
+        self.upkeep.sweep(&|key| self.has_client(key));
+    }
+
+    /// Whether a session of this worker has the user and database of `key`.
+    fn has_client(&self, key: &PoolKey) -> bool {
+        let (user, database) = key.client();
+        // A MySQL key has no database.
+        self.sessions.any(|entry| {
+            entry.is_of(user) && (database.is_empty() || entry.is_in_database(database))
+        })
     }
 
     /// Frees the memory of cached results that have expired.
@@ -334,30 +336,6 @@ impl WorkerContext {
             self.shared.caches[protocol.index()].sweep(size, quorumsql_io::ticker::micros());
         }
     }
-
-    /// Closes the idle connections that are not wanted any more.
-    pub(crate) fn sweep_pools(&self) {
-        let config = self.config();
-        let has_client = |key: &PoolKey| {
-            let (user, database) = key.client();
-            // A MySQL key has no database.
-            self.sessions.any(|entry| {
-                entry.is_of(user) && (database.is_empty() || entry.is_in_database(database))
-            })
-        };
-        self.pools
-            .borrow()
-            .iter()
-            .for_each(|pool| Rc::clone(pool).sweep(&config, &has_client));
-    }
-
-    /// Gives idle connections to those who wait for their servers.
-    pub(crate) fn serve_waiters(&self) {
-        self.pools
-            .borrow()
-            .iter()
-            .for_each(|pool| pool.serve_waiters());
-    }
 }
 
 #[cfg(test)]
@@ -365,10 +343,11 @@ mod tests {
     use std::io::Write as _;
     use std::os::unix::net::UnixStream;
 
+    use quorumsql_servers::testing::{block_on, config, next_turn, server};
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::worker::testing::{Workers, block_on, config, next_turn, server};
+    use crate::worker::testing::Workers;
 
     /// A worker that did not look at its sockets for longer than a deadline (it was busy, or its machine was).
     #[test]

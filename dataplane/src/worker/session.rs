@@ -9,16 +9,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use quorumsql_config::Protocol;
+use quorumsql_config::origin::Origin;
 use quorumsql_io::{Link, Ticker, Timer};
+use quorumsql_observe::logs::{Client, SessionLog};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::pool::AcquireError;
 
 use super::inspect::SessionView;
 use super::runtime::SessionPlace;
 use super::sessions::Sessions;
-use crate::config::Protocol;
-use crate::logs::SessionLog;
-use crate::origin::Origin;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::AcquireError;
 
 /// What a session is told from outside. `Kill` and `Drain` stay set; `KillQuery` is taken by who sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -208,6 +208,16 @@ impl SessionEntry {
     /// Who has logged in here.
     pub(crate) fn origin(&self) -> Option<Arc<Origin>> {
         self.origin.borrow().clone()
+    }
+
+    /// The session as the logs name it; `None` before its login.
+    pub(crate) fn log_client(&self) -> Option<Client> {
+        Some(Client {
+            protocol: self.protocol,
+            session: self.id,
+            address: self.view.client.get(),
+            origin: self.origin()?,
+        })
     }
 
     /// Whether `user` has logged in here.

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
+use quorumsql_config::Protocol;
 use quorumsql_io::Ticker;
 
 use super::kill::{KillOutcome, KillRequest};
 use super::runtime::{SessionPlace, WorkerSeat};
 use super::session::{SessionEntry, SessionGuard, Signal};
-use crate::config::Protocol;
 
 /// Most clients that have not logged in, all workers together. When one more comes, the one that has been waiting longest is closed: peers
 /// who connect and never speak use up neither descriptors nor memory, and who means to log in has done so long before.
@@ -206,8 +206,10 @@ impl Sessions {
 mod tests {
     use std::time::Duration;
 
+    use quorumsql_servers::testing::{block_on, config};
+
     use super::*;
-    use crate::worker::testing::{Workers, block_on, client, config};
+    use crate::worker::testing::{Workers, client};
 
     #[test]
     fn ids_skip_live_sessions_and_zero() {

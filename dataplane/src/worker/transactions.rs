@@ -1,9 +1,10 @@
 //! `max_transaction_time`. A sweep each second finds old transactions, so no statement arms a timer
 //! for them.
 
+use quorumsql_config::Protocol;
+
 use super::WorkerContext;
 use super::session::{SessionEntry, Signal};
-use crate::config::Protocol;
 
 impl WorkerContext {
     /// Kills the sessions whose transactions are too old, whether they are idle or not.

@@ -75,10 +75,7 @@ impl SharedState {
                 .sessions()
                 .any(|entry| Some(entry.id()) != requester && entry.is_in_database(&database))
             {
-                ctx.pools
-                    .borrow()
-                    .iter()
-                    .for_each(|pool| pool.vacate(&database));
+                ctx.upkeep.vacate(&database);
             }
         };
         drop(self.ask(close).await);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::pool::StallCause;
+use quorumsql_config::Protocol;
+use quorumsql_servers::pool::StallCause;
 
 use crate::client::{answered, until};
 use crate::database::Database;

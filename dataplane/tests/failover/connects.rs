@@ -1,6 +1,6 @@
 //! Servers that cannot be connected to.
 
-use quorumsql_dataplane::config::ServerStatus;
+use quorumsql_config::ServerStatus;
 use quorumsql_harness::process::free_port;
 use quorumsql_harness::servers::Toxiproxy;
 

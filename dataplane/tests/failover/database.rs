@@ -1,6 +1,6 @@
 //! A server of any kind, with a table `t` of ids.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Signal, signal_pid, wait_for};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};

@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::SinkExt as _;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::fence::FenceScope;
+use quorumsql_config::Protocol;
+use quorumsql_servers::fence::FenceScope;
 
 use crate::client::{Client, LIMIT, answered, until};
 use crate::database::Database;

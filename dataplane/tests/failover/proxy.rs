@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_config::{
     Demotion, HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig,
     RuntimeState, Server, ServerAddress, User, Variables,
 };
-use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
-use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
-use quorumsql_dataplane::stats::PoolRow;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_observe::stats::PoolRow;
+use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 
 use crate::client::{Client, LIMIT, until};
 use crate::database::Database;

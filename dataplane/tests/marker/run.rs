@@ -3,10 +3,9 @@
 use std::time::{Duration, Instant};
 
 use futures::future::select_all;
-use tokio::time::timeout;
-
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::random::SeededRandom;
+use tokio::time::timeout;
 
 use crate::checks::{self, CLIENTS, Found, Stored};
 use crate::client::{Client, Dialogue, Trouble};

@@ -2,7 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{ChangeUserOpts, Conn, Error};
-use quorumsql_dataplane::config::{Protocol, ServerStatus, Variables};
+use quorumsql_config::{Protocol, ServerStatus, Variables};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_dataplane::PositionWatcher;
-use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReadConsistency, RuntimeConfig, RuntimeState,
-    Server, ServerAddress,
+use quorumsql_config::rules::{RuleActions, RuleRow};
+use quorumsql_config::{
+    HostgroupId, Placement, ProbeAccount, Protocol, ProtocolConfig, ReadConsistency, RuntimeConfig,
+    RuntimeState, Server, ServerAddress,
 };
-use quorumsql_dataplane::probe::ProbeAccount;
-use quorumsql_dataplane::rules::{RuleActions, RuleRow};
-use quorumsql_dataplane::stats::SessionStats;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_observe::stats::SessionStats;
+use quorumsql_servers::consistency::PositionWatcher;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::mysql::command::byte;
 
@@ -32,7 +31,7 @@ fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
     (setup.reader, setup.connections) = (Some(servers[1].port), 4);
     setup.variables.read_consistency = ReadConsistency::Session;
     // By the catalog, the view that takes a ticket would keep every session on the writer.
-    setup.sharing = quorumsql_dataplane::config::UserSharing::Always;
+    setup.sharing = quorumsql_config::UserSharing::Always;
     setup.rules.push(RuleRow {
         read_consistency: Some(ReadConsistency::Strong),
         ..rule(1, "AS strong", READER)

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
@@ -93,9 +93,9 @@ fn rules_and_the_guard_decide_where_statements_go() {
         reader: Some(reader.port),
         connections: 5,
         rules: vec![denied, ok, elsewhere, by_schema],
-        variables: quorumsql_dataplane::config::Variables {
+        variables: quorumsql_config::Variables {
             connect_timeout_server_max: Duration::from_millis(300),
-            ..quorumsql_dataplane::config::Variables::default()
+            ..quorumsql_config::Variables::default()
         },
         ..Setup::sharing(writer.port)
     };

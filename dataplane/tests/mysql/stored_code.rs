@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::sharing::SharingRow;
+use quorumsql_config::Protocol;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_servers::sharing::SharingRow;
 
 use crate::isolation::{close, direct, outcome};
 use crate::support::{Proxy, Setup, block_on, run, text};

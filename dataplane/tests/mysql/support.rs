@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
-    Server, ServerAddress, User, UserSharing, Variables,
+use quorumsql_config::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_config::{
+    HostgroupId, Placement, ProbeAccount, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig,
+    RuntimeState, Server, ServerAddress, User, UserSharing, Variables,
 };
-use quorumsql_dataplane::probe::ProbeAccount;
-use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
 

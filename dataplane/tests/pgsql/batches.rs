@@ -4,10 +4,10 @@
     reason = "a step that fails is the test's failure"
 )]
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::fence::{Fence, FenceScope};
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_servers::fence::{Fence, FenceScope};
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Variables;
+use quorumsql_config::Variables;
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frame;

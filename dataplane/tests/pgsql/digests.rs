@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::SinkExt as _;
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_wire::pgsql::frontend;
 
 use crate::bytes::Raw;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::Variables;
-use quorumsql_dataplane::firewall::{Entry, Whitelist};
+use quorumsql_config::Variables;
+use quorumsql_config::whitelist::{Entry, Whitelist};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::{frame, frontend};
 use quorumsql_wire::sql::spooky_hash64;

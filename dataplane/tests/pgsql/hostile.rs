@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Variables;
+use quorumsql_config::Variables;
 use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;

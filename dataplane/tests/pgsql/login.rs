@@ -1,6 +1,6 @@
 //! Who is let in, and how it reads when one is not.
 
-use quorumsql_dataplane::config::RuntimeState;
+use quorumsql_config::RuntimeState;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::scram::Verifier;
 use tokio_postgres::NoTls;

@@ -1,7 +1,7 @@
 //! The server goes away.
 
-use quorumsql_dataplane::config::ServerStatus;
-use quorumsql_dataplane::rules::{Multiplex, RuleRow};
+use quorumsql_config::ServerStatus;
+use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;

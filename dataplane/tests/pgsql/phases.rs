@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Variables;
+use quorumsql_config::Variables;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend;

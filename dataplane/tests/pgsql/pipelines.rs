@@ -4,7 +4,7 @@
     reason = "a step that fails is the test's failure"
 )]
 
-use quorumsql_dataplane::rules::{Multiplex, RuleRow};
+use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 

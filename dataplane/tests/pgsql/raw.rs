@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Variables;
+use quorumsql_config::Variables;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};

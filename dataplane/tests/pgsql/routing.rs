@@ -1,7 +1,7 @@
 //! Rules, guard, limits.
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::rules::{Multiplex, RuleRow};
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::Target;
 use quorumsql_wire::pgsql::{frame, frontend};

@@ -1,6 +1,6 @@
 //! Settings and roles: what a client gave at start-up is what RESET leads back to, at once; what a server refuses fails the statement.
 
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_config::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;

@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{
-    Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Variables,
-};
+use quorumsql_config::{Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Variables};
 
 use crate::support::{Plane, in_front_of_server, one, quick, until};
 

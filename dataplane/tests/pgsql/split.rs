@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ReadConsistency, User, Variables};
-use quorumsql_dataplane::probe::ProbeAccount;
-use quorumsql_dataplane::rules::{Multiplex, RuleRow};
-use quorumsql_dataplane::stats::SessionStats;
+use quorumsql_config::rules::{Multiplex, RuleRow};
+use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ReadConsistency, User, Variables};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_observe::stats::SessionStats;
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 

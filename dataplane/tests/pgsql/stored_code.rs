@@ -5,10 +5,10 @@
     reason = "a step that fails is the test's failure"
 )]
 
-use quorumsql_dataplane::config::{Protocol, User, UserSharing};
-use quorumsql_dataplane::explain::ExplainQuery;
-use quorumsql_dataplane::sharing::SharingRow;
+use quorumsql_config::{Protocol, User, UserSharing};
 use quorumsql_harness::servers::Postgres;
+use quorumsql_policy::explain::ExplainQuery;
+use quorumsql_servers::sharing::SharingRow;
 use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
 use crate::support::{
@@ -215,7 +215,7 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
             sharing,
             ..user("app", "app")
         });
-        setup.variables = Some(quorumsql_dataplane::config::Variables {
+        setup.variables = Some(quorumsql_config::Variables {
             connect_timeout_server_max: std::time::Duration::from_secs(2),
             ..quick()
         });
@@ -332,7 +332,7 @@ async fn pinned_by_stored_code_a_session_still_reaches_other_hostgroups() {
     let mut setup = Setup::writer(&server, 2);
     setup
         .servers
-        .push((quorumsql_dataplane::config::HostgroupId(30), server.port, 2));
+        .push((quorumsql_config::HostgroupId(30), server.port, 2));
     let plane = setup.start();
     let client = plane.client().await;
     for hostgroup in [10, 30] {

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
-    Server, ServerAddress, ServerStatus, User, UserSharing, Variables,
+use quorumsql_config::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_config::whitelist::Whitelist;
+use quorumsql_config::{
+    HostgroupId, Placement, ProbeAccount, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig,
+    RuntimeState, Server, ServerAddress, ServerStatus, User, UserSharing, Variables,
 };
-use quorumsql_dataplane::firewall::Whitelist;
-use quorumsql_dataplane::probe::ProbeAccount;
-use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::{Client, Config, NoTls};

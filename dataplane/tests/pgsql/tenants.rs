@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupAttributes, Server, Variables};
+use quorumsql_config::{HostgroupAttributes, Server, Variables};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 

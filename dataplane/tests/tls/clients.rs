@@ -3,8 +3,8 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::ServerTls;
 use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 use quorumsql_wire::mysql::auth::Sha2Hash;

@@ -1,11 +1,12 @@
 //! Servers that are given a password: the one that was there before, or one that an authority vouches for.
 
 use mysql_async::{Conn, Error, OptsBuilder, prelude::Queryable as _};
-use quorumsql_dataplane::config::{Protocol, TlsMode};
-use quorumsql_dataplane::tls::{Fingerprint, ServerTls, accept};
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{Protocol, TlsMode};
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::own_file;
 use quorumsql_harness::servers::Mysql9;
+use quorumsql_servers::known_servers::{Fingerprint, accept};
 
 use super::support::{Plane, block_on, start, towards};
 

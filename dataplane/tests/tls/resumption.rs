@@ -1,7 +1,7 @@
 //! A client that comes back with its TLS session is spared the certificate.
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::ServerTls;
 use quorumsql_harness::certificates::{Authority, Validity};
 
 use super::support::{python, shown, start};

@@ -2,8 +2,8 @@
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
-use quorumsql_dataplane::config::{Protocol, TlsMode};
-use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{Protocol, TlsMode};
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 use rustls::RootCertStore;

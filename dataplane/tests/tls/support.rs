@@ -5,11 +5,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust};
+use quorumsql_config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server,
     ServerAddress, TlsMode, User, Variables,
 };
-use quorumsql_dataplane::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::certificates::Certified;
 use rustls::NoKeyLog;

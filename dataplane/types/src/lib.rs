@@ -2,8 +2,12 @@
 //! own so that pure decisions about failover build without the data plane.
 #![forbid(unsafe_code)]
 
+mod counter;
+
 use std::fmt;
 use std::sync::Arc;
+
+pub use counter::Counter;
 
 /// ProxySQL's number of a server group; MySQL and PostgreSQL have separate number spaces.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]

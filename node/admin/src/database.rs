@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::FALLBACK_VERSION;
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::{FALLBACK_VERSION, Protocol};
 use quorumsql_raft::command::random_id;
 use quorumsql_runtime::validate_variables::credentials;
 use quorumsql_sql::{Account, Database, Face, Login, Parameters, SqlError};

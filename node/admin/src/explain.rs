@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::explain::{ExplainQuery, ExplainStep};
+use quorumsql_policy::explain::{ExplainQuery, ExplainStep};
 use quorumsql_sql::{Face, Rows};
 use rusqlite::types::Value;
 

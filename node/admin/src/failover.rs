@@ -1,6 +1,6 @@
 //! Carries out `FAILOVER …` and `SHOW FAILOVER …`: the SQL face of [`quorumsql_failover::operator`].
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_failover::command::CommandError;
 use quorumsql_failover::operator::Operator;
 use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerVerdict};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_proto::log::{self as pb, decision::Effect};
 use quorumsql_topology::decide::{Decision, Plan, WriterCandidate};
 use quorumsql_topology::{Assignment, DomainId, Position};

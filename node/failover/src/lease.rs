@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
 use quorumsql_runtime::Effective;
+use quorumsql_servers::fence::{BootTime, Fence, FenceScope};
 use quorumsql_topology::{Domain, MinorityPolicy};
 
 /// A node's last granted request.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, ServerAddress};
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_topology::{Observation, ServerId};
 use serde::{Deserialize, Serialize};
 

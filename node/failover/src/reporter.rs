@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::fence::BootTime;
 use quorumsql_runtime::Effective;
+use quorumsql_servers::fence::BootTime;
 use quorumsql_topology::{Domain, DomainId, MinorityPolicy, Observation, ServerId};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 

@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_raft::failover::{DomainRecord, Pause};
 
 use super::entry::DomainChange;

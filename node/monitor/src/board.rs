@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_runtime::{Target, Targets};
 use quorumsql_topology::{DomainId, Observation, Observations, ServerId, Vote};
 use rusqlite::types::Value as SqlValue;

@@ -3,8 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::time::{Duration, SystemTime};
 
-use quorumsql_dataplane::pool::{ConnectError, ServerError};
 use quorumsql_runtime::{RoleCheck, Schedule, Target};
+use quorumsql_servers::pool::{ConnectError, ServerError};
 use quorumsql_topology::ServerFacts;
 use tokio::time::Instant;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::pool::ConnectError;
-use quorumsql_dataplane::probe::{ProbeConnection, ProbeConnector, ProbedServer};
+use quorumsql_config::Protocol;
 use quorumsql_runtime::{RoleCheck, Target};
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use tokio::time::Instant;
 
 use super::check::{Cause, Check, CheckAnswer, Failure, Sign};

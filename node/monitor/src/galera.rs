@@ -3,7 +3,7 @@
 //! SHOW works alike on MariaDB and Percona XtraDB Cluster, needs no privilege, is answered outside a primary component, and leaves out
 //! what a product does not have.
 
-use quorumsql_dataplane::probe::QueryRows;
+use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::{GaleraFacts, Position, ServerFacts};
 
 use super::check::{CheckAnswer, Failure};

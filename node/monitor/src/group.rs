@@ -1,7 +1,7 @@
 //! The role check of Group Replication members. Columns are found by name, so the server's version
 //! does not matter.
 
-use quorumsql_dataplane::probe::QueryRows;
+use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::{GroupFacts, GroupMember, MemberState, ServerFacts};
 
 use super::check::{CheckAnswer, Failure, server_error};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_runtime::{RoleCheck, Target};
 use quorumsql_topology::{GaleraFacts, GroupFacts, ServerFacts};
 use rusqlite::types::Value as SqlValue;

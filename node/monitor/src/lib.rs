@@ -11,7 +11,7 @@
 //! A server has one connection, on which its checks take turns. No check depends on the result of another, and a failed one keeps the
 //! last value. The work for one probe does not grow with the number of servers.
 //!
-//! The connections are the data plane's ([`quorumsql_dataplane::probe`]): client libraries send a password before anybody has checked
+//! The connections are the data plane's ([`quorumsql_servers::probe`]): client libraries send a password before anybody has checked
 //! who receives it. The servers' tasks run on the thread that owns those sockets, so a probe passes nothing between threads.
 #![forbid(unsafe_code)]
 
@@ -38,20 +38,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::probe::Prober;
 use quorumsql_runtime::Targets;
+use quorumsql_servers::probe::Prober;
 use quorumsql_topology::{Observation, Observations, ServerId};
 use rusqlite::types::Value as SqlValue;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use self::board::Board;
-pub use self::board::ProbeNotice;
 use self::connection::MonitorConnection;
 use self::phase::Phase;
 use self::rounds::Rounds;
-pub use self::stats::MonitorStats;
 use self::task::AbortOnDrop;
+
+pub use self::board::ProbeNotice;
+pub use self::stats::MonitorStats;
 
 /// Between the first probes of two servers: one thread cannot do a thousand TLS logins at once within their timeouts.
 const START_GAP: Duration = Duration::from_millis(1);

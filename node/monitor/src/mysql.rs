@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::probe::QueryRows;
 use quorumsql_runtime::MonitorSettings;
+use quorumsql_servers::probe::QueryRows;
 use quorumsql_topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 use tokio::time::{Instant, timeout};
 

@@ -1,8 +1,8 @@
 //! A statement of which a server may refuse parts: a function that a hosted service forbids, a
 //! variable that its product lacks. The other parts are still read.
 
-use quorumsql_dataplane::pool::ConnectError;
-use quorumsql_dataplane::probe::QueryRows;
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::QueryRows;
 
 use super::check::{Failure, server_error};
 use super::querier::Querier;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::pool::ConnectError;
-use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
+use quorumsql_config::Protocol;
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, QueryRows};
 
 /// Between two looks at a statement that still runs.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorumsql_dataplane::probe::QueryRows;
+use quorumsql_servers::probe::QueryRows;
 
 use super::check::{Failure, Sign};
 

@@ -3,7 +3,7 @@
 use std::future::Future;
 
 use futures::future::{AbortHandle, Abortable, FutureExt as _, abortable};
-use quorumsql_dataplane::probe::{ProbeConnector, Prober};
+use quorumsql_servers::probe::{ProbeConnector, Prober};
 
 /// Aborts its task when dropped. A panic in the task stays in the task.
 #[derive(Debug)]

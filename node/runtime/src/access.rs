@@ -1,6 +1,6 @@
 //! The user attributes `allowed_networks` and `spiffe_id`.
 
-use quorumsql_dataplane::config::Access;
+use quorumsql_config::Access;
 use quorumsql_raft::command::TableRows;
 
 use crate::rows;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::{
     ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol,
 };
 use quorumsql_raft::command::TableRows;

@@ -5,9 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
-    ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol,
-};
+use quorumsql_config::{ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol};
 use quorumsql_raft::command::TableRows;
 use quorumsql_wire::sql::{
     Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts,

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig};
-
-use quorumsql_dataplane::rules::RuleSet;
+use quorumsql_config::rules::RuleSet;
+use quorumsql_config::{Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig};
 use rustls::{KeyLog, NoKeyLog};
 
 use super::source::{Committed, Side};
@@ -17,7 +16,7 @@ type Engine = (bool, u32);
 /// Compiled rules that can be kept while rows and engine stay the same.
 #[derive(Clone, Default)]
 pub(crate) struct CompiledRules {
-    key: Option<(Arc<Vec<quorumsql_dataplane::rules::RuleRow>>, Engine)>,
+    key: Option<(Arc<Vec<quorumsql_config::rules::RuleRow>>, Engine)>,
     rules: Arc<RuleSet>,
 }
 
@@ -115,7 +114,7 @@ fn side(
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_dataplane::config::HostgroupId;
+    use quorumsql_config::HostgroupId;
 
     use super::super::source::tests::state;
     use super::*;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Balance, ServerChoice, ZoneMember};
+use quorumsql_config::{Balance, ServerChoice, ZoneMember};
 use serde_json::Value;
 
 use crate::variables::Prefixed;

@@ -1,7 +1,7 @@
 //! The tables `*_firewall_whitelist_*`.
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::firewall::{Entry, UserMode, Whitelist};
+use quorumsql_config::Protocol;
+use quorumsql_config::whitelist::{Entry, UserMode, Whitelist};
 use quorumsql_raft::command::TableRows;
 
 use super::rows::{self, Row};

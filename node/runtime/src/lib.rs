@@ -49,9 +49,9 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorumsql_config::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
+use quorumsql_config::{Placement, Protocol, RuntimeConfig, RuntimeState};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::{Placement, Protocol, RuntimeConfig, RuntimeState};
-use quorumsql_dataplane::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::Applied;
 use quorumsql_topology::Observations;
@@ -60,6 +60,8 @@ use tokio::sync::watch;
 use self::build::Carried;
 use self::servers::PlacedServers;
 use self::source::{Committed, SourceError};
+use crate::tls::{Certificates, TlsByServer};
+
 pub use self::targets::MonitorSettings;
 pub use self::validate::RowValidator;
 pub use self::{
@@ -69,7 +71,6 @@ pub use self::{
     states::States,
     targets::{RoleCheck, Schedule, Target, Targets},
 };
-use crate::tls::{Certificates, TlsByServer};
 
 /// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

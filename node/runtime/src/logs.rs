@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::logs::{FileSettings, Format, LogKind, LogSettings, file_name};
+use quorumsql_config::Protocol;
+use quorumsql_config::logs::{FileSettings, Format, LogKind, LogSettings, file_name};
 
 use super::variables::{Prefixed, VariableMap, prefix};
 

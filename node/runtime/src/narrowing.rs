@@ -1,7 +1,7 @@
 //! What takes a server out of use on this node alone, whatever its role is. It needs no decision, so it
 //! also works in a frozen domain and without a quorum. Pure.
 
-use quorumsql_dataplane::config::{HostgroupId, ServerStatus};
+use quorumsql_config::{HostgroupId, ServerStatus};
 use quorumsql_topology::{Domain, DomainKind, DomainState, Observation, ServerFacts, Vote};
 
 use super::rows::ServerRow;

@@ -1,6 +1,6 @@
 //! `attributes` of a query rule.
 
-use quorumsql_dataplane::rules::WeightedFlag;
+use quorumsql_config::rules::WeightedFlag;
 use serde_json::Value;
 
 /// The key of users' and rules' `attributes` that overrides the variable.

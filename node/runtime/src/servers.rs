@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{
     Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus,
 };
-use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_topology::{Domain, Observations};
 

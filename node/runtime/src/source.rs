@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Accounts, Protocol, User};
-use quorumsql_dataplane::firewall::Whitelist;
-use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
-use quorumsql_dataplane::workload::WorkloadConfig;
+use quorumsql_config::rules::{FastRoutes, RuleRow};
+use quorumsql_config::whitelist::Whitelist;
+use quorumsql_config::workload::WorkloadConfig;
+use quorumsql_config::{Accounts, Protocol, User};
 use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_raft::tables::{MCP_PROFILES, WORKLOAD};
 use quorumsql_topology::Domain;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_raft::failover::{self, DomainRecord, Records};
 use quorumsql_topology::{Assignment, Domain, DomainId, DomainState};
 use rusqlite::Connection;

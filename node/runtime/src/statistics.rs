@@ -1,6 +1,6 @@
 //! The variables of the statistics.
 
-use quorumsql_dataplane::stats::StatsSettings;
+use quorumsql_config::StatsSettings;
 
 use super::variables::Prefixed;
 

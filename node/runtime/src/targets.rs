@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerStatus};
-use quorumsql_dataplane::probe::ProbeAccount;
-use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{HostgroupId, ProbeAccount, Protocol, ServerStatus};
 use quorumsql_topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
 
 use super::Effective;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_raft::command::{TableRows, Validator};
 use quorumsql_topology::{Domain, DomainKind};
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{
+use quorumsql_config::tls::TlsVersions;
+use quorumsql_config::{
     CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Protocol, TlsMode, Variables,
 };
-use quorumsql_dataplane::tls::TlsVersions;
 use quorumsql_raft::pauses;
 use quorumsql_raft::tables::Schema;
 use quorumsql_topology::{FailoverVariables, Policy};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::rules::{MAX_RESTARTS, looping_rule};
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::{MAX_RESTARTS, looping_rule};
 use quorumsql_topology::{
     Assignment, Domain, DomainKind, DomainState, MinorityPolicy, Reason, Role,
 };

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::logins::{Hashing, RefusalLog};
-use quorumsql_dataplane::tls::ClientTls;
+use quorumsql_config::tls::ClientTls;
+use quorumsql_dataplane::logins::RefusalLog;
 use quorumsql_raft::{PendingLogin, PendingLogins};
+use quorumsql_servers::hashing::Hashing;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::tls::{ClientTls, TlsIdentity};
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::{ClientTls, TlsIdentity};
 use quorumsql_harness::certificates::{Authority, Validity};
 use rusqlite::Connection;
 use rustls::pki_types::pem::PemObject as _;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{FutureExt as _, TryFutureExt as _, future};
 use quorumsql_ai::rag::nearest::{self, Neighbors, Question};
-use quorumsql_dataplane::vector::{IndexError, Indexed, Neighbor, Reply, Search, VectorIndex};
+use quorumsql_policy::vector::{IndexError, Indexed, Neighbor, Reply, Search, VectorIndex};
 use quorumsql_proto::ai::{self, Topic};
 use quorumsql_runtime::Runtime;
 use serde::de::DeserializeOwned;

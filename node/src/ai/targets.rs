@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use anyhow::{bail, ensure};
-use quorumsql_dataplane::config::{HostgroupId, Placement, Protocol, RuntimeConfig, TlsMode};
+use quorumsql_config::{HostgroupId, Placement, Protocol, RuntimeConfig, TlsMode};
 use quorumsql_dataplane::private::Target;
 use quorumsql_host::user_file;
 use quorumsql_proto::ai;

@@ -4,8 +4,8 @@
 use std::collections::{HashSet, VecDeque};
 
 use parking_lot::Mutex;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::logs::{MAX_EVENT_BYTES, QueryEvent};
+use quorumsql_config::Protocol;
+use quorumsql_observe::logs::{MAX_EVENT_BYTES, QueryEvent};
 use rusqlite::types::Value;
 
 use crate::Statistics;

@@ -1,6 +1,6 @@
 //! What all members have let through, for `LEARN … FIREWALL`.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use serde::{Deserialize, Serialize};
 
 use super::Statistics;

@@ -281,7 +281,7 @@ impl HistoryBatch<'_> {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_dataplane::logs::QueryEvent;
+    use quorumsql_observe::logs::QueryEvent;
 
     use super::*;
 

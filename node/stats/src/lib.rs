@@ -31,12 +31,12 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
-use quorumsql_dataplane::stats::PoolRow;
 use quorumsql_host::dumps::Dumps;
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_monitor::Monitor;
+use quorumsql_observe::stats::PoolRow;
 use quorumsql_raft::Consensus;
 use tokio::runtime::Handle;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_dataplane::worker::session::Signal;
 use quorumsql_proto::admin::{GetDigestsRequest, ReadTailRequest};
 use quorumsql_raft::MemberStatus;

@@ -1,8 +1,7 @@
 //! This node's part of a process list, in the form in which it is sent to the node that asks.
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::stats::StatsSettings;
-use quorumsql_dataplane::stats::inventory::SessionRow;
+use quorumsql_config::{Protocol, StatsSettings};
+use quorumsql_observe::stats::inventory::SessionRow;
 use serde_json::{Value, json};
 
 use super::members::Excerpt;
@@ -127,7 +126,7 @@ fn row(protocol: Protocol, settings: StatsSettings, session: &SessionRow) -> Vec
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_dataplane::config::HostgroupId;
+    use quorumsql_config::HostgroupId;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Names and definitions that are written once for both protocols.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 
 /// Replaces each `{for MySQL|for PostgreSQL}` by the protocol's part.
 pub fn spell(template: &str, protocol: Protocol) -> String {

@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol};
-use quorumsql_dataplane::logs::tail::{self, MAX_TEXT_BYTES, TooManyReaders};
-use quorumsql_dataplane::logs::{QueryEvent, timestamp};
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_observe::logs::tail::{self, MAX_TEXT_BYTES, TooManyReaders};
+use quorumsql_observe::logs::{QueryEvent, timestamp};
 use quorumsql_proto::admin::{
     DigestList, DigestTotals, GetDigestsRequest, NodeDigests, ReadTailRequest, TailFilter,
     TailPage, TailStatement,

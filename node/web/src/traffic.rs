@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::stats::{CommandRow, Stats};
+use quorumsql_config::Protocol;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
+use quorumsql_observe::stats::{CommandRow, Stats};
 use quorumsql_raft::command::now_ms;
 use quorumsql_stats::PROTOCOLS;
 use quorumsql_stats::views::View;

@@ -2,11 +2,12 @@
 
 use std::fmt;
 
-use crate::ids::HostgroupId;
+use quorumsql_types::HostgroupId;
+
 use crate::workload::Class;
 
 /// Longest delay of a statement, in milliseconds.
-pub(crate) const MAX_DELAY: u64 = 3_600_000;
+pub const MAX_DELAY: u64 = 3_600_000;
 
 /// What a rule asks for beyond a statement's route; `None` = the column is NULL.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -47,12 +48,12 @@ pub struct RuleActions {
 
 impl RuleActions {
     /// `None` if no column is set.
-    pub(crate) fn boxed(self) -> Option<Box<Self>> {
+    pub fn boxed(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
     }
 
     /// Takes over the columns that a `later` rule sets.
-    pub(crate) fn overwrite(&mut self, later: &Self) {
+    pub fn overwrite(&mut self, later: &Self) {
         *self = Self {
             cache_ttl: later.cache_ttl.or(self.cache_ttl),
             cache_empty_result: later.cache_empty_result.or(self.cache_empty_result),

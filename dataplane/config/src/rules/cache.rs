@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_types::HostgroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::evaluate::RuleInput;
-use crate::ids::HostgroupId;
 use crate::intern::Recent;
 use crate::origin::Origin;
 
@@ -18,14 +18,14 @@ pub(super) const MAX_TEXT: usize = 4096;
 
 /// A worker's memory of which rules apply to which digest. Forgets everything when the rules change.
 #[derive(Debug)]
-pub(crate) struct RuleCache {
+pub struct RuleCache {
     stamp: u64,
     known: Recent<Rc<CandidateRules>>,
 }
 
 /// The rules that are still to be tried for a combination of digest, user, schema and listener.
 #[derive(Debug)]
-pub(crate) struct CandidateRules {
+pub struct CandidateRules {
     /// The rule set's.
     pub(super) stamp: u64,
     digest: u64,

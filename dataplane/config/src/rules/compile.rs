@@ -3,15 +3,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use quorumsql_types::{Counter, HostgroupId, RuleId};
+
 use super::criterion::Criterion;
 use super::fast_routing::FastRoutes;
 use super::index::PatternIndex;
 use super::pattern::Pattern;
 use super::rewrite::Replacement;
 use super::{MAX_RESTARTS, Multiplex, RuleActions, RuleRow, WeightedFlag, warnings};
-use crate::config::ReadConsistency;
-use crate::ids::{HostgroupId, RuleId};
-use crate::stats::{Counter, RuleHits};
+use crate::consistency::ReadConsistency;
 
 /// How rules are compiled.
 #[derive(Clone, Debug)]
@@ -68,6 +68,17 @@ pub struct RuleSet {
 
 /// What one worker counts for each rule: statements that it matched, and of these those that the routing guard has overruled.
 pub(crate) type RuleCells = Box<[[Counter; 2]]>;
+
+/// A rule's counters; they start at zero whenever the rules change.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RuleHits {
+    /// The rule.
+    pub rule_id: RuleId,
+    /// Statements that it matched.
+    pub hits: u64,
+    /// Of these, statements that the routing guard sent elsewhere or refused.
+    pub guarded: u64,
+}
 
 /// One rule.
 #[derive(Debug)]
@@ -163,7 +174,7 @@ impl Rule {
 
 impl RuleSet {
     /// The counters of one of `workers`.
-    pub(crate) fn cells(&self, worker: usize, workers: usize) -> &RuleCells {
+    pub fn cells(&self, worker: usize, workers: usize) -> &RuleCells {
         let of_worker = |_| self.rules.iter().map(|_| Default::default()).collect();
         &self
             .hits
@@ -171,7 +182,7 @@ impl RuleSet {
     }
 
     /// The counters summed over the workers, in evaluation order.
-    pub(crate) fn hits(&self) -> Vec<RuleHits> {
+    pub fn hits(&self) -> Vec<RuleHits> {
         let workers = self.hits.get().map_or(&[][..], Vec::as_slice);
         let sum = |position: usize, which: usize| {
             workers

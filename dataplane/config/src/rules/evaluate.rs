@@ -2,8 +2,9 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
-use quorumsql_io::ticker::micros;
+use quorumsql_types::HostgroupId;
 
 use super::cache::{CandidateRules, Candidates, MAX_TEXT, RuleCache};
 use super::compile::{Rule, RuleSet};
@@ -11,8 +12,7 @@ use super::criterion::Criterion;
 use super::fast_routing::FastRoute;
 use super::rewrite::{MAX_GROWTH, RewriteError};
 use super::{Multiplex, RuleActions, flags};
-use crate::config::ReadConsistency;
-use crate::ids::HostgroupId;
+use crate::consistency::ReadConsistency;
 use crate::origin::{Origin, OriginCache};
 
 /// What rules can match on.
@@ -83,12 +83,12 @@ pub(super) enum Next {
 
 impl RuleOutcome {
     /// `log`.
-    pub(crate) fn log(&self) -> Option<bool> {
+    pub fn log(&self) -> Option<bool> {
         self.actions.as_ref()?.log
     }
 
     /// The rules answer the statement themselves.
-    pub(crate) fn is_answer(&self) -> bool {
+    pub fn is_answer(&self) -> bool {
         self.ok_msg.is_some() || self.error_msg.is_some()
     }
 
@@ -126,7 +126,7 @@ impl RuleSet {
     /// the position of every rule that matches. `last` belongs to the text and is tried first.
     /// Allocates only for rare columns, and for a combination of digest, user, schema and listener
     /// that neither knows.
-    pub(crate) fn evaluate(
+    pub fn evaluate(
         &self,
         input: &RuleInput<'_>,
         last: &OriginCache<Rc<CandidateRules>>,
@@ -152,7 +152,7 @@ impl RuleSet {
     }
 
     /// The hostgroup that `evaluate` would give. Counts no hits and remembers nothing.
-    pub(crate) fn destination(&self, input: &RuleInput<'_>) -> Option<HostgroupId> {
+    pub fn destination(&self, input: &RuleInput<'_>) -> Option<HostgroupId> {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
 
@@ -286,7 +286,7 @@ impl Rule {
         }
         if !self.flag_outs.is_empty() {
             let seed = match input.seed {
-                0 => micros(),
+                0 => UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64,
                 seed => u64::from(seed) ^ input.digest,
             };
             outcome.flag = flags::draw(&self.flag_outs, seed, position).unwrap_or(outcome.flag);

@@ -1,8 +1,9 @@
 //! The way of a statement through the rules, with reasons.
 
+use quorumsql_types::RuleId;
+
 use super::compile::{Rule, RuleSet};
 use super::evaluate::{Next, RuleInput, RuleOutcome, Walk};
-use crate::ids::RuleId;
 
 /// How one rule took part.
 #[derive(Clone, PartialEq, Eq, Debug)]

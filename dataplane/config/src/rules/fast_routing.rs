@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::ids::HostgroupId;
+use quorumsql_types::HostgroupId;
+
 use crate::origin::Origin;
 
 /// A row without its schema.

@@ -20,13 +20,14 @@ mod pattern;
 mod rewrite;
 mod warnings;
 
-use crate::config::ReadConsistency;
-use crate::ids::{HostgroupId, RuleId};
+use quorumsql_types::{HostgroupId, RuleId};
 
-pub(crate) use actions::MAX_DELAY;
+use crate::consistency::ReadConsistency;
+
+pub use actions::MAX_DELAY;
 pub use actions::RuleActions;
-pub(crate) use cache::{CandidateRules, RuleCache};
-pub use compile::{CompileOptions, RuleError, RuleSet};
+pub use cache::{CandidateRules, RuleCache};
+pub use compile::{CompileOptions, RuleError, RuleHits, RuleSet};
 pub use evaluate::{Rewritten, RuleInput, RuleOutcome};
 pub use explain::Tried;
 pub use fast_routing::{FastRoute, FastRoutes};
@@ -112,17 +113,17 @@ impl TryFrom<i64> for Multiplex {
 
 impl RuleSet {
     /// Whether a rule lets its reads see the session's own writes.
-    pub(crate) fn asks_for_session_consistency(&self) -> bool {
+    pub fn asks_for_session_consistency(&self) -> bool {
         self.has_session_consistency
     }
 
     /// Whether a rule has a `replace_pattern`.
-    pub(crate) fn rewrites(&self) -> bool {
+    pub fn rewrites(&self) -> bool {
         self.has_replacement
     }
 
     /// Whether a rule has a `delay`.
-    pub(crate) fn delays(&self) -> bool {
+    pub fn delays(&self) -> bool {
         self.has_delay
     }
 

@@ -25,7 +25,7 @@ pub struct ClientAuthorities(Arc<dyn ClientCertVerifier>);
 
 /// Why a client has no identity by a certificate.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoIdentity {
+pub enum NoIdentity {
     #[error("this node has no usable ssl_c2p_ca")]
     NoAuthority,
     #[error("the client showed no certificate")]
@@ -53,7 +53,7 @@ impl ClientAuthorities {
     }
 
     /// The URI for which a chain, the client's certificate first, is valid now.
-    pub(crate) fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<String, NoIdentity> {
+    pub fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<String, NoIdentity> {
         let (leaf, intermediates) = chain.split_first().ok_or(NoIdentity::NoCertificate)?;
         if intermediates.len() > MAX_INTERMEDIATES {
             return Err(NoIdentity::LongChain);

@@ -5,7 +5,6 @@
 //! which one is installed in the process.
 
 mod client_certificates;
-mod known_servers;
 mod servers;
 mod version1;
 
@@ -13,6 +12,7 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
+use quorumsql_types::Protocol;
 use quorumsql_wire::pgsql::channel_binding::server_end_point;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
@@ -20,11 +20,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{KeyLog, ServerConfig};
 
 pub use client_certificates::ClientAuthorities;
-pub(crate) use client_certificates::NoIdentity;
-pub use known_servers::{Fingerprint, KnownServers, NoFingerprint, UnknownServer, accept};
+pub use client_certificates::NoIdentity;
 pub use servers::{Connector, ServerTls, TlsVersions, Trust};
-
-use crate::ids::Protocol;
 
 /// The ALPN name of PostgreSQL.
 pub const ALPN_POSTGRESQL: &[u8] = b"postgresql";
@@ -165,7 +162,7 @@ impl ClientTls {
     }
 
     /// Who vouches for clients; `None` = they are not asked for certificates.
-    pub(crate) fn authorities(&self) -> Option<&ClientAuthorities> {
+    pub fn authorities(&self) -> Option<&ClientAuthorities> {
         self.authorities.as_deref()
     }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use quorumsql_io::{Link, TlsRole};
+use quorumsql_types::TlsMode;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
@@ -19,7 +19,6 @@ use rustls::{
 
 use super::version1::{self, is_version_1, readable};
 use super::{TlsError, TlsIdentity};
-use crate::ids::TlsMode;
 
 /// How connections to a server are protected: plain text, or a [`Connector`]. Cheap to clone; equal only if made by
 /// the same call, so that connections made with other settings are never taken for the same.
@@ -101,14 +100,14 @@ impl ServerTls {
     }
 
     /// Whether an authority vouches for the server at the other end of its TLS.
-    pub(crate) fn verifies(&self) -> bool {
+    pub fn verifies(&self) -> bool {
         self.0.as_ref().is_some_and(|connector| {
             matches!(connector.mode, TlsMode::VerifyCa | TlsMode::VerifyFull)
         })
     }
 
     /// What to do with a server that does not offer TLS: go on in plain text, or fail.
-    pub(crate) fn not_offered(&self) -> Result<(), TlsError> {
+    pub fn not_offered(&self) -> Result<(), TlsError> {
         if self
             .0
             .as_ref()
@@ -121,7 +120,7 @@ impl ServerTls {
     }
 
     /// A number that tells different settings apart as long as they are in use.
-    pub(crate) fn tag(&self) -> u64 {
+    pub fn tag(&self) -> u64 {
         self.0
             .as_ref()
             .map_or(0, |connector| Arc::as_ptr(connector) as usize as u64)
@@ -220,16 +219,6 @@ impl Connector {
         self.config
             .as_ref()
             .map_err(|reason| TlsError::Setup(reason.clone()))
-    }
-
-    /// Starts TLS with a server that has agreed to it. Not cancel-safe: drop the link when it fails.
-    pub(crate) async fn encrypt(&self, link: &mut Link, host: &str) -> Result<(), TlsError> {
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| {
-            TlsError::Setup(format!("{host:?} is no name that a certificate can have"))
-        })?;
-        Ok(link
-            .start_tls(TlsRole::Client(self.config()?, name))
-            .await?)
     }
 }
 

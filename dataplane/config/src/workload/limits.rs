@@ -1,42 +1,40 @@
-//! Which rows of `workload_limits` a statement matches, and which meters it needs for that.
+//! Which rows of `workload_limits` a statement matches.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
-use super::meter::MeterId;
+use quorumsql_types::HostgroupId;
+
 use super::{Class, Limit, OverAction, Tenant, WorkloadConfig};
-use crate::config::{HostgroupId, Server, ServerStatus};
 use crate::origin::Origin;
 
 impl WorkloadConfig {
     /// Whether any statement may have to pass the gate.
-    pub(crate) fn has_limits(&self) -> bool {
+    pub fn has_limits(&self) -> bool {
         !(self.limits.is_empty() && self.tenants.is_empty() && self.breakers.is_empty())
     }
 
     /// Whether any statement of this class may have to pass the gate.
-    pub(crate) fn concerns(&self, class: Class) -> bool {
+    pub fn concerns(&self, class: Class) -> bool {
         !self.tenants.is_empty()
             || self.is_watched(class)
             || self.limits.iter().any(|limit| limit.has_class(class))
     }
 
     /// Whether a breaker may shed this class.
-    pub(crate) fn is_watched(&self, class: Class) -> bool {
+    pub fn is_watched(&self, class: Class) -> bool {
         let mut breakers = self.breakers.iter();
         class.may_be_shed() && breakers.any(|breaker| breaker.classes.contains(&class))
     }
 
     /// Whether a limit may divert this class.
-    pub(crate) fn diverts(&self, class: Class) -> bool {
+    pub fn diverts(&self, class: Class) -> bool {
         let diverts = |limit: &Limit| matches!(limit.over_action, OverAction::Divert(_));
         let mut limits = self.limits.iter();
         limits.any(|limit| diverts(limit) && limit.has_class(class))
     }
 
     /// The hostgroups to which limits may divert a read of `class` from `hostgroup`.
-    pub(crate) fn divert_targets(
+    pub fn divert_targets(
         &self,
         class: Class,
         hostgroup: HostgroupId,
@@ -54,7 +52,7 @@ impl WorkloadConfig {
     }
 
     /// What is the same for all statements of an origin.
-    pub(crate) fn account(&self, origin: &Origin) -> Account {
+    pub fn account(&self, origin: &Origin) -> Account {
         let tenant = self.tenant_of(origin);
         let name = tenant.map(|position| &self.tenants[position].name);
         let is_its = |limit: &Limit| {
@@ -74,7 +72,7 @@ impl WorkloadConfig {
 
 /// The rows that a user in a schema can match, by their positions.
 #[derive(Debug)]
-pub(crate) struct Account {
+pub struct Account {
     tenant: Option<usize>,
     /// The most specific first.
     limits: Vec<usize>,
@@ -82,29 +80,25 @@ pub(crate) struct Account {
 
 /// What limits tell statements apart by, beside their [`Account`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Criteria {
-    pub(crate) class: Class,
-    pub(crate) hostgroup: HostgroupId,
-    pub(crate) digest: u64,
+pub struct Criteria {
+    pub class: Class,
+    pub hostgroup: HostgroupId,
+    pub digest: u64,
 }
 
 impl Account {
     /// The position of a statement's tenant. A mirrored copy uses up nobody's allowance.
-    fn tenant_position(&self, class: Class) -> Option<usize> {
+    pub fn tenant_position(&self, class: Class) -> Option<usize> {
         self.tenant.filter(|_| class != Class::Mirror)
     }
 
     /// The tenant of a statement.
-    pub(crate) fn tenant<'a>(
-        &self,
-        config: &'a WorkloadConfig,
-        class: Class,
-    ) -> Option<&'a Tenant> {
+    pub fn tenant<'a>(&self, config: &'a WorkloadConfig, class: Class) -> Option<&'a Tenant> {
         config.tenants.get(self.tenant_position(class)?)
     }
 
     /// The positions of the limits that a statement matches.
-    pub(crate) fn limits<'a>(
+    pub fn limits<'a>(
         &'a self,
         config: &'a WorkloadConfig,
         statement: Criteria,
@@ -128,7 +122,7 @@ impl Limit {
     }
 
     /// Whether it limits all of a class in a hostgroup, whoever sends it.
-    pub(super) fn is_of_whole_class(&self, class: Class, hostgroup: HostgroupId) -> bool {
+    pub fn is_of_whole_class(&self, class: Class, hostgroup: HostgroupId) -> bool {
         self.class == Some(class)
             && self.hostgroup.is_none_or(|own| own == hostgroup)
             && (&self.tenant, &self.username, self.digest) == (&None, &None, None)
@@ -163,64 +157,4 @@ impl fmt::Display for Limit {
             write!(f, "limit {}", named.join(" "))
         }
     }
-}
-
-/// The rows in force, each with its meter in the gate.
-#[derive(Debug, Default)]
-pub(super) struct Policy {
-    pub(super) config: Arc<WorkloadConfig>,
-    /// For each row of limits: its own, and that of its adaptive limit.
-    pub(super) limits: Vec<(MeterId, Option<MeterId>)>,
-    /// For each row of tenants.
-    pub(super) tenants: Vec<MeterId>,
-}
-
-/// What a statement needs of the gate.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Demand {
-    pub(super) class: Class,
-    pub(super) hostgroup: HostgroupId,
-    /// The meter of its tenant.
-    pub(super) tenant: Option<MeterId>,
-    /// All meters that must have room. It waits in the queue of the first that has none.
-    pub(super) meters: Vec<MeterId>,
-    /// Its tenant has counted it at an earlier admission, which it has withdrawn.
-    pub(super) is_counted: bool,
-}
-
-impl Policy {
-    /// `None` = nothing limits the statement.
-    pub(super) fn demand(&self, account: &Account, statement: Criteria) -> Option<Demand> {
-        let Criteria {
-            class, hostgroup, ..
-        } = statement;
-        let tenant = account.tenant_position(class).map(|at| self.tenants[at]);
-        let rows = || {
-            account
-                .limits(&self.config, statement)
-                .map(|at| self.limits[at])
-        };
-        let meters: Vec<_> = (tenant.into_iter())
-            .chain(rows().map(|(own, _)| own))
-            .chain(rows().filter_map(|(_, adaptive)| adaptive))
-            .collect();
-        (!meters.is_empty() || self.config.is_watched(class)).then_some(Demand {
-            class,
-            hostgroup,
-            tenant,
-            meters,
-            is_counted: false,
-        })
-    }
-}
-
-/// The sum of `max_connections` of each hostgroup's servers that take work.
-pub(super) fn connections(servers: &[Arc<Server>]) -> BTreeMap<HostgroupId, u64> {
-    let mut sums = BTreeMap::new();
-    for server in servers {
-        if server.status == ServerStatus::Online && server.weight > 0 {
-            *sums.entry(server.hostgroup).or_default() += u64::from(server.max_connections);
-        }
-    }
-    sums
 }

@@ -1,12 +1,17 @@
 //! The active rows of the four `workload_*` tables of one protocol, as a LOAD has checked them.
 
+mod limits;
+mod tenants;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Class;
-use crate::config::ReplicationPair;
-use crate::ids::HostgroupId;
+use quorumsql_types::HostgroupId;
+pub use quorumsql_wire::sql::WorkloadClass as Class;
+
+use crate::hostgroups::ReplicationPair;
+pub use limits::{Account, Criteria};
 
 /// One protocol's part of the module WORKLOAD.
 #[derive(Clone, PartialEq, Debug, Default)]

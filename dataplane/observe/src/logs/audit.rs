@@ -1,17 +1,17 @@
 //! Records of the client audit log: who has logged in, who has failed to, and who has left.
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Link;
 
 use super::event::{timestamp, unix_micros};
 use super::json::Line;
-use crate::config::Protocol;
 
 /// Most characters of a name or a reason: strangers choose them.
 const MAX_TEXT_CHARS: usize = 256;
 
 /// What a client has done.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum AuditEvent {
+pub enum AuditEvent {
     Connect,
     ConnectRefused,
     ChangeUser,
@@ -27,17 +27,17 @@ pub(crate) enum AuditEvent {
 }
 
 /// One line of the log.
-pub(crate) struct AuditRecord<'a> {
-    pub(crate) protocol: Protocol,
-    pub(crate) event: AuditEvent,
-    pub(crate) session: u32,
-    pub(crate) user: &'a str,
-    pub(crate) schema: &'a str,
-    pub(crate) client: String,
+pub struct AuditRecord<'a> {
+    pub protocol: Protocol,
+    pub event: AuditEvent,
+    pub session: u32,
+    pub user: &'a str,
+    pub schema: &'a str,
+    pub client: String,
     /// `None` for the admin ports.
-    pub(crate) link: Option<&'a Link>,
+    pub link: Option<&'a Link>,
     /// Why it was refused or closed; may be empty.
-    pub(crate) reason: &'a str,
+    pub reason: &'a str,
 }
 
 impl AuditRecord<'_> {

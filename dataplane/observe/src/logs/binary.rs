@@ -8,10 +8,10 @@
 
 use std::io::{self, BufRead, Read};
 
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_wire::mysql::writer::Put as _;
 
 use super::event::{EventKind, QueryEvent, timestamp};
-use crate::config::{HostgroupId, Protocol};
 
 const NO_HOSTGROUP: u64 = u64::MAX;
 
@@ -161,6 +161,6 @@ fn text(file: &mut impl Read) -> io::Result<String> {
 #[must_use]
 pub fn as_json(event: &QueryEvent) -> Vec<u8> {
     let mut line = Vec::new();
-    super::json::encode(event, crate::config::Protocol::Mysql, false, &mut line);
+    super::json::encode(event, quorumsql_config::Protocol::Mysql, false, &mut line);
     line
 }

@@ -1,35 +1,79 @@
 //! A worker's records, until they are many or old enough to be handed over.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
+use quorumsql_config::Protocol;
+use quorumsql_config::RuntimeState;
+use quorumsql_config::logs::{FileSettings, Format, LogKind, LogSettings};
+use quorumsql_io::random::Random;
 use quorumsql_io::ticker::micros;
-use quorumsql_io::{Link, TICK};
+use quorumsql_io::{TICK, Ticker};
 
-use super::audit::{AuditEvent, AuditRecord};
+use super::audit::AuditRecord;
 use super::event::QueryEvent;
-use super::settings::{FileSettings, Format, LogKind, LogSettings};
 use super::writer::Batch;
-use super::{binary, json};
-use crate::config::Protocol;
-use crate::worker::WorkerContext;
-use crate::worker::session::SessionEntry;
+use super::{Logs, binary, json};
+use crate::stats::WorkerCells;
 
 /// Bytes of events that a worker collects within a tick before it takes the ring's lock.
 const RING_BATCH_BYTES: usize = 256 << 10;
 
-/// Of [`WorkerContext::log_trouble`], for each protocol.
+/// Of [`WorkerLogs::log_trouble`], for each protocol.
 const LINES_PER_SECOND: u32 = 50;
 
 /// What one worker has collected for one protocol.
 #[derive(Default)]
-pub(crate) struct LogBuffers {
+struct LogBuffers {
     /// By [`LogKind`], each with the tick at which it is due.
     batches: [Option<(Batch, u64)>; 3],
     for_ring: Vec<QueryEvent>,
     ring_bytes: usize,
 }
 
-impl WorkerContext {
+/// One worker's access to the logs, the tail and the spans.
+pub struct WorkerLogs {
+    pub(super) shared: Arc<Logs>,
+    pub(super) cells: Arc<WorkerCells>,
+    pub(super) random: Random,
+    state: Arc<ArcSwap<RuntimeState>>,
+    ticker: Ticker,
+    buffers: [RefCell<LogBuffers>; 2],
+}
+
+impl WorkerLogs {
+    /// For the worker that counts in `cells` and has this `ticker`.
+    #[must_use]
+    pub fn new(
+        shared: Arc<Logs>,
+        state: Arc<ArcSwap<RuntimeState>>,
+        cells: Arc<WorkerCells>,
+        ticker: Ticker,
+    ) -> Self {
+        Self {
+            shared,
+            cells,
+            random: Random::default(),
+            state,
+            ticker,
+            buffers: Default::default(),
+        }
+    }
+
+    /// Whether somebody reads the tail, for which statements are followed without any log.
+    #[inline]
+    pub fn is_tailed(&self) -> bool {
+        self.shared.tail.is_read()
+    }
+
+    /// Adds a record to the audit log in `file`.
+    pub fn audit(&self, file: &Arc<FileSettings>, record: &AuditRecord<'_>) {
+        self.append(record.protocol, LogKind::Audit, file, |out| {
+            record.encode(out)
+        });
+    }
+
     /// Adds an event to the event log and to the ring.
     pub(super) fn log_event(&self, protocol: Protocol, to: &LogSettings, mut event: QueryEvent) {
         if let Some(file) = to.file(LogKind::Events) {
@@ -41,7 +85,7 @@ impl WorkerContext {
         if to.ring_events > 0 {
             event.text.truncate(to.ring_text_bytes);
             event.text.shrink_to_fit();
-            let buffers = &mut *self.log_buffers(protocol).borrow_mut();
+            let buffers = &mut *self.buffers[protocol.index()].borrow_mut();
             buffers.ring_bytes += event.bytes();
             buffers.for_ring.push(event);
             if buffers.ring_bytes >= RING_BATCH_BYTES {
@@ -57,7 +101,7 @@ impl WorkerContext {
         to: &LogSettings,
         event: impl FnOnce() -> QueryEvent,
     ) {
-        let (Some(file), logs) = (to.file(LogKind::Slow), self.shared().logs.of(protocol)) else {
+        let (Some(file), logs) = (to.file(LogKind::Slow), self.shared.of(protocol)) else {
             return;
         };
         if super::admits(&logs.slow_records, micros() / 1_000_000, to.slow_rate) {
@@ -77,7 +121,7 @@ impl WorkerContext {
         event: impl FnOnce() -> QueryEvent,
     ) {
         if !super::admits(
-            &self.shared().logs.of(protocol).lines,
+            &self.shared.of(protocol).lines,
             micros() / 1_000_000,
             LINES_PER_SECOND,
         ) {
@@ -100,51 +144,10 @@ impl WorkerContext {
         );
     }
 
-    /// Adds what a logged-in client has done to the audit log.
-    pub(crate) fn audit(
-        &self,
-        session: &SessionEntry,
-        link: &Link,
-        event: AuditEvent,
-        reason: &str,
-    ) {
-        if let Some(origin) = session.origin() {
-            let names = [&*origin.user, &*origin.schema];
-            self.audit_as(session, link, event, names, reason);
-        }
-    }
-
-    /// The same under the user and schema that a client has asked for.
-    pub(crate) fn audit_as(
-        &self,
-        session: &SessionEntry,
-        link: &Link,
-        event: AuditEvent,
-        [user, schema]: [&str; 2],
-        reason: &str,
-    ) {
-        let (config, protocol) = (self.config(), session.protocol());
-        let settings = config.variables(protocol).logs.as_deref();
-        let Some(file) = settings.and_then(|settings| settings.file(LogKind::Audit)) else {
-            return;
-        };
-        let record = AuditRecord {
-            protocol,
-            event,
-            session: session.id(),
-            user,
-            schema,
-            client: link.peer_addr().to_string(),
-            link: Some(link),
-            reason,
-        };
-        self.append(protocol, LogKind::Audit, file, |out| record.encode(out));
-    }
-
     /// Hands over what is due at `tick`; `u64::MAX` = everything.
-    pub(crate) fn flush_logs(&self, tick: u64) {
+    pub fn flush(&self, tick: u64) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            let buffers = &mut *self.log_buffers(protocol).borrow_mut();
+            let buffers = &mut *self.buffers[protocol.index()].borrow_mut();
             for (kind, slot) in LogKind::ALL.into_iter().zip(&mut buffers.batches) {
                 self.hand_over(protocol, kind, slot.take_if(|(_, due)| *due <= tick));
             }
@@ -161,12 +164,12 @@ impl WorkerContext {
         file: &Arc<FileSettings>,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        let slot = &mut self.log_buffers(protocol).borrow_mut().batches[kind as usize];
+        let slot = &mut self.buffers[protocol.index()].borrow_mut().batches[kind as usize];
         let outdated = slot.take_if(|(batch, _)| !Arc::ptr_eq(&batch.file, file));
         self.hand_over(protocol, kind, outdated);
         let (batch, _) = slot.get_or_insert_with(|| {
             let ticks = (file.flush_after.as_millis() / TICK.as_millis()) as u64;
-            (Batch::new(file), self.ticker().now() + ticks)
+            (Batch::new(file), self.ticker.now() + ticks)
         });
         encode(&mut batch.bytes);
         batch.records += 1;
@@ -177,17 +180,17 @@ impl WorkerContext {
 
     fn hand_over(&self, protocol: Protocol, kind: LogKind, batch: Option<(Batch, u64)>) {
         if let Some((batch, _)) = batch {
-            let logs = &self.shared().logs;
+            let logs = &*self.shared;
             logs.of(protocol).writer(kind).send(&logs.directory, batch);
         }
     }
 
     fn fill_ring(&self, protocol: Protocol, buffers: &mut LogBuffers) {
-        let config = self.config();
-        let settings = config.variables(protocol).logs.as_deref();
+        let state = self.state.load();
+        let settings = state.config.side(protocol).variables.logs.as_deref();
         let size = settings.map_or(0, |settings| settings.ring_events);
         buffers.ring_bytes = 0;
-        let ring = &self.shared().logs.of(protocol).ring;
+        let ring = &self.shared.of(protocol).ring;
         ring.lock().extend(buffers.for_ring.drain(..), size);
     }
 }

@@ -2,7 +2,9 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::config::{HostgroupId, Protocol};
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_wire::mysql::ErrPacket;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 
 /// How a statement was sent. The numbers are ProxySQL's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -40,6 +42,26 @@ pub struct EventError {
     pub sqlstate: String,
     /// Empty where it could quote a value that is not to be logged.
     pub message: String,
+}
+
+impl From<&ErrPacket> for EventError {
+    fn from(error: &ErrPacket) -> Self {
+        Self {
+            number: error.code,
+            sqlstate: String::from_utf8_lossy(&error.sqlstate).into_owned(),
+            message: error.message.clone(),
+        }
+    }
+}
+
+impl From<&ErrorFields> for EventError {
+    fn from(fields: &ErrorFields) -> Self {
+        Self {
+            number: 0,
+            sqlstate: fields.code.clone(),
+            message: fields.message.clone(),
+        }
+    }
 }
 
 impl EventError {

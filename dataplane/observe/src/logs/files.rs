@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
-use super::settings::FileSettings;
+use quorumsql_config::logs::FileSettings;
 
 /// Logs leave so much of their disk free, or a tenth of a small one: the Raft log may be on it.
 const RESERVE: u64 = 1 << 30;

@@ -3,8 +3,9 @@
 use std::fmt::Display;
 use std::io::Write as _;
 
+use quorumsql_config::Protocol;
+
 use super::event::{QueryEvent, timestamp};
-use crate::config::Protocol;
 
 /// One line. Writing to memory does not fail.
 pub(super) struct Line<'a> {

@@ -15,7 +15,6 @@ mod files;
 mod json;
 mod parameters;
 mod ring;
-mod settings;
 mod spans;
 pub mod tail;
 #[cfg(test)]
@@ -28,28 +27,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use quorumsql_config::Protocol;
+use quorumsql_config::logs::{FileSettings, LogKind, LogSettings};
 
-pub(crate) use audit::{AuditEvent, AuditRecord};
-pub(crate) use buffers::LogBuffers;
-pub use event::{EventError, EventKind, QueryEvent, Times, timestamp};
-pub(crate) use parameters::Parameters;
-pub use ring::MAX_EVENT_BYTES;
-pub use settings::{FileSettings, Format, LogKind, LogSettings, file_name};
-pub(crate) use spans::SpanSink;
-pub use spans::{SpanSettings, StatementSpan, TraceParent};
-pub use trace::SessionLog;
-pub(crate) use trace::{Phase, Statement, Trace};
-
-use crate::config::Protocol;
 use ring::EventRing;
 use writer::LogWriter;
 
+pub use audit::{AuditEvent, AuditRecord};
+pub use buffers::WorkerLogs;
+pub use event::{EventError, EventKind, QueryEvent, Times, timestamp};
+pub use parameters::Parameters;
+pub use ring::MAX_EVENT_BYTES;
+pub use spans::SpanSink;
+pub use spans::{SpanSettings, StatementSpan, TraceParent};
+pub use trace::SessionLog;
+pub use trace::{Client, Phase, Statement, Trace};
+
 /// The logs of one protocol, as all workers share them.
 #[derive(Default)]
-pub(crate) struct ProtocolLogs {
+pub struct ProtocolLogs {
     /// By [`LogKind`].
     pub(crate) writers: [LogWriter; 3],
-    pub(crate) ring: Mutex<EventRing>,
+    pub ring: Mutex<EventRing>,
     /// The rate of the slow log, for [`admits`].
     slow_records: AtomicU64,
     /// The same for the lines about statements in the node's own log.
@@ -58,13 +57,13 @@ pub(crate) struct ProtocolLogs {
 
 /// All logs of a node.
 #[derive(Default)]
-pub(crate) struct Logs {
+pub struct Logs {
     /// Where the files are. Without it, all records are dropped.
-    pub(crate) directory: Arc<OnceLock<PathBuf>>,
+    pub directory: Arc<OnceLock<PathBuf>>,
     /// Where spans go. Without it, none are made.
-    pub(crate) spans: OnceLock<SpanSink>,
+    pub spans: OnceLock<SpanSink>,
     protocols: [ProtocolLogs; 2],
-    pub(crate) tail: tail::Tail,
+    pub tail: tail::Tail,
 }
 
 /// Records of one log since the start.
@@ -92,16 +91,16 @@ pub struct LogStats {
 }
 
 impl Logs {
-    pub(crate) fn of(&self, protocol: Protocol) -> &ProtocolLogs {
+    pub fn of(&self, protocol: Protocol) -> &ProtocolLogs {
         &self.protocols[protocol.index()]
     }
 
-    pub(crate) fn writers(&self) -> impl Iterator<Item = &LogWriter> {
+    pub fn writers(&self) -> impl Iterator<Item = &LogWriter> {
         self.protocols.iter().flat_map(|logs| &logs.writers)
     }
 
     /// Closes the files that `settings` no longer name, and fits the ring to its size.
-    pub(crate) fn follow(&self, protocol: Protocol, settings: Option<&LogSettings>) {
+    pub fn follow(&self, protocol: Protocol, settings: Option<&LogSettings>) {
         let logs = self.of(protocol);
         for kind in LogKind::ALL {
             if settings.and_then(|settings| settings.file(kind)).is_none() {
@@ -113,7 +112,7 @@ impl Logs {
     }
 
     /// Writes a record for a thread that is no worker.
-    pub(crate) fn audit(&self, file: &Arc<FileSettings>, record: &AuditRecord<'_>) {
+    pub fn audit(&self, file: &Arc<FileSettings>, record: &AuditRecord<'_>) {
         let mut batch = writer::Batch::new(file);
         record.encode(&mut batch.bytes);
         batch.records = 1;
@@ -127,7 +126,7 @@ impl ProtocolLogs {
         &self.writers[kind as usize]
     }
 
-    pub(crate) fn stats(&self) -> LogStats {
+    pub fn stats(&self) -> LogStats {
         let ring = self.ring.lock();
         LogStats {
             events: self.writer(LogKind::Events).counts(),

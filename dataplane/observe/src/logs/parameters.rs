@@ -11,11 +11,11 @@ const MAX_ARRAY: usize = 64 << 10;
 
 /// An array that is being built.
 #[derive(Default)]
-pub(crate) struct Parameters(String);
+pub struct Parameters(String);
 
 impl Parameters {
     /// Adds a text; bytes that are no UTF-8 are written in hexadecimal.
-    pub(crate) fn text(&mut self, value: &[u8]) {
+    pub fn text(&mut self, value: &[u8]) {
         let start = &value[..value.len().min(MAX_VALUE)];
         let is_cut = start.len() < value.len();
         match str::from_utf8(start) {
@@ -24,7 +24,7 @@ impl Parameters {
         }
     }
 
-    pub(crate) fn binary(&mut self, value: &[u8]) {
+    pub fn binary(&mut self, value: &[u8]) {
         let mut digits = String::from("0x");
         for byte in value.iter().take(MAX_VALUE) {
             let _infallible = write!(digits, "{byte:02x}");
@@ -32,11 +32,11 @@ impl Parameters {
         self.add(Some(&digits), value.len() > MAX_VALUE);
     }
 
-    pub(crate) fn null(&mut self) {
+    pub fn null(&mut self) {
         self.add(None, false);
     }
 
-    pub(crate) fn mysql(&mut self, value: Value<'_>) {
+    pub fn mysql(&mut self, value: Value<'_>) {
         let text = match value {
             Value::Null => return self.null(),
             Value::Bytes(bytes) => return self.text(bytes),
@@ -81,7 +81,7 @@ impl Parameters {
     }
 
     /// `None` = there are no values.
-    pub(crate) fn finish(self) -> Option<String> {
+    pub fn finish(self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.0 + "]")
     }
 }

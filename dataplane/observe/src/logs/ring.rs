@@ -9,7 +9,7 @@ pub const MAX_EVENT_BYTES: usize = 64 << 20;
 
 /// Events from the oldest to the newest.
 #[derive(Debug, Default)]
-pub(crate) struct EventRing {
+pub struct EventRing {
     events: VecDeque<QueryEvent>,
     bytes: usize,
     overwritten: u64,
@@ -38,7 +38,7 @@ impl EventRing {
     }
 
     /// Removes all events.
-    pub(crate) fn take(&mut self) -> Vec<QueryEvent> {
+    pub fn take(&mut self) -> Vec<QueryEvent> {
         self.bytes = 0;
         std::mem::take(&mut self.events).into()
     }

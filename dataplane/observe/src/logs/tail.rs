@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{HostgroupId, Protocol};
 
 use super::QueryEvent;
-use crate::config::{HostgroupId, Protocol};
-use crate::origin::Origin;
 
 const MAX_READERS: usize = 8;
 /// Statements that wait for one reader.
@@ -93,7 +93,7 @@ struct Reader {
 
 /// The readers of a node. Times are microseconds of one clock.
 #[derive(Default)]
-pub(crate) struct Tail {
+pub struct Tail {
     is_read: AtomicBool,
     readers: ArcSwap<Vec<Arc<Reader>>>,
     /// Held while the two above are changed.
@@ -108,7 +108,7 @@ impl Tail {
     }
 
     /// Takes what waits for a reader, and makes the reader if it is new.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         id: u64,
         filter: TailFilter,

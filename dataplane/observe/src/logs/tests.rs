@@ -3,12 +3,13 @@
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use quorumsql_config::HostgroupId;
+use quorumsql_config::logs::{Format, file_name};
 use quorumsql_harness::own_file;
 
 use super::files::{LogFile, has_room};
 use super::writer::{Batch, MAX_QUEUED_BYTES};
 use super::*;
-use crate::config::HostgroupId;
 
 fn event() -> QueryEvent {
     QueryEvent {

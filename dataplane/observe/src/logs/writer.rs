@@ -7,11 +7,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use quorumsql_config::logs::FileSettings;
 use tokio::sync::oneshot;
 
 use super::LogCounts;
 use super::files::{LogFile, check_room};
-use super::settings::FileSettings;
 
 /// Most bytes and batches that wait for the disk.
 pub(super) const MAX_QUEUED_BYTES: usize = 64 << 20;
@@ -51,7 +51,7 @@ struct Counters {
 
 /// One log, as workers see it. Its thread starts with the first record, and ends with it.
 #[derive(Default)]
-pub(crate) struct LogWriter {
+pub struct LogWriter {
     pub(super) queue: OnceLock<SyncSender<Job>>,
     counters: Arc<Counters>,
 }
@@ -75,13 +75,13 @@ impl LogWriter {
 
     /// Has the file closed behind what is queued; the next record begins a new one. `None` = there
     /// is no file. The receiver fails if the queue is full.
-    pub(crate) fn close_file(&self) -> Option<oneshot::Receiver<()>> {
+    pub fn close_file(&self) -> Option<oneshot::Receiver<()>> {
         let (tell, told) = oneshot::channel();
         let _is_queued = self.queue.get()?.try_send(Job::Close(tell));
         Some(told)
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.counters.queued_bytes.load(Ordering::Relaxed) == 0
     }
 

@@ -10,21 +10,21 @@ use crate::stats::recent::excerpt;
 
 /// The summary of a whole answer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Answer {
+pub struct Answer {
     /// MySQL's number or PostgreSQL's SQLSTATE, and the message.
-    pub(crate) error: Option<(String, String)>,
-    pub(crate) rows: RowCounts,
+    pub error: Option<(String, String)>,
+    pub rows: RowCounts,
     /// Of its rows, in whatever order they came. `None` = it is not to be compared.
-    pub(crate) checksum: Option<u64>,
+    pub checksum: Option<u64>,
     pub(crate) micros: u64,
 }
 
 /// The summary of an answer that is still coming.
 #[derive(Debug)]
-pub(crate) struct Tally {
+pub struct Tally {
     started: u64,
     error: Option<(String, String)>,
-    pub(crate) rows: RowCounts,
+    pub rows: RowCounts,
     checksum: Option<Box<Checksum>>,
 }
 
@@ -38,7 +38,7 @@ struct Checksum {
 }
 
 impl Tally {
-    pub(crate) fn new(compares: bool) -> Self {
+    pub fn new(compares: bool) -> Self {
         Self {
             started: micros(),
             error: None,
@@ -48,25 +48,25 @@ impl Tally {
     }
 
     /// The statement is sent now.
-    pub(crate) fn start_clock(&mut self) {
+    pub fn start_clock(&mut self) {
         self.started = micros();
     }
 
-    pub(crate) fn compares(&self) -> bool {
+    pub fn compares(&self) -> bool {
         self.checksum.is_some()
     }
 
     /// The answer has only a part of the rows, as that of a cursor.
-    pub(crate) fn forgo_comparison(&mut self) {
+    pub fn forgo_comparison(&mut self) {
         self.checksum = None;
     }
 
-    pub(crate) fn note_error(&mut self, code: &dyn fmt::Display, message: &str) {
+    pub fn note_error(&mut self, code: &dyn fmt::Display, message: &str) {
         self.error = Some((code.to_string(), excerpt(message.as_bytes())));
     }
 
     /// A message of the answer begins.
-    pub(crate) fn begin_message(&mut self, is_row: bool) {
+    pub fn begin_message(&mut self, is_row: bool) {
         let Some(checksum) = &mut self.checksum else {
             return;
         };
@@ -77,13 +77,13 @@ impl Tally {
     }
 
     /// More of that message's body.
-    pub(crate) fn add_bytes(&mut self, bytes: &[u8]) {
+    pub fn add_bytes(&mut self, bytes: &[u8]) {
         if let Some(checksum) = self.checksum.as_mut().filter(|sum| sum.is_in_row) {
             checksum.row.update(bytes);
         }
     }
 
-    pub(crate) fn finish(mut self) -> Answer {
+    pub fn finish(mut self) -> Answer {
         self.begin_message(false);
         Answer {
             error: self.error,

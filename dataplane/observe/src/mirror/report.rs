@@ -2,8 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Answer, Job, Request, Unanswered};
-use crate::config::HostgroupId;
+use quorumsql_config::HostgroupId;
+use quorumsql_config::origin::Origin;
+use quorumsql_wire::sql::StatementFacts;
+
+use super::{Answer, Unanswered};
 use crate::stats::ProtocolCells;
 use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
 
@@ -48,8 +51,8 @@ pub struct MirrorRow {
 
 /// Those of one worker and protocol.
 #[derive(Debug)]
-pub(crate) struct Report {
-    pub(crate) rows: RecentRows<MirrorKey, MirrorRow>,
+pub struct Report {
+    pub rows: RecentRows<MirrorKey, MirrorRow>,
     /// Unix time.
     last_logged: u64,
 }
@@ -106,33 +109,35 @@ impl MirrorRow {
 
 impl Report {
     /// The share of one of `workers`.
-    pub(crate) fn new(workers: usize) -> Self {
+    pub fn new(workers: usize) -> Self {
         Self {
             rows: RecentRows::new(workers),
             last_logged: 0,
         }
     }
 
-    pub(super) fn add<R: Request>(
+    /// Counts the `outcome` of a copy for `hostgroup`, and compares it with the `original` answer.
+    pub fn add(
         &mut self,
         stats: &ProtocolCells,
-        job: &Job<R>,
+        (origin, hostgroup): (&Origin, HostgroupId),
+        facts: &StatementFacts,
+        original: &Answer,
         outcome: &Result<Answer, Unanswered>,
     ) {
-        let (origin, hostgroup) = (&job.client.origin, job.plan.hostgroup);
         let key = MirrorKey {
             hostgroup,
             schema: origin.schema.clone(),
             user: origin.user.clone(),
-            digest: job.facts.digest,
+            digest: facts.digest,
         };
         let row = self.rows.row(key, || MirrorRow {
-            text: excerpt(&job.facts.digest_text),
+            text: excerpt(&facts.digest_text),
             ..MirrorRow::default()
         });
         let (verb, cause) = match outcome {
             Ok(copy) => {
-                let differs = row.add_answers(&job.original, copy);
+                let differs = row.add_answers(original, copy);
                 stats.mirror_mismatches.add(differs.into());
                 return stats.mirror_answered.add(1);
             }
@@ -159,7 +164,7 @@ impl Report {
 }
 
 /// The rows of several workers as one table.
-pub(crate) fn merge(rows: Vec<(MirrorKey, MirrorRow)>) -> BTreeMap<MirrorKey, MirrorRow> {
+pub fn merge(rows: Vec<(MirrorKey, MirrorRow)>) -> BTreeMap<MirrorKey, MirrorRow> {
     let mut sums = BTreeMap::<_, MirrorRow>::new();
     for (key, row) in rows {
         let sum = sums.entry(key).or_default();

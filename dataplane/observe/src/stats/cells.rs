@@ -2,54 +2,14 @@
 //! other threads read them when statistics are asked for.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorumsql_types::Counter;
+use quorumsql_types::{HostgroupId, Protocol};
 
 use super::ConnectionWaits;
 use super::commands::CommandCells;
 use super::errors::ServerErrors;
-use crate::ids::{HostgroupId, Protocol};
-
-/// A counter with one writing thread.
-#[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
-
-impl Counter {
-    /// Adds `count`. Only the owning worker may call it: two writers would lose counts.
-    pub fn add(&self, count: u64) {
-        self.0.store(
-            self.0.load(Ordering::Relaxed).wrapping_add(count),
-            Ordering::Relaxed,
-        );
-    }
-
-    /// Takes `count` off, down to zero. Same rule as `add`.
-    pub fn sub(&self, count: u64) {
-        self.0.store(
-            self.0.load(Ordering::Relaxed).saturating_sub(count),
-            Ordering::Relaxed,
-        );
-    }
-
-    /// Raises the counter to `value` if it is lower. Same rule as `add`.
-    pub fn raise_to(&self, value: u64) {
-        if value > self.get() {
-            self.0.store(value, Ordering::Relaxed);
-        }
-    }
-
-    /// Replaces the value. Same rule as `add`.
-    pub(crate) fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
-    }
-
-    /// The present value, from any thread.
-    #[must_use]
-    pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-}
 
 /// What is counted of a protocol's sessions, said once: the cells of a worker, and their sums.
 macro_rules! session_counters {
@@ -222,17 +182,17 @@ pins,
 /// What one worker counts for a server's row.
 #[derive(Debug, Default)]
 pub struct RowCells {
-    pub(crate) used: Counter,
-    pub(crate) free: Counter,
-    pub(crate) ok: Counter,
-    pub(crate) err: Counter,
-    pub(crate) max_used: Counter,
+    pub used: Counter,
+    pub free: Counter,
+    pub ok: Counter,
+    pub err: Counter,
+    pub max_used: Counter,
     /// Writes that wait for their answers now.
-    pub(crate) writes_waiting: Counter,
+    pub writes_waiting: Counter,
     /// Writes that were answered, other than with "storage is full".
-    pub(crate) writes_answered: Counter,
+    pub writes_answered: Counter,
     /// Writes that failed because storage is full.
-    pub(crate) writes_full: Counter,
+    pub writes_full: Counter,
     /// Statements sent.
     pub queries: Counter,
     /// Bytes sent.
@@ -245,11 +205,11 @@ pub struct RowCells {
 #[derive(Debug, Default)]
 pub struct WorkerCells {
     protocols: [ProtocolCells; 2],
-    pub(crate) commands: [CommandCells; 2],
+    pub commands: [CommandCells; 2],
     /// Locked by the worker when a server answers with an error, and by readers.
-    pub(crate) errors: [Mutex<ServerErrors>; 2],
+    pub errors: [Mutex<ServerErrors>; 2],
     /// Locked by the worker when a statement has had to wait, and by readers.
-    pub(crate) waits: [Mutex<BTreeMap<HostgroupId, ConnectionWaits>>; 2],
+    pub waits: [Mutex<BTreeMap<HostgroupId, ConnectionWaits>>; 2],
     /// Session tasks that ended by a panic.
     pub panics: Counter,
 }

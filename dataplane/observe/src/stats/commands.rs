@@ -2,10 +2,8 @@
 
 use std::sync::LazyLock;
 
+use quorumsql_types::{Counter, Protocol};
 use quorumsql_wire::sql::StatementClass;
-
-use super::Counter;
-use crate::ids::Protocol;
 
 const MYSQL: &str = "\
     UNKNOWN ALTER_TABLE ALTER_VIEW ANALYZE_TABLE BEGIN CALL CHANGE_MASTER COMMIT CREATE_DATABASE CREATE_INDEX CREATE_TABLE \
@@ -45,7 +43,7 @@ const BOUNDS: [u64; 11] = [
 
 /// One worker's counters by class: microseconds, and executions by bucket.
 #[derive(Debug)]
-pub(crate) struct CommandCells(Box<[(Counter, [Counter; BOUNDS.len() + 1])]>);
+pub struct CommandCells(Box<[(Counter, [Counter; BOUNDS.len() + 1])]>);
 
 impl Default for CommandCells {
     fn default() -> Self {
@@ -59,7 +57,7 @@ impl Default for CommandCells {
 
 impl CommandCells {
     /// Counts one execution of a class of [`classify`]. Only the owning worker may call it.
-    pub(crate) fn record(&self, class: u64, micros: u64) {
+    pub fn record(&self, class: u64, micros: u64) {
         let (time, buckets) = &self.0[class as usize];
         time.add(micros);
         buckets[BOUNDS.iter().take_while(|bound| micros > **bound).count()].add(1);
@@ -83,7 +81,7 @@ impl CommandRow {
 }
 
 /// All classes, summed over the workers.
-pub(crate) fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandRow> {
+pub fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandRow> {
     let row = |(class, name): (usize, &'static String)| CommandRow {
         name,
         micros: workers.iter().map(|cells| cells.0[class].0.get()).sum(),
@@ -108,7 +106,7 @@ pub(crate) fn name(protocol: Protocol, class: StatementClass, text: &[u8]) -> &'
 
 /// The number of the class of a digest text.
 #[cold]
-pub(crate) fn classify(protocol: Protocol, class: StatementClass, text: &[u8]) -> u64 {
+pub fn classify(protocol: Protocol, class: StatementClass, text: &[u8]) -> u64 {
     let start = String::from_utf8_lossy(&text[..text.len().min(256)]).to_ascii_uppercase();
     let start = start
         .strip_prefix("/*")

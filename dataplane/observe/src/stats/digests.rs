@@ -7,17 +7,16 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorumsql_config::intern::HashedMap;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::workload::Class;
 use quorumsql_io::TICK;
+use quorumsql_types::{Counter, HostgroupId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Counter;
 use super::histogram::{Histogram, Percentiles};
 use super::seqlock::SeqLock;
-use crate::ids::HostgroupId;
-use crate::intern::HashedMap;
-use crate::origin::Origin;
-use crate::workload::Class;
-use crate::workload::stats::ClassCells;
+use crate::stats::classes::ClassCells;
 
 /// Most entries of a node, per protocol.
 const MAX_ENTRIES: usize = 10_000;
@@ -63,25 +62,25 @@ impl DigestKey<'_> {
 
 /// Rows of one execution.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct RowCounts {
+pub struct RowCounts {
     /// Affected.
-    pub(crate) affected: u64,
+    pub affected: u64,
     /// Returned.
-    pub(crate) sent: u64,
+    pub sent: u64,
 }
 
 /// Where a statement is counted.
 #[derive(Debug)]
-pub(crate) struct Counted {
-    pub(crate) entry: Arc<DigestEntry>,
-    pub(crate) class: Class,
+pub struct Counted {
+    pub entry: Arc<DigestEntry>,
+    pub class: Class,
     /// Those of its class; `None` = it was answered here.
-    pub(crate) cells: Option<Arc<ClassCells>>,
+    pub cells: Option<Arc<ClassCells>>,
 }
 
 /// The cells of one digest on one worker.
 #[derive(Debug)]
-pub(crate) struct DigestEntry {
+pub struct DigestEntry {
     hostgroup: Option<HostgroupId>,
     schema: Box<str>,
     user: Box<str>,
@@ -89,9 +88,9 @@ pub(crate) struct DigestEntry {
     digest: u64,
     text: Box<[u8]>,
     /// Its command class, set before its first execution is counted.
-    pub(crate) command: Counter,
+    pub command: Counter,
     /// The workload class of its latest executions, by its position in [`Class::ALL`].
-    pub(crate) workload: Counter,
+    pub workload: Counter,
     first_tick: u64,
     /// Guards the counters below, so that a row never shows half an execution.
     lock: SeqLock,
@@ -150,27 +149,27 @@ impl DigestEntry {
     }
 
     /// Whether a statement that ran on `hostgroup` may be counted here, with or without regard to the client.
-    pub(crate) fn may_count(&self, hostgroup: Option<HostgroupId>, by_client: bool) -> bool {
+    pub fn may_count(&self, hostgroup: Option<HostgroupId>, by_client: bool) -> bool {
         self.hostgroup == hostgroup
             && self.client.is_empty() != by_client
             && !self.retired.load(Ordering::Relaxed)
     }
 
     /// Whether sessions of `origin` are counted here, if the client is regarded or [`Self::may_count`] says that it is not.
-    pub(crate) fn is_of(&self, origin: &Origin) -> bool {
+    pub fn is_of(&self, origin: &Origin) -> bool {
         self.schema == origin.schema
             && self.user == origin.user
             && (self.client.is_empty() || self.client == origin.client_addr)
     }
 
     /// Whether nothing has been counted here.
-    pub(crate) fn is_new(&self) -> bool {
+    pub fn is_new(&self) -> bool {
         self.sums[0].get() == 0
     }
 
     /// Counts one execution. Only the owning worker may call it.
     #[inline]
-    pub(crate) fn record(&self, tick: u64, micros: u64, rows: RowCounts) {
+    pub fn record(&self, tick: u64, micros: u64, rows: RowCounts) {
         self.lock.write(|| {
             self.add(tick, [1, micros, rows.affected, rows.sent], micros, micros);
             self.histogram.add(micros);
@@ -247,16 +246,16 @@ type Entries = HashedMap<Arc<DigestEntry>>;
 
 /// The digests of one worker.
 #[derive(Debug)]
-pub(crate) struct Digests {
+pub struct Digests {
     entries: Entries,
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     max_entries: usize,
     max_bytes: usize,
 }
 
 impl Digests {
     /// The share of one of `workers`.
-    pub(crate) fn new(workers: usize) -> Self {
+    pub fn new(workers: usize) -> Self {
         Self {
             entries: Entries::default(),
             bytes: 0,
@@ -267,7 +266,7 @@ impl Digests {
 
     /// The cells of `key`, made at its first statement. `tick` is the worker's time.
     #[cold]
-    pub(crate) fn entry(&mut self, key: &DigestKey<'_>, tick: u64) -> Arc<DigestEntry> {
+    pub fn entry(&mut self, key: &DigestKey<'_>, tick: u64) -> Arc<DigestEntry> {
         let hash = key.hash();
         let free = match self.find(hash, key) {
             Ok(entry) => return Arc::clone(entry),
@@ -303,17 +302,17 @@ impl Digests {
     }
 
     /// All entries, shared.
-    pub(crate) fn list(&self) -> Vec<Arc<DigestEntry>> {
+    pub fn list(&self) -> Vec<Arc<DigestEntry>> {
         self.entries.values().cloned().collect()
     }
 
     /// All entries; the worker counts on from nothing.
-    pub(crate) fn take(&mut self) -> Vec<Arc<DigestEntry>> {
+    pub fn take(&mut self) -> Vec<Arc<DigestEntry>> {
         self.take_until(u64::MAX)
     }
 
     /// The entries that have not run since `tick`.
-    pub(crate) fn take_until(&mut self, tick: u64) -> Vec<Arc<DigestEntry>> {
+    pub fn take_until(&mut self, tick: u64) -> Vec<Arc<DigestEntry>> {
         let (taken, kept): (Vec<_>, _) = std::mem::take(&mut self.entries)
             .into_values()
             .partition(|entry| entry.last_tick.get() <= tick);
@@ -404,7 +403,7 @@ pub struct DigestRow {
 }
 
 /// The entries of several workers as rows, in the order of their keys; each worker with its own time in ticks.
-pub(crate) fn merge(workers: &[(Vec<Arc<DigestEntry>>, u64)]) -> Vec<DigestRow> {
+pub fn merge(workers: &[(Vec<Arc<DigestEntry>>, u64)]) -> Vec<DigestRow> {
     let entries = workers
         .iter()
         .flat_map(|(entries, tick)| entries.iter().map(|entry| (entry, *tick)));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use crate::ids::{HostgroupId, ServerAddress};
+use quorumsql_types::{HostgroupId, ServerAddress};
 
 /// Most rows, and most totals, of one worker and protocol. Clients can choose codes and schemas.
 const MAX_ROWS: usize = 1000;
@@ -42,7 +42,7 @@ pub struct ErrorRow {
 
 impl ErrorRow {
     /// Adds these occurrences to `rows`.
-    pub(crate) fn add_to(self, key: ErrorKey, rows: &mut BTreeMap<ErrorKey, Self>) {
+    pub fn add_to(self, key: ErrorKey, rows: &mut BTreeMap<ErrorKey, Self>) {
         let Some(row) = rows.get_mut(&key) else {
             return drop(rows.insert(key, self));
         };
@@ -56,23 +56,23 @@ impl ErrorRow {
 
 /// The errors of one worker and protocol.
 #[derive(Debug, Default)]
-pub(crate) struct ServerErrors {
+pub struct ServerErrors {
     /// Since the last reset. When it is full, the row that was seen longest ago makes room.
-    pub(crate) rows: BTreeMap<ErrorKey, ErrorRow>,
+    pub rows: BTreeMap<ErrorKey, ErrorRow>,
     /// Since the start. When it is full, new sources are left out.
-    pub(crate) totals: BTreeMap<ErrorSource, u64>,
+    pub totals: BTreeMap<ErrorSource, u64>,
     /// The same for connections that could not be opened, or were lost.
-    pub(crate) failures: BTreeMap<ErrorSource, u64>,
+    pub failures: BTreeMap<ErrorSource, u64>,
 }
 
-pub(crate) fn count(totals: &mut BTreeMap<ErrorSource, u64>, source: ErrorSource) {
+pub fn count(totals: &mut BTreeMap<ErrorSource, u64>, source: ErrorSource) {
     if totals.len() < MAX_ROWS || totals.contains_key(&source) {
         *totals.entry(source).or_default() += 1;
     }
 }
 
 impl ServerErrors {
-    pub(crate) fn note(
+    pub fn note(
         &mut self,
         source: ErrorSource,
         user: &str,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::Counter;
+use quorumsql_types::Counter;
 
 /// Cells: 1 µs to 2^28 µs (four and a half minutes); what is longer counts in the last one.
 const CELLS: usize = 112;

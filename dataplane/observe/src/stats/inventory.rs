@@ -5,22 +5,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::origin::Origin;
 use quorumsql_io::{Endpoint, Link};
+use quorumsql_types::{HostgroupId, ServerAddress};
 use rustls::ProtocolVersion;
-
-use crate::ids::{HostgroupId, ServerAddress};
-use crate::origin::Origin;
 
 /// Bytes that are shown of a statement.
 const MAX_TEXT: usize = 2048;
 
 /// A digest text as it is shown.
-pub(crate) fn shown(text: &[u8]) -> String {
+pub fn shown(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
 }
 
 /// The TLS version of a connection; empty = none.
-pub(crate) fn tls_version(link: &Link) -> &'static str {
+pub fn tls_version(link: &Link) -> &'static str {
     match link.tls().and_then(|tls| tls.protocol_version()) {
         None => "",
         Some(ProtocolVersion::TLSv1_2) => "TLSv1.2",
@@ -34,7 +33,7 @@ pub struct SessionSummary {
     /// The hostgroup that it uses or waits for.
     pub hostgroup: Option<HostgroupId>,
     /// The class of the statement that a server runs for it.
-    pub running: Option<crate::workload::Class>,
+    pub running: Option<quorumsql_config::workload::Class>,
     /// A transaction is open.
     pub in_transaction: bool,
     /// Session state ties it to its server connection.
@@ -141,13 +140,13 @@ pub struct PreparedRow {
 
 /// Handles of prepared statements, by the hash of the pool key and the key of the statement.
 #[derive(Debug, Default)]
-pub(crate) struct PreparedHandles {
+pub struct PreparedHandles {
     clients: HashMap<(u64, u64), PreparedRow>,
     servers: HashMap<(u64, u64), u64>,
 }
 
 impl PreparedHandles {
-    pub(crate) fn add_client(
+    pub fn add_client(
         &mut self,
         pool: u64,
         statement: u64,
@@ -159,11 +158,11 @@ impl PreparedHandles {
             .clients += 1;
     }
 
-    pub(crate) fn add_server(&mut self, pool: u64, statements: impl Iterator<Item = u64>) {
+    pub fn add_server(&mut self, pool: u64, statements: impl Iterator<Item = u64>) {
         statements.for_each(|statement| *self.servers.entry((pool, statement)).or_default() += 1);
     }
 
-    pub(crate) fn rows(self) -> Vec<PreparedRow> {
+    pub fn rows(self) -> Vec<PreparedRow> {
         self.clients
             .into_iter()
             .map(|(key, row)| PreparedRow {

@@ -1,35 +1,24 @@
 //! Counters of the data plane: cells per worker, summed when they are read.
 
 mod cells;
-pub(crate) mod commands;
-pub(crate) mod digests;
-pub(crate) mod errors;
+pub mod classes;
+pub mod commands;
+pub mod digests;
+pub mod errors;
 mod histogram;
 pub mod inventory;
-pub(crate) mod recent;
+pub mod recent;
 mod seqlock;
-mod settings;
 
-pub use cells::{Counter, ProtocolCells, RowCells, SessionStats, WorkerCells};
+use quorumsql_config::rules::RuleHits;
+use quorumsql_types::{HostgroupId, Protocol, ServerAddress, ServerStatus};
+
+pub use cells::{ProtocolCells, RowCells, SessionStats, WorkerCells};
 pub use commands::CommandRow;
 pub use digests::{DigestKey, DigestRow};
 pub use errors::{ErrorKey, ErrorRow, ErrorSource};
 pub use histogram::Percentiles;
 pub(crate) use histogram::WideHistogram;
-pub use settings::StatsSettings;
-
-use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus};
-
-/// A rule's counters; they start at zero whenever the rules change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct RuleHits {
-    /// The rule.
-    pub rule_id: RuleId,
-    /// Statements that it matched.
-    pub hits: u64,
-    /// Of these, statements that the routing guard sent elsewhere or refused.
-    pub guarded: u64,
-}
 
 /// The statements of a hostgroup that found no idle connection, and opened one or waited.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -85,7 +74,7 @@ pub struct Stats {
     /// MySQL's and PostgreSQL's sessions.
     pub sessions: [SessionStats; 2],
     /// MySQL's and PostgreSQL's query cache.
-    pub caches: [crate::cache::CacheStats; 2],
+    pub caches: [CacheStats; 2],
     /// Sessions that each worker has.
     pub workers: Vec<usize>,
     /// Session tasks that ended by a panic.
@@ -105,10 +94,21 @@ impl Stats {
         &self.rules[protocol.index()]
     }
 
-    pub(crate) fn add_worker(&mut self, cells: &WorkerCells) {
+    pub fn add_worker(&mut self, cells: &WorkerCells) {
         self.panics += cells.panics.get();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             self.sessions[protocol.index()].add(cells.protocol(protocol));
         }
     }
+}
+
+/// What the cache of one protocol holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CacheStats {
+    /// Results now.
+    pub entries: u64,
+    /// Their bytes, with keys and bookkeeping.
+    pub bytes: u64,
+    /// Results that have expired, or were replaced, evicted or flushed.
+    pub purged: u64,
 }

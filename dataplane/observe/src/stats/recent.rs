@@ -11,7 +11,7 @@ const MAX_TEXT: usize = 2048;
 
 /// One worker's rows. When it is full, the tenth that was used longest ago goes.
 #[derive(Debug)]
-pub(crate) struct RecentRows<K, V> {
+pub struct RecentRows<K, V> {
     /// Each with the number of its last use.
     rows: HashMap<K, (u64, V)>,
     uses: u64,
@@ -20,7 +20,7 @@ pub(crate) struct RecentRows<K, V> {
 
 impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
     /// The share of one of `workers`.
-    pub(crate) fn new(workers: usize) -> Self {
+    pub fn new(workers: usize) -> Self {
         Self {
             rows: HashMap::new(),
             uses: 0,
@@ -29,7 +29,7 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
     }
 
     /// The row of `key`, made at its first use.
-    pub(crate) fn row(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
+    pub fn row(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
         if self.rows.len() >= self.limit && !self.rows.contains_key(&key) {
             let mut uses: Vec<_> = self.rows.values().map(|(used, _)| *used).collect();
             let last = *uses.select_nth_unstable(self.limit / 10).1;
@@ -42,7 +42,7 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
     }
 
     /// All rows; `take` empties the table.
-    pub(crate) fn list(&mut self, take: bool) -> Vec<(K, V)> {
+    pub fn list(&mut self, take: bool) -> Vec<(K, V)> {
         let copy = |(key, (_, row)): (&K, &(u64, V))| (key.clone(), row.clone());
         let rows = self.rows.iter().map(copy).collect();
         if take {
@@ -53,11 +53,11 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
 }
 
 /// A client's or a server's text, as a row keeps it.
-pub(crate) fn excerpt(text: &[u8]) -> String {
+pub fn excerpt(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
 }
 
-pub(crate) fn unix_seconds() -> u64 {
+pub fn unix_seconds() -> u64 {
     SystemTime::UNIX_EPOCH
         .elapsed()
         .map_or(0, |time| time.as_secs())

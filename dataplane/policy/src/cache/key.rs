@@ -4,14 +4,14 @@ use std::hash::{Hash, Hasher};
 
 /// All that can change a result, in full: equal hashes alone never give one client another's rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct CacheKey(Vec<u8>);
+pub struct CacheKey(Vec<u8>);
 
 impl CacheKey {
     /// Bytes of the longest statement, with its parameters, that is cached.
-    pub(crate) const MAX_STATEMENT: usize = 1 << 20;
+    pub const MAX_STATEMENT: usize = 1 << 20;
 
     /// `Hash` writes lengths and ends, so that different parts never give the same bytes.
-    pub(crate) fn of(parts: impl Hash) -> Self {
+    pub fn of(parts: impl Hash) -> Self {
         let mut bytes = Recorder(Vec::with_capacity(512));
         parts.hash(&mut bytes);
         Self(bytes.0)

@@ -16,47 +16,20 @@ mod timeout;
 
 use std::time::Duration;
 
-pub(crate) use key::CacheKey;
-pub(crate) use read::{CacheStep, CachedRead};
-pub use store::CacheStats;
-pub(crate) use store::{CachedResult, QueryCache};
-pub(crate) use timeout::{Timeout, TimeoutKind};
+use quorumsql_config::CacheSettings;
+use quorumsql_config::HostgroupId;
 
-use crate::config::HostgroupId;
-
-/// The variables of the cache.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CacheSettings {
-    /// `query_cache_size_MB`, in bytes; 0 = off.
-    pub size: usize,
-    /// `threshold_resultset_size`: bytes of the largest result that is stored.
-    pub max_result: usize,
-    /// `query_cache_soft_ttl_pct`; 0 = off.
-    pub soft_ttl_pct: u8,
-    /// `query_cache_stores_empty_result`.
-    pub stores_empty_result: bool,
-    /// `query_cache_handle_warnings`: results with warnings are stored, without them.
-    pub handle_warnings: bool,
-}
-
-impl Default for CacheSettings {
-    fn default() -> Self {
-        Self {
-            size: 256 << 20,
-            max_result: 4 << 20,
-            soft_ttl_pct: 0,
-            stores_empty_result: true,
-            handle_warnings: false,
-        }
-    }
-}
+pub use key::CacheKey;
+pub use read::{CacheStep, CachedRead};
+pub use store::{CachedResult, QueryCache};
+pub use timeout::{Timeout, TimeoutKind};
 
 /// How one statement of one session may use the cache. Times are of
 /// [`micros`](quorumsql_io::ticker::micros).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct CachePolicy {
+pub struct CachePolicy {
     /// The hostgroup that the rules chose, wherever the statement runs.
-    pub(crate) hostgroup: HostgroupId,
+    pub hostgroup: HostgroupId,
     pub(crate) ttl: Duration,
     /// The longest wait for an equal statement.
     pub(crate) patience: Duration,
@@ -67,7 +40,7 @@ pub(crate) struct CachePolicy {
     /// A result must have all that the writer had committed at this time.
     pub(crate) since: u64,
     /// The variables, with what the rules overrule.
-    pub(crate) settings: CacheSettings,
+    pub settings: CacheSettings,
 }
 
 impl CachePolicy {

@@ -4,22 +4,23 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig};
+use quorumsql_io::Ticker;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::stats::ProtocolCells;
+use quorumsql_servers::consistency::Readers;
+use quorumsql_servers::pool::ServerRow;
 use tokio::sync::watch;
 
 use super::store::{Claim, Found, Outcome, micros_of};
-use super::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
-use crate::config::{HostgroupId, Protocol, ProtocolConfig};
-use crate::consistency;
-use crate::pool::ServerRow;
-use crate::worker::WorkerContext;
+use super::{CacheKey, CachePolicy, CachedResult, QueryCache, Timeout, TimeoutKind};
 
 /// No result is longer, whatever the variables say: MySQL splits longer rows into several packets.
 const MAX_RESULT: usize = (16 << 20) - 1;
 
 /// A statement that may be answered from the cache. Dropping it is always right.
 #[derive(Debug)]
-pub(crate) struct CachedRead {
+pub struct CachedRead {
     protocol: Protocol,
     key: CacheKey,
     policy: CachePolicy,
@@ -54,7 +55,7 @@ enum State {
 
 /// What the session does next.
 #[derive(Debug)]
-pub(crate) enum CacheStep {
+pub enum CacheStep {
     /// It sends this.
     Hit(Arc<CachedResult>),
     /// It awaits [`CachedRead::wait`], and asks again.
@@ -68,7 +69,7 @@ pub(crate) enum CacheStep {
 }
 
 impl CachedRead {
-    pub(crate) fn new(
+    pub fn new(
         protocol: Protocol,
         key: CacheKey,
         policy: CachePolicy,
@@ -89,8 +90,13 @@ impl CachedRead {
 
     /// Looks for the result. `limit` is the node's for the statement. Once the statement is to run,
     /// every later step says `Run`.
-    pub(crate) fn step(&mut self, ctx: &WorkerContext, limit: Duration) -> CacheStep {
-        let (stats, now) = (ctx.stats(self.protocol), micros());
+    pub fn step(
+        &mut self,
+        cache: &Arc<QueryCache>,
+        stats: &ProtocolCells,
+        limit: Duration,
+    ) -> CacheStep {
+        let now = micros();
         let hit = |result: Arc<CachedResult>| {
             stats.cache_hits.add(1);
             stats.cache_bytes_out.add(result.bytes.len() as u64);
@@ -124,7 +130,6 @@ impl CachedRead {
             stats.cache_misses.add(1);
             return CacheStep::TimedOut(self.timeout_kind());
         }
-        let cache = &ctx.shared().caches[self.protocol.index()];
         match cache.find(&self.key, &self.policy, now < self.deadline, now) {
             Found::Result(result) => hit(result),
             Found::Flight(flight) => {
@@ -158,22 +163,22 @@ impl CachedRead {
     }
 
     /// The limit for which the session's timer runs.
-    pub(crate) fn timeout_kind(&self) -> TimeoutKind {
+    pub fn timeout_kind(&self) -> TimeoutKind {
         self.timeout()
             .map_or(TimeoutKind::Node, |timeout| timeout.kind)
     }
 
     /// Others may wait for its answer, so a client that does not read must not hold it up.
-    pub(crate) fn is_recording(&self) -> bool {
+    pub fn is_recording(&self) -> bool {
         matches!(self.state, State::Recording { .. })
     }
 
     /// If it waits for an equal statement: the end of that, of the patience, or of its time.
-    pub(crate) fn wait(&self, ctx: &WorkerContext) -> Option<impl Future<Output = ()> + use<>> {
+    pub fn wait(&self, ticker: &Ticker) -> Option<impl Future<Output = ()> + use<>> {
         let State::Waiting(flight) = &self.state else {
             return None;
         };
-        let (mut flight, ticker) = (flight.clone(), ctx.ticker().clone());
+        let (mut flight, ticker) = (flight.clone(), ticker.clone());
         let now = micros();
         let patience = Duration::from_micros(self.deadline.saturating_sub(now));
         let left = self
@@ -187,7 +192,7 @@ impl CachedRead {
     }
 
     /// The statement is sent to this server, perhaps not for the first time.
-    pub(crate) fn on_sent(&mut self, ctx: &WorkerContext, side: &ProtocolConfig, row: &ServerRow) {
+    pub fn on_sent(&mut self, readers: &Readers, side: &ProtocolConfig, row: &ServerRow) {
         if let State::Recording {
             claim,
             applied,
@@ -198,21 +203,22 @@ impl CachedRead {
         {
             (*hostgroup, *sent) = (row.hostgroup(), micros());
             let needed = self.policy.needed_of(*hostgroup);
-            *applied =
-                consistency::proven_time(ctx, (self.protocol, side), row, needed).min(claim.asked);
+            *applied = readers
+                .proven_time((self.protocol, side), row, needed)
+                .min(claim.asked);
             bytes.clear();
         }
     }
 
     /// The statement is being cancelled. Its answer is not shared even if it looks whole, as that
     /// of MySQL's `SLEEP()` does.
-    pub(crate) fn abandon(&mut self) {
+    pub fn abandon(&mut self) {
         self.end_recording(Outcome::Abandoned(self.server_timeout));
     }
 
     /// The server has ended the statement at its time limit. That may be a default of the account
     /// or the server, which the waiters learn only so.
-    pub(crate) fn on_server_timeout(&mut self, kind: TimeoutKind) {
+    pub fn on_server_timeout(&mut self, kind: TimeoutKind) {
         self.server_timeout = self
             .server_timeout
             .or(Timeout::new(kind, self.time_on_server()));
@@ -227,7 +233,7 @@ impl CachedRead {
     }
 
     /// The client is sent `more` of the answer.
-    pub(crate) fn record(&mut self, ctx: &WorkerContext, more: &[u8]) {
+    pub fn record(&mut self, stats: &ProtocolCells, more: &[u8]) {
         let State::Recording { bytes, .. } = &mut self.state else {
             return;
         };
@@ -235,15 +241,15 @@ impl CachedRead {
         if bytes.len() + more.len() <= settings.max_result.min(settings.size).min(MAX_RESULT) {
             bytes.extend_from_slice(more);
         } else {
-            ctx.stats(self.protocol).cache_too_large.add(1);
+            stats.cache_too_large.add(1);
             self.end_recording(Outcome::Private);
         }
     }
 
     /// The answer is whole. `check` gives the number of its rows if any session may be sent it.
-    pub(crate) fn finish(
+    pub fn finish(
         &mut self,
-        ctx: &WorkerContext,
+        stats: &ProtocolCells,
         check: impl FnOnce(&mut [u8], &CachePolicy) -> Option<u64>,
     ) {
         // A time limit ends some of MySQL's functions without an error.
@@ -280,7 +286,6 @@ impl CachedRead {
             expires: now.saturating_add(micros_of(self.policy.ttl)),
         };
         if claim.store(result, settings.size) {
-            let stats = ctx.stats(self.protocol);
             stats.cache_sets.add(1);
             stats.cache_bytes_in.add(length);
         }

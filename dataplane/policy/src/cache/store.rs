@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_config::HostgroupId;
+use quorumsql_config::intern::HashedMap;
+use quorumsql_observe::stats::CacheStats;
 use tokio::sync::watch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{CacheKey, CachePolicy, Timeout};
-use crate::config::HostgroupId;
-use crate::intern::HashedMap;
 
 const SHARDS: usize = 64;
 /// What a result takes beside its key and its bytes.
@@ -24,9 +25,9 @@ const SWEEP: usize = 256;
 
 /// An answer as its first client received it. Times are microseconds of the monotonic clock.
 #[derive(Debug)]
-pub(crate) struct CachedResult {
-    pub(crate) bytes: Box<[u8]>,
-    pub(crate) rows: u64,
+pub struct CachedResult {
+    pub bytes: Box<[u8]>,
+    pub rows: u64,
     pub(super) key: Box<[u8]>,
     /// Where its statement ran.
     pub(super) hostgroup: HostgroupId,
@@ -107,20 +108,9 @@ pub(super) struct Claim {
     waiters: Option<watch::Sender<Option<Outcome>>>,
 }
 
-/// What the cache of one protocol holds.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct CacheStats {
-    /// Results now.
-    pub entries: u64,
-    /// Their bytes, with keys and bookkeeping.
-    pub bytes: u64,
-    /// Results that have expired, or were replaced, evicted or flushed.
-    pub purged: u64,
-}
-
 /// The cache of one protocol.
 #[derive(Debug)]
-pub(crate) struct QueryCache {
+pub struct QueryCache {
     shards: Box<[Mutex<Shard>]>,
     /// Random, so that no client can choose a key that displaces another.
     seed: u64,
@@ -135,7 +125,7 @@ impl Default for QueryCache {
     fn default() -> Self {
         Self {
             shards: (0..SHARDS).map(|_| Mutex::default()).collect(),
-            seed: crate::worker::random_u64(),
+            seed: quorumsql_io::random::random_u64(),
             bytes: AtomicUsize::default(),
             entries: AtomicU64::default(),
             purged: AtomicU64::default(),
@@ -237,7 +227,7 @@ impl QueryCache {
     }
 
     /// Removes results that have expired, and others while there are more than `limit` bytes.
-    pub(crate) fn sweep(&self, limit: usize, now: u64) {
+    pub fn sweep(&self, limit: usize, now: u64) {
         if self.entries.load(Relaxed) == 0 {
             return;
         }
@@ -253,7 +243,7 @@ impl QueryCache {
     }
 
     /// Forgets all results, also those of statements that have begun and not ended.
-    pub(crate) fn flush(&self) {
+    pub fn flush(&self) {
         for shard in &self.shards {
             let mut shard = shard.lock();
             shard.flushes += 1;
@@ -263,7 +253,7 @@ impl QueryCache {
         }
     }
 
-    pub(crate) fn stats(&self) -> CacheStats {
+    pub fn stats(&self) -> CacheStats {
         CacheStats {
             entries: self.entries.load(Relaxed),
             bytes: self.bytes.load(Relaxed) as u64,

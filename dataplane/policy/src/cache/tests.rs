@@ -1,6 +1,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_observe::stats::CacheStats;
+
 use super::store::{Claim, Found, Outcome};
 use super::*;
 

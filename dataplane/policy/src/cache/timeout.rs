@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// The setting that limits a statement's time. Its client expects that setting's error.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum TimeoutKind {
+pub enum TimeoutKind {
     /// A rule's `timeout`, or `default_query_timeout`.
     Node,
     /// PostgreSQL's `statement_timeout`.
@@ -18,7 +18,7 @@ pub(crate) enum TimeoutKind {
 
 /// A time limit; the shorter one sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Timeout {
+pub struct Timeout {
     pub(super) limit: Duration,
     pub(super) kind: TimeoutKind,
 }
@@ -30,7 +30,7 @@ impl Timeout {
     }
 
     /// Reads a value that a server has accepted for its setting.
-    pub(crate) fn parse(kind: TimeoutKind, value: &str) -> Option<Self> {
+    pub fn parse(kind: TimeoutKind, value: &str) -> Option<Self> {
         let value = value.trim();
         let number = value.trim_end_matches(char::is_alphabetic);
         let unit = match &value[number.len()..] {

@@ -1,11 +1,12 @@
 //! The steps of EXPLAIN RULES for hints, rewriting, delays and retries.
 
+use quorumsql_config::Variables;
+use quorumsql_config::rules::RuleOutcome;
+
 use super::ExplainStep;
-use crate::config::Variables;
 use crate::pipeline::Run;
 use crate::pipeline::attempts::{self, Failure};
 use crate::pipeline::hints::HintResult;
-use crate::rules::RuleOutcome;
 
 pub(super) fn hints(result: &HintResult<'_>) -> impl Iterator<Item = ExplainStep> {
     let hostgroup = result.hostgroup.map(|hint| {

@@ -1,8 +1,10 @@
 //! The firewall's step.
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::whitelist::Mode;
+
 use super::ExplainStep;
-use crate::firewall::{Mode, Verdict};
-use crate::origin::Origin;
+use crate::firewall::Verdict;
 
 pub(super) fn step(origin: &Origin, verdict: &Verdict<'_>) -> ExplainStep {
     let account = format!(

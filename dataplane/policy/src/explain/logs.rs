@@ -1,8 +1,9 @@
 //! Whether the logs get a statement.
 
+use quorumsql_config::Variables;
+use quorumsql_config::logs::LogKind;
+
 use super::ExplainStep;
-use crate::config::Variables;
-use crate::logs::LogKind;
 
 /// A step for each log that is on, or that a rule asks for. `rule` is the column `log`.
 pub(super) fn explain(variables: &Variables, rule: Option<bool>) -> Vec<ExplainStep> {

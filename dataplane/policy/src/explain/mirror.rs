@@ -1,7 +1,8 @@
 //! The step of mirroring.
 
+use quorumsql_observe::mirror::MirrorPlan;
+
 use super::ExplainStep;
-use crate::pipeline::mirror::MirrorPlan;
 
 pub(super) fn step(plan: &MirrorPlan) -> ExplainStep {
     let copy = format!("a copy for hostgroup {}", plan.hostgroup.0);

@@ -14,28 +14,28 @@ mod workload;
 use std::cell::{Cell, RefCell, RefMut};
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
-
-use crate::config::{
+use quorumsql_config::mapping::Mapping;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::{RuleInput, RuleOutcome};
+use quorumsql_config::workload::Class;
+use quorumsql_config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuleId,
     RuntimeConfig, RuntimeState, User,
 };
-use crate::consistency::{ReaderChoice, Refusals};
+use quorumsql_observe::statement::{KnownStatement, StatementCache};
+use quorumsql_observe::stats::PoolRow;
+use quorumsql_servers::consistency::{ReaderChoice, Refusals};
+use quorumsql_servers::pins::mysql::is_vouched;
+use quorumsql_servers::sharing::Databases;
+use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
+
 use crate::firewall::Verdict;
-use crate::logins::mapping::Mapping;
-use crate::origin::Origin;
 use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::hints::HintResult;
 use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Route, RouteInput};
-use crate::pipeline::scan::{KnownStatement, StatementCache};
 use crate::pipeline::workload::RouteResult;
 use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
-use crate::rules::{RuleInput, RuleOutcome};
-use crate::session::mysql::affinity::is_vouched;
-use crate::sharing::Databases;
-use crate::stats::PoolRow;
-use crate::workload::Class;
 use steps::{answered, consistency, default, guard, parsed, refused, rule, servers};
 
 /// What is asked. The session that is imagined has just logged in: no transaction, no pin.
@@ -90,7 +90,7 @@ impl ExplainStep {
 }
 
 /// Tells what would become of the statement in this state; `pool` says how its servers are now.
-pub(crate) fn explain(
+pub fn explain(
     state: &RuntimeState,
     pool: &[PoolRow],
     refusals: &Refusals,
@@ -173,7 +173,7 @@ struct NewSession<'a> {
     question: &'a ExplainQuery,
     user: Option<&'a Arc<User>>,
     mapping: Mapping<'a>,
-    version_source: crate::config::VersionSource,
+    version_source: quorumsql_config::VersionSource,
     origin: Arc<Origin>,
 }
 
@@ -322,7 +322,7 @@ impl Context for Recorder<'_> {
         steps.into_iter().any(|step| step.result == "eligible")
     }
 
-    fn on_workload_route(&self, row: crate::workload::Route, result: RouteResult) {
+    fn on_workload_route(&self, row: quorumsql_config::workload::Route, result: RouteResult) {
         self.route.set(Some(workload::route(row, result)));
     }
 

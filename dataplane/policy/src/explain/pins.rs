@@ -1,14 +1,15 @@
 //! What EXPLAIN RULES tells of pins, in the words of the process list.
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use quorumsql_servers::pins;
+use quorumsql_servers::pins::mysql::{ConnectionAffinity, Failed, StatementTraits};
+use quorumsql_servers::pins::pgsql::{Pin, PinSet};
+use quorumsql_servers::sharing::{Databases, Judgement, Key};
 use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts};
 
 use super::{ExplainStep, NewSession};
-use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use crate::pipeline::Run;
-use crate::rules::Multiplex;
-use crate::session::mysql::affinity::{ConnectionAffinity, Failed, StatementTraits};
-use crate::session::pgsql::pins::{Pin, PinSet};
-use crate::sharing::{Databases, Judgement, Key, pins};
 
 /// A step for each reason, and the hostgroup where the statement runs then.
 pub(super) fn explain(

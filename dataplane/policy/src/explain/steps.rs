@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
-
-use super::{ExplainQuery, ExplainStep};
-use crate::config::{
+use quorumsql_config::rules::Tried;
+use quorumsql_config::{
     Balance, GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
     ServerStatus, User, VersionSource,
 };
+use quorumsql_observe::stats::PoolRow;
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
+
+use super::{ExplainQuery, ExplainStep};
 use crate::pipeline::cache::CacheDecision;
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
-use crate::rules::Tried;
-use crate::stats::PoolRow;
 
 pub(super) fn parsed(scan: &StatementFacts) -> ExplainStep {
     let text = String::from_utf8_lossy(&scan.digest_text);
@@ -83,7 +83,7 @@ pub(super) fn answered(scan: &StatementFacts, version: VersionSource) -> Option<
 }
 
 /// The only step for a user whose statements no rule sees.
-pub(super) fn fast_forward(user: &User, hostgroup: crate::config::HostgroupId) -> ExplainStep {
+pub(super) fn fast_forward(user: &User, hostgroup: quorumsql_config::HostgroupId) -> ExplainStep {
     let detail = format!("'{}' has fast_forward: no rule applies", user.name);
     let effect = format!("hostgroup {}", hostgroup.0);
     ExplainStep::new("default", "applied", detail, effect)
@@ -92,7 +92,7 @@ pub(super) fn fast_forward(user: &User, hostgroup: crate::config::HostgroupId) -
 /// The database's or the user's own hostgroup, for want of one of the rules.
 pub(super) fn default(
     user: Option<&Arc<User>>,
-    of_database: Option<crate::config::HostgroupId>,
+    of_database: Option<quorumsql_config::HostgroupId>,
     question: &ExplainQuery,
 ) -> ExplainStep {
     let no_rule = "no rule names a hostgroup";

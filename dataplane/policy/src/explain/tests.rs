@@ -1,11 +1,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::*;
-use crate::config::{
+use quorumsql_config::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_config::{
     GuardMode, Placement, ReplicationPair, Server, ServerAddress, ServerStatus, Variables,
 };
-use crate::rules::{CompileOptions, RuleRow, RuleSet};
+
+use super::*;
 
 fn server(hostgroup: HostgroupId, host: &str, weight: u32, status: ServerStatus) -> Server {
     let address = ServerAddress {

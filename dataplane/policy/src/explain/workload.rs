@@ -1,13 +1,14 @@
 //! The steps of EXPLAIN RULES for a statement's workload class, its route and its limits.
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::workload::{Allowance, Class, Fallback, OverAction, Route, Scope};
+use quorumsql_config::{HostgroupId, ProtocolConfig};
 use quorumsql_wire::sql::StatementFacts;
 
 use super::ExplainStep;
-use crate::config::{HostgroupId, ProtocolConfig};
-use crate::origin::Origin;
 use crate::pipeline::workload::{self, RouteResult};
-use crate::rules::RuleOutcome;
-use crate::workload::{Allowance, Class, Fallback, OverAction, Route, Scope, Ticket};
+use crate::workload::Ticket;
 
 /// `None` for plain OLTP while the module has no rows.
 pub(super) fn class(

@@ -1,8 +1,7 @@
 //! `*-automatic_detect_sqli`: libinjection's verdict on a text, with the fingerprints that ProxySQL has.
 
 use libinjectionrs::{SqliFlags, SqliState};
-
-use crate::config::Protocol;
+use quorumsql_config::Protocol;
 
 /// A fingerprint is made of a text's first five tokens, also behind its first quote.
 const MAX_BYTES: usize = 64 << 10;

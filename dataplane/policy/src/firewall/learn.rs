@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Entry, UnlistedRow};
-use crate::config::ProtocolConfig;
-use crate::origin::{Origin, OriginCache};
-use crate::rules::{RuleCache, RuleInput};
-use crate::stats::DigestRow;
+use quorumsql_config::ProtocolConfig;
+use quorumsql_config::origin::{Origin, OriginCache};
+use quorumsql_config::rules::{RuleCache, RuleInput};
+use quorumsql_config::whitelist::Entry;
+use quorumsql_observe::stats::DigestRow;
+
+use super::UnlistedRow;
 
 /// Entries with their digest texts. What was only ever blocked is not among them.
-pub(crate) fn learn(
+pub fn learn(
     side: &ProtocolConfig,
     digests: &[DigestRow],
     unlisted: BTreeMap<Entry, UnlistedRow>,

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 
-use super::{Entry, Verdict};
-use crate::origin::Origin;
-use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
+use quorumsql_config::origin::Origin;
+use quorumsql_config::whitelist::Entry;
+use quorumsql_observe::stats::recent::{RecentRows, excerpt, unix_seconds};
+
+use super::Verdict;
 
 /// Most lines that a worker logs in a second; clients can invent digests without end.
 const LINES_PER_SECOND: u32 = 10;
@@ -29,15 +31,15 @@ pub struct UnlistedRow {
 
 /// Those of one worker and protocol.
 #[derive(Debug)]
-pub(crate) struct Unlisted {
-    pub(crate) rows: RecentRows<Entry, UnlistedRow>,
+pub struct Unlisted {
+    pub rows: RecentRows<Entry, UnlistedRow>,
     /// A second, and the lines that were logged in it.
     logged: (u64, u32),
 }
 
 impl Unlisted {
     /// The share of one of `workers`.
-    pub(crate) fn new(workers: usize) -> Self {
+    pub fn new(workers: usize) -> Self {
         Self {
             rows: RecentRows::new(workers),
             logged: (0, 0),
@@ -45,7 +47,7 @@ impl Unlisted {
     }
 
     /// Counts a statement, and logs it when it is first detected and first blocked.
-    pub(crate) fn note(&mut self, origin: &Origin, verdict: &Verdict<'_>) {
+    pub fn note(&mut self, origin: &Origin, verdict: &Verdict<'_>) {
         let now = unix_seconds();
         let entry = Entry {
             user: origin.user.to_string(),
@@ -89,7 +91,7 @@ impl Unlisted {
 }
 
 /// The rows of several workers as one table.
-pub(crate) fn merge(rows: Vec<(Entry, UnlistedRow)>) -> BTreeMap<Entry, UnlistedRow> {
+pub fn merge(rows: Vec<(Entry, UnlistedRow)>) -> BTreeMap<Entry, UnlistedRow> {
     let mut sums = BTreeMap::new();
     for (entry, row) in rows {
         let sum = match sums.entry(entry) {

@@ -1,12 +1,12 @@
 //! When a statement is sent, and how often: `delay`, `retries` and `reconnect` of its rules, with
 //! the variables behind them. Which statements may run again at all is for the sessions to say.
 
-use crate::config::Variables;
-use crate::rules::{MAX_DELAY, RuleActions};
+use quorumsql_config::Variables;
+use quorumsql_config::rules::{MAX_DELAY, RuleActions};
 
 /// What has kept a statement from its answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// Its connection was lost before it was sent.
     Unsent,
     /// It changes nothing, and its connection or server was lost.
@@ -16,11 +16,7 @@ pub(crate) enum Failure {
 }
 
 /// How often a statement may go to another connection after such a failure.
-pub(crate) fn retries(
-    actions: Option<&RuleActions>,
-    variables: &Variables,
-    failure: Failure,
-) -> u32 {
+pub fn retries(actions: Option<&RuleActions>, variables: &Variables, failure: Failure) -> u32 {
     let retries = actions.and_then(|actions| actions.retries);
     let retries = retries.unwrap_or(variables.query_retries);
     let reconnect = actions.and_then(|actions| actions.reconnect);
@@ -35,7 +31,7 @@ pub(crate) fn retries(
 
 /// Milliseconds that a statement waits before it takes a connection.
 #[inline]
-pub(crate) fn delay(actions: Option<&RuleActions>, variables: &Variables) -> u32 {
+pub fn delay(actions: Option<&RuleActions>, variables: &Variables) -> u32 {
     match actions.and_then(|actions| actions.delay) {
         Some(delay) => delay.min(MAX_DELAY) as u32,
         None => variables.query_delay,
@@ -44,7 +40,7 @@ pub(crate) fn delay(actions: Option<&RuleActions>, variables: &Variables) -> u32
 
 /// Whether a statement asks for a connection that no other has used.
 #[inline]
-pub(crate) fn needs_new_connection(actions: Option<&RuleActions>) -> bool {
+pub fn needs_new_connection(actions: Option<&RuleActions>) -> bool {
     actions.is_some_and(|actions| actions.new_connection == Some(true))
 }
 

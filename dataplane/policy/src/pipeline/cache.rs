@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
+use quorumsql_config::rules::{Multiplex, RuleActions};
+use quorumsql_config::{CacheSettings, ProtocolConfig, ReadConsistency};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::consistency::ReadRoute;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::SessionFacts;
-use super::reader::ReadRoute;
 use super::route::RouteInput;
-use super::scan::KnownStatement;
-use crate::cache::{CachePolicy, CacheSettings};
-use crate::config::{ProtocolConfig, ReadConsistency};
-use crate::rules::{Multiplex, RuleActions};
+use crate::cache::CachePolicy;
 
 /// The policy of a statement for which the rules ask for the cache, or why it has none.
 pub(crate) type CacheDecision = Result<CachePolicy, &'static str>;

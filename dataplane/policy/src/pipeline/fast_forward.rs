@@ -1,10 +1,11 @@
 //! The plan for a session of a `fast_forward` user: no rule, hint, class limit or cache has a say.
 
-use super::reader::ReadRoute;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::consistency::ReadRoute;
+
 use super::route::Destination;
-use super::scan::KnownStatement;
 use super::{Action, Run, SessionFacts};
-use crate::rules::RuleOutcome;
 
 pub(super) fn plan<S: SessionFacts>(
     session: &S,

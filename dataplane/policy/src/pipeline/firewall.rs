@@ -6,16 +6,17 @@
 //! statement that was judged (fetch, close), concern only their own session (ping, reset, a
 //! DEALLOCATE that no server sees), or choose the schema, as a login does.
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::whitelist::{Account, Mode};
+use quorumsql_config::{Protocol, ProtocolConfig};
 use quorumsql_wire::sql::{
     Dialect, StatementClass, StatementFacts, Transaction, spooky_hash64, strict_digest,
 };
 
 use super::route::RouteError;
 use super::{Context, SessionFacts};
-use crate::config::{Protocol, ProtocolConfig};
-use crate::firewall::{Account, Mode, Verdict, injection};
-use crate::origin::Origin;
-use crate::rules::RuleOutcome;
+use crate::firewall::{Verdict, injection};
 
 /// Judges a statement, unless a rule answers it.
 #[inline]
@@ -54,7 +55,7 @@ pub(super) fn apply(
 
 /// Judges a command of the protocol that has no SQL text. `name` stands in for its digest text.
 #[cold]
-pub(crate) fn judge_command(
+pub fn judge_command(
     context: &impl Context,
     protocol: Protocol,
     side: &ProtocolConfig,

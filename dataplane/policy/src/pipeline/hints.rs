@@ -5,25 +5,25 @@ use std::collections::HashSet;
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::{RuleActions, RuleOutcome};
+use quorumsql_config::{HintOrder, HostgroupId, ProtocolConfig, ReadConsistency, Variables};
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::sql::Hints;
 
 use super::Context;
-use super::scan::KnownStatement;
-use crate::config::{HintOrder, HostgroupId, ProtocolConfig, ReadConsistency, Variables};
-use crate::origin::Origin;
-use crate::rules::{RuleActions, RuleOutcome};
 
 /// Most keys that the log names.
 const MAX_KEYS: usize = 100;
 
 /// What came of the hints of a statement.
-pub(crate) struct HintResult<'a> {
+pub struct HintResult<'a> {
     /// The hostgroup that a hint has made the destination, or why that hint does not count.
     pub(crate) hostgroup: Option<Result<u32, &'static str>>,
     /// What the other hints ask for, or why they do not count.
     pub(crate) others: Option<Result<&'a RuleOutcome, &'static str>>,
     /// Keys that have no effect.
-    pub(crate) ignored: &'a [Box<str>],
+    pub ignored: &'a [Box<str>],
 }
 
 /// Lets the first comment of a statement set what rules set.
@@ -127,7 +127,7 @@ fn merge(rules: &mut RuleOutcome, hints: &RuleOutcome, hints_win: bool) {
 
 /// Keys of hints without effect that the log has named.
 #[derive(Default)]
-pub(crate) struct IgnoredKeys(HashSet<Box<str>>);
+pub struct IgnoredKeys(HashSet<Box<str>>);
 
 impl IgnoredKeys {
     fn is_new(&mut self, key: &str) -> bool {
@@ -137,7 +137,7 @@ impl IgnoredKeys {
 
 /// Names each key once per node. The worker's set is asked first, so that a known key takes no lock.
 #[cold]
-pub(crate) fn warn_once(
+pub fn warn_once(
     keys: &[Box<str>],
     user: &str,
     of_worker: &RefCell<IgnoredKeys>,

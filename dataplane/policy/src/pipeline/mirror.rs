@@ -2,15 +2,19 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::rules::{RuleInput, RuleOutcome};
+use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig};
+use quorumsql_observe::mirror::MirrorPlan;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::fence;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::route::RouteInput;
-use super::scan::{KnownStatement, scan};
+use super::scan::scan;
 use super::{Context, SessionFacts, rules};
-use crate::config::{GuardMode, HostgroupId, ProtocolConfig};
-use crate::fence;
-use crate::mirror::MAX_STATEMENT;
-use crate::rules::{RuleInput, RuleOutcome};
+
+/// Most bytes of a statement with its values. Copying a longer one would delay its session.
+pub const MAX_STATEMENT: usize = 1 << 20;
 
 /// Effects of statements that change their session, or mean something only in it. A copy has none.
 const OF_SESSION: Effects = Effects::PINS
@@ -21,35 +25,6 @@ const OF_SESSION: Effects = Effects::PINS
     .with(Effects::CANCELS)
     .with(Effects::DISCARD_ALL)
     .with(Effects::UNLOCK_TABLES);
-
-/// The copy of a statement.
-#[derive(Debug)]
-pub(crate) struct MirrorPlan {
-    pub(crate) hostgroup: HostgroupId,
-    /// Its text and the scan of that, if the rules behind `mirror_flagOUT` have rewritten it.
-    pub(crate) rewritten: Option<(Vec<u8>, Rc<KnownStatement>)>,
-    /// `timeout` of its rules.
-    pub(crate) timeout: Option<u32>,
-    pub(crate) may_write: bool,
-    /// The copy may write and is unchanged, so the routing guard checks its server.
-    pub(crate) repeats_write: bool,
-    /// Its answer is compared with the original's.
-    pub(crate) compares: bool,
-    /// Why it does not run.
-    pub(crate) skipped: Option<&'static str>,
-}
-
-impl MirrorPlan {
-    /// The copy's text, given the original's.
-    pub(crate) fn sql_or<'a>(&'a self, original: &'a [u8]) -> &'a [u8] {
-        self.rewritten.as_ref().map_or(original, |(sql, _)| sql)
-    }
-
-    /// The same of its scan.
-    pub(crate) fn facts_or<'a>(&'a self, original: &'a KnownStatement) -> &'a KnownStatement {
-        self.rewritten.as_ref().map_or(original, |(_, facts)| facts)
-    }
-}
 
 /// Plans the copy of a statement that runs on `destination`, if its rules ask for one.
 #[cold]

@@ -10,63 +10,65 @@
 //! configuration and changes nothing in the session, which carries the plan out afterwards. A step
 //! that is not configured costs a branch and no allocation.
 
-pub(crate) mod attempts;
+pub mod attempts;
 pub(crate) mod cache;
 mod fast_forward;
-pub(crate) mod firewall;
-pub(crate) mod hints;
-pub(crate) mod mirror;
+pub mod firewall;
+pub mod hints;
+pub mod mirror;
 mod private;
-pub(crate) mod reader;
-pub(crate) mod rewrite;
-pub(crate) mod route;
-pub(crate) mod rules;
-pub(crate) mod scan;
-pub(crate) mod workload;
+pub mod reader;
+pub mod rewrite;
+pub mod route;
+pub mod rules;
+pub mod scan;
+pub mod workload;
 
 use std::cell::RefMut;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::{Multiplex, RuleActions, RuleInput, RuleOutcome};
+use quorumsql_config::workload::Class;
+use quorumsql_config::{
+    HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig,
+};
+use quorumsql_observe::mirror::MirrorPlan;
+use quorumsql_observe::statement::{KnownStatement, StatementCache};
+use quorumsql_servers::consistency::ReadRoute;
+use quorumsql_servers::consistency::{ReaderChoice, Refusals};
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
 use crate::cache::CachePolicy;
-use crate::config::{
-    HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig,
-};
-use crate::consistency::{ReaderChoice, Refusals};
 use crate::firewall::Verdict;
-use crate::origin::Origin;
-use crate::rules::{Multiplex, RuleActions, RuleInput, RuleOutcome};
-use crate::workload::{Class, Ticket};
+use crate::workload::Ticket;
 use hints::HintResult;
-use mirror::MirrorPlan;
-use reader::{ReadRoute, ReaderFacts};
+use reader::ReaderFacts;
 use route::{Destination, Route, RouteError, RouteInput};
-use scan::{KnownStatement, StatementCache};
 
 /// The text of a statement.
-pub(crate) struct Text<'a> {
-    pub(crate) sql: &'a [u8],
+pub struct Text<'a> {
+    pub sql: &'a [u8],
     /// Its scan, if it is a prepared statement: those are scanned once, when they are prepared.
-    pub(crate) scanned: Option<Rc<KnownStatement>>,
+    pub scanned: Option<Rc<KnownStatement>>,
 }
 
 /// What becomes of a statement.
-pub(crate) struct Plan<L> {
+pub struct Plan<L> {
     /// The scan of the text that is sent.
-    pub(crate) facts: Rc<KnownStatement>,
-    pub(crate) action: Action<L>,
+    pub facts: Rc<KnownStatement>,
+    pub action: Action<L>,
     /// That text, if it is not the one that was planned.
-    pub(crate) rewritten: Option<Vec<u8>>,
+    pub rewritten: Option<Vec<u8>>,
     /// The flag at which the rules start for the session's next statement, if this one runs.
-    pub(crate) next_flag: u32,
+    pub next_flag: u32,
     /// `log` of the rules.
-    pub(crate) log: Option<bool>,
+    pub log: Option<bool>,
 }
 
 /// What the session has to do.
-pub(crate) enum Action<L> {
+pub enum Action<L> {
     /// Answer from the session's own state.
     Local(L),
     /// Answer OK with the `OK_msg` of a rule.
@@ -78,26 +80,26 @@ pub(crate) enum Action<L> {
 }
 
 /// Where and how a server runs a statement.
-pub(crate) struct Run {
-    pub(crate) destination: Destination,
-    pub(crate) read: ReadRoute,
-    pub(crate) class: Class,
+pub struct Run {
+    pub destination: Destination,
+    pub read: ReadRoute,
+    pub class: Class,
     /// What it shows for admission, if it needs that.
-    pub(crate) ticket: Option<Box<Ticket>>,
+    pub ticket: Option<Box<Ticket>>,
     /// Its copy for another hostgroup.
-    pub(crate) mirror: Option<Rc<MirrorPlan>>,
+    pub mirror: Option<Rc<MirrorPlan>>,
     /// `multiplex` of the rules.
-    pub(crate) multiplex: Option<Multiplex>,
+    pub multiplex: Option<Multiplex>,
     /// `timeout` of the rules, in milliseconds.
-    pub(crate) timeout: Option<u32>,
+    pub timeout: Option<u32>,
     /// How it uses the query cache, if it does.
-    pub(crate) cache: Option<Box<CachePolicy>>,
+    pub cache: Option<Box<CachePolicy>>,
     /// The other columns of the rules.
-    pub(crate) actions: Option<Box<RuleActions>>,
+    pub actions: Option<Box<RuleActions>>,
 }
 
 /// What the steps ask about the session that sends a statement.
-pub(crate) trait SessionFacts {
+pub trait SessionFacts {
     /// An answer that the session gives from its own state.
     type Local;
 
@@ -162,7 +164,7 @@ pub(crate) trait SessionFacts {
 
 /// Where a plan is made: on a worker, which caches, counts and logs, or in EXPLAIN RULES, which
 /// records each step.
-pub(crate) trait Context {
+pub trait Context {
     /// The scans of earlier texts.
     fn statements(&self, protocol: Protocol) -> RefMut<'_, StatementCache>;
 
@@ -188,7 +190,12 @@ pub(crate) trait Context {
     fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool;
 
     /// Observes what came of a row of `workload_routes`.
-    fn on_workload_route(&self, _row: crate::workload::Route, _result: workload::RouteResult) {}
+    fn on_workload_route(
+        &self,
+        _row: quorumsql_config::workload::Route,
+        _result: workload::RouteResult,
+    ) {
+    }
 
     /// What readers have refused.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
@@ -228,7 +235,7 @@ pub(crate) trait Context {
 
 /// Decides what becomes of a statement under `config`.
 #[inline]
-pub(crate) fn plan<S: SessionFacts>(
+pub fn plan<S: SessionFacts>(
     context: &impl Context,
     config: &RuntimeConfig,
     session: &S,
@@ -284,7 +291,7 @@ pub(crate) fn plan<S: SessionFacts>(
 impl<L> Action<L> {
     /// Whether the firewall refuses the statement. It is not counted among the digests then, from
     /// which the whitelist is learned.
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         matches!(self, Self::Refuse(RouteError::Firewall(_)))
     }
 }

@@ -4,12 +4,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::reader::ReadRoute;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::{GuardMode, Protocol, RuntimeConfig};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::consistency::ReadRoute;
+
 use super::route::{self, Route, RouteError, RouteInput};
-use super::scan::KnownStatement;
 use super::{Action, Context, Run, SessionFacts, firewall, rules, workload};
-use crate::config::{GuardMode, Protocol, RuntimeConfig};
-use crate::rules::RuleOutcome;
 use crate::workload::Ticket;
 
 /// Returns `log` of the rules, too.

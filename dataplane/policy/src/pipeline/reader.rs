@@ -1,66 +1,33 @@
 //! The reader step: a statement that the route step has left on a reader stays there only if the
 //! reader answers it as the writer would.
 
+use quorumsql_config::rules::{Multiplex, RuleActions};
+use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::consistency::ReadRoute;
+use quorumsql_servers::consistency::ReaderChoice;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::route::{Affinity, Destination, RouteInput};
-use super::scan::KnownStatement;
 use super::{Context, SessionFacts};
-use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
-use crate::consistency::ReaderChoice;
-use crate::rules::{Multiplex, RuleActions};
 
 /// Why a read stays away from replicas that may lag.
 pub(super) const MUST_SEE_WRITES: &str = "a read that must see earlier writes";
 
 /// What the step asks about a session.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReaderFacts {
+pub struct ReaderFacts {
     /// Its transactions are serializable, which no reader can guarantee.
-    pub(crate) is_serializable: bool,
+    pub is_serializable: bool,
     /// The session keeps the connection of this statement, for a reason that is not in its text.
-    pub(crate) keeps_connection: bool,
+    pub keeps_connection: bool,
     /// The read consistency of its user, if that has one.
-    pub(crate) consistency: Option<ReadConsistency>,
+    pub consistency: Option<ReadConsistency>,
     /// When it wrote last; 0 = never.
-    pub(crate) wrote: u64,
+    pub wrote: u64,
     /// The hostgroup of all its writes, if they had only one.
-    pub(crate) wrote_in: Option<HostgroupId>,
-}
-
-/// What the step has decided beside the hostgroup.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ReadRoute {
-    /// The writer hostgroup, if the statement goes to its readers.
-    pub(crate) writer: Option<HostgroupId>,
-    /// Where it goes if the destination of its workload route loses its last server meanwhile.
-    pub(crate) fallback: Option<HostgroupId>,
-    /// The reader must have what the writer had committed at this time; 0 = any reader will do.
-    pub(crate) since: u64,
-    /// The value of `since` if a limit diverts the statement.
-    pub(crate) since_if_diverted: u64,
-    /// No reader is known to have `since` yet.
-    pub(crate) must_wait: bool,
-    /// If the reader refuses the statement, it runs on the writer.
-    pub(crate) may_rerun: bool,
-    /// A reader has refused it, so it may write whatever its text says.
-    pub(crate) may_write: bool,
-}
-
-impl ReadRoute {
-    /// The route of the statement once it has moved to the writer.
-    pub(crate) fn on_writer(self) -> Self {
-        Self {
-            since_if_diverted: self.since_if_diverted,
-            ..Self::default()
-        }
-    }
-
-    /// The hostgroup where the statement runs if its reader refuses it.
-    pub(crate) fn after_refusal(self) -> Option<HostgroupId> {
-        self.writer.filter(|_| self.may_rerun)
-    }
+    pub wrote_in: Option<HostgroupId>,
 }
 
 /// Moves `destination` to the writer where a reader would answer differently.

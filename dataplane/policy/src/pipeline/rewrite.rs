@@ -5,15 +5,13 @@
 //! and columns that its client was told. Rules go on seeing it as its client has written it.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
-use super::rules::input;
-use super::scan::{KnownStatement, Written, scan};
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::{HintOrder, ProtocolConfig};
+use quorumsql_observe::statement::{KnownStatement, Written};
+
+use super::scan::scan;
 use super::{Context, SessionFacts, hints};
-use crate::config::{HintOrder, Protocol, ProtocolConfig};
-use crate::origin::Origin;
-use crate::rules::{RuleInput, RuleOutcome};
-use crate::worker::{Preview, WorkerContext};
 
 /// Takes the rewritten text out of `rules`, and returns it with its scan. `None` = the statement
 /// `is_prepared`, and has the text that it got then.
@@ -36,34 +34,8 @@ pub(super) fn apply(
     Some((sql, facts))
 }
 
-/// A session that prepares a statement.
-pub(crate) struct Preparer<'a> {
-    pub(crate) ctx: &'a WorkerContext,
-    pub(crate) protocol: Protocol,
-    pub(crate) side: &'a ProtocolConfig,
-    pub(crate) origin: &'a Arc<Origin>,
-    /// The flag at which its rules start.
-    pub(crate) flag: u32,
-    /// Its id, so that it draws the same among `flagOUTs` each time that it asks about a text.
-    pub(crate) id: u32,
-}
-
-impl Preparer<'_> {
-    /// The text that servers prepare in place of `sql`; `None` = that itself. Counts no hits.
-    #[cold]
-    pub(crate) fn rewrite(&self, sql: &[u8], facts: &KnownStatement) -> Option<Vec<u8>> {
-        let input = RuleInput {
-            flag: self.flag,
-            seed: self.id.max(1),
-            ..input(self.origin, sql, facts)
-        };
-        let rules = Preview(self.ctx).evaluate(self.protocol, self.side, &input, facts);
-        rules.rewritten.map(|text| text.sql)
-    }
-}
-
 /// The scan of a prepared statement that was rewritten to what `sent` describes.
-pub(crate) fn remember(
+pub fn remember(
     sent: &KnownStatement,
     written: &[u8],
     facts: Rc<KnownStatement>,

@@ -3,49 +3,48 @@
 use std::fmt;
 use std::sync::Arc;
 
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
-
-use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
-use crate::rules::RuleOutcome;
-use crate::workload::Class;
 
 /// All that decides where a statement goes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RouteInput<'a> {
+pub struct RouteInput<'a> {
     /// What the rules said.
-    pub(crate) rules: &'a RuleOutcome,
+    pub rules: &'a RuleOutcome,
     /// For statements to which no rule gives a hostgroup.
-    pub(crate) default_hostgroup: HostgroupId,
+    pub default_hostgroup: HostgroupId,
     /// The connection that the session holds.
-    pub(crate) held: Option<HeldConnection>,
+    pub held: Option<HeldConnection>,
     /// Class of the statement.
-    pub(crate) class: StatementClass,
+    pub class: StatementClass,
     /// Its effects.
-    pub(crate) effects: Effects,
+    pub effects: Effects,
     /// No read-only transaction allows it.
-    pub(crate) writes: bool,
+    pub writes: bool,
     /// It is a SET that the session tracks: it ties nobody to a connection.
-    pub(crate) set_is_tracked: bool,
+    pub set_is_tracked: bool,
     /// `autocommit=0` (MySQL): a read opens a transaction, in which writes may follow.
-    pub(crate) read_opens_transaction: bool,
+    pub read_opens_transaction: bool,
     /// It calls functions of which nobody vouches that they do not write.
-    pub(crate) functions_may_write: bool,
+    pub functions_may_write: bool,
     /// Writer/reader pairs.
-    pub(crate) pairs: &'a [ReplicationPair],
+    pub pairs: &'a [ReplicationPair],
     /// `routing_guard`.
-    pub(crate) guard: GuardMode,
+    pub guard: GuardMode,
 }
 
 /// A connection in the session's hands. Its server is in service: a session asks before each statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct HeldConnection {
-    pub(crate) hostgroup: HostgroupId,
-    pub(crate) affinity: Affinity,
+pub struct HeldConnection {
+    pub hostgroup: HostgroupId,
+    pub affinity: Affinity,
 }
 
 /// What ties a statement to the connection that its session holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Affinity {
+pub enum Affinity {
     /// Nothing: the connection is kept for other statements.
     None,
     /// It belongs to the transaction that is open there, or needs what the statement before it has left.
@@ -56,7 +55,7 @@ pub(crate) enum Affinity {
 
 /// What becomes of a statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Route {
+pub enum Route {
     /// A rule says that all is well, with this text; no server sees it.
     Answer(Arc<str>),
     /// A server runs it.
@@ -67,17 +66,17 @@ pub(crate) enum Route {
 
 /// Where a statement runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Destination {
-    pub(crate) hostgroup: HostgroupId,
+pub struct Destination {
+    pub hostgroup: HostgroupId,
     /// On the connection that the session holds, not on one of the pool.
-    pub(crate) on_held: bool,
+    pub on_held: bool,
     /// Why the routing guard has sent it here, the writer, and not to the reader of the pair.
-    pub(crate) guarded: Option<&'static str>,
+    pub guarded: Option<&'static str>,
 }
 
 /// Why a statement runs nowhere.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum RouteError {
+pub enum RouteError {
     /// A rule's `error_msg`.
     Rule(Arc<str>),
     /// The firewall does not list it; the text is `firewall_whitelist_errormsg`.
@@ -172,7 +171,7 @@ pub(crate) fn route(input: &RouteInput<'_>) -> Route {
 impl<'a> RouteInput<'a> {
     /// The input for a session that holds no connection and has no state.
     #[inline]
-    pub(crate) fn new(
+    pub fn new(
         side: &'a ProtocolConfig,
         facts: &StatementFacts,
         rules: &'a RuleOutcome,
@@ -194,7 +193,7 @@ impl<'a> RouteInput<'a> {
     }
 
     /// The hostgroup of the rules, or else the user's.
-    pub(crate) fn wanted(&self) -> HostgroupId {
+    pub fn wanted(&self) -> HostgroupId {
         self.rules.destination.unwrap_or(self.default_hostgroup)
     }
 

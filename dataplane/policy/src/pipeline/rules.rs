@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use super::scan::KnownStatement;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::{Multiplex, RuleInput, RuleOutcome};
+use quorumsql_config::{HostgroupId, ProtocolConfig};
+use quorumsql_observe::statement::KnownStatement;
+
 use super::{Context, SessionFacts, hints};
-use crate::config::{HostgroupId, ProtocolConfig};
-use crate::origin::Origin;
-use crate::rules::{Multiplex, RuleInput, RuleOutcome};
 
 /// Evaluates the rules for the session's origin, on the text that the client has written.
 #[inline]
-pub(crate) fn apply(
+pub fn apply(
     context: &impl Context,
     side: &ProtocolConfig,
     session: &impl SessionFacts,
@@ -63,7 +64,7 @@ pub(super) fn follow_schema(
 /// Where the rules send a change of schema. `origin` has the new schema, because only that
 /// schema's servers may have it. Counts no hits.
 #[cold]
-pub(crate) fn destination_for(
+pub fn destination_for(
     side: &ProtocolConfig,
     origin: &Arc<Origin>,
     sql: &[u8],
@@ -74,7 +75,7 @@ pub(crate) fn destination_for(
 
 /// What rules match on, for an evaluation that starts at flag 0.
 #[inline]
-pub(crate) fn input<'a>(
+pub fn input<'a>(
     origin: &'a Arc<Origin>,
     sql: &'a [u8],
     facts: &'a KnownStatement,

@@ -1,21 +1,22 @@
 //! The workload step: a statement's class, the hostgroup that `workload_routes` gives that class,
 //! and its ticket for admission.
 
+use quorumsql_config::rules::{RuleActions, RuleOutcome};
+use quorumsql_config::workload::{self as config, Class, Fallback, WorkloadConfig};
+use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::consistency::{ReadRoute, ReaderChoice};
 use quorumsql_wire::sql::StatementFacts;
 
-use super::reader::{self, ReadRoute};
+use super::reader;
 use super::route::{Route, RouteError, RouteInput};
-use super::scan::KnownStatement;
 use super::{Context, SessionFacts};
-use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
-use crate::consistency::ReaderChoice;
-use crate::rules::{RuleActions, RuleOutcome};
-use crate::workload::{self, Class, Fallback, Ticket, WorkloadConfig};
+use crate::workload::Ticket;
 
 /// The class of a statement: that of a rule; else that of a hint, if it has a lower priority than
 /// what follows; else that of the user, which is `of_user`; else what the text shows.
 #[inline]
-pub(crate) fn class(of_user: Option<Class>, facts: &StatementFacts, rules: &RuleOutcome) -> Class {
+pub fn class(of_user: Option<Class>, facts: &StatementFacts, rules: &RuleOutcome) -> Class {
     let own = of_user.unwrap_or(facts.workload);
     match rules.actions.as_deref() {
         None => own,
@@ -30,7 +31,7 @@ fn overruled(own: Class, actions: &RuleActions) -> Class {
 
 /// What has come of a row of `workload_routes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum RouteResult {
+pub enum RouteResult {
     /// The statement goes to the destination.
     Taken,
     /// It stays for this reason.
@@ -56,7 +57,7 @@ pub(super) fn apply(
     let writer = side.writer_of(source);
     let pair = |reader| ReplicationPair { writer, reader };
     let stays = |reader| reader::keeps_from(context, side, session, input, facts, pair(reader));
-    let is_its = |row: &&workload::Route| row.class == class && row.source == source;
+    let is_its = |row: &&config::Route| row.class == class && row.source == source;
     let mut taken = None;
     if let Some(&row) = config.routes.iter().find(is_its) {
         let mut result = match stays(row.destination) {
@@ -127,15 +128,13 @@ fn on_replica(side: &ProtocolConfig, writer: HostgroupId, since: u64) -> ReadRou
     }
 }
 
-impl ReadRoute {
-    /// The route of a read that a limit has diverted from `hostgroup`.
-    pub(crate) fn diverted(self, side: &ProtocolConfig, hostgroup: HostgroupId) -> Self {
-        on_replica(
-            side,
-            self.writer.unwrap_or(side.writer_of(hostgroup)),
-            self.since_if_diverted,
-        )
-    }
+/// The route of a read that a limit has diverted from `hostgroup`.
+pub fn diverted(read: ReadRoute, side: &ProtocolConfig, hostgroup: HostgroupId) -> ReadRoute {
+    on_replica(
+        side,
+        read.writer.unwrap_or(side.writer_of(hostgroup)),
+        read.since_if_diverted,
+    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use quorumsql_wire::mysql::column::kind;
 
 /// What the key column holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum KeyType {
+pub enum KeyType {
     /// Never quoted: a server would compare it as a double, which a large key does not fit.
     Number,
     /// `CHAR`, which one `sql_mode` fills up with blanks.
@@ -17,7 +17,7 @@ pub(crate) enum KeyType {
 impl KeyType {
     /// Of a column's type in the protocol, and its `CHARSET()`. The text of a `TIMESTAMP` depends
     /// on the session's time zone, so it is no key.
-    pub(crate) fn of(column_type: u8, charset: &[u8]) -> Option<Self> {
+    pub fn of(column_type: u8, charset: &[u8]) -> Option<Self> {
         use kind::{
             BLOB, DATE, DATETIME, INT24, LONG, LONGLONG, NEWDECIMAL, SHORT, STRING, TIME, TINY,
             VAR_STRING, YEAR,
@@ -41,7 +41,7 @@ impl KeyType {
     }
 
     /// A value that was selected so, as the index has it.
-    pub(crate) fn text(self, value: Vec<u8>) -> Option<String> {
+    pub fn text(self, value: Vec<u8>) -> Option<String> {
         match self {
             Self::Binary => Some(hex(&value)),
             Self::Number | Self::Padded | Self::Text => String::from_utf8(value).ok(),

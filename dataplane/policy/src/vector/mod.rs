@@ -5,8 +5,8 @@
 //! place of the call, and its answer is relayed like any other. `frontend/mysql/nearest.rs` has
 //! the dialogue.
 
-pub(crate) mod keys;
-pub(crate) mod statements;
+pub mod keys;
+pub mod statements;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,13 +15,13 @@ use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 /// The most rows of a statement: its limit and its offset together.
-pub(crate) const MAX_ROWS: usize = 1000;
+pub const MAX_ROWS: usize = 1000;
 /// The most rows that meet a condition and are listed for the index to choose from.
-pub(crate) const MAX_LISTED: usize = 50_000;
+pub const MAX_LISTED: usize = 50_000;
 /// The most nearest rows that are tried against a condition which more rows meet.
-pub(crate) const MAX_CANDIDATES: usize = 10_000;
+pub const MAX_CANDIDATES: usize = 10_000;
 /// The longest statement or list of keys. A server closes a connection over too long a packet.
-pub(crate) const MAX_BYTES: usize = 4 << 20;
+pub const MAX_BYTES: usize = 4 << 20;
 
 /// What an index will answer. Dropping it withdraws the question.
 pub type Reply<T> = Pin<Box<dyn Future<Output = Result<T, IndexError>> + Send>>;
@@ -93,7 +93,7 @@ pub enum IndexError {
 
 /// Why a statement that has the shape is not answered.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     #[error(transparent)]
     Index(#[from] IndexError),
     #[error("Incorrect arguments to DISTANCE: a vector is a list of numbers, such as '[1, 0.5]'")]
@@ -122,7 +122,7 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn code(&self) -> ErrorCode {
+    pub fn code(&self) -> ErrorCode {
         match self {
             Self::Index(IndexError::Unavailable(_)) => error_code::UNKNOWN,
             Self::Index(IndexError::Arguments(_)) | Self::Vector => error_code::WRONG_ARGUMENTS,
@@ -139,7 +139,7 @@ impl Refusal {
 }
 
 /// Whether parts of a statement may run before it, and several times, without a trace.
-pub(crate) fn is_repeatable(facts: &StatementFacts) -> bool {
+pub fn is_repeatable(facts: &StatementFacts) -> bool {
     const HARMLESS: Effects = Effects::CALLS_UNKNOWN
         .with(Effects::NAMES_SETTING)
         .with(Effects::USER_VARIABLE);

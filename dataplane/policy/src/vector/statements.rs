@@ -16,7 +16,7 @@ impl Indexed {
 
     /// Fails unless the account may read all that was indexed. It reads no row of the table, and
     /// gives one that begins with the key's character set and the key.
-    pub(crate) fn rights_check(&self) -> String {
+    pub fn rights_check(&self) -> String {
         let table = self.path();
         let column = |name: &String| format!(", {table}.{}", quoted(name));
         let names = [&self.key].into_iter().chain(&self.columns);
@@ -28,13 +28,13 @@ impl Indexed {
     }
 
     /// Its second column tells whether the name means a temporary table.
-    pub(crate) fn definition(&self) -> String {
+    pub fn definition(&self) -> String {
         format!("SHOW CREATE TABLE {}", self.path())
     }
 }
 
 /// Whether a result of [`Indexed::definition`] is surely that of a lasting table or a view.
-pub(crate) fn is_lasting(definition: &[u8]) -> bool {
+pub fn is_lasting(definition: &[u8]) -> bool {
     // Results may be in UTF-16 or UTF-32.
     let letters = definition.iter().copied().filter(|byte| *byte != 0);
     let start: Vec<u8> = letters.take(16).collect();
@@ -42,16 +42,16 @@ pub(crate) fn is_lasting(definition: &[u8]) -> bool {
 }
 
 /// A client's statement, and the key of its table.
-pub(crate) struct Rewriter<'a> {
+pub struct Rewriter<'a> {
     sql: &'a [u8],
     shape: &'a NearestRows,
     /// Qualified, so that no alias of the select list is taken for it.
     key: Vec<u8>,
-    pub(crate) key_type: KeyType,
+    pub key_type: KeyType,
 }
 
 impl<'a> Rewriter<'a> {
-    pub(crate) fn new(sql: &'a [u8], shape: &'a NearestRows, key: &str, key_type: KeyType) -> Self {
+    pub fn new(sql: &'a [u8], shape: &'a NearestRows, key: &str, key_type: KeyType) -> Self {
         let key = [&sql[shape.qualifier.clone()], b".", quoted(key).as_bytes()].concat();
         Self {
             sql,
@@ -62,7 +62,7 @@ impl<'a> Rewriter<'a> {
     }
 
     /// Selects up to `limit` keys of the rows that meet the condition, of all or `among` some.
-    pub(crate) fn qualifying(&self, among: Option<&[Neighbor]>, limit: usize) -> Vec<u8> {
+    pub fn qualifying(&self, among: Option<&[Neighbor]>, limit: usize) -> Vec<u8> {
         let (before, behind) = self.key_type.selection();
         let parts: [&[u8]; 8] = [
             b"SELECT ",
@@ -79,7 +79,7 @@ impl<'a> Rewriter<'a> {
 
     /// The client's statement for these rows only. It orders by their ranks, not their distances,
     /// so that pages agree about rows that are equally near.
-    pub(crate) fn answering(&self, rows: &[Neighbor]) -> Vec<u8> {
+    pub fn answering(&self, rows: &[Neighbor]) -> Vec<u8> {
         let (sql, shape) = (self.sql, self.shape);
         let (mut text, mut copied) = (Vec::new(), 0);
         if let Some((first, others)) = shape.selected.split_first() {

@@ -8,27 +8,30 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::workload::{Account, Class, Criteria, WorkloadConfig};
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::stats::classes::ClassCells;
+use quorumsql_observe::stats::classes::WorkerClasses;
+use quorumsql_servers::pool::WorkerResources;
+use quorumsql_types::{HostgroupId, Protocol};
 use quorumsql_wire::sql::{
     Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction,
 };
 
+use super::Side;
+use super::Workload;
 use super::gate::{Grant, Outcome, Queued};
-use super::limits::{Account, Criteria, Policy};
+use super::policy::Policy;
 use super::refusal::{Cause, Refusal, Verdict};
-use super::stats::ClassCells;
-use super::{Class, Side, WorkloadConfig};
-use crate::ids::{HostgroupId, Protocol};
-use crate::origin::Origin;
-use crate::worker::WorkerContext;
 
 /// Origins whose accounts a worker remembers, before it forgets all.
 const MAX_ACCOUNTS: usize = 4096;
 
 /// What a session holds when its statement arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub enum Standing {
     /// Nothing that others wait for.
     Free,
     /// A transaction or locks. The statement counts, but it neither waits nor is shed: those that
@@ -39,7 +42,7 @@ pub(crate) enum Standing {
 }
 
 /// What a session does with a statement that has shown its ticket.
-pub(crate) enum Entry {
+pub enum Entry {
     Run,
     /// Run it in this hostgroup instead, which may have to be waited for, too.
     Divert(HostgroupId),
@@ -50,13 +53,13 @@ pub(crate) enum Entry {
 
 /// A statement that a limit, a tenant or a breaker may concern.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     class: Class,
     digest: u64,
     /// Its text is a similarity search, whatever class it was given.
     searches: bool,
     /// It is a read that any replica can answer.
-    pub(crate) may_divert: bool,
+    pub may_divert: bool,
     span: Span,
     /// It has given a slot back to wait for a connection.
     has_withdrawn: bool,
@@ -85,16 +88,49 @@ enum State {
     Admitted(Option<Slot>),
 }
 
+/// One worker's access to admission and to the counters by class.
+pub struct Admission {
+    worker: Rc<WorkerResources>,
+    workload: Arc<Workload>,
+    classes: [WorkerClasses; 2],
+    accounts: [Accounts; 2],
+}
+
+impl Admission {
+    /// `workload` is shared by all workers.
+    #[must_use]
+    pub fn new(worker: Rc<WorkerResources>, workload: Arc<Workload>) -> Self {
+        Self {
+            worker,
+            workload,
+            classes: Default::default(),
+            accounts: Default::default(),
+        }
+    }
+
+    /// The cells in which this worker counts a class in a hostgroup.
+    #[inline(never)]
+    pub fn class_cells(
+        &self,
+        protocol: Protocol,
+        class: Class,
+        hostgroup: HostgroupId,
+    ) -> Arc<ClassCells> {
+        let registry = &self.workload.side(protocol).classes;
+        self.classes[protocol.index()].cells(registry, class, hostgroup)
+    }
+}
+
 /// The gate of one protocol, as a worker reaches it.
 #[derive(Clone)]
 struct Access {
-    ctx: Rc<WorkerContext>,
+    admission: Rc<Admission>,
     protocol: Protocol,
 }
 
 impl Access {
     fn side(&self) -> &Side {
-        self.ctx.shared().workload.side(self.protocol)
+        self.admission.workload.side(self.protocol)
     }
 }
 
@@ -178,14 +214,10 @@ fn needs_room(facts: &StatementFacts) -> bool {
 
 impl Ticket {
     /// How long a slot waits for a silent client to execute what it has prepared.
-    pub(crate) const EXECUTION_LIMIT: Duration = Duration::from_millis(500);
+    pub const EXECUTION_LIMIT: Duration = Duration::from_millis(500);
 
     /// `None` = the statement needs no admission.
-    pub(crate) fn new(
-        config: &WorkloadConfig,
-        class: Class,
-        facts: &StatementFacts,
-    ) -> Option<Box<Self>> {
+    pub fn new(config: &WorkloadConfig, class: Class, facts: &StatementFacts) -> Option<Box<Self>> {
         (config.concerns(class) && needs_room(facts)).then(|| {
             let only_begins = facts.begins() && facts.statements == 1;
             Box::new(Self {
@@ -208,7 +240,7 @@ impl Ticket {
     /// The ticket with which a transaction's first statement waits for its BEGIN, too. It either
     /// `runs` or is only prepared.
     #[inline(never)]
-    pub(crate) fn of_first_statement(
+    pub fn of_first_statement(
         begin: Option<&Self>,
         own: Option<Box<Self>>,
         runs: bool,
@@ -225,34 +257,34 @@ impl Ticket {
         Some(own)
     }
 
-    pub(crate) fn class(&self) -> Class {
+    pub fn class(&self) -> Class {
         self.class
     }
 
     /// Whether the open transaction keeps it when its statement is answered.
-    pub(crate) fn outlasts_statement(&self) -> bool {
+    pub fn outlasts_statement(&self) -> bool {
         self.span != Span::Statement
     }
 
     /// Whether its slot serves all of its transaction's statements of `class`.
-    pub(crate) fn covers(&self, class: Class) -> bool {
+    pub fn covers(&self, class: Class) -> bool {
         self.outlasts_statement() && self.class == class
     }
 
     /// Whether its slot is kept for a statement that has not run yet.
-    pub(crate) fn awaits_execution(&self) -> bool {
+    pub fn awaits_execution(&self) -> bool {
         self.span == Span::Execution
     }
 
     /// Its statement is bound now, and executed by a later batch.
-    pub(crate) fn keep_for_execution(&mut self) {
+    pub fn keep_for_execution(&mut self) {
         if self.span == Span::Statement {
             self.span = Span::Execution;
         }
     }
 
     /// Takes over the slot that the transaction has `kept` since this statement was prepared.
-    pub(crate) fn take_over(&mut self, kept: &mut Option<Box<Self>>) {
+    pub fn take_over(&mut self, kept: &mut Option<Box<Self>>) {
         let is_own =
             |kept: &mut Box<Self>| kept.span == Span::Execution && kept.digest == self.digest;
         if let Some(kept) = kept.take_if(is_own) {
@@ -261,13 +293,13 @@ impl Ticket {
     }
 
     /// Orders the statements of a batch: the greatest is the one that limits concern most.
-    pub(crate) fn weight(&self, config: &WorkloadConfig) -> impl Ord + use<> {
+    pub fn weight(&self, config: &WorkloadConfig) -> impl Ord + use<> {
         let is_named = (config.limits.iter()).any(|limit| limit.digest == Some(self.digest));
         (self.class, self.searches, is_named)
     }
 
     /// Gives its slot back unused. The statement must [`Self::enter`] again.
-    pub(crate) fn withdraw(&mut self) {
+    pub fn withdraw(&mut self) {
         if let State::Admitted(Some(mut slot)) = std::mem::replace(&mut self.state, State::New)
             && let Some(grant) = slot.grant.take()
         {
@@ -277,7 +309,7 @@ impl Ticket {
     }
 
     /// Whether it has had to give up both a slot and a connection for want of the other.
-    pub(crate) fn has_queued_again(&self) -> bool {
+    pub fn has_queued_again(&self) -> bool {
         self.deadline.is_some()
     }
 
@@ -299,12 +331,12 @@ impl Ticket {
         })
     }
 
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         matches!(self.state, State::Waiting(_))
     }
 
     /// The microseconds that it has waited; 0 when asked again.
-    pub(crate) fn take_wait(&mut self) -> u64 {
+    pub fn take_wait(&mut self) -> u64 {
         let State::Admitted(Some(slot)) = &mut self.state else {
             return 0;
         };
@@ -312,9 +344,9 @@ impl Ticket {
     }
 
     /// Asks for admission to `hostgroup`. A statement that has it keeps it, also if it runs again.
-    pub(crate) fn enter(
+    pub fn enter(
         &mut self,
-        (ctx, protocol): (&Rc<WorkerContext>, Protocol),
+        (admission, protocol): (&Rc<Admission>, Protocol),
         origin: &Arc<Origin>,
         hostgroup: HostgroupId,
         standing: Standing,
@@ -324,11 +356,11 @@ impl Ticket {
             State::Waiting(_) => return Entry::Wait,
             State::Admitted(_) => return Entry::Run,
         }
-        let side = ctx.shared().workload.side(protocol);
+        let side = admission.workload.side(protocol);
         let policy = side.policy.load();
-        let account = ctx.accounts[protocol.index()].of(&policy, origin);
+        let account = admission.accounts[protocol.index()].of(&policy, origin);
         let demand = policy.demand(&account, self.criteria(hostgroup));
-        let cells = || ctx.class_cells(protocol, self.class, hostgroup);
+        let cells = || admission.class_cells(protocol, self.class, hostgroup);
         if let Some((text, demand)) = self
             .prohibition(&policy.config, &account)
             .zip(demand.as_ref())
@@ -348,7 +380,7 @@ impl Ticket {
         demand.is_counted = self.has_withdrawn;
         let outcome = (side.gate.lock()).arrive(demand, standing, self.may_divert, micros());
         let access = Access {
-            ctx: Rc::clone(ctx),
+            admission: Rc::clone(admission),
             protocol,
         };
         match outcome {
@@ -361,8 +393,8 @@ impl Ticket {
             Outcome::Divert(other) => {
                 let cells = cells();
                 self.may_divert = false;
-                if other == hostgroup || !ctx.has_server(protocol, other) {
-                    return self.enter((ctx, protocol), origin, hostgroup, standing);
+                if other == hostgroup || !admission.worker.has_server(protocol, other) {
+                    return self.enter((admission, protocol), origin, hostgroup, standing);
                 }
                 cells.diverted.add(1);
                 Entry::Divert(other)
@@ -386,7 +418,7 @@ impl Ticket {
     }
 
     /// Waits for its turn. Dropping the future gives up the place, and the ticket is as new.
-    pub(crate) async fn turn(&mut self) -> Result<(), Box<Refusal>> {
+    pub async fn turn(&mut self) -> Result<(), Box<Refusal>> {
         let mut wait = match std::mem::replace(&mut self.state, State::New) {
             State::Waiting(wait) => wait,
             state => {
@@ -428,7 +460,7 @@ type KnownAccount = (Arc<Origin>, Rc<Account>);
 
 /// A worker's memory of which rows each origin can match, so that a statement tries no pattern.
 #[derive(Debug, Default)]
-pub(crate) struct Accounts(RefCell<(Arc<Policy>, HashMap<usize, KnownAccount>)>);
+struct Accounts(RefCell<(Arc<Policy>, HashMap<usize, KnownAccount>)>);
 
 impl Accounts {
     fn of(&self, policy: &Arc<Policy>, origin: &Arc<Origin>) -> Rc<Account> {

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::workload::{Allowance, OverAction};
+use quorumsql_types::HostgroupId;
+
 use super::refusal::{Cause, Verdict};
-use super::{AdaptiveLimit, AdaptiveSample, Allowance, OverAction};
-use crate::ids::HostgroupId;
+use super::{AdaptiveLimit, AdaptiveSample};
 
 /// Names a meter. No id is given twice, so that one of a row that is gone finds nothing.
 pub(super) type MeterId = u64;

@@ -11,15 +11,13 @@
 mod adaptive;
 mod admission;
 mod breaker;
-mod config;
 mod gate;
-mod limits;
 mod meter;
+mod policy;
 mod queue;
 mod refusal;
 mod shedding;
-pub(crate) mod stats;
-mod tenants;
+mod stats;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,26 +25,23 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorumsql_config::RuntimeState;
+use quorumsql_config::workload::Class;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::stats::Percentiles;
+use quorumsql_observe::stats::classes::{ClassRegistry, ClassRow};
+use quorumsql_types::{HostgroupId, Protocol};
 
-pub(crate) use admission::{Accounts, Entry, Standing, Ticket};
-pub(crate) use breaker::Scene;
-pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Trigger};
-pub use config::{
-    Allowance, Breaker, Fallback, Limit, OverAction, Route, Scope, Tenant, WorkloadConfig,
-};
-pub use quorumsql_wire::sql::WorkloadClass as Class;
-pub(crate) use refusal::Refusal;
-pub use stats::{ClassRow, LimitRow, TenantRow};
-
-use crate::config::RuntimeState;
-use crate::ids::{HostgroupId, Protocol};
-use crate::stats::Percentiles;
 use adaptive::Governor;
 use breaker::Breakers;
 use gate::Gate;
-use limits::Policy;
-use stats::ClassRegistry;
+use policy::Policy;
+
+pub use admission::{Admission, Entry, Standing, Ticket};
+pub use breaker::Scene;
+pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Trigger};
+pub use refusal::Refusal;
+pub use stats::{LimitRow, TenantRow};
 
 /// What an open breaker asks of admission.
 ///
@@ -106,7 +101,7 @@ pub struct AdaptiveSample {
     pub sum_micros: u64,
 }
 
-/// A node's admission, as the control plane steers and reads it: [`crate::DataPlane::workload`].
+/// A node's admission, as the control plane steers and reads it: `DataPlane::workload`.
 #[derive(Debug, Default)]
 pub struct Workload {
     /// MySQL's and PostgreSQL's.
@@ -129,7 +124,7 @@ impl Workload {
     }
 
     /// Puts the rows of `state` in force. Statements that run go on counting in rows that stay.
-    pub(crate) fn follow(&self, state: &RuntimeState) {
+    pub fn follow(&self, state: &RuntimeState) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let (side, config) = (self.side(protocol), state.config.side(protocol));
             let rows = config.workload.clone().unwrap_or_default();
@@ -139,12 +134,12 @@ impl Workload {
             }
             let servers = state.placement.servers(protocol);
             let patience = config.variables.connect_timeout_server_max;
-            gate.set_pools(limits::connections(servers), patience, micros());
+            gate.set_pools(policy::connections(servers), patience, micros());
         }
     }
 
     /// Moves the breakers and the adaptive limits of a protocol.
-    pub(crate) fn steer(&self, scene: &Scene<'_>) {
+    pub fn steer(&self, scene: &Scene<'_>) {
         let side = self.side(scene.protocol);
         let open = (side.breakers.lock()).advance(scene, || side.classes.rows(), micros());
         let (mut governors, mut gate) = (side.governors.lock(), side.gate.lock());
@@ -173,7 +168,7 @@ impl Workload {
     }
 
     /// The counters of each class in each hostgroup that has had it, since the start. It waits for
-    /// no worker; [`crate::DataPlane::classes`] tells what runs.
+    /// no worker; `DataPlane::classes` tells what runs.
     #[must_use]
     pub fn classes(&self, protocol: Protocol) -> Vec<ClassRow> {
         self.side(protocol).classes.rows()

@@ -7,12 +7,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
+use quorumsql_config::workload::Class;
 use tokio::sync::oneshot;
 
-use super::Class;
 use super::gate::Grant;
-use super::limits::Demand;
 use super::meter::{MeterId, Refused};
+use super::policy::Demand;
 use super::refusal::Cause;
 
 /// The weight of statements that have no tenant: the column's default.

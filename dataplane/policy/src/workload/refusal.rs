@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::Class;
-use crate::ids::HostgroupId;
+use quorumsql_config::workload::Class;
+use quorumsql_types::HostgroupId;
 
 /// Who or what has refused a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Cause {
 
 /// A statement that admission has refused. No server has seen it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Refusal {
+pub struct Refusal {
     pub(super) class: Class,
     pub(super) hostgroup: HostgroupId,
     pub(super) cause: Cause,
@@ -36,7 +36,7 @@ pub(crate) struct Refusal {
 
 impl Refusal {
     /// Whether another attempt would be refused, too.
-    pub(crate) fn is_final(&self) -> bool {
+    pub fn is_final(&self) -> bool {
         self.cause.verdict == Verdict::Forbidden
     }
 }

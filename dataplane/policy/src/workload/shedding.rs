@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::limits::Demand;
+use quorumsql_config::workload::Class;
+use quorumsql_types::HostgroupId;
+
+use super::Shedding;
 use super::meter::MeterId;
+use super::policy::Demand;
 use super::queue::{Shares, TenantId};
 use super::refusal::{Cause, Verdict};
-use super::{Class, Shedding};
-use crate::ids::HostgroupId;
 
 /// A tenant has a share of a class while its last statement of it is at most so old.
 const ACTIVE_MICROS: u64 = 10_000_000;

@@ -1,38 +1,40 @@
 //! Connections to servers: logging in, and what is known of each.
 
-pub(crate) mod mysql;
-pub(crate) mod pgsql;
+pub mod mysql;
+pub mod pgsql;
 
 use std::fmt::Display;
 use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use quorumsql_io::{ChunkPool, Link, Ticker, driver};
+use quorumsql_config::tls::{Connector, ServerTls, TlsError};
+use quorumsql_config::{Protocol, Server, ServerAddress};
+use quorumsql_io::{ChunkPool, Link, Ticker, TlsRole, driver};
+use rustls::pki_types::ServerName;
 use tokio::sync::oneshot;
 
-use crate::config::{Protocol, Server, ServerAddress};
-use crate::logins::Logins;
+use crate::dialer::Dialer;
+use crate::known_servers::{Fingerprint, UnknownServer};
 use crate::pool::WorkerResources;
-use crate::tls::{Fingerprint, ServerTls, UnknownServer};
 
 /// A server to log in at, with what a login needs of this node.
 #[derive(Clone, Copy)]
-pub(crate) struct LoginTarget<'a> {
+pub struct LoginTarget<'a> {
     pub(crate) address: &'a ServerAddress,
     pub(crate) tls: &'a ServerTls,
-    pub(crate) logins: &'a Logins,
+    pub(crate) dialer: &'a Dialer,
     /// Of the thread that the connection will belong to.
     pub(crate) chunks: &'a ChunkPool,
 }
 
 impl<'a> LoginTarget<'a> {
     /// For a connection of a worker.
-    pub(crate) fn of_worker(worker: &'a WorkerResources, server: &'a Server) -> Self {
+    pub fn of_worker(worker: &'a WorkerResources, server: &'a Server) -> Self {
         Self {
             address: &server.address,
             tls: &server.tls,
-            logins: &worker.logins,
+            dialer: &worker.dialer,
             chunks: worker.chunks(),
         }
     }
@@ -45,7 +47,7 @@ impl<'a> LoginTarget<'a> {
 
     /// Opens a socket.
     async fn connect(&self, protocol: Protocol) -> io::Result<Link> {
-        self.logins.names[protocol.index()]
+        self.dialer.names[protocol.index()]
             .connect(self.address, self.chunks)
             .await
     }
@@ -65,7 +67,7 @@ impl<'a> LoginTarget<'a> {
         let vouched = self.address.port == 0 || link.tls().is_some() && self.tls.verifies();
         match key.or_else(certificate) {
             Some(seen) if !vouched => self
-                .logins
+                .dialer
                 .known_servers
                 .check(self.address, seen)
                 .map_err(Box::new),
@@ -76,7 +78,7 @@ impl<'a> LoginTarget<'a> {
 
 /// What a server says of commits that wait for the acknowledgement of a synchronous replica.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) enum AckWait {
+pub enum AckWait {
     /// It has no synchronous replication.
     #[default]
     Never,
@@ -102,11 +104,11 @@ impl AckWait {
 }
 
 /// How long it may take to stop a statement on its server.
-pub(crate) const STOP_LIMIT: Duration = Duration::from_secs(5);
+pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 
 /// Stops a statement by a connection of its own, without waiting for it. What is returned is ready when the server has done so, and an error if
 /// that is not known: until then, the next statement would be hit.
-pub(crate) fn stop_in_background<E: Display>(
+pub fn stop_in_background<E: Display>(
     ticker: &Ticker,
     request: String,
     work: impl Future<Output = Result<(), E>> + 'static,
@@ -121,4 +123,13 @@ pub(crate) fn stop_in_background<E: Display>(
         }
     });
     over
+}
+
+/// Starts TLS with a server that has agreed to it. Not cancel-safe: drop the link when it fails.
+async fn start_tls(link: &mut Link, connector: &Connector, host: &str) -> Result<(), TlsError> {
+    let name = ServerName::try_from(host.to_owned())
+        .map_err(|_| TlsError::Setup(format!("{host:?} is no name that a certificate can have")))?;
+    Ok(link
+        .start_tls(TlsRole::Client(connector.config()?, name))
+        .await?)
 }

@@ -6,14 +6,16 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorumsql_config::{
+    HostgroupId, ProbeAccount, Protocol, ReplicationPair, RuntimeState, Server, ServerStatus,
+};
 use quorumsql_io::ticker::micros;
 use tokio::sync::{Notify, watch};
 
+use super::followers;
 use super::survey::{self, Survey};
-use super::{Progress, followers};
-use crate::config::{HostgroupId, Protocol, ReplicationPair, RuntimeState, Server, ServerStatus};
-use crate::pool::{ServerRow, ServerRows};
-use crate::probe::{Identity, ProbeAccount, ProbedServer};
+use crate::pool::{Progress, ServerRow, ServerRows};
+use crate::probe::{Identity, ProbedServer};
 
 /// How soon the writer's position is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -26,7 +28,7 @@ pub(super) enum Demand {
 
 /// All writer hostgroups with their readers.
 #[derive(Debug, Default)]
-pub(crate) struct Domains {
+pub struct Domains {
     pub(super) all: ArcSwap<Vec<Arc<Domain>>>,
     /// Told when `all` has a new one.
     pub(super) changed: Notify,
@@ -76,7 +78,7 @@ pub(super) struct Members {
 impl Domains {
     /// Brings the domains, and what is known of their readers, to `state`. Call it before that is
     /// published, so that no position of a former writer vouches for a write to the next.
-    pub(crate) fn follow(&self, state: &RuntimeState, rows: &ServerRows) {
+    pub fn follow(&self, state: &RuntimeState, rows: &ServerRows) {
         let mut inputs = self.inputs.lock();
         inputs.state = state.clone();
         self.derive(&inputs, rows);
@@ -149,7 +151,7 @@ impl Domains {
 
     /// Whether the positions of `pair.reader`, a hostgroup outside the pairs, are compared with
     /// those of `pair.writer`.
-    pub(crate) fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
+    pub fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
         let has_both = |domain: &Arc<Domain>| {
             domain.is(protocol, pair.writer) && domain.members.followers.contains(&pair.reader)
         };

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::{HostgroupId, ProtocolConfig};
+use quorumsql_config::workload::OverAction;
+use quorumsql_config::{HostgroupId, ProtocolConfig};
+
 use crate::probe::{Identity, Replication};
-use crate::workload::OverAction;
 
 /// The identities of each hostgroup's online servers; `None` = not known.
 pub(super) type Hostgroups<'a> = BTreeMap<HostgroupId, Vec<Option<&'a Identity>>>;
@@ -125,9 +126,10 @@ fn by_identity(
 mod tests {
     use std::sync::Arc;
 
+    use quorumsql_config::ReplicationPair;
+    use quorumsql_config::workload::{Class, Fallback, Route, WorkloadConfig};
+
     use super::*;
-    use crate::config::ReplicationPair;
-    use crate::workload::{Class, Fallback, Route, WorkloadConfig};
 
     /// Finds the writer of hostgroup 30 beside the pair 10/20. A server is a machine and a system
     /// identifier; capitals are primaries, and `?` has not answered.

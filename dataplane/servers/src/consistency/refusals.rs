@@ -4,10 +4,9 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use quorumsql_config::origin::Origin;
 use quorumsql_io::ticker::micros;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::origin::Origin;
 
 /// Refusals that are remembered; with one more, all are learned anew.
 const LIMIT: usize = 4096;
@@ -16,7 +15,7 @@ const ACCOUNT_TIME: u64 = 60_000_000;
 
 /// The refusals of one protocol, shared by the workers.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals {
+pub struct Refusals {
     /// Spares most nodes the look into `until`.
     has_any: AtomicBool,
     /// When each ends, by a hash of what was refused.
@@ -26,23 +25,23 @@ pub(crate) struct Refusals {
 impl Refusals {
     /// Whether readers refuse this digest in the origin's schema.
     #[inline]
-    pub(crate) fn has_statement(&self, origin: &Origin, digest: u64) -> bool {
+    pub fn has_statement(&self, origin: &Origin, digest: u64) -> bool {
         self.has_any.load(Ordering::Relaxed) && self.has(key(origin, digest))
     }
 
     /// Whether they refuse all reads of the origin's account, which is serializable by default.
     #[inline]
-    pub(crate) fn has_account(&self, origin: &Origin) -> bool {
+    pub fn has_account(&self, origin: &Origin) -> bool {
         self.has_any.load(Ordering::Relaxed) && self.has(account_key(origin))
     }
 
     /// A reader has refused this digest.
-    pub(crate) fn add_statement(&self, origin: &Origin, digest: u64) {
+    pub fn add_statement(&self, origin: &Origin, digest: u64) {
         self.add(key(origin, digest), u64::MAX);
     }
 
     /// A reader has refused the isolation level of this account.
-    pub(crate) fn add_account(&self, origin: &Origin) {
+    pub fn add_account(&self, origin: &Origin) {
         self.add(account_key(origin), micros() + ACCOUNT_TIME);
     }
 

@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::{ProbeAccount, Protocol};
 use quorumsql_io::ticker::micros;
 use tokio::time::timeout;
 
 use super::position::Position;
-use crate::config::Protocol;
 use crate::pool::{ConnectError, DatabaseUse, Fault, Gate};
-use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
+use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 
 /// Time for a question, with its login.
 const LIMIT: Duration = Duration::from_secs(3);

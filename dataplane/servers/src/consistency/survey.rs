@@ -5,13 +5,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::{Protocol, RuntimeState, ServerAddress, ServerStatus};
 use quorumsql_io::ticker::micros;
 use tokio::time::timeout;
 
-use crate::config::{Protocol, RuntimeState, ServerAddress, ServerStatus};
-use crate::pool::ConnectError;
+use super::Domains;
+use crate::pool::{ConnectError, ServerRows};
 use crate::probe::{Identity, ProbeConnector, ProbedServer};
-use crate::worker::SharedState;
 
 /// Time for one server's answer, with the login.
 const LIMIT: Duration = Duration::from_secs(3);
@@ -29,13 +29,13 @@ pub(super) struct Surveyed {
 pub(super) type Survey = HashMap<ServerAddress, Surveyed>;
 
 pub(super) async fn run(
-    shared: Arc<SharedState>,
+    (domains, rows): (Arc<Domains>, Arc<ServerRows>),
     connector: Rc<ProbeConnector>,
     protocol: Protocol,
 ) {
     let mut survey = Survey::new();
     loop {
-        let state = shared.domains.survey_demanded(protocol).await;
+        let state = domains.survey_demanded(protocol).await;
         let Some(account) = &state.config.side(protocol).monitor else {
             continue;
         };
@@ -65,7 +65,7 @@ pub(super) async fn run(
                 },
             );
         }
-        shared.domains.learn(protocol, survey.clone(), &shared.rows);
+        domains.learn(protocol, survey.clone(), &rows);
     }
 }
 

@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::backlog::{Backlog, Mark, Standing};
-use super::domains::{Demand, Domain};
+use super::domains::{Demand, Domain, Domains};
 use super::position::Position;
 use super::source::{PositionSource, Role};
 use super::survey;
-use crate::config::Protocol;
-use crate::pool::{ConnectError, ServerRow};
+use crate::dialer::Dialer;
+use crate::pool::{ConnectError, ServerRow, ServerRows};
 use crate::probe::{ProbeConnector, ProbedServer, Prober};
-use crate::worker::SharedState;
 
 /// Least time between two questions to a writer for which no read waits.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -47,43 +47,51 @@ struct ReaderWatch {
 }
 
 impl PositionWatcher {
-    pub(crate) fn start(shared: Arc<SharedState>) -> io::Result<Self> {
-        let thread = Prober::start("positions", Arc::clone(&shared.logins))?;
-        thread.spawn(move |connector| supervise(shared, Rc::new(connector)));
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
+    pub fn start(
+        domains: Arc<Domains>,
+        rows: Arc<ServerRows>,
+        dialer: Arc<Dialer>,
+    ) -> io::Result<Self> {
+        let thread = Prober::start("positions", dialer)?;
+        thread.spawn(move |connector| supervise(domains, rows, Rc::new(connector)));
         Ok(Self { _thread: thread })
     }
 }
 
 /// Starts the tasks of each new domain.
-async fn supervise(shared: Arc<SharedState>, connector: Rc<ProbeConnector>) {
+async fn supervise(domains: Arc<Domains>, rows: Arc<ServerRows>, connector: Rc<ProbeConnector>) {
     for protocol in [Protocol::Mysql, Protocol::Pgsql] {
         driver::spawn(survey::run(
-            Arc::clone(&shared),
+            (Arc::clone(&domains), Arc::clone(&rows)),
             Rc::clone(&connector),
             protocol,
         ));
     }
     let mut started = Arc::<Vec<Arc<Domain>>>::default();
     loop {
-        let all = shared.domains.all.load_full();
+        let all = domains.all.load_full();
         for domain in all.iter() {
             if !started.iter().any(|known| Arc::ptr_eq(known, domain)) {
-                start_tasks(domain, &connector, &shared);
+                start_tasks(domain, &connector, &rows);
             }
         }
         started = all;
-        shared.domains.changed.notified().await;
+        domains.changed.notified().await;
     }
 }
 
-fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, shared: &SharedState) {
+fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &ServerRows) {
     let members = &domain.members;
     if members.writers.is_empty() || members.readers.is_empty() {
         return domain.give_up_waiting();
     }
     let source = |server: &ProbedServer, role| {
         let (connector, account) = (Rc::clone(connector), members.account.clone());
-        let gate = Arc::clone(shared.rows.gate(server.protocol));
+        let gate = Arc::clone(rows.gate(server.protocol));
         PositionSource::new(connector, gate, server.clone(), account, role)
     };
     let mut readers = Vec::new();

@@ -1,23 +1,25 @@
 //! Why sessions are pinned, and by which statements: for the process list, `stats_*_pins` and the
 //! error of a full pool.
 
+pub mod mysql;
+pub mod pgsql;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_observe::stats::ProtocolCells;
+use quorumsql_observe::stats::inventory::shown;
 use quorumsql_wire::sql::StatementFacts;
 
-use super::PinRow;
-use crate::config::{HostgroupId, Protocol};
 use crate::pool::AcquireError;
-use crate::stats::inventory::shown;
-use crate::worker::WorkerContext;
 
-pub(crate) const ROUTINE: &str = "routine that may leave state";
+pub const ROUTINE: &str = "routine that may leave state";
 pub(crate) const STORED_CODE: &str = "stored code of the database";
-pub(crate) const USER: &str = "sharing attribute of the user";
+pub const USER: &str = "sharing attribute of the user";
 
 /// Pairs of reason and digest that are counted apart.
 const MAX_CAUSES: usize = 2000;
@@ -26,9 +28,26 @@ const NAMED: usize = 3;
 
 type CauseKey = (Protocol, HostgroupId, &'static str, u64);
 
+/// A row of `stats_*_pins`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PinRow {
+    /// The hostgroup of the connections.
+    pub hostgroup: HostgroupId,
+    /// Why they are kept.
+    pub reason: &'static str,
+    /// The statement that caused it; 0 = one of too many to tell apart.
+    pub digest: u64,
+    /// Its digest text.
+    pub digest_text: String,
+    /// Sessions that it pins now.
+    pub sessions: u64,
+    /// How often it has pinned one.
+    pub count: u64,
+}
+
 /// The causes of all pins on a node.
 #[derive(Default)]
-pub(crate) struct PinCauses(Mutex<HashMap<CauseKey, Arc<Cause>>>);
+pub struct PinCauses(Mutex<HashMap<CauseKey, Arc<Cause>>>);
 
 #[derive(Debug)]
 struct Cause {
@@ -40,7 +59,7 @@ struct Cause {
 
 /// The causes of one connection's pins. A cause pins as many sessions as refer to it.
 #[derive(Clone, Default)]
-pub(crate) struct PinTickets(Vec<Arc<Cause>>);
+pub struct PinTickets(Vec<Arc<Cause>>);
 
 impl PinCauses {
     fn add(&self, mut key: CauseKey, facts: &StatementFacts) -> Arc<Cause> {
@@ -67,7 +86,7 @@ impl PinCauses {
     }
 
     /// Those that pin most sessions come first.
-    pub(crate) fn rows(&self, protocol: Protocol) -> Vec<PinRow> {
+    pub fn rows(&self, protocol: Protocol) -> Vec<PinRow> {
         let row = |(key, cause): (&CauseKey, &Arc<Cause>)| PinRow {
             hostgroup: key.1,
             reason: cause.reason,
@@ -95,7 +114,7 @@ impl PinCauses {
 
     /// Adds to the cause of a wait in vain what pins the hostgroup's connections. It names digests
     /// but not their texts, which are other clients'.
-    pub(crate) fn explain(&self, protocol: Protocol, error: &mut AcquireError) {
+    pub fn explain(&self, protocol: Protocol, error: &mut AcquireError) {
         let AcquireError::Timeout {
             hostgroup, cause, ..
         } = error
@@ -123,9 +142,9 @@ impl PinCauses {
 impl PinTickets {
     /// The connection is now pinned for these `reasons`; the new ones are due to the text of `facts`.
     #[cold]
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
-        ctx: &WorkerContext,
+        (causes, stats): (&PinCauses, &ProtocolCells),
         (protocol, hostgroup): (Protocol, HostgroupId),
         reasons: impl Iterator<Item = &'static str> + Clone,
         facts: &StatementFacts,
@@ -133,28 +152,25 @@ impl PinTickets {
         self.retain(reasons.clone());
         for reason in reasons {
             if self.0.iter().all(|cause| cause.reason != reason) {
-                ctx.stats(protocol).pins.add(1);
-                self.0.push(
-                    ctx.shared()
-                        .pins
-                        .add((protocol, hostgroup, reason, facts.digest), facts),
-                );
+                stats.pins.add(1);
+                self.0
+                    .push(causes.add((protocol, hostgroup, reason, facts.digest), facts));
             }
         }
     }
 
     /// Forgets all but these.
-    pub(crate) fn retain(&mut self, reasons: impl Iterator<Item = &'static str> + Clone) {
+    pub fn retain(&mut self, reasons: impl Iterator<Item = &'static str> + Clone) {
         self.0
             .retain(|cause| reasons.clone().any(|reason| reason == cause.reason));
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Each reason with its digest.
-    pub(crate) fn causes(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub fn causes(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.0.iter().map(|cause| (cause.reason, cause.digest))
     }
 }

@@ -1,77 +1,77 @@
 //! Why a session keeps its server connection between statements.
 
+use quorumsql_config::rules::Multiplex;
 use quorumsql_wire::sql::{
     Effects, MysqlCommand, MysqlSet, SessionValue, StatementClass, StatementFacts, TableName,
     Transaction,
 };
 
 use crate::fence::UNSEEN_WRITES;
-use crate::rules::Multiplex;
-use crate::sharing::pins::PinTickets;
+use crate::pins::PinTickets;
 
 /// The reasons. *Hard* ones hold the connection whatever comes; *soft* ones give it up when time passes, or somebody waits for it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ConnectionAffinity {
+pub struct ConnectionAffinity {
     /// A transaction is open, or may be after an error.
-    pub(crate) transaction: bool,
+    pub transaction: bool,
     /// The statement that was sent last is a write to a fence, or its transaction has had one.
-    pub(crate) writes: bool,
+    pub writes: bool,
     /// The open transaction has had a statement that changes rows, or a CALL.
-    pub(crate) has_written: bool,
+    pub has_written: bool,
     /// With autocommit off: a savepoint or a metadata lock may be there until the next COMMIT, though the server reports no transaction.
-    pub(crate) needs_commit: bool,
+    pub needs_commit: bool,
     /// A rule with `multiplex = 0`; until one with `multiplex = 1`.
-    pub(crate) by_rule: bool,
+    pub by_rule: bool,
     /// Session state that is not tracked; until reset or the end of the session.
-    pub(crate) state: bool,
+    pub state: bool,
     /// The effects that have made `state`.
     state_effects: Effects,
     /// Why stored code may have left state; until reset or the end of the session.
-    pub(crate) hidden: Option<&'static str>,
-    pub(crate) named: NamedState,
+    pub hidden: Option<&'static str>,
+    pub named: NamedState,
     /// The statements that have pinned the session.
-    pub(crate) tickets: PinTickets,
+    pub tickets: PinTickets,
     /// The next transaction has another isolation level or access mode than the session; until a COMMIT or ROLLBACK succeeds. A transaction
     /// that ends otherwise, as by a deadlock, leaves its own to the next.
-    pub(crate) next_transaction: bool,
+    pub next_transaction: bool,
     /// The open transaction has begun with READ ONLY.
     is_read_only: bool,
     /// GET_LOCK; until RELEASE_ALL_LOCKS, or until the server says that none of `named` is left.
-    pub(crate) locks: bool,
+    pub locks: bool,
     /// LOCK TABLES; until UNLOCK TABLES.
-    pub(crate) tables: bool,
+    pub tables: bool,
     /// Client's ids of the statements with an open cursor.
-    pub(crate) cursors: Vec<u32>,
+    pub cursors: Vec<u32>,
     /// The last statement left warnings or an error, which SHOW WARNINGS would tell.
-    pub(crate) warnings: bool,
+    pub warnings: bool,
     /// SQL_CALC_FOUND_ROWS; until a statement after it.
-    pub(crate) found_rows: bool,
+    pub found_rows: bool,
     /// `FOUND_ROWS()` of the connection in hand is the session's, not that of the client before. No reason to keep it.
-    pub(crate) has_selected: bool,
+    pub has_selected: bool,
     /// `ROW_COUNT()` of the connection in hand is that of a query of the proxy's own.
-    pub(crate) has_lost_row_count: bool,
+    pub has_lost_row_count: bool,
     /// Statements for which an insert id keeps the connection.
-    pub(crate) insert_id: u32,
+    pub insert_id: u32,
     /// A procedure or function has run, whose counts the next statement may ask for.
-    pub(crate) routine: bool,
+    pub routine: bool,
     /// The id that the connection has told last, which its `LAST_INSERT_ID()` is not if a statement has chosen it itself; 0 = none.
-    pub(crate) told_id: u64,
+    pub told_id: u64,
     /// `LAST_INSERT_ID()` may be another, and no answer has told it, as behind a CALL. No reason to keep the connection, but to ask it.
-    pub(crate) untold_id: bool,
+    pub untold_id: bool,
 }
 
 /// The locks and temporary tables of a session, as far as texts have named them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct NamedState {
+pub struct NamedState {
     /// The names of the locks, as SQL expressions.
-    pub(crate) locks: Vec<Box<str>>,
-    pub(crate) has_other_locks: bool,
+    pub locks: Vec<Box<str>>,
+    pub has_other_locks: bool,
     /// A statement has tried to take or release a lock since the server was asked last.
-    pub(crate) has_unchecked_locks: bool,
+    pub has_unchecked_locks: bool,
     /// Each with its schema.
-    pub(crate) tables: Vec<TableName>,
+    pub tables: Vec<TableName>,
     /// `state` stands for more than these tables.
-    pub(crate) has_other_state: bool,
+    pub has_other_state: bool,
 }
 
 /// Effects after which the connection is the session's until reset.
@@ -111,24 +111,24 @@ const VOUCHED: Effects = Effects::USER_VARIABLE
 
 /// Whether a statement got an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Failed {
+pub enum Failed {
     No,
     Yes,
 }
 
 /// A statement's part in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StatementTraits {
+pub struct StatementTraits {
     /// Class.
-    pub(crate) class: StatementClass,
+    pub class: StatementClass,
     /// Effects; a SET that cannot be followed is one that hides something.
-    pub(crate) effects: Effects,
+    pub effects: Effects,
     /// `multiplex` of the matching rule.
-    pub(crate) multiplex: Option<Multiplex>,
+    pub multiplex: Option<Multiplex>,
 }
 
 /// Whether a rule says that a statement leaves nothing on its connection.
-pub(crate) fn is_vouched(multiplex: Option<Multiplex>) -> bool {
+pub fn is_vouched(multiplex: Option<Multiplex>) -> bool {
     matches!(
         multiplex,
         Some(Multiplex::Unpin | Multiplex::AssumeStateless)
@@ -137,7 +137,7 @@ pub(crate) fn is_vouched(multiplex: Option<Multiplex>) -> bool {
 
 impl StatementTraits {
     /// Whether it ends an open transaction; a BEGIN commits one.
-    pub(crate) fn ends_transaction(self) -> bool {
+    pub fn ends_transaction(self) -> bool {
         matches!(
             self.class,
             StatementClass::Transaction(
@@ -147,7 +147,7 @@ impl StatementTraits {
     }
 
     /// Of a text, and the rule that matches it.
-    pub(crate) fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
+    pub fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
         let StatementFacts {
             class, mut effects, ..
         } = *facts;
@@ -173,17 +173,17 @@ impl StatementTraits {
     }
 
     /// A plain read: it may run twice, and nothing comes of the first time.
-    pub(crate) fn may_run_again(&self) -> bool {
+    pub fn may_run_again(&self) -> bool {
         self.class == StatementClass::Read && self.effects.without(Effects::QUESTIONS).is_empty()
     }
 
     /// What it does to the session does not show in its text, and no rule vouches for it.
-    pub(crate) fn is_opaque(&self) -> bool {
+    pub fn is_opaque(&self) -> bool {
         self.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched(self.multiplex)
     }
 
     /// An open transaction is as open behind it: if its connection is lost, the transaction is surely rolled back.
-    pub(crate) fn cannot_commit(&self) -> bool {
+    pub fn cannot_commit(&self) -> bool {
         let ends = matches!(
             self.class,
             StatementClass::Transaction(Transaction::Savepoint | Transaction::Rollback)
@@ -193,7 +193,7 @@ impl StatementTraits {
     }
 
     /// It may change `LAST_INSERT_ID()` without telling.
-    pub(crate) fn hides_insert_id(&self) -> bool {
+    pub fn hides_insert_id(&self) -> bool {
         self.class == StatementClass::Call
             || self.class == StatementClass::Other
                 && self
@@ -202,7 +202,7 @@ impl StatementTraits {
     }
 
     /// It changes no data.
-    pub(crate) fn only_reads(&self) -> bool {
+    pub fn only_reads(&self) -> bool {
         matches!(
             self.class,
             StatementClass::Read
@@ -213,7 +213,7 @@ impl StatementTraits {
     }
 
     /// A single statement that cannot begin a transaction by failing: no procedure, no text of several statements.
-    pub(crate) fn is_single_plain(&self) -> bool {
+    pub fn is_single_plain(&self) -> bool {
         let hides = Effects::MULTI | Effects::EXECUTE_TEXT | Effects::HIDDEN | Effects::AMBIGUOUS;
         matches!(
             self.class,
@@ -228,7 +228,7 @@ impl StatementTraits {
 
     /// The session is surely as its text says, whatever the server reports: a SET, what a rule vouches for, and a read that has set variables for
     /// itself alone.
-    pub(crate) fn tells_all(&self) -> bool {
+    pub fn tells_all(&self) -> bool {
         let sets_for_itself =
             self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
         self.class == StatementClass::Set
@@ -239,30 +239,30 @@ impl StatementTraits {
 
 impl ConnectionAffinity {
     /// Holds the connection whatever the next statement is.
-    pub(crate) fn hard(&self) -> bool {
+    pub fn hard(&self) -> bool {
         self.transaction || self.needs_commit || self.beyond_transaction()
     }
 
     /// Hard, by more than a transaction.
-    pub(crate) fn beyond_transaction(&self) -> bool {
+    pub fn beyond_transaction(&self) -> bool {
         self.hidden.is_some() || self.is_pinned_by_texts()
     }
 
     /// The last temporary table is gone; `true` = and with it all of `state`.
-    pub(crate) fn end_temporary_tables(&mut self) -> bool {
+    pub fn end_temporary_tables(&mut self) -> bool {
         self.state_effects = self.state_effects.without(Effects::TEMP_TABLE);
         self.state = self.state_effects.intersects(STATE);
         !self.state
     }
 
     /// Nothing but stored code pins the session.
-    pub(crate) fn is_only_hidden(&self) -> bool {
+    pub fn is_only_hidden(&self) -> bool {
         self.hidden.is_some()
             && !(self.transaction || self.needs_commit || self.is_pinned_by_texts())
     }
 
     /// The reasons of [`Self::beyond_transaction`], for the operator.
-    pub(crate) fn reasons(&self) -> Vec<&'static str> {
+    pub fn reasons(&self) -> Vec<&'static str> {
         let of_state = STATE_NAMES
             .iter()
             .filter(|(effects, _)| self.state && self.state_effects.intersects(*effects));
@@ -298,22 +298,22 @@ impl ConnectionAffinity {
     }
 
     /// The session loses more than a transaction with its connection.
-    pub(crate) fn is_irreplaceable(&self) -> bool {
+    pub fn is_irreplaceable(&self) -> bool {
         self.beyond_transaction() || self.untold_id
     }
 
     /// Any reason.
-    pub(crate) fn any(&self) -> bool {
+    pub fn any(&self) -> bool {
         self.hard() || self.warnings || self.found_rows || self.insert_id > 0 || self.routine
     }
 
     /// Drops the soft reasons.
-    pub(crate) fn drop_soft(&mut self) {
+    pub fn drop_soft(&mut self) {
         (self.warnings, self.found_rows, self.insert_id, self.routine) = (false, false, 0, false);
     }
 
     /// Whether a statement may need what those before it have left.
-    pub(crate) fn concerns(&self, sent: &StatementTraits) -> bool {
+    pub fn concerns(&self, sent: &StatementTraits) -> bool {
         let reads = Effects::SHOW_WARNINGS | Effects::LAST_INSERT_ID | Effects::FOUND_ROWS;
         let may_need_all =
             !sent.is_single_plain() || sent.is_opaque() || sent.effects.intersects(Effects::PINS);
@@ -321,7 +321,7 @@ impl ConnectionAffinity {
     }
 
     /// A statement is about to run: soft reasons end with it.
-    pub(crate) fn before(&mut self, sent: &StatementTraits) {
+    pub fn before(&mut self, sent: &StatementTraits) {
         self.routine &= self.concerns(sent);
         self.warnings &= sent.effects.contains(Effects::SHOW_WARNINGS);
         (self.found_rows, self.has_lost_row_count) = (false, false);
@@ -329,7 +329,7 @@ impl ConnectionAffinity {
     }
 
     /// A client's statement has an open cursor, or has none any more.
-    pub(crate) fn note_cursor(&mut self, id: u32, is_open: bool) {
+    pub fn note_cursor(&mut self, id: u32, is_open: bool) {
         self.cursors.retain(|other| *other != id);
         if is_open {
             self.cursors.push(id);
@@ -337,14 +337,14 @@ impl ConnectionAffinity {
     }
 
     /// Whether a transaction is open now.
-    pub(crate) fn in_transaction(&mut self, open: bool) {
+    pub fn in_transaction(&mut self, open: bool) {
         self.next_transaction |= !open && std::mem::take(&mut self.is_read_only);
         self.transaction = open;
     }
 
     /// A statement has run, and `autocommit` is now on or off. Its text says what it leaves behind. One that fails leaves nothing that its client
     /// could expect, unless there were others before it.
-    pub(crate) fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
+    pub fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
         let StatementTraits { class, effects, .. } = sent;
         let ends = sent.ends_transaction();
         if autocommit || ends && failed == Failed::No {

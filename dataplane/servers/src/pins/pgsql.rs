@@ -1,13 +1,13 @@
 //! What ties a session to its server connection beyond a transaction.
 
+use quorumsql_config::rules::Multiplex;
 use quorumsql_wire::sql::Effects;
 
-use crate::rules::Multiplex;
-use crate::sharing::pins;
+use crate::pins;
 
 /// A reason for which a client keeps its connection until what made it is over, it disconnects or discards all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Pin {
+pub enum Pin {
     /// A setting that is not followed.
     Set,
     /// Temporary objects.
@@ -36,7 +36,7 @@ pub(crate) enum Pin {
 
 /// Several reasons.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct PinSet(u16);
+pub struct PinSet(u16);
 
 const NAMES: [(Pin, &str); 12] = [
     (Pin::Set, "SET"),
@@ -86,7 +86,7 @@ const ASKED: [(Pin, &str); 5] = [
 
 impl Pin {
     /// By the reason of a judgement.
-    pub(crate) fn of_stored_code(reason: &str) -> Self {
+    pub fn of_stored_code(reason: &str) -> Self {
         if reason == pins::ROUTINE {
             Self::Hidden
         } else {
@@ -102,7 +102,7 @@ impl Pin {
 impl PinSet {
     /// The pins that a statement of these effects makes. Where in doubt there is a pin: a needless one costs a connection, a missing one a wrong
     /// answer.
-    pub(crate) fn of(effects: Effects) -> Self {
+    pub fn of(effects: Effects) -> Self {
         let made = BY_EFFECT
             .iter()
             .filter(|(effect, _)| effects.intersects(*effect));
@@ -110,43 +110,43 @@ impl PinSet {
     }
 
     /// Whether there is none.
-    pub(crate) fn is_empty(self) -> bool {
+    pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
     /// Whether this is among them.
-    pub(crate) fn has(self, pin: Pin) -> bool {
+    pub fn has(self, pin: Pin) -> bool {
         self.0 & pin.bit() != 0
     }
 
     /// Whether no reset surely ends what is on the connection.
-    pub(crate) fn outlive_reset(self) -> bool {
+    pub fn outlive_reset(self) -> bool {
         self.0 & (Pin::Hidden.bit() | Pin::StoredCode.bit() | Pin::User.bit()) != 0
     }
 
     /// Whether no statement's own text has pinned the session.
-    pub(crate) fn is_only_stored_code(self) -> bool {
+    pub fn is_only_stored_code(self) -> bool {
         let unseen = Pin::StoredCode.bit() | Pin::User.bit();
         self.0 & unseen != 0 && self.0 & !(unseen | Pin::Sequence.bit()) == 0
     }
 
     /// Adds one.
-    pub(crate) fn add(&mut self, pin: Pin) {
+    pub fn add(&mut self, pin: Pin) {
         self.0 |= pin.bit();
     }
 
     /// Adds others.
-    pub(crate) fn join(&mut self, others: Self) {
+    pub fn join(&mut self, others: Self) {
         self.0 |= others.0;
     }
 
     /// Takes one away.
-    pub(crate) fn remove(&mut self, pin: Pin) {
+    pub fn remove(&mut self, pin: Pin) {
         self.0 &= !pin.bit();
     }
 
     /// A rule for a statement says that the session is to keep its connection (`multiplex=0`), or not any more (1).
-    pub(crate) fn follow_rule(&mut self, multiplex: Option<Multiplex>) {
+    pub fn follow_rule(&mut self, multiplex: Option<Multiplex>) {
         match multiplex {
             Some(Multiplex::Pin) => self.add(Pin::Rule),
             Some(Multiplex::Unpin) => self.remove(Pin::Rule),
@@ -155,17 +155,17 @@ impl PinSet {
     }
 
     /// DISCARD ALL ended what lives on the server; a rule's pin stays.
-    pub(crate) fn discard(&mut self) {
+    pub fn discard(&mut self) {
         self.0 &= Pin::Rule.bit();
     }
 
     /// Whether the connection holds state of the session that would be lost with it. A rule stands for state that nobody can see.
-    pub(crate) fn hold_state(self) -> bool {
+    pub fn hold_state(self) -> bool {
         self.0 & !Pin::Sequence.bit() != 0
     }
 
     /// A query without rows if all of them, but for a sequence's, are over; `None` = one is there of which no server knows.
-    pub(crate) fn question(self) -> Option<String> {
+    pub fn question(self) -> Option<String> {
         let asked: Vec<_> = ASKED.iter().filter(|(pin, _)| self.has(*pin)).collect();
         let known = asked
             .iter()
@@ -179,12 +179,12 @@ impl PinSet {
     }
 
     /// There were no rows.
-    pub(crate) fn remove_asked(&mut self) {
+    pub fn remove_asked(&mut self) {
         ASKED.iter().for_each(|(pin, _)| self.remove(*pin));
     }
 
     /// The names of those that outlast the transaction.
-    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
+    pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
         NAMES
             .iter()
             .filter(move |(pin, _)| self.has(*pin) && *pin != Pin::Unread)
@@ -192,7 +192,7 @@ impl PinSet {
     }
 
     /// Their names, for messages.
-    pub(crate) fn reasons(self) -> String {
+    pub fn reasons(self) -> String {
         NAMES
             .iter()
             .filter(|(pin, _)| self.has(*pin))

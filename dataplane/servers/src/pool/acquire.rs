@@ -5,10 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use quorumsql_config::{HostgroupId, Server, ServerChoice, ServerStatus};
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::logs::{Phase, SessionLog};
 
-use super::choice::{Contender, ServerChoice};
+use super::choice::Contender;
 use super::connection::{PooledConnection, ServerConnection};
 use super::error::{AcquireError, Cause, ConnectError, Fault};
 use super::failover::Avoid;
@@ -18,8 +20,6 @@ use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
 use super::{Dialect, Pool};
-use crate::config::{HostgroupId, Server, ServerStatus};
-use crate::logs::{Phase, SessionLog};
 
 /// Who wants a connection, and of what kind.
 pub struct ConnectionRequest<'a, D: Dialect> {
@@ -75,7 +75,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Whether a server of `hostgroup` has an idle connection on any worker, or room for a new one.
-    pub(crate) fn has_spare(&self, hostgroup: HostgroupId) -> bool {
+    pub fn has_spare(&self, hostgroup: HostgroupId) -> bool {
         let has_spare = |candidate: &Candidate| {
             let row = &candidate.row;
             candidate.takes_work()
@@ -407,7 +407,7 @@ impl<D: Dialect> Pool<D> {
             })
         };
         let contenders = candidates.iter().enumerate().filter_map(contender);
-        choice.choose(contenders.collect(), random)
+        super::choice::choose(choice, contenders.collect(), random)
     }
 
     /// `connection_warming`: a slot, while this worker has fewer connections to the candidate than may be idle.

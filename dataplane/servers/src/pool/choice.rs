@@ -7,48 +7,12 @@
 
 use std::time::Duration;
 
+use quorumsql_config::{Balance, ServerChoice};
+
 use super::pick::pick;
-use crate::config::ServerAddress;
 
 /// [`Contender::warmth`] of a server that gets its full share.
 const WARM: u64 = 1024;
-
-/// `balance` of `hostgroup_settings`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Balance {
-    /// At random, in proportion to the weights.
-    #[default]
-    Weight,
-    /// The server with the fewest connections in use for its weight.
-    LeastConnections,
-    /// The servers whose pings are at most this much slower than the fastest.
-    Latency(Duration),
-}
-
-/// How one hostgroup chooses.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct ServerChoice {
-    /// `balance`, with `latency_window_us`.
-    pub balance: Balance,
-    /// `slow_start_ms`: the time in which a server that returns gets its share back.
-    pub slow_start: Duration,
-    /// `zones`: each `host` or `host:port`, with its zone.
-    pub zones: Vec<ZoneMember>,
-    /// `min_num_servers_lantency_awareness`: among so many servers or more, those that are slower
-    /// than the average are left out. 0 = never.
-    pub latency_aware_from: usize,
-}
-
-/// A server or a host in a zone.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ZoneMember {
-    /// The zone's name.
-    pub zone: String,
-    /// As `hostname` has it.
-    pub host: String,
-    /// `None` = all servers of the host.
-    pub port: Option<u16>,
-}
 
 /// A usable server at this moment.
 #[derive(Clone, Copy, Debug)]
@@ -74,45 +38,40 @@ impl Contender {
     }
 }
 
-impl ServerChoice {
-    /// The zone of a server. An entry with its port wins over one for its host.
-    pub(crate) fn zone_of(&self, server: &ServerAddress) -> Option<&str> {
-        let find = |port| {
-            let mut members = self.zones.iter();
-            members.find(|member| member.port == port && *member.host == *server.host)
-        };
-        Some(&find(Some(server.port)).or_else(|| find(None))?.zone)
+/// The index of one of `servers`. `random` is evenly distributed over all 64-bit numbers.
+pub(super) fn choose(
+    choice: &ServerChoice,
+    mut servers: Vec<Contender>,
+    random: u64,
+) -> Option<usize> {
+    // A server that is a quarter warm takes part in a quarter of the choices. Where all are
+    // cold, as after a start, that keeps all or none of them.
+    let threshold = random % WARM;
+    prefer(&mut servers, |one| {
+        one.warmth(choice.slow_start) > threshold
+    });
+    prefer(&mut servers, |one| one.is_near);
+    if (1..=servers.len()).contains(&choice.latency_aware_from) {
+        let measured = servers.iter().filter(|one| one.latency_us > 0).count() as u64;
+        let sum: u64 = servers.iter().map(|one| one.latency_us).sum();
+        prefer(&mut servers, |one| one.latency_us * measured <= sum);
     }
-
-    /// The index of one of `servers`. `random` is evenly distributed over all 64-bit numbers.
-    pub(super) fn choose(&self, mut servers: Vec<Contender>, random: u64) -> Option<usize> {
-        // A server that is a quarter warm takes part in a quarter of the choices. Where all are
-        // cold, as after a start, that keeps all or none of them.
-        let threshold = random % WARM;
-        prefer(&mut servers, |one| one.warmth(self.slow_start) > threshold);
-        prefer(&mut servers, |one| one.is_near);
-        if (1..=servers.len()).contains(&self.latency_aware_from) {
-            let measured = servers.iter().filter(|one| one.latency_us > 0).count() as u64;
-            let sum: u64 = servers.iter().map(|one| one.latency_us).sum();
-            prefer(&mut servers, |one| one.latency_us * measured <= sum);
+    match choice.balance {
+        Balance::Weight => {}
+        Balance::LeastConnections => {
+            let load = |one: &Contender| (one.busy << 32) / u64::from(one.weight.max(1));
+            let least = servers.iter().map(load).min();
+            prefer(&mut servers, |one| Some(load(one)) == least);
         }
-        match self.balance {
-            Balance::Weight => {}
-            Balance::LeastConnections => {
-                let load = |one: &Contender| (one.busy << 32) / u64::from(one.weight.max(1));
-                let least = servers.iter().map(load).min();
-                prefer(&mut servers, |one| Some(load(one)) == least);
-            }
-            Balance::Latency(window) => {
-                prefer(&mut servers, |one| one.latency_us > 0);
-                let fastest = servers.iter().map(|one| one.latency_us).min()?;
-                let limit = fastest + window.as_micros() as u64;
-                prefer(&mut servers, |one| one.latency_us <= limit);
-            }
+        Balance::Latency(window) => {
+            prefer(&mut servers, |one| one.latency_us > 0);
+            let fastest = servers.iter().map(|one| one.latency_us).min()?;
+            let limit = fastest + window.as_micros() as u64;
+            prefer(&mut servers, |one| one.latency_us <= limit);
         }
-        let chosen = pick(servers.len(), |at| servers[at].weight, random / WARM)?;
-        Some(servers[chosen].index)
     }
+    let chosen = pick(servers.len(), |at| servers[at].weight, random / WARM)?;
+    Some(servers[chosen].index)
 }
 
 /// Keeps the servers that are `wanted`, if there are any.
@@ -147,7 +106,7 @@ mod tests {
         let servers: Vec<_> = rows.into_iter().enumerate().map(contender).collect();
         let (mut counts, rounds) = ([0; N], 4 * WARM);
         for random in 0..rounds {
-            counts[choice.choose(servers.clone(), random).unwrap()] += 1;
+            counts[choose(&choice, servers.clone(), random).unwrap()] += 1;
         }
         counts.map(|count| count * 100 / rounds)
     }
@@ -211,7 +170,7 @@ mod tests {
         for (name, balance, rows, expected) in cases {
             assert_eq!(shares(balance, rows), expected, "{name}");
         }
-        assert_eq!(ServerChoice::default().choose(Vec::new(), 7), None);
+        assert_eq!(choose(&ServerChoice::default(), Vec::new(), 7), None);
     }
 
     #[test]
@@ -234,7 +193,7 @@ mod tests {
                 latency_aware_from,
                 ..ServerChoice::default()
             };
-            let chosen = [0, 1, 2].map(|turn| choice.choose(servers.clone(), turn * WARM));
+            let chosen = [0, 1, 2].map(|turn| choose(&choice, servers.clone(), turn * WARM));
             assert!(chosen.contains(&Some(0)) && chosen.contains(&Some(2)));
             assert_eq!(chosen.contains(&Some(1)), takes_slow);
         }

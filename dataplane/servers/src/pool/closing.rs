@@ -24,7 +24,7 @@ thread_local! {
 /// Keeps `owner` until the server has closed its `link`. After [`GOODBYE_LIMIT`], the wait goes on
 /// only while a statement `may_run`.
 #[cold]
-pub(crate) fn close_and_wait<T: 'static>(
+pub fn close_and_wait<T: 'static>(
     mut owner: T,
     link: fn(&mut T) -> &mut Link,
     may_run: impl Fn() -> bool + 'static,

@@ -9,17 +9,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{ConnectionSetup, HostgroupId, Protocol, Server, ServerAddress};
 use quorumsql_io::{IdleCheck, Link};
+use quorumsql_observe::stats::RowCells;
 
 use super::key::PoolKey;
 use super::ledger::{Registration, TrafficCells};
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::{Dialect, Pool, close_and_wait};
-use crate::config::{ConnectionSetup, HostgroupId, Protocol, Server, ServerAddress};
 use crate::dns::AddressWatch;
-use crate::stats::RowCells;
-use crate::tls::ServerTls;
 
 /// A connection with what the pool knows of it. Times are ticks of the worker's clock.
 pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
@@ -184,7 +184,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// What all workers know of its server.
-    pub(crate) fn row(&self) -> &Arc<ServerRow> {
+    pub fn row(&self) -> &Arc<ServerRow> {
         &self.inner().slot
     }
 
@@ -207,7 +207,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Its own counters, which add up to those of its database (PostgreSQL).
-    pub(crate) fn traffic(&self) -> &TrafficCells {
+    pub fn traffic(&self) -> &TrafficCells {
         &self.inner().record.traffic
     }
 
@@ -232,7 +232,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// The server, as another login to it needs it. It may have left the placement.
-    pub(crate) fn server(&self) -> Server {
+    pub fn server(&self) -> Server {
         Server {
             tls: self.inner().tls.clone(),
             ..Server::new(self.hostgroup(), self.address().clone(), 1)
@@ -240,17 +240,17 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Of the session's connections, this is the one in use again.
-    pub(crate) fn claim(&self) {
+    pub fn claim(&self) {
         self.holder.set(self.row().id);
     }
 
     /// Whether the connection serves no other session, because its hostgroup has no multiplexing.
-    pub(crate) fn is_reserved(&self) -> bool {
+    pub fn is_reserved(&self) -> bool {
         self.inner().is_reserved
     }
 
     /// For how long its session has had it.
-    pub(crate) fn held_for(&self) -> Duration {
+    pub fn held_for(&self) -> Duration {
         self.pool.worker.ticker().since(self.inner().last_used)
     }
 

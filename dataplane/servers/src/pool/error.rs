@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use crate::config::{HostgroupId, Server};
-use crate::tls::{TlsError, UnknownServer};
+use quorumsql_config::tls::TlsError;
+use quorumsql_config::{HostgroupId, Server};
+
+use crate::known_servers::UnknownServer;
 
 /// An error that a server answered to a login, as it sent it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -73,7 +75,7 @@ impl ConnectError {
     }
 
     /// Whose fault it is.
-    pub(crate) fn fault(&self) -> Fault {
+    pub fn fault(&self) -> Fault {
         match self {
             Self::Io(_)
             | Self::Timeout

@@ -1,5 +1,6 @@
 //! What sessions of both protocols ask and tell through their connection when its server fails or changes its role.
 
+use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::TICK;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
@@ -9,11 +10,9 @@ use super::handover::Handover;
 use super::row::ServerRow;
 use super::snapshot::Candidate;
 use super::{Dialect, Pool};
-use crate::config::{HostgroupId, Server};
 
 /// What a client reads of a transaction that was lost with its connection.
-pub(crate) const ROLLED_BACK: &str =
-    "transaction rolled back: the connection to its server was lost";
+pub const ROLLED_BACK: &str = "transaction rolled back: the connection to its server was lost";
 
 /// Ticks for which a statement stays away from a server that it has lost: other connections to it may be about to end, too.
 const AFTER_LOSS: u64 = 2;
@@ -30,7 +29,7 @@ pub struct Avoid {
 impl<D: Dialect> Pool<D> {
     /// Whether a writer's name has moved since the monitor checked it; asks for a check then.
     pub(super) fn awaits_probe(&self, server: &Server, row: &ServerRow) -> bool {
-        let names = &self.worker.logins.names[D::PROTOCOL.index()];
+        let names = &self.worker.dialer.names[D::PROTOCOL.index()];
         let has_moved = server
             .probed_at
             .is_some_and(|address| names.has_left(&server.address, address));
@@ -65,24 +64,24 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// The connection is given up because the writer is read-only.
-    pub(crate) fn note_read_only(&mut self) {
+    pub fn note_read_only(&mut self) {
         if let Some(connection) = &mut self.connection {
             connection.is_refused = true;
         }
     }
 
     /// Asks the monitor for a probe of its server.
-    pub(crate) fn suspect(&self) {
+    pub fn suspect(&self) {
         self.pool.worker.rows.suspect(self.row());
     }
 
     /// For a statement that runs again because this connection was lost.
-    pub(crate) fn avoid_lost(&self) -> Avoid {
+    pub fn avoid_lost(&self) -> Avoid {
         self.avoid(AFTER_LOSS)
     }
 
     /// For a statement that runs again because this server has refused it.
-    pub(crate) fn avoid_refusing(&self) -> Avoid {
+    pub fn avoid_refusing(&self) -> Avoid {
         self.avoid(AFTER_REFUSAL)
     }
 
@@ -102,7 +101,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// What the client reads of a transaction that ends with this connection.
-    pub(crate) fn rollback_text(&self) -> String {
+    pub fn rollback_text(&self) -> String {
         let (hostgroup, inner) = (self.hostgroup().0, self.inner());
         if self.row().is_demoted() || inner.has_left() && self.is_of_writer() {
             format!("transaction rolled back: the writer of hostgroup {hostgroup} changed")
@@ -114,7 +113,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Whether the cluster may have opened another writer in place of its server: this node is fenced, or knows of a failover.
-    pub(crate) fn may_be_replaced(&self) -> bool {
+    pub fn may_be_replaced(&self) -> bool {
         self.pool
             .worker
             .fenced(D::PROTOCOL, self.hostgroup(), true)
@@ -123,7 +122,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// A statement is sent. A write, and the COMMIT behind one, count towards a stall of the server until they are answered.
-    pub(crate) fn begin_write(&mut self, class: StatementClass) {
+    pub fn begin_write(&mut self, class: StatementClass) {
         let Some(connection) = &mut self.connection else {
             return;
         };
@@ -139,7 +138,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// The server has answered what was sent last, be it a write or not.
-    pub(crate) fn end_write(&mut self, is_storage_full: bool) {
+    pub fn end_write(&mut self, is_storage_full: bool) {
         if self
             .connection
             .as_mut()
@@ -157,7 +156,7 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     /// Whether its session is the one that is to ask the server why writes stall.
-    pub(crate) fn claim_stall_inquiry(&self) -> bool {
+    pub fn claim_stall_inquiry(&self) -> bool {
         self.inner().is_writing && std::mem::take(&mut self.row().stall.lock().wants_cause)
     }
 }

@@ -6,36 +6,20 @@
 //! outside the pools holds a [`DatabaseUse`].
 
 use std::cell::Cell;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorumsql_config::Paused;
 use tokio::sync::Notify;
 
 /// Databases whose last retirement is remembered. One more retires all connections.
 const MAX_RETIRED: usize = 1024;
 
-/// The databases whose clients wait instead of getting a connection.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Paused {
-    /// Every database, whatever `databases` says.
-    pub all: bool,
-    /// Those that were paused by name.
-    pub databases: BTreeSet<String>,
-}
-
-impl Paused {
-    /// Whether the clients of `database` wait.
-    #[must_use]
-    pub fn covers(&self, database: &str) -> bool {
-        self.all || self.databases.contains(database)
-    }
-}
-
 /// The pauses and retirements of one protocol on this node.
 #[derive(Debug, Default)]
-pub(crate) struct Gate {
+pub struct Gate {
     /// Counts retirements. A connection remembers the count at which it was dialled.
     epoch: AtomicU64,
     state: Mutex<State>,
@@ -46,7 +30,7 @@ pub(crate) struct Gate {
 /// A use of a database outside the pools. PAUSE returns only when it is dropped, so its holder
 /// asks [`Self::is_paused`] before connecting, and closes its connection once that holds.
 #[derive(Debug)]
-pub(crate) struct DatabaseUse {
+pub struct DatabaseUse {
     gate: Arc<Gate>,
     database: String,
 }
@@ -56,7 +40,7 @@ impl DatabaseUse {
         &self.database
     }
 
-    pub(crate) fn is_paused(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         self.gate.is_paused(&self.database)
     }
 }
@@ -92,11 +76,11 @@ impl Gate {
         self.epoch.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn paused(&self) -> Paused {
+    pub fn paused(&self) -> Paused {
         self.state.lock().paused.clone()
     }
 
-    pub(crate) fn is_paused(&self, database: &str) -> bool {
+    pub fn is_paused(&self, database: &str) -> bool {
         self.state.lock().paused.covers(database)
     }
 
@@ -106,7 +90,7 @@ impl Gate {
     }
 
     /// Waits until `database` is not paused.
-    pub(crate) async fn resumed(&self, database: &str) {
+    pub async fn resumed(&self, database: &str) {
         self.wait_until(|| !self.is_paused(database)).await;
     }
 
@@ -120,7 +104,7 @@ impl Gate {
         }
     }
 
-    pub(crate) fn enter(self: &Arc<Self>, database: &str) -> DatabaseUse {
+    pub fn enter(self: &Arc<Self>, database: &str) -> DatabaseUse {
         *self.state.lock().uses.entry(database.into()).or_default() += 1;
         DatabaseUse {
             gate: Arc::clone(self),
@@ -129,7 +113,7 @@ impl Gate {
     }
 
     /// Counts the uses of `database` (`None` = of any).
-    pub(crate) fn uses(&self, database: Option<&str>) -> usize {
+    pub fn uses(&self, database: Option<&str>) -> usize {
         let uses = &self.state.lock().uses;
         match database {
             Some(name) => uses.get(name).copied().unwrap_or(0),
@@ -156,7 +140,7 @@ impl Gate {
 
     /// No connection to `database` (`None` = to any) that is open, or being opened, is given to
     /// another client from now on.
-    pub(crate) fn retire(&self, database: Option<&str>) {
+    pub fn retire(&self, database: Option<&str>) {
         self.retire_in(&mut self.state.lock(), database);
     }
 

@@ -4,17 +4,17 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::Protocol;
+use quorumsql_config::intern::HashedMap;
+use quorumsql_config::tls::ServerTls;
 use quorumsql_io::{TICK, driver};
+use quorumsql_observe::stats::inventory::{ConnectionEnds, IdleRow};
 
 use super::connection::{PooledConnection, ServerConnection};
 use super::key::PoolKey;
 use super::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{Dialect, Pool};
-use crate::config::Protocol;
-use crate::intern::HashedMap;
-use crate::stats::inventory::{ConnectionEnds, IdleRow};
-use crate::tls::ServerTls;
 
 /// Least time for the answer to a ping. With ProxySQL's default of 200 ms, a distant or busy server would lose its connections.
 const MIN_PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -195,7 +195,7 @@ impl<D: Dialect> Sweep for Pool<D> {
 
 impl<D: Dialect> Pool<D> {
     /// Shows each idle connection to `look`, with its key and with what the pool knows of it.
-    pub(crate) fn each_idle(&self, mut look: impl FnMut(&D::Backend, &PoolKey, IdleRow)) {
+    pub fn each_idle(&self, mut look: impl FnMut(&D::Backend, &PoolKey, IdleRow)) {
         let ticker = self.worker.ticker();
         for idle in self
             .idle
@@ -329,10 +329,11 @@ pub(super) fn ticks(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_config::TlsMode;
+    use quorumsql_config::tls::Connector;
+
     use super::*;
-    use crate::config::TlsMode;
     use crate::pool::key::KeyParts;
-    use crate::tls::Connector;
 
     fn key(user: &str) -> PoolKey {
         PoolKey::new(KeyParts {

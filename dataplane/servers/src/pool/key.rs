@@ -4,7 +4,8 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use crate::intern::Interner;
+use quorumsql_config::intern::Interner;
+use quorumsql_config::mapping::Mapping;
 
 /// Everything but the server itself that connections of one list have in common. Schema and variables of a session
 /// are aligned before a statement and are no part of it.
@@ -26,6 +27,23 @@ pub struct KeyParts {
     pub client: Option<Box<(String, String)>>,
     /// Of a looked-up user, a hash of its password; 0 for others.
     pub credential: u64,
+}
+
+impl KeyParts {
+    /// Replaces the client's own user and database by those that `mapping` gives the servers.
+    #[must_use]
+    pub fn mapped(mut self, mapping: &Mapping<'_>) -> Self {
+        self.credential = mapping.credential;
+        if mapping.backend.is_none() && mapping.dbname.is_none() && mapping.hostgroup.is_none() {
+            return self;
+        }
+        Self {
+            user: mapping.backend.map_or(&*self.user, |(name, _)| name).into(),
+            database: mapping.dbname.unwrap_or(&self.database).into(),
+            client: Some(Box::new((self.user, self.database))),
+            ..self
+        }
+    }
 }
 
 /// Shared [`KeyParts`] with their hash. Take one per session from its pool, clone it freely. Two that share are equal at a glance.
@@ -73,7 +91,7 @@ impl PoolKey {
     }
 
     /// User and database, as clients name them.
-    pub(crate) fn client(&self) -> (&str, &str) {
+    pub fn client(&self) -> (&str, &str) {
         match self.parts().client.as_deref() {
             Some((user, database)) => (user, database),
             None => (&self.parts().user, &self.parts().database),
@@ -86,7 +104,7 @@ impl PoolKey {
         (self.parts().target.clone(), self.account())
     }
 
-    pub(crate) fn hash(&self) -> u64 {
+    pub fn hash(&self) -> u64 {
         self.0.hash
     }
 }

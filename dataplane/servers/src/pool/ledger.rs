@@ -7,12 +7,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Server, ServerAddress};
+use quorumsql_observe::stats::inventory::ConnectionEnds;
+use quorumsql_types::Counter;
 
 use super::gate::Gate;
 use super::key::PoolKey;
-use crate::config::{HostgroupId, Server, ServerAddress};
-use crate::stats::Counter;
-use crate::stats::inventory::ConnectionEnds;
 
 /// Averages are taken over one to two of these.
 pub const STATS_PERIOD: Duration = Duration::from_secs(60);
@@ -23,8 +23,8 @@ macro_rules! traffic {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// What one connection has carried. Only the worker that has it writes.
         #[derive(Debug, Default)]
-        pub(crate) struct TrafficCells {
-            $(pub(crate) $name: Counter,)*
+        pub struct TrafficCells {
+            $($(#[$doc])* pub $name: Counter,)*
         }
 
         /// What the connections of a database have carried.
@@ -112,7 +112,7 @@ pub(super) struct Registration {
 }
 
 #[derive(Debug)]
-pub(crate) struct Ledger(Mutex<Books>);
+pub struct Ledger(Mutex<Books>);
 
 type Totals = BTreeMap<String, Traffic>;
 
@@ -163,7 +163,7 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn connections(&self, gate: &Gate) -> Vec<OpenConnection> {
+    pub fn connections(&self, gate: &Gate) -> Vec<OpenConnection> {
         let records: Vec<_> = self.0.lock().open.values().cloned().collect();
         let describe = |record: &Arc<Record>| {
             let (user, database) = record.key.client();
@@ -182,13 +182,13 @@ impl Ledger {
     }
 
     /// Counts the connections to `database` (`None` = to any).
-    pub(crate) fn count(&self, database: Option<&str>) -> usize {
+    pub fn count(&self, database: Option<&str>) -> usize {
         let is_meant =
             |open: &&Arc<Record>| database.is_none_or(|name| open.key.client().1 == name);
         self.0.lock().open.values().filter(is_meant).count()
     }
 
-    pub(crate) fn traffic(&self) -> TrafficReport {
+    pub fn traffic(&self) -> TrafficReport {
         let books = self.0.lock();
         let (began, earlier) = &books.periods[0];
         let with_recent = |(database, total): (String, Traffic)| {

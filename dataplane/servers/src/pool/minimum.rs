@@ -6,6 +6,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::intern::HashedMap;
+use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::driver;
 
 use super::connection::ServerConnection;
@@ -15,8 +17,6 @@ use super::key::PoolKey;
 use super::slots::Slot;
 use super::snapshot::Candidate;
 use super::{ConnectionRequest, Dialect, Pool};
-use crate::config::{HostgroupId, Server};
-use crate::intern::HashedMap;
 
 /// Kinds of connections for which one worker keeps a minimum.
 const MAX_DEMANDS: usize = 1024;

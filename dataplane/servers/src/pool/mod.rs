@@ -37,7 +37,8 @@ mod key;
 mod ledger;
 mod minimum;
 mod open;
-pub(crate) mod pick;
+pub mod pick;
+mod progress;
 mod queue;
 mod reserved;
 mod resources;
@@ -49,6 +50,7 @@ mod stall;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod upkeep;
 mod wait;
 
 use std::cell::{Cell, RefCell};
@@ -56,33 +58,33 @@ use std::future::Future;
 use std::io;
 use std::rc::Rc;
 
+use quorumsql_config::intern::Interner;
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::{Chunk, Link};
 
-pub use acquire::ConnectionRequest;
-pub(crate) use closing::close_and_wait;
-pub use connection::PooledConnection;
-pub use error::{AcquireError, ConnectError, Fault, ServerError};
-pub use failover::Avoid;
-pub(crate) use failover::ROLLED_BACK;
-pub use gate::Paused;
-pub(crate) use gate::{DatabaseUse, Gate};
-pub(crate) use idle::Sweep;
-pub use key::{KeyParts, PoolKey};
-pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
-pub use resources::WorkerResources;
-pub use row::ServerRow;
-pub use rows::ServerRows;
-pub use stall::{StallCause, WriteStall};
-
-use crate::config::{Protocol, Server};
-use crate::intern::Interner;
 use connection::ServerConnection;
 use idle::IdleLists;
 use key::HashedParts;
 
+pub use acquire::ConnectionRequest;
+pub use closing::close_and_wait;
+pub use connection::PooledConnection;
+pub use error::{AcquireError, ConnectError, Fault, ServerError};
+pub use failover::Avoid;
+pub use failover::ROLLED_BACK;
+pub use gate::{DatabaseUse, Gate};
+pub use key::{KeyParts, PoolKey};
+pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
+pub(crate) use progress::Progress;
+pub use resources::WorkerResources;
+pub use row::ServerRow;
+pub use rows::ServerRows;
+pub use stall::{StallCause, WriteStall};
+pub use upkeep::Upkeep;
+
 /// The `born` of a login whose session wants a connection of its own: no idle one is as young, and
 /// the new one never becomes idle.
-pub(crate) const DEDICATED: u64 = u64::MAX;
+pub const DEDICATED: u64 = u64::MAX;
 
 /// What the pool must know of a protocol.
 pub trait Dialect: Sized + 'static {

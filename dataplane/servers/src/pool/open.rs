@@ -4,6 +4,10 @@ use std::marker::PhantomData;
 use std::pin::pin;
 use std::time::Instant;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{Protocol, Server, Variables};
+use quorumsql_observe::stats::inventory::{ConnectionEnds, tls_version};
+
 use super::connection::ServerConnection;
 use super::error::{ConnectError, Fault};
 use super::health::recovery_time;
@@ -12,9 +16,6 @@ use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::Candidate;
 use super::{Dialect, Pool};
-use crate::config::{Protocol, Server, Variables};
-use crate::origin::Origin;
-use crate::stats::inventory::{ConnectionEnds, tls_version};
 
 impl<D: Dialect> Pool<D> {
     /// One attempt, under `connect_timeout_server`.
@@ -60,7 +61,7 @@ impl<D: Dialect> Pool<D> {
                     self.worker.random() % ServerConnection::<D>::MAX_JITTER,
                 );
                 let (tls, key) = (server.tls.clone(), key.clone());
-                let names = &self.worker.logins.names[D::PROTOCOL.index()];
+                let names = &self.worker.dialer.names[D::PROTOCOL.index()];
                 let address = names.watch(&server.address, D::link(&mut backend));
                 let ends = ConnectionEnds {
                     address: server.address.clone(),

@@ -1,6 +1,6 @@
 //! The choice of a server within a hostgroup, by weight.
 
-use crate::config::{Server, ServerStatus};
+use quorumsql_config::{Server, ServerStatus};
 
 /// Whether the configuration lets new work go to `server`. Weight 0 = never.
 pub(super) fn is_candidate(server: &Server) -> bool {
@@ -9,7 +9,7 @@ pub(super) fn is_candidate(server: &Server) -> bool {
 
 /// Chooses among the indexes for which `weight` is not 0, each with the probability weight / sum of weights.
 /// `random` should be evenly distributed over all 64-bit numbers.
-pub(crate) fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> Option<usize> {
+pub fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> Option<usize> {
     if count == 1 {
         return (weight(0) > 0).then_some(0);
     }
@@ -28,8 +28,9 @@ pub(crate) fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> 
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_config::{HostgroupId, ServerAddress};
+
     use super::*;
-    use crate::config::{HostgroupId, ServerAddress};
 
     #[test]
     fn only_online_servers_with_weight_are_candidates() {

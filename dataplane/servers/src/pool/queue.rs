@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 
-use crate::intern::HashedMap;
+use quorumsql_config::intern::HashedMap;
 
 /// Ticks after which a wait is long, or an idle connection cold. The clocks of two workers may be
 /// one tick apart.

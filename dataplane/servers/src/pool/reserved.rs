@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 
+use quorumsql_config::HostgroupId;
+
 use super::connection::ServerConnection;
 use super::snapshot::Candidate;
 use super::{ConnectionRequest, Dialect, Pool};
-use crate::config::HostgroupId;
 
 /// By session and hostgroup. A session is known by the address of its holder, which the weak pointer keeps from being used again.
 pub(super) type Reserved<D> =
@@ -50,7 +51,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Whether a connection waits here for the session of `holder`.
-    pub(crate) fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
+    pub fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
         self.reserved
             .borrow()
             .keys()
@@ -58,7 +59,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// The server's id of the connection to `hostgroup` that waits here for the session of `holder`.
-    pub(crate) fn reserved_id(
+    pub fn reserved_id(
         &self,
         holder: &Rc<Cell<u64>>,
         hostgroup: impl FnOnce() -> HostgroupId,
@@ -69,7 +70,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Closes those of one session.
-    pub(crate) fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
+    pub fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
         for (_, (_, own)) in self
             .reserved
             .borrow_mut()

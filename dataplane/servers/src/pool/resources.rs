@@ -1,32 +1,33 @@
 //! What the sessions and the pools of one worker work with.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache};
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{HostgroupId, Protocol, RuntimeState};
+use quorumsql_io::random::Random;
 use quorumsql_io::{ChunkPool, Ticker};
+use quorumsql_observe::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 use tokio::sync::Notify;
 
 use super::snapshot::{Candidates, Snapshot};
 use super::{ServerRow, ServerRows};
-use crate::config::{HostgroupId, Protocol, RuntimeState};
+use crate::dialer::Dialer;
 use crate::fence::Fence;
-use crate::logins::Logins;
-use crate::origin::Origin;
-use crate::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 
 /// Everything of a worker that is no session: configuration, buffers, clock, counters. It belongs to one thread.
 pub struct WorkerResources {
     /// Number of the worker, from 0.
-    pub(crate) index: usize,
-    pub(crate) cells: Arc<WorkerCells>,
-    pub(crate) rows: Arc<ServerRows>,
-    pub(crate) logins: Arc<Logins>,
+    pub index: usize,
+    pub cells: Arc<WorkerCells>,
+    pub rows: Arc<ServerRows>,
+    pub dialer: Arc<Dialer>,
     chunks: ChunkPool,
     ticker: Ticker,
-    random: Cell<u64>,
+    random: Random,
     view: RefCell<View>,
     fences: RefCell<Newest<Vec<Fence>>>,
     /// Told when this worker sees another placement.
@@ -46,14 +47,13 @@ struct View {
 }
 
 impl WorkerResources {
-    /// Of worker number `index`, which counts in `cells`; `seed` is random.
-    pub(crate) fn new(
+    /// Of worker number `index`, which counts in `cells`.
+    pub fn new(
         index: usize,
-        seed: u64,
         state: &Arc<ArcSwap<RuntimeState>>,
         cells: Arc<WorkerCells>,
         rows: Arc<ServerRows>,
-        logins: Arc<Logins>,
+        dialer: Arc<Dialer>,
     ) -> Self {
         let (newest, state) = (Cache::new(Arc::clone(state)), state.load_full());
         let config = Rc::new(Snapshot::new(Arc::clone(&state.config)));
@@ -65,17 +65,15 @@ impl WorkerResources {
             candidates,
             generation: 1,
         });
-        // A seed of zero would make the generator stand still.
-        let random = Cell::new(seed | 1);
         let fences = RefCell::new(Cache::new(Arc::clone(&rows.fences)));
         Self {
             index,
             cells,
             rows,
-            logins,
+            dialer,
             chunks: ChunkPool::new(),
             ticker: Ticker::new(),
-            random,
+            random: Random::default(),
             view,
             fences,
             placed: Notify::new(),
@@ -112,7 +110,7 @@ impl WorkerResources {
     }
 
     /// The error text for a statement that a fence keeps from `hostgroup` now. One atomic load while no domain has a fence.
-    pub(crate) fn fenced(
+    pub fn fenced(
         &self,
         protocol: Protocol,
         hostgroup: HostgroupId,
@@ -127,7 +125,7 @@ impl WorkerResources {
 
     /// The reader hostgroup that takes a session's settings while the writer hostgroup `wanted` has no server. Drivers begin with a SET, so
     /// without this no new client could read until there is a writer again. Never one on which the session would keep its connection.
-    pub(crate) fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
+    pub fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
         let (config, candidates) = (self.config(), self.candidates());
         let reader = config
             .side(protocol)
@@ -146,7 +144,7 @@ impl WorkerResources {
     }
 
     /// Grows whenever this worker sees another configuration or placement.
-    pub(crate) fn generation(&self) -> u64 {
+    pub fn generation(&self) -> u64 {
         self.view.borrow().generation
     }
 
@@ -166,13 +164,13 @@ impl WorkerResources {
     }
 
     /// This worker's counters of a server's row.
-    pub(crate) fn row_cells<'a>(&self, row: &'a ServerRow) -> &'a RowCells {
+    pub fn row_cells<'a>(&self, row: &'a ServerRow) -> &'a RowCells {
         &row.cells[self.index]
     }
 
     /// Counts an error with which the server of `row` has answered.
     #[cold]
-    pub(crate) fn note_error(
+    pub fn note_error(
         &self,
         row: &ServerRow,
         origin: &Origin,
@@ -195,7 +193,7 @@ impl WorkerResources {
 
     /// Counts a connection to the server of `row` that has failed without an answer, under the `code` that a driver would show.
     #[cold]
-    pub(crate) fn note_failure(&self, row: &ServerRow, code: &dyn fmt::Display) {
+    pub fn note_failure(&self, row: &ServerRow, code: &dyn fmt::Display) {
         let source = ErrorSource {
             hostgroup: row.hostgroup(),
             server: row.address().clone(),
@@ -207,18 +205,13 @@ impl WorkerResources {
         );
     }
 
-    /// A pseudo-random number (xorshift64*), for spreading, not for secrets.
+    /// A pseudo-random number, for spreading, not for secrets.
     pub fn random(&self) -> u64 {
-        let mut x = self.random.get();
-        x ^= x >> 12;
-        x ^= x << 25;
-        x ^= x >> 27;
-        self.random.set(x);
-        x.wrapping_mul(0x2545_F491_4F6C_DD1D)
+        self.random.draw()
     }
 
     /// Whether a hostgroup has a server that takes work, or whose time of being shunned is over.
-    pub(crate) fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+    pub fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
         let (config, candidates) = (self.config(), self.candidates());
         let mut servers = candidates.of(protocol, hostgroup).iter();
         servers.any(|server| server.is_open() && server.is_healthy(config.variables(protocol)))

@@ -8,15 +8,16 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Protocol, Server, ServerAddress, ServerStatus};
+use quorumsql_observe::stats::{PoolRow, RowCells};
+use quorumsql_types::Counter;
 
 use super::handover::Handover;
 use super::health::Health;
 use super::key::PoolKey;
 use super::slots::Slots;
 use super::stall::{StallCause, StallWatch, WriteCounts};
-use crate::config::{HostgroupId, Protocol, Server, ServerAddress, ServerStatus};
-use crate::consistency::Progress;
-use crate::stats::{Counter, PoolRow, RowCells};
+use crate::pool::Progress;
 
 /// Refusals that are remembered: a client can name any number of databases that its server keeps from it.
 const MAX_REFUSED: usize = 1000;
@@ -93,7 +94,7 @@ impl ServerRow {
     }
 
     /// Whether running work is to be cut: OFFLINE_HARD, unreachable, removed, or a former writer.
-    pub(crate) fn is_cut(&self) -> bool {
+    pub fn is_cut(&self) -> bool {
         self.is_out_of_service() || self.is_closed.load(Ordering::Relaxed)
     }
 
@@ -105,12 +106,12 @@ impl ServerRow {
     }
 
     /// Whether it is cut only because the drain of a planned switchover is over: a single statement may still finish.
-    pub(crate) fn is_drained(&self) -> bool {
+    pub fn is_drained(&self) -> bool {
         self.handover() == Handover::Drained && !self.is_out_of_service()
     }
 
     /// Whether its server has lost the writer role.
-    pub(crate) fn is_demoted(&self) -> bool {
+    pub fn is_demoted(&self) -> bool {
         !matches!(self.handover(), Handover::None | Handover::Opening { .. })
     }
 
@@ -137,7 +138,7 @@ impl ServerRow {
     }
 
     /// The server has said that commits wait for a synchronous replica.
-    pub(crate) fn note_missing_acks(&self) {
+    pub fn note_missing_acks(&self) {
         self.stall.lock().cause = Some(StallCause::AcksMissing);
     }
 

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Protocol, RuntimeState, Server, ServerAddress, ServerStatus};
+use quorumsql_observe::stats::PoolRow;
 use tokio::sync::{Notify, broadcast};
 
 use super::gate::Gate;
@@ -15,9 +17,7 @@ use super::ledger::Ledger;
 use super::row::ServerRow;
 use super::stall::WriteStall;
 use super::throttle::Throttle;
-use crate::config::{HostgroupId, Protocol, RuntimeState, Server, ServerAddress, ServerStatus};
 use crate::fence::Fence;
-use crate::stats::PoolRow;
 
 /// Rows that no configuration has any more are forgotten beyond this number.
 const KEEP_REMOVED: usize = 1024;
@@ -55,15 +55,15 @@ pub struct ServerRows {
     ledgers: [Arc<Ledger>; 2],
     pub(super) throttle: Mutex<Throttle>,
     /// `[node] zone`.
-    pub(crate) zone: OnceLock<String>,
-    pub(crate) fences: Arc<ArcSwap<Vec<Fence>>>,
+    pub zone: OnceLock<String>,
+    pub fences: Arc<ArcSwap<Vec<Fence>>>,
     /// The alert that leaves a domain's writer hostgroup without a server.
-    pub(crate) holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
-    pub(crate) suspects: broadcast::Sender<(Protocol, ServerAddress)>,
+    pub holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
+    pub suspects: broadcast::Sender<(Protocol, ServerAddress)>,
 }
 
 impl ServerRows {
-    pub(crate) fn new(workers: usize) -> Self {
+    pub fn new(workers: usize) -> Self {
         Self {
             all: Mutex::default(),
             wanted: (0..workers).map(|_| Notify::new()).collect(),
@@ -116,35 +116,35 @@ impl ServerRows {
     }
 
     /// No connection that is open, or being opened, is given to another client from now on.
-    pub(crate) fn retire_connections(&self, protocol: Protocol) {
+    pub fn retire_connections(&self, protocol: Protocol) {
         self.gate(protocol).retire(None);
     }
 
-    pub(crate) fn gate(&self, protocol: Protocol) -> &Arc<Gate> {
+    pub fn gate(&self, protocol: Protocol) -> &Arc<Gate> {
         &self.gates[protocol.index()]
     }
 
-    pub(crate) fn ledger(&self, protocol: Protocol) -> &Arc<Ledger> {
+    pub fn ledger(&self, protocol: Protocol) -> &Arc<Ledger> {
         &self.ledgers[protocol.index()]
     }
 
     /// Grows whenever connections are retired.
-    pub(crate) fn epoch(&self, protocol: Protocol) -> u64 {
+    pub fn epoch(&self, protocol: Protocol) -> u64 {
         self.gate(protocol).epoch()
     }
 
     /// Has all workers look at what is in force now, and not only at their next tick.
-    pub(crate) fn wake_workers(&self) {
+    pub fn wake_workers(&self) {
         self.wanted.iter().for_each(Notify::notify_one);
     }
 
     /// Ready when `worker` is woken, or others want its idle connections.
-    pub(crate) async fn wanted(&self, worker: usize) {
+    pub async fn wanted(&self, worker: usize) {
         self.wanted[worker].notified().await;
     }
 
     /// Brings status and limits of all rows to `state`; call it before that is published.
-    pub(crate) fn apply(&self, state: &RuntimeState) {
+    pub fn apply(&self, state: &RuntimeState) {
         let mut all = self.all.lock();
         let (mut present, now) = (HashSet::new(), Instant::now());
         let used: HashSet<_> = all
@@ -238,7 +238,7 @@ impl ServerRows {
     }
 
     /// The writers that have stalled for `limit`, and the ids of the rows whose servers are to be asked why they do not answer.
-    pub(crate) fn write_stalls(
+    pub fn write_stalls(
         &self,
         state: &RuntimeState,
         limit: Duration,
@@ -315,7 +315,7 @@ impl ServerRows {
     }
 
     /// The rows of [`Self::stats`], and all others that are remembered.
-    pub(crate) fn all_stats(&self) -> [Vec<PoolRow>; 2] {
+    pub fn all_stats(&self) -> [Vec<PoolRow>; 2] {
         let mut rows = [Vec::new(), Vec::new()];
         self.all
             .lock()
@@ -325,7 +325,7 @@ impl ServerRows {
     }
 
     /// Lowers `max_used` of a worker to what it uses now. Only that worker may call it.
-    pub(crate) fn reset_max_used(&self, protocol: Protocol, worker: usize) {
+    pub fn reset_max_used(&self, protocol: Protocol, worker: usize) {
         for cells in self
             .all
             .lock()
@@ -338,7 +338,7 @@ impl ServerRows {
     }
 
     /// Rows of the present configuration, and removed ones that still have connections.
-    pub(crate) fn stats(&self) -> Vec<PoolRow> {
+    pub fn stats(&self) -> Vec<PoolRow> {
         self.all
             .lock()
             .values()

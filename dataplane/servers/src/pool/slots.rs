@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::queue::{Queue, Waiter};
 use super::row::ServerRow;
-use crate::client_limits::Gauge;
+use crate::gauge::Gauge;
 
 /// How many slots a row has, and who waits for one.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use crate::config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 
 /// A writer on which no write of this node has succeeded for a while, though some were tried. Displayed as the text of an alert.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use crate::config::{HostgroupId, Protocol};
+use quorumsql_config::{HostgroupId, Protocol};
 
 /// The connections of the current second.
 #[derive(Debug, Default)]

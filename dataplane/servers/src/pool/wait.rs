@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, fence};
 
+use quorumsql_config::Server;
 use quorumsql_io::DetachedLink;
 use tokio::sync::oneshot;
 
@@ -15,7 +16,6 @@ use super::queue::{LONG, Spare, SpareState, Turn, Waiter};
 use super::row::ServerRow;
 use super::slots::{Grant, Wish};
 use super::{Dialect, Pool};
-use crate::config::Server;
 
 type Connection<D> = Box<ServerConnection<D>>;
 

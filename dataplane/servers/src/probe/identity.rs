@@ -1,7 +1,8 @@
 //! The identity of a server, under whatever name and hostgroup: its machine, and whose writes it gets.
 
+use quorumsql_config::Protocol;
+
 use super::{ProbeConnection, QueryRows};
-use crate::config::Protocol;
 use crate::pool::ConnectError;
 
 /// SHOW leaves out the variables that a product lacks, and needs no privilege.
@@ -19,7 +20,7 @@ const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_
 
 /// Whether a server applies another's writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Replication {
+pub enum Replication {
     #[default]
     Primary,
     /// A PostgreSQL server in recovery, on which no statement can write.
@@ -32,28 +33,28 @@ pub(crate) enum Replication {
 
 /// A server's own account of itself.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Identity {
+pub struct Identity {
     /// Equal only for the same server.
-    pub(crate) machine: String,
+    pub machine: String,
     /// The Galera cluster or replication group.
-    pub(crate) cluster: Option<String>,
-    pub(crate) replication: Replication,
-    pub(crate) is_read_only: bool,
+    pub cluster: Option<String>,
+    pub replication: Replication,
+    pub is_read_only: bool,
     /// The id by which replicas know this server: system identifier, `server_uuid` or `server_id`.
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
     /// The ids of the servers that a replica follows, also through other replicas.
-    pub(crate) sources: Vec<String>,
+    pub sources: Vec<String>,
     /// PostgreSQL's databases with a subscription.
-    pub(crate) subscribers: Vec<String>,
+    pub subscribers: Vec<String>,
 }
 
 impl Identity {
     /// Whether both are one server, or members of one cluster.
-    pub(crate) fn is_peer_of(&self, other: &Self) -> bool {
+    pub fn is_peer_of(&self, other: &Self) -> bool {
         self.machine == other.machine || self.cluster.is_some() && self.cluster == other.cluster
     }
 
-    pub(crate) fn is_replica_of(&self, other: &Self) -> bool {
+    pub fn is_replica_of(&self, other: &Self) -> bool {
         let mut ids = other.id.iter().chain(&other.cluster);
         ids.any(|id| self.sources.contains(id))
     }
@@ -68,7 +69,7 @@ impl Identity {
 
 impl ProbeConnection {
     /// Asks the server for its identity.
-    pub(crate) async fn identify(&mut self) -> Result<Identity, ConnectError> {
+    pub async fn identify(&mut self) -> Result<Identity, ConnectError> {
         match self.protocol {
             Protocol::Mysql => self.identify_mysql().await,
             Protocol::Pgsql => self.identify_pgsql().await,

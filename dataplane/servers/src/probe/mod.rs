@@ -3,7 +3,7 @@
 //! ```text
 //! Prober::spawn ─► ProbeConnector::connect ─► ProbeConnection::query ─► QueryRows
 //! ```
-//! Logins are those of sessions: the same TLS, and a password goes only to a server that is verified or known ([`crate::tls::KnownServers`]).
+//! Logins are those of sessions: the same TLS, and a password goes only to a server that is verified or known ([`crate::known_servers::KnownServers`]).
 //! Probes run on a thread of their own, so that they neither wait for busy workers nor take their time. There are no deadlines here:
 //! whoever stops waiting ends the question, and its connection with it.
 
@@ -21,6 +21,9 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::ProbeAccount;
+use quorumsql_config::tls::ServerTls;
+use quorumsql_config::{Protocol, Server, ServerAddress};
 use quorumsql_io::{ChunkPool, Link, driver};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -28,14 +31,12 @@ use tokio::sync::mpsc;
 use crate::backend::LoginTarget;
 use crate::backend::mysql::{Mysql, Product, ServerLogin};
 use crate::backend::pgsql::Pgsql;
-use crate::config::{Protocol, Server, ServerAddress};
+use crate::dialer::Dialer;
 use crate::dns::AddressWatch;
-use crate::logins::Logins;
 use crate::pool::{ConnectError, DatabaseUse, Dialect as _, WorkerResources, close_and_wait};
-use crate::tls::ServerTls;
 
 pub use dump::{Dump, DumpStart};
-pub(crate) use identity::{Identity, Replication};
+pub use identity::{Identity, Replication};
 
 /// Longest answer.
 const MAX_ANSWER: usize = 1 << 20;
@@ -52,24 +53,13 @@ pub struct ProbedServer {
 }
 
 impl ProbedServer {
-    pub(crate) fn of(protocol: Protocol, server: &Server) -> Self {
+    pub fn of(protocol: Protocol, server: &Server) -> Self {
         Self {
             protocol,
             address: server.address.clone(),
             tls: server.tls.clone(),
         }
     }
-}
-
-/// As whom.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub struct ProbeAccount {
-    /// User.
-    pub user: String,
-    /// Password in clear.
-    pub password: String,
-    /// Database (PostgreSQL).
-    pub database: String,
 }
 
 /// What a statement returned: texts, as the server writes them.
@@ -92,7 +82,7 @@ type TaskStart = Box<dyn FnOnce(ProbeConnector) + Send>;
 
 /// Opens connections for a task of the [`Prober`].
 pub struct ProbeConnector {
-    logins: Arc<Logins>,
+    dialer: Arc<Dialer>,
     chunks: ChunkPool,
     /// A lookup of [`Self::refresh_name`] is under way.
     is_looking_up: Rc<Cell<bool>>,
@@ -108,11 +98,11 @@ pub struct ProbeConnection {
     /// `None` = the server has no host name.
     address: Option<(IpAddr, AddressWatch)>,
     /// The databases whose PAUSE waits for the end of this connection.
-    pub(crate) uses: Vec<DatabaseUse>,
+    pub uses: Vec<DatabaseUse>,
 }
 
 impl Prober {
-    pub(crate) fn start(name: &str, logins: Arc<Logins>) -> io::Result<Self> {
+    pub fn start(name: &str, dialer: Arc<Dialer>) -> io::Result<Self> {
         let timers = Handle::try_current().map_err(io::Error::other)?;
         #[expect(
             clippy::disallowed_methods,
@@ -125,7 +115,7 @@ impl Prober {
                 let (_timers, chunks) = (timers.enter(), ChunkPool::new());
                 while let Some(Some(start)) = waiting.recv().await {
                     start(ProbeConnector {
-                        logins: Arc::clone(&logins),
+                        dialer: Arc::clone(&dialer),
                         chunks: chunks.clone(),
                         is_looking_up: Rc::default(),
                     });
@@ -159,9 +149,9 @@ impl Drop for Prober {
 
 impl ProbeConnector {
     /// For a task on a worker's thread.
-    pub(crate) fn of_worker(worker: &WorkerResources) -> Self {
+    pub fn of_worker(worker: &WorkerResources) -> Self {
         Self {
-            logins: Arc::clone(&worker.logins),
+            dialer: Arc::clone(&worker.dialer),
             chunks: worker.chunks().clone(),
             is_looking_up: Rc::default(),
         }
@@ -180,7 +170,7 @@ impl ProbeConnector {
     }
 
     /// The same, at a MySQL server by what a client has proved in place of the account's password.
-    pub(crate) async fn connect_with(
+    pub async fn connect_with(
         &self,
         server: &ProbedServer,
         account: &ProbeAccount,
@@ -189,7 +179,7 @@ impl ProbeConnector {
         let target = LoginTarget {
             address: &server.address,
             tls: &server.tls,
-            logins: &self.logins,
+            dialer: &self.dialer,
             chunks: &self.chunks,
         };
         let (link, id, is_mariadb) = match server.protocol {
@@ -204,7 +194,7 @@ impl ProbeConnector {
                 .await
                 .map(|login| (login.link, login.key.map_or(0, |key| key.pid), false))?,
         };
-        let watch = self.logins.names[server.protocol.index()].watch(&server.address, &link);
+        let watch = self.dialer.names[server.protocol.index()].watch(&server.address, &link);
         Ok(ProbeConnection {
             address: link.peer_addr().ip().zip(watch),
             protocol: server.protocol,
@@ -221,10 +211,10 @@ impl ProbeConnector {
         if self.is_looking_up.replace(true) {
             return;
         }
-        let (logins, server) = (Arc::clone(&self.logins), server.clone());
+        let (dialer, server) = (Arc::clone(&self.dialer), server.clone());
         let is_looking_up = Rc::clone(&self.is_looking_up);
         driver::spawn(async move {
-            logins.names[protocol.index()]
+            dialer.names[protocol.index()]
                 .refresh(&server, urgent)
                 .await;
             is_looking_up.set(false);
@@ -276,11 +266,7 @@ impl ProbeConnection {
     }
 
     /// Runs a PostgreSQL statement with `value` as its `$1`, and returns its first two rows.
-    pub(crate) async fn query_for(
-        &mut self,
-        sql: &str,
-        value: &str,
-    ) -> Result<QueryRows, ConnectError> {
+    pub async fn query_for(&mut self, sql: &str, value: &str) -> Result<QueryRows, ConnectError> {
         let ended = || ConnectError::Protocol("the connection has ended".into());
         let mut link = self.link.take().ok_or_else(ended)?;
         let rows = pgsql::ask_for(&mut link, sql, value, MAX_ANSWER).await;
@@ -337,14 +323,6 @@ impl fmt::Debug for ProbeConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ProbeConnection")
             .field("is_open", &self.link.is_some())
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for ProbeAccount {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProbeAccount")
-            .field("user", &self.user)
             .finish_non_exhaustive()
     }
 }

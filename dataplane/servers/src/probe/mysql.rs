@@ -1,5 +1,6 @@
 //! MySQL and MariaDB.
 
+use quorumsql_config::ProbeAccount;
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::column::Column;
 use quorumsql_wire::mysql::command::byte;
@@ -7,7 +8,7 @@ use quorumsql_wire::mysql::server_auth::Proof;
 use quorumsql_wire::mysql::{Capabilities, Reader, WireError, charset};
 use zeroize::Zeroizing;
 
-use super::{ProbeAccount, QueryRows};
+use super::QueryRows;
 use crate::backend::LoginTarget;
 use crate::backend::mysql::ServerLogin;
 use crate::backend::mysql::login::{self, LoggedIn, protocol, refuse};

@@ -1,10 +1,11 @@
 //! PostgreSQL.
 
+use quorumsql_config::ProbeAccount;
 use quorumsql_io::Link;
 use quorumsql_wire::pgsql::backend::{self, tag};
 use quorumsql_wire::pgsql::frontend;
 
-use super::{ProbeAccount, QueryRows};
+use super::QueryRows;
 use crate::backend::LoginTarget;
 use crate::backend::pgsql::login;
 use crate::backend::pgsql::messages::MessageReader;

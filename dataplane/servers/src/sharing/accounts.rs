@@ -3,12 +3,13 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::{ProbeAccount, Protocol, Server};
+
+use super::Catalogs;
 use super::database::Database;
 use crate::backend::mysql::ServerLogin;
-use crate::config::{Protocol, Server};
 use crate::pool::{ConnectError, DatabaseUse, Fault};
-use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer};
-use crate::worker::WorkerContext;
+use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
 /// Bytes of an answer.
 const MAX_ANSWER: usize = 256 << 20;
@@ -17,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// How a session logs in to its servers.
 #[derive(Clone, Debug)]
-pub(crate) enum ClientLogin {
+pub enum ClientLogin {
     Mysql(String, ServerLogin),
     Pgsql {
         user: String,
@@ -66,7 +67,7 @@ struct Account {
 
 /// Both accounts at one server.
 pub(super) struct Accounts<'a> {
-    pub(super) ctx: &'a WorkerContext,
+    pub(super) catalogs: &'a Catalogs,
     database: &'a Database,
     used: &'a DatabaseUse,
     pub(super) server: ProbedServer,
@@ -75,7 +76,7 @@ pub(super) struct Accounts<'a> {
 
 impl<'a> Accounts<'a> {
     pub(super) fn new(
-        ctx: &'a WorkerContext,
+        catalogs: &'a Catalogs,
         database: &'a Database,
         used: &'a DatabaseUse,
         server: &Server,
@@ -86,7 +87,7 @@ impl<'a> Accounts<'a> {
             tls: server.tls.clone(),
         };
         Self {
-            ctx,
+            catalogs,
             database,
             used,
             server,
@@ -150,7 +151,7 @@ impl<'a> Accounts<'a> {
     }
 
     async fn connect(&mut self, who: Who) -> Result<ProbeConnection, Failure> {
-        let (config, key) = (self.ctx.config(), &self.database.key);
+        let (config, key) = (self.catalogs.worker.config(), &self.database.key);
         let side = config.side(key.protocol);
         let account = |user: &str, password: &str| ProbeAccount {
             user: user.into(),
@@ -178,10 +179,11 @@ impl<'a> Accounts<'a> {
             return Err(known.last_refusal());
         }
         known.user.clone_from(&login.user);
-        let connector = ProbeConnector::of_worker(self.ctx);
+        let connector = ProbeConnector::of_worker(&self.catalogs.worker);
         let attempt = pin!(connector.connect_with(&self.server, &login, proof.as_ref()));
         let outcome = self
-            .ctx
+            .catalogs
+            .worker
             .ticker()
             .guard(side.variables.connect_timeout_server, attempt)
             .await;

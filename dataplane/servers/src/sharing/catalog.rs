@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Code, Effects, StatementClass, StatementFacts};
 
-use super::{may_add_code, pins};
-use crate::config::Protocol;
+use super::may_add_code;
+use crate::pins;
 
 /// Which statements run an object without naming it. The order is that of how many do.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -80,7 +81,7 @@ pub(super) struct Schema {
 
 /// What a server has told of its stored code.
 #[derive(Debug, Default)]
-pub(crate) struct Catalog {
+pub struct Catalog {
     routines: HashMap<Box<str>, Traces>,
     /// The schemas whose statements pin their sessions, with which of them do.
     keeps: HashMap<Box<str>, Runs>,
@@ -102,20 +103,20 @@ pub(crate) struct Catalog {
 
 /// What stored code may do in a statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Judgement {
+pub struct Judgement {
     /// Why its session keeps the connection afterwards.
-    pub(crate) pin: Option<&'static str>,
+    pub pin: Option<&'static str>,
     /// It calls a routine that may write or ask for a number, or of which nothing is known.
-    pub(crate) calls_write: bool,
+    pub calls_write: bool,
     /// It may define custom settings.
-    pub(crate) names_settings: bool,
+    pub names_settings: bool,
     /// It may set a parameter for the rest of the transaction.
-    pub(crate) sets_locally: bool,
+    pub sets_locally: bool,
 }
 
 impl Judgement {
     /// Of two texts together.
-    pub(crate) fn with(self, other: Self) -> Self {
+    pub fn with(self, other: Self) -> Self {
         Self {
             pin: self.pin.or(other.pin),
             calls_write: self.calls_write || other.calls_write,
@@ -204,7 +205,7 @@ impl Catalog {
     }
 
     /// Whether all objects of a schema are known, by its key.
-    pub(crate) fn is_verified(&self, schema: &str) -> bool {
+    pub fn is_verified(&self, schema: &str) -> bool {
         self.is_read
             && self
                 .schemas
@@ -238,17 +239,17 @@ impl Catalog {
             || self.routines.iter().any(|(key, now)| is_worse(key, now))
     }
 
-    pub(crate) fn is_read(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         self.is_read
     }
 
     /// Whether a plan may hold the value of a setting.
-    pub(crate) fn may_freeze_settings(&self) -> bool {
+    pub fn may_freeze_settings(&self) -> bool {
         self.freezes_settings
     }
 
     /// Whether code that no text shows may ask for the last number of a sequence.
-    pub(crate) fn may_read_numbers(&self) -> bool {
+    pub fn may_read_numbers(&self) -> bool {
         self.reads_numbers || !self.is_read
     }
 
@@ -259,7 +260,7 @@ impl Catalog {
 
     /// What the routines do that a text calls. `is_absent` = the server was asked since this name
     /// was first missed, so it is one of the server's own or a word of the grammar.
-    pub(crate) fn judge_calls(
+    pub fn judge_calls(
         &self,
         protocol: Protocol,
         schema: &str,
@@ -308,12 +309,7 @@ impl Catalog {
 
     /// Adds what runs without being named in a text in `schema`. `calls` is the judgement of its calls.
     #[inline]
-    pub(crate) fn judge(
-        &self,
-        schema: &str,
-        facts: &StatementFacts,
-        calls: Judgement,
-    ) -> Judgement {
+    pub fn judge(&self, schema: &str, facts: &StatementFacts, calls: Judgement) -> Judgement {
         if self.has_no_hidden_code() {
             return calls;
         }
@@ -322,7 +318,7 @@ impl Catalog {
 
     /// The same for what any statement of a PostgreSQL database runs, even one that is only planned.
     #[inline]
-    pub(crate) fn judge_any(&self, calls: Judgement) -> Judgement {
+    pub fn judge_any(&self, calls: Judgement) -> Judgement {
         if self.has_no_hidden_code() {
             return calls;
         }

@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::SharingRow;
 use super::accounts::ClientLogin;
 use super::catalog::{Catalog, Schema};
-use crate::config::{HostgroupId, Protocol};
+use crate::hashing::Hashing;
 
 /// Longest wait of statements for a reader. After it they go by the last answer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -23,21 +24,23 @@ const MAX_DATABASES: usize = 4 * MAX_READERS;
 
 /// Which catalog.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Key {
-    pub(crate) protocol: Protocol,
+pub struct Key {
+    pub protocol: Protocol,
     /// Where it is written.
-    pub(crate) hostgroup: HostgroupId,
+    pub hostgroup: HostgroupId,
     /// PostgreSQL: the database. MySQL has one catalog, of which each user sees another part: the
     /// user.
-    pub(crate) scope: Box<str>,
+    pub scope: Box<str>,
 }
 
 /// All databases of a node.
-pub(crate) struct Databases {
+pub struct Databases {
     all: Mutex<HashMap<Key, Arc<Database>>>,
     /// MySQL hostgroups whose monitor sees everything, with the one reader that serves all users.
     common: Mutex<HashMap<HostgroupId, Arc<Database>>>,
     pub(super) readers: Arc<Semaphore>,
+    /// Judges catalogs off the workers, one at a time.
+    pub(super) judging: Hashing,
 }
 
 pub(super) struct Database {
@@ -71,7 +74,7 @@ pub(super) struct State {
     pub(super) client: Option<ClientLogin>,
     /// PostgreSQL: a hash of what decides who may log in, and with which settings.
     pub(super) accounts: Option<String>,
-    /// Connections that were opened before this value of `Logins::new_defaults` were shared under
+    /// Connections that were opened before this value of `Dialer::new_defaults` were shared under
     /// a verdict that has proved too mild.
     pub(super) oldest_connection: u64,
 }
@@ -130,6 +133,7 @@ impl Default for Databases {
             all: Mutex::default(),
             common: Mutex::default(),
             readers: Arc::new(Semaphore::new(MAX_READERS)),
+            judging: Hashing::default(),
         }
     }
 }
@@ -162,7 +166,7 @@ impl Databases {
     }
 
     /// The newest catalog for `key`, however old; nothing is asked.
-    pub(crate) fn catalog(&self, key: &Key) -> Option<Arc<Catalog>> {
+    pub fn catalog(&self, key: &Key) -> Option<Arc<Catalog>> {
         Some(Arc::clone(&self.known(key)?.state.lock().catalog))
     }
 
@@ -184,7 +188,7 @@ impl Databases {
     /// DDL has ended in a database of the writer `hostgroup`; MySQL: in any. The next statements
     /// there wait until the catalog is read again.
     #[cold]
-    pub(crate) fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str) {
+    pub fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str) {
         let is_hit = |key: &Key| {
             (key.protocol, key.hostgroup) == (protocol, hostgroup)
                 && (protocol == Protocol::Mysql || *key.scope == *name)
@@ -203,7 +207,7 @@ impl Databases {
     }
 
     /// Closes the readers' connections to a PostgreSQL database.
-    pub(crate) fn vacate(&self, name: &str) {
+    pub fn vacate(&self, name: &str) {
         let all = self.all.lock();
         let is_hit = |key: &Key| key.protocol == Protocol::Pgsql && *key.scope == *name;
         for database in all.values().filter(|database| is_hit(&database.key)) {
@@ -214,7 +218,7 @@ impl Databases {
     }
 
     /// What is known of each database, and of each schema that a MySQL user sees.
-    pub(crate) fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
+    pub fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
         let keys: Vec<_> = self
             .all
             .lock()
@@ -239,7 +243,7 @@ impl Databases {
 /// Whether a statement may add or remove stored code. MySQL's catalog is dear to read, so there
 /// tables alone do not count.
 #[inline]
-pub(crate) fn may_add_code(protocol: Protocol, facts: &StatementFacts) -> bool {
+pub fn may_add_code(protocol: Protocol, facts: &StatementFacts) -> bool {
     matches!(facts.class, StatementClass::Ddl | StatementClass::Other)
         && has_words_of_code(protocol, facts)
 }

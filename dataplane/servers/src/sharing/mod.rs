@@ -17,48 +17,21 @@ mod database;
 mod grants;
 mod mysql;
 mod pgsql;
-pub(crate) mod pins;
 mod reader;
 #[cfg(test)]
 mod tests;
 mod view;
 
-pub(crate) use accounts::ClientLogin;
-pub(crate) use catalog::Judgement;
-pub(crate) use database::{Databases, Key, may_add_code};
-pub(crate) use view::{Lookup, View};
-
 use std::time::Duration;
 
+use quorumsql_config::ProtocolConfig;
+use quorumsql_types::HostgroupId;
 use quorumsql_wire::sql::StatementClass;
 
-use crate::config::ProtocolConfig;
-use crate::ids::HostgroupId;
-
-/// `attributes.sharing` of a user.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum UserSharing {
-    /// As the catalog allows.
-    #[default]
-    Verified,
-    /// The operator vouches for all stored code. The catalog is not read.
-    Always,
-    /// Each session keeps its connection.
-    Never,
-}
-
-impl UserSharing {
-    /// By its name in the attributes.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        match name.to_ascii_lowercase().as_str() {
-            "verified" => Some(Self::Verified),
-            "always" => Some(Self::Always),
-            "never" => Some(Self::Never),
-            _ => None,
-        }
-    }
-}
+pub use accounts::ClientLogin;
+pub use catalog::Judgement;
+pub use database::{Databases, Key, may_add_code};
+pub use view::{Catalogs, Lookup, View};
 
 /// A row of `stats_*_sharing`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,25 +55,8 @@ pub struct SharingRow {
     pub problem: Option<String>,
 }
 
-/// A row of `stats_*_pins`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct PinRow {
-    /// The hostgroup of the connections.
-    pub hostgroup: HostgroupId,
-    /// Why they are kept.
-    pub reason: &'static str,
-    /// The statement that caused it; 0 = one of too many to tell apart.
-    pub digest: u64,
-    /// Its digest text.
-    pub digest_text: String,
-    /// Sessions that it pins now.
-    pub sessions: u64,
-    /// How often it has pinned one.
-    pub count: u64,
-}
-
 /// Whether a statement for `wanted` does work in another failover domain than that of `held`.
-pub(crate) fn leaves_domain(
+pub fn leaves_domain(
     side: &ProtocolConfig,
     class: StatementClass,
     held: HostgroupId,

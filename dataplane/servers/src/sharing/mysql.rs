@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Code, is_mysql_builtin, read_mysql_code};
 
 use super::accounts::{Accounts, Failure, Rows, Who};
 use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
 use super::grants::Grants;
 use super::reader::{Answer, Memory, judge_elsewhere};
-use crate::config::Protocol;
 
 const NOT_OWN: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
@@ -104,7 +104,7 @@ pub(super) async fn read(
     sights.iter().for_each(|(_, sight)| sight.hash(&mut hasher));
     let mut answer = Answer::default();
     if hasher.finish() != memory.hash {
-        answer.catalog = Some(judge_elsewhere(accounts.ctx, move || catalog(&sights)).await?);
+        answer.catalog = Some(judge_elsewhere(accounts.catalogs, move || catalog(&sights)).await?);
     }
     memory.hash = hasher.finish();
     memory.changes.note_read(Instant::now());

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Code, is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 
 use super::accounts::{Accounts, Failure, Rows, Who};
 use super::catalog::{Catalog, Object, Runs, Schema};
 use super::reader::{Answer, Memory, judge_elsewhere};
-use crate::config::Protocol;
 
 /// The tables that hold code. 16384 is the first id that is not the server's own.
 const TABLES: [&str; 12] = [
@@ -102,7 +102,7 @@ async fn read_as(
             accounts.user(who).to_owned(),
         );
         answer.catalog =
-            Some(judge_elsewhere(accounts.ctx, move || catalog(&rows, account)).await?);
+            Some(judge_elsewhere(accounts.catalogs, move || catalog(&rows, account)).await?);
         memory.fingerprint = fingerprint;
     }
     Ok(())

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::{Protocol, Server, ServerStatus};
 use quorumsql_io::driver;
 
+use super::Catalogs;
 use super::accounts::{Accounts, Failure};
 use super::catalog::Catalog;
 use super::changes::Changes;
 use super::database::{Database, Key, MAX_READERS, State};
 use super::{mysql, pgsql};
-use crate::config::{Protocol, Server, ServerStatus};
 use crate::pool::DatabaseUse;
-use crate::worker::WorkerContext;
 
 /// Ticks between two questions (two seconds).
 const PAUSE: u64 = 20;
@@ -49,42 +49,47 @@ pub(super) struct Memory {
 /// The reader ends with a PAUSE of `client_name`. A client that has another name for the database
 /// then starts the next one.
 pub(super) fn start(
-    ctx: &Rc<WorkerContext>,
+    catalogs: &Rc<Catalogs>,
     database: &Arc<Database>,
     state: &mut State,
     client_name: &str,
 ) {
-    let used = ctx.rows.gate(database.key.protocol).enter(client_name);
-    if is_drained(ctx, &used) {
+    let used = catalogs
+        .worker
+        .rows
+        .gate(database.key.protocol)
+        .enter(client_name);
+    if is_drained(catalogs, &used) {
         state.done = state.wanted;
         state.has_gone_without = true;
         return;
     }
-    let Ok(place) = Arc::clone(&ctx.shared().databases.readers).try_acquire_owned() else {
+    let Ok(place) = Arc::clone(&catalogs.databases.readers).try_acquire_owned() else {
         state.problem = Some(format!("more than {MAX_READERS} databases are in use"));
         (state.done, state.has_gone_without) = (state.wanted, true);
         return;
     };
     (state.has_reader, state.done) = (true, state.wanted);
     database.ask(state);
-    let (ctx, database) = (Rc::clone(ctx), Arc::clone(database));
+    let (catalogs, database) = (Rc::clone(catalogs), Arc::clone(database));
     driver::spawn(async move {
-        Box::pin(read_while_needed(&ctx, &database, &used)).await;
+        Box::pin(read_while_needed(&catalogs, &database, &used)).await;
         drop(place);
     });
 }
 
 /// Whether the database is paused, and no transaction is left that could need its catalog.
-fn is_drained(ctx: &WorkerContext, used: &DatabaseUse) -> bool {
+fn is_drained(catalogs: &Catalogs, used: &DatabaseUse) -> bool {
     used.is_paused()
-        && ctx
+        && catalogs
+            .worker
             .rows
             .ledger(Protocol::Pgsql)
             .count(Some(used.database()))
             == 0
 }
 
-async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>, used: &DatabaseUse) {
+async fn read_while_needed(catalogs: &Catalogs, database: &Arc<Database>, used: &DatabaseUse) {
     let mut reading: Option<(Accounts<'_>, Memory)> = None;
     loop {
         let (wanted, is_asked) = {
@@ -92,14 +97,14 @@ async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>, used: 
             (state.wanted, state.wanted > state.done)
         };
         let began = Instant::now();
-        let outcome = match server_of(ctx, &database.key) {
+        let outcome = match server_of(catalogs, &database.key) {
             Some(server) => {
                 reading.take_if(|(accounts, _)| {
                     accounts.server.address != server.address || accounts.server.tls != server.tls
                 });
                 let (accounts, memory) = reading.get_or_insert_with(|| {
                     (
-                        Accounts::new(ctx, database, used, &server),
+                        Accounts::new(catalogs, database, used, &server),
                         Memory::default(),
                     )
                 });
@@ -109,12 +114,12 @@ async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>, used: 
                 "no server of the hostgroup is ONLINE".into(),
             )),
         };
-        publish(ctx, database, wanted, outcome);
+        publish(catalogs, database, wanted, outcome);
         let is_connected = reading
             .as_ref()
             .is_some_and(|(accounts, _)| accounts.is_connected());
         let is_needed = |last: Instant| last.elapsed() < UNUSED && (is_connected || last > began);
-        if !pause(ctx, database, used, is_needed).await {
+        if !pause(catalogs, database, used, is_needed).await {
             return;
         }
     }
@@ -122,21 +127,21 @@ async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>, used: 
 
 /// Waits for the next attempt; `false` = the reader ends. `is_needed` is told of the last use.
 async fn pause(
-    ctx: &WorkerContext,
+    catalogs: &Catalogs,
     database: &Database,
     used: &DatabaseUse,
     is_needed: impl Fn(Instant) -> bool,
 ) -> bool {
-    let until = ctx.ticker().now() + PAUSE;
+    let until = catalogs.worker.ticker().now() + PAUSE;
     loop {
         {
             let mut state = database.state.lock();
-            let is_due = ctx.ticker().now() >= until;
+            let is_due = catalogs.worker.ticker().now() >= until;
             if state.wanted > state.done {
                 return true;
             }
             if std::mem::take(&mut state.must_stop)
-                || is_drained(ctx, used)
+                || is_drained(catalogs, used)
                 || is_due && !state.used.is_some_and(&is_needed)
             {
                 state.has_reader = false;
@@ -148,23 +153,25 @@ async fn pause(
             }
         }
         let paused = async {
-            ctx.rows
+            catalogs
+                .worker
+                .rows
                 .gate(database.key.protocol)
                 .pause_begun(used.database())
                 .await;
-            ctx.ticker().next_tick().await;
+            catalogs.worker.ticker().next_tick().await;
         };
         tokio::select! {
             () = paused => {}
             () = database.wake.notified() => {}
-            () = ctx.ticker().reaches(until) => {}
+            () = catalogs.worker.ticker().reaches(until) => {}
         }
     }
 }
 
 /// The writer; while there is none, one of its readers.
-fn server_of(ctx: &WorkerContext, key: &Key) -> Option<Arc<Server>> {
-    let (config, candidates) = (ctx.config(), ctx.candidates());
+fn server_of(catalogs: &Catalogs, key: &Key) -> Option<Arc<Server>> {
+    let (config, candidates) = (catalogs.worker.config(), catalogs.worker.candidates());
     let pairs = &config.side(key.protocol).pairs;
     let readers = pairs
         .iter()
@@ -184,16 +191,16 @@ async fn attempt(
     memory: &mut Memory,
     is_asked: bool,
 ) -> Result<Answer, Failure> {
-    let (ctx, address, began) = (
-        accounts.ctx,
+    let (catalogs, address, began) = (
+        accounts.catalogs,
         accounts.server.address.clone(),
         Instant::now(),
     );
     let given_up = async {
         while began.elapsed() < ATTEMPT_LIMIT
-            && server_of(ctx, key).is_some_and(|server| server.address == address)
+            && server_of(catalogs, key).is_some_and(|server| server.address == address)
         {
-            ctx.ticker().next_tick().await;
+            catalogs.worker.ticker().next_tick().await;
         }
     };
     let answer = async {
@@ -211,12 +218,19 @@ async fn attempt(
 
 /// Puts an outcome in force. Where there is no new catalog, the last one stays.
 fn publish(
-    ctx: &WorkerContext,
+    catalogs: &Catalogs,
     database: &Arc<Database>,
     wanted: u64,
     outcome: Result<Answer, Failure>,
 ) {
-    let renew = || ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed) + 1;
+    let renew = || {
+        catalogs
+            .worker
+            .dialer
+            .new_defaults
+            .fetch_add(1, Ordering::Relaxed)
+            + 1
+    };
     let answer = outcome.or_else(|failure| match failure {
         Failure::Refused(text) => Ok(Answer {
             refusal: Some(text),
@@ -264,9 +278,7 @@ fn publish(
     database.epoch.fetch_add(1, Ordering::Release);
     drop(state);
     if database.key.protocol == Protocol::Mysql {
-        ctx.shared()
-            .databases
-            .note_common(database, is_for_everybody);
+        catalogs.databases.note_common(database, is_for_everybody);
     }
     database.attempts.send_replace(());
 }
@@ -297,9 +309,9 @@ fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
 
 /// Judges on another thread, because a large catalog would hold up this worker's clients.
 pub(super) async fn judge_elsewhere(
-    ctx: &WorkerContext,
+    catalogs: &Catalogs,
     judge: impl FnOnce() -> Catalog + Send + 'static,
 ) -> Result<Catalog, Failure> {
-    let judged = ctx.shared().catalog_work.run("", judge).await;
+    let judged = catalogs.databases.judging.run("", judge).await;
     judged.ok_or_else(|| Failure::Unreachable("the node has no thread to read the catalog".into()))
 }

@@ -1,10 +1,11 @@
 use std::collections::BTreeMap;
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{ScanOptions, StatementFacts, read_mysql_code, scan_mysql};
 
+use super::Judgement;
 use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
-use super::{Judgement, pins};
-use crate::config::Protocol;
+use crate::pins;
 
 fn object(schema: &str, name: &str, runs: Option<Runs>, body: &str) -> Object {
     let mut code = read_mysql_code(body.as_bytes(), "", &[]);

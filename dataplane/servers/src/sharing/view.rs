@@ -8,29 +8,46 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
 use quorumsql_wire::sql::StatementFacts;
 
+use super::Databases;
 use super::accounts::ClientLogin;
 use super::catalog::{Catalog, Judgement, routine_key};
 use super::database::{Database, Key};
-use super::{UserSharing, reader};
-use crate::config::{HostgroupId, Protocol, ProtocolConfig};
-use crate::worker::WorkerContext;
+use super::reader;
+use crate::pool::WorkerResources;
 
 /// Views of a worker, and names that one has missed, before all are forgotten.
 const LIMIT: usize = 4096;
 
 /// A session's way to the catalog of the database that it uses.
 #[derive(Default)]
-pub(crate) struct Lookup {
-    pub(crate) mode: UserSharing,
+pub struct Lookup {
+    pub mode: UserSharing,
     last: RefCell<Option<Rc<View>>>,
 }
 
-#[derive(Default)]
-struct Views(RefCell<HashMap<Key, Rc<View>>>);
+/// One worker's access to the catalogs. Catalog readers run as tasks of the worker that needs them first.
+pub struct Catalogs {
+    pub(super) worker: Rc<WorkerResources>,
+    pub(super) databases: Arc<Databases>,
+    views: RefCell<HashMap<Key, Rc<View>>>,
+}
 
-pub(crate) struct View {
+impl Catalogs {
+    /// `databases` is shared by all workers.
+    #[must_use]
+    pub fn new(worker: Rc<WorkerResources>, databases: Arc<Databases>) -> Self {
+        Self {
+            worker,
+            databases,
+            views: RefCell::default(),
+        }
+    }
+}
+
+pub struct View {
     key: Key,
     database: RefCell<Arc<Database>>,
     catalog: RefCell<Arc<Catalog>>,
@@ -48,7 +65,7 @@ impl std::fmt::Debug for View {
 }
 
 impl Lookup {
-    pub(crate) fn new(mode: UserSharing) -> Self {
+    pub fn new(mode: UserSharing) -> Self {
         Self {
             mode,
             last: RefCell::default(),
@@ -58,9 +75,9 @@ impl Lookup {
     /// The database of statements for `hostgroup`; `scope` as in [`Key`], the same for all of a
     /// session. `None` = the user's attributes overrule the catalog.
     #[inline]
-    pub(crate) fn view(
+    pub fn view(
         &self,
-        ctx: &Rc<WorkerContext>,
+        catalogs: &Rc<Catalogs>,
         (protocol, side): (Protocol, &ProtocolConfig),
         hostgroup: HostgroupId,
         scope: &str,
@@ -75,7 +92,7 @@ impl Lookup {
             .is_none_or(|view| view.key.hostgroup != hostgroup)
         {
             *last = Some(View::of(
-                ctx,
+                catalogs,
                 Key {
                     protocol,
                     hostgroup,
@@ -88,7 +105,7 @@ impl Lookup {
 
     /// Whether, in the database that was viewed last, only routines that a text calls can leave state.
     #[inline]
-    pub(crate) fn has_no_hidden_code(&self) -> bool {
+    pub fn has_no_hidden_code(&self) -> bool {
         let last = self.last.borrow();
         last.as_ref()
             .is_some_and(|view| view.catalog().has_no_hidden_code())
@@ -97,16 +114,15 @@ impl Lookup {
 
 impl View {
     #[cold]
-    fn of(ctx: &Rc<WorkerContext>, key: Key) -> Rc<Self> {
-        let views = ctx.extension(|_| Rc::<Views>::default());
-        let mut views = views.0.borrow_mut();
+    fn of(catalogs: &Rc<Catalogs>, key: Key) -> Rc<Self> {
+        let mut views = catalogs.views.borrow_mut();
         if views.len() >= LIMIT {
             views.clear();
         }
         Rc::clone(views.entry(key).or_insert_with_key(|key| {
             Rc::new(Self {
                 key: key.clone(),
-                database: RefCell::new(ctx.shared().databases.find(key)),
+                database: RefCell::new(catalogs.databases.find(key)),
                 catalog: RefCell::default(),
                 checked: Cell::default(),
                 oldest_connection: Cell::default(),
@@ -116,50 +132,46 @@ impl View {
     }
 
     /// The catalog as of the last [`Self::is_ready`] or [`Self::ready`].
-    pub(crate) fn catalog(&self) -> Ref<'_, Catalog> {
+    pub fn catalog(&self) -> Ref<'_, Catalog> {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
     }
 
     /// The least `born` of a connection that may be taken from the pool.
-    pub(crate) fn oldest_connection(&self) -> u64 {
+    pub fn oldest_connection(&self) -> u64 {
         self.oldest_connection.get()
     }
 
     /// Whether a statement can be judged without a wait. `client` is its session's login.
     #[inline]
-    pub(crate) fn is_ready(
-        &self,
-        ctx: &Rc<WorkerContext>,
-        client: impl FnOnce() -> ClientLogin,
-    ) -> bool {
-        self.is_checked(ctx) || self.check(ctx, client())
+    pub fn is_ready(&self, catalogs: &Rc<Catalogs>, client: impl FnOnce() -> ClientLogin) -> bool {
+        self.is_checked(catalogs) || self.check(catalogs, client())
     }
 
     /// Whether the catalog has been found current in this tick.
     #[inline]
-    pub(crate) fn is_checked(&self, ctx: &WorkerContext) -> bool {
+    pub fn is_checked(&self, catalogs: &Catalogs) -> bool {
         let epoch = self.database.borrow().epoch.load(Ordering::Acquire);
-        self.checked.get() == (ctx.ticker().now(), epoch)
+        self.checked.get() == (catalogs.worker.ticker().now(), epoch)
     }
 
     /// Once a tick: tells the reader that it is needed, or starts it.
     #[cold]
-    fn check(&self, ctx: &Rc<WorkerContext>, client: ClientLogin) -> bool {
-        let database = ctx.shared().databases.find(&self.key);
+    fn check(&self, catalogs: &Rc<Catalogs>, client: ClientLogin) -> bool {
+        let database = catalogs.databases.find(&self.key);
         {
             let mut state = database.state.lock();
             state.used = Some(Instant::now());
             if !state.has_reader {
-                reader::start(ctx, &database, &mut state, client.database());
+                reader::start(catalogs, &database, &mut state, client.database());
             }
             state.client.get_or_insert(client);
         }
         self.database.replace(database);
-        self.take_over(ctx)
+        self.take_over(catalogs)
     }
 
     /// Takes the newest catalog; `false` = a newer one is to be waited for.
-    fn take_over(&self, ctx: &WorkerContext) -> bool {
+    fn take_over(&self, catalogs: &Catalogs) -> bool {
         let database = self.database.borrow();
         let mut state = database.state.lock();
         self.catalog.replace(Arc::clone(&state.catalog));
@@ -172,12 +184,12 @@ impl View {
         } else {
             0
         };
-        self.checked.set((ctx.ticker().now(), epoch));
+        self.checked.set((catalogs.worker.ticker().now(), epoch));
         is_ready
     }
 
     /// Waits for the answers that were asked for so far, but not for long.
-    pub(crate) async fn ready(&self, ctx: &WorkerContext) {
+    pub async fn ready(&self, catalogs: &Catalogs) {
         let database = Arc::clone(&self.database.borrow());
         let (mut attempts, wanted) = (database.attempts.subscribe(), database.state.lock().wanted);
         let wait = || {
@@ -185,14 +197,18 @@ impl View {
             state.wait().filter(|_| state.done < wanted)
         };
         while let Some(limit) = wait() {
-            let _is_late = ctx.ticker().guard(limit, pin!(attempts.changed())).await;
+            let _is_late = catalogs
+                .worker
+                .ticker()
+                .guard(limit, pin!(attempts.changed()))
+                .await;
         }
-        self.take_over(ctx);
+        self.take_over(catalogs);
     }
 
     /// Has the catalog read again if it lacks a routine that the text calls, which may be new.
     /// That happens once for a name, unless the server could not be reached.
-    pub(crate) fn ask_for_calls(&self, schema: &str, facts: &StatementFacts) {
+    pub fn ask_for_calls(&self, schema: &str, facts: &StatementFacts) {
         let (catalog, mut missed) = (self.catalog(), self.missed.borrow_mut());
         let database = self.database.borrow();
         let mut must_ask = !catalog.is_read && database.state.lock().answered.is_none();
@@ -211,14 +227,14 @@ impl View {
     }
 
     /// What the routines do that a text calls in `schema`.
-    pub(crate) fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> Judgement {
+    pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> Judgement {
         let missed = self.missed.borrow();
         self.catalog()
             .judge_calls(self.key.protocol, schema, facts, |key| missed.contains(key))
     }
 
     /// Whether the catalog proves that no routine exists of those that a text calls.
-    pub(crate) fn lacks_all(&self, schema: &str, facts: &StatementFacts) -> bool {
+    pub fn lacks_all(&self, schema: &str, facts: &StatementFacts) -> bool {
         let catalog = self.catalog();
         let lacks = |name: &str| {
             !name.is_empty() && catalog.lacks(&routine_key(self.key.protocol, schema, name))

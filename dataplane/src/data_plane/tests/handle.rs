@@ -8,11 +8,12 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use quorumsql_io::{Chunk, Link, driver};
+use quorumsql_servers::testing::{config, server};
 
 use crate::data_plane::*;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
-use crate::worker::testing::{client, config, next_bytes, server};
+use crate::worker::testing::{client, next_bytes};
 
 /// What a session is. In a box, so that the future of its task stays small.
 struct Echo {
@@ -297,7 +298,7 @@ fn unix_sockets_replace_stale_ones_and_disappear() {
 
 #[test]
 fn the_future_of_a_waiting_session_is_small() {
-    crate::worker::testing::block_on(async {
+    quorumsql_servers::testing::block_on(async {
         let workers = crate::worker::testing::Workers::new(1, config(1, &[]));
         let ctx = &workers.contexts[0];
         let (_far, front, session) = client(ctx, Protocol::Mysql);

@@ -1,22 +1,24 @@
 //! Workers, pool and links together under load: a protocol whose messages are lines, in front of a server that echoes them.
 
+use std::cell::OnceCell;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::pin::pin;
 use std::rc::Rc;
 use std::thread;
 
+use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::{Chunk, Link, connect, driver};
-
-use crate::config::{HostgroupId, Server};
-use crate::data_plane::*;
-use crate::pool::{
+use quorumsql_servers::pool::{
     ConnectError, ConnectionRequest, Dialect, Evidence, KeyParts, LastWord, Pool, PoolKey,
     WorkerResources,
 };
+use quorumsql_servers::testing::{config, server};
+
+use crate::data_plane::*;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
-use crate::worker::testing::{config, next_bytes, server};
+use crate::worker::testing::next_bytes;
 
 struct Lines;
 
@@ -80,11 +82,16 @@ struct Session {
     key: PoolKey,
 }
 
+thread_local! {
+    /// Each worker is a thread.
+    static POOL: OnceCell<Rc<Pool<Lines>>> = const { OnceCell::new() };
+}
+
 fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
     // Sessions of odd and even ids are of two users that cannot share connections.
     let user = (session.id() % 2).to_string();
     let (pool, key) = (
-        ctx.pool(),
+        POOL.with(|pool| Rc::clone(pool.get_or_init(|| ctx.upkeep.add_pool()))),
         PoolKey::new(KeyParts {
             user,
             ..KeyParts::default()

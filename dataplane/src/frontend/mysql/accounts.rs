@@ -1,14 +1,14 @@
 //! Logins of users that are not in the tables, and of users with another account on the servers.
 
+use quorumsql_config::mapping::Mapping;
+use quorumsql_config::{ProtocolConfig, User};
 use quorumsql_wire::mysql::auth::StoredPassword;
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, Proof, ServerAuth};
 
 use super::MysqlSession;
 use super::proof::LoginWire;
-use crate::config::{ProtocolConfig, User};
 use crate::logins::lookup::{Key, pass_through};
-use crate::logins::mapping::Mapping;
 use crate::session::DefaultHostgroup;
 
 impl LoginWire<'_> {
@@ -30,7 +30,14 @@ impl LoginWire<'_> {
             return denied;
         };
         let client = self.link.peer_addr().host();
-        match Box::pin(pass_through::confirms(self.ctx, key, &password, &client)).await {
+        match Box::pin(pass_through::confirms(
+            &self.ctx.logins,
+            key,
+            &password,
+            &client,
+        ))
+        .await
+        {
             Ok(true) => Some(AuthStep::Accepted {
                 before,
                 proof: Proof::Clear(password),
@@ -54,7 +61,7 @@ impl LoginWire<'_> {
             Proof::Empty | Proof::Stage1(_) => &[],
         };
         let mapping = match side.mapping(&user.name, "") {
-            Ok(mapping) => mapping.proved(password, &self.ctx.logins.secret),
+            Ok(mapping) => mapping.proved(password, self.ctx.logins.secret.bytes()),
             Err(error) => return self.refuse(error_code::ACCESS_DENIED, &error.to_string()),
         };
         let Some((name, stored)) = mapping.backend else {
@@ -77,7 +84,7 @@ impl MysqlSession {
     /// For a session that has just been given the pool key of its user's own name.
     pub(super) fn apply_mapping(&mut self, mapping: &Mapping<'_>) {
         if mapping.backend.is_some() || mapping.is_looked_up {
-            self.key = self.pool.key(mapping.key(self.key.parts().clone()));
+            self.key = self.pool.key(self.key.parts().clone().mapped(&mapping));
         }
         self.default_hostgroup = DefaultHostgroup::new(&self.identity.user).mapped(mapping);
     }

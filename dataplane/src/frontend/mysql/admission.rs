@@ -2,16 +2,17 @@
 
 use std::pin::pin;
 
+use quorumsql_config::Protocol;
+use quorumsql_observe::logs;
+use quorumsql_policy::pipeline::workload::diverted;
+use quorumsql_policy::workload::{Entry, Refusal, Standing};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::Effects;
 
 use super::lost::LOST;
 use super::run::PendingCommand;
 use super::{MysqlSession, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::logs;
-use crate::workload::{Entry, Refusal, Standing};
 
 /// What only the connection of the statement before can answer.
 const ASKS: Effects = Effects::SHOW_WARNINGS
@@ -53,7 +54,7 @@ impl MysqlSession {
         };
         ticket.take_over(&mut self.transaction_slot);
         ticket.may_divert &= unit.pin.is_none() && !self.state.affinity.hard();
-        let gate = (&self.ctx, Protocol::Mysql);
+        let gate = (&self.ctx.workload, Protocol::Mysql);
         ticket.enter(gate, &self.state.origin, unit.hostgroup, standing)
     }
 
@@ -61,7 +62,7 @@ impl MysqlSession {
         match entry {
             Entry::Run => self.dispatch_admitted(unit),
             Entry::Divert(hostgroup) => {
-                unit.read = unit.read.diverted(&unit.config.mysql, unit.hostgroup);
+                unit.read = diverted(unit.read, &unit.config.mysql, unit.hostgroup);
                 (unit.hostgroup, unit.on_held) = (hostgroup, false);
                 self.admit(unit)
             }

@@ -3,19 +3,20 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{Protocol, ProtocolConfig};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::route::{Affinity, RouteInput};
+use quorumsql_policy::pipeline::scan::scan;
+use quorumsql_policy::pipeline::{Context as _, Run, rules};
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::pins::mysql::{Failed, StatementTraits};
 use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Transaction};
 
 use super::MysqlSession;
 use super::run::PendingCommand;
-use crate::config::{Protocol, ProtocolConfig};
 use crate::frontend::begin::DeferredBegin;
-use crate::pipeline::route::{Affinity, RouteInput};
-use crate::pipeline::scan::{KnownStatement, scan};
-use crate::pipeline::{Context as _, Run, rules};
-use crate::rules::Multiplex;
-use crate::session::mysql::affinity::{Failed, StatementTraits};
 use crate::worker::Preview;
-use crate::workload::Ticket;
 
 const START_READ_ONLY: &[u8] = b"START TRANSACTION READ ONLY";
 

@@ -3,6 +3,10 @@
 use std::pin::pin;
 use std::sync::Arc;
 
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_servers::backend::mysql::align::AlignError;
+use quorumsql_servers::backend::mysql::{Mysql, ServerLogin};
+use quorumsql_servers::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
 use quorumsql_wire::mysql::binlog::{Dump, REGISTER_REPLICA};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::packet::HEADER_LEN;
@@ -13,13 +17,9 @@ use super::MysqlSession;
 use super::fast_forward::code_of;
 use super::lost::LOST;
 use super::packet::Request;
-use crate::backend::mysql::align::AlignError;
-use crate::backend::mysql::{Mysql, ServerLogin};
-use crate::config::{HostgroupId, Protocol};
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
 use crate::frontend::tunnel::{self, Client, Passed, Stream};
-use crate::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
 use crate::worker::session::NoConnection;
 
 /// Why a session that has sent COM_REGISTER_SLAVE keeps its connection.

@@ -2,6 +2,11 @@
 
 use std::pin::pin;
 
+use quorumsql_config::Protocol;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::cache::{
+    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
+};
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -12,12 +17,7 @@ use super::execute::put_execute;
 use super::lost::TIMED_OUT;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Task};
-use crate::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::stats::digests::RowCounts;
 
 impl PendingCommand {
     /// The error for a command whose time is over.
@@ -110,7 +110,13 @@ impl MysqlSession {
     pub(super) fn run_cached(&mut self, mut unit: PendingCommand) -> Next {
         unit.cache.take_if(|_| unit.pin.is_some());
         let limit = unit.time_limit();
-        match unit.cache.as_mut().map(|read| read.step(&self.ctx, limit)) {
+        match unit.cache.as_mut().map(|read| {
+            read.step(
+                &self.ctx.shared().caches[Protocol::Mysql.index()],
+                self.ctx.stats(Protocol::Mysql),
+                limit,
+            )
+        }) {
             Some(CacheStep::Hit(result)) => self.send_cached(&unit, &result),
             Some(CacheStep::Wait) => self.begin(Task::AwaitResult(unit)),
             Some(CacheStep::Run) | None => self.dispatch(unit),
@@ -129,7 +135,11 @@ impl MysqlSession {
 
     /// Waits for an equal statement of another session.
     pub(super) async fn await_result(&mut self, unit: PendingCommand) -> Next {
-        let Some(wait) = unit.cache.as_ref().and_then(|read| read.wait(&self.ctx)) else {
+        let Some(wait) = unit
+            .cache
+            .as_ref()
+            .and_then(|read| read.wait(self.ctx.ticker()))
+        else {
             return self.dispatch(unit);
         };
         match self.session.watch(&mut self.link, pin!(wait)).await {
@@ -179,7 +189,7 @@ impl MysqlSession {
         } else if is(error_code::MAX_STATEMENT_TIME) {
             return read.on_server_timeout(TimeoutKind::Mariadb);
         }
-        read.finish(&self.ctx, |bytes, policy| {
+        read.finish(self.ctx.stats(Protocol::Mysql), |bytes, policy| {
             let has_changed = |status: Status| status.contains(Status::SESSION_STATE_CHANGED);
             let is_plain = self.has_no_state()
                 && answer.error.is_none()

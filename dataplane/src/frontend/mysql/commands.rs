@@ -3,6 +3,12 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_config::{MAX_PACKET, Protocol};
+use quorumsql_observe::logs::AuditEvent;
+use quorumsql_policy::pipeline::firewall::judge_command;
+use quorumsql_policy::pipeline::route::RouteError;
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::{has_no_response, refusal};
 use quorumsql_wire::mysql::{Command, WireError, binlog, error_code};
 use quorumsql_wire::sql::{StatementClass, StatementFacts};
@@ -10,13 +16,7 @@ use quorumsql_wire::sql::{StatementClass, StatementFacts};
 use super::packet::Request;
 use super::run::ServerCommand;
 use super::{MysqlSession, Task};
-use crate::config::{MAX_PACKET, Protocol};
 use crate::frontend::drive::{BACKLOG, Next};
-use crate::logs::AuditEvent;
-use crate::pipeline::firewall::judge_command;
-use crate::pipeline::route::RouteError;
-use crate::pool::PooledConnection;
-use crate::pool::snapshot::Snapshot;
 
 impl MysqlSession {
     /// Begins the next command that the client has sent; `None` = no whole one is there, or it does not read its answers.
@@ -40,7 +40,7 @@ impl MysqlSession {
     fn max_packet(&self, config: &Snapshot) -> usize {
         match config.variables(Protocol::Mysql).max_allowed_packet {
             MAX_PACKET => {
-                MAX_PACKET.max(self.ctx.logins.max_packet.load(Ordering::Relaxed)) as usize
+                MAX_PACKET.max(self.ctx.dialer.max_packet.load(Ordering::Relaxed)) as usize
             }
             chosen => chosen as usize,
         }

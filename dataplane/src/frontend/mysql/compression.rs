@@ -1,10 +1,10 @@
 //! Compression towards a client that asks for it.
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::compression::{Algorithm, Role};
 
 use super::MysqlSession;
-use crate::config::Protocol;
 
 /// Why a client is refused that asks for compression although it was not offered. PHP's driver
 /// does, and compresses whatever the answer is: both sides would wait for ever.
@@ -18,7 +18,12 @@ impl MysqlSession {
     pub(super) fn start_compression(&mut self) {
         let config = self.ctx.config();
         let level = config.variables(Protocol::Mysql).protocol.compression_level;
-        crate::compression::start(&mut self.link, Role::Server, self.capabilities, level);
+        quorumsql_servers::compression::start(
+            &mut self.link,
+            Role::Server,
+            self.capabilities,
+            level,
+        );
         self.capabilities = self.capabilities.without(Capabilities::COMPRESSION);
     }
 }

@@ -1,15 +1,15 @@
 //! How a session keeps its server connection between statements, and gives it back clean.
 
+use quorumsql_config::Protocol;
 use quorumsql_io::TICK;
+use quorumsql_servers::backend::STOP_LIMIT;
+use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::pool::{Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 
 use super::{MysqlSession, RESET_LIMIT, Task};
-use crate::backend::STOP_LIMIT;
-use crate::backend::mysql::{Mysql, Traces};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::pool::{Dialect as _, PooledConnection};
 use crate::worker::session::Signal;
 
 impl MysqlSession {

@@ -3,6 +3,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::mysql::Backend;
+use quorumsql_servers::backend::mysql::align::AlignError;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::prepared::StatementText;
+use quorumsql_servers::backend::mysql::settings::Settings;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::bulk::{self, BulkBody};
 use quorumsql_wire::mysql::column::kind;
 use quorumsql_wire::mysql::command::byte;
@@ -15,14 +22,7 @@ use quorumsql_wire::sql::StatementFacts;
 use super::MysqlSession;
 use super::packet::Request;
 use super::run::ServerCommand;
-use crate::backend::mysql::Backend;
-use crate::backend::mysql::align::AlignError;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::prepared::StatementText;
-use crate::backend::mysql::settings::Settings;
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::pool::snapshot::Snapshot;
 use crate::session::mysql::statements::{ClientStatement, LongData};
 
 /// `ER_STMT_HAS_NO_OPEN_CURSOR`.

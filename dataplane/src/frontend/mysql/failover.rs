@@ -1,5 +1,10 @@
 //! What a session sees when the writer moves or the node is fenced.
 
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::fence;
+use quorumsql_servers::pool::{Avoid, PooledConnection};
 use quorumsql_wire::mysql::{ErrPacket, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
 
@@ -8,13 +13,8 @@ use super::lost::{LOST, LossCause};
 use super::relay::RunningCommand;
 use super::run::PendingCommand;
 use super::{MysqlSession, Phase, Task};
-use crate::backend::mysql::Mysql;
-use crate::config::{HostgroupId, Protocol};
-use crate::fence;
 use crate::frontend::commit::doubt;
 use crate::frontend::drive::Next;
-use crate::pipeline::attempts::Failure;
-use crate::pool::{Avoid, PooledConnection};
 use crate::session::mysql::state::SessionState;
 
 /// What an error says of the server, and not of the statement.

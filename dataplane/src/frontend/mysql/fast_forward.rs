@@ -4,18 +4,18 @@
 //! It is no tunnel. Only who follows the answers can tell a command from the bytes of a file, and so
 //! keep COM_CHANGE_USER and KILL, whose accounts and ids are ours, from the server.
 
+use quorumsql_config::{RuntimeConfig, UserSharing, Variables};
+use quorumsql_policy::pipeline::route::Destination;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::{DEDICATED, PooledConnection};
+use quorumsql_servers::sharing::Lookup;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 
 use super::MysqlSession;
 use super::packet::Request;
 use super::run::ServerCommand;
-use crate::backend::mysql::Mysql;
-use crate::config::{RuntimeConfig, UserSharing, Variables};
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::{self, Activity, Ending};
-use crate::pipeline::route::Destination;
-use crate::pool::{DEDICATED, PooledConnection};
-use crate::sharing::Lookup;
 
 /// Why the session keeps its connection.
 const PIN: &str = "fast_forward";

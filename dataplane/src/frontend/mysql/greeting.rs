@@ -6,11 +6,11 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use quorumsql_config::{FALLBACK_VERSION, HostgroupId, MysqlProtocol, Protocol, Variables};
 use quorumsql_io::Endpoint;
+use quorumsql_servers::versions::{ServerVersion, is_mariadb};
 use quorumsql_wire::mysql::{Capabilities, Status, charset};
 
-use crate::config::{FALLBACK_VERSION, HostgroupId, MysqlProtocol, Protocol, Variables};
-use crate::logins::versions::{ServerVersion, is_mariadb};
 use crate::worker::WorkerContext;
 
 /// Ticks for which the first clients of a new configuration wait until the monitor has reached a server.
@@ -77,7 +77,7 @@ pub(super) fn own_version(
 impl VersionSummary {
     /// Follows configuration and servers; `false` = no version is known, and one may be in a moment.
     fn refresh(&mut self, ctx: &WorkerContext) -> bool {
-        let (config, versions, now) = (ctx.config(), &ctx.logins.versions, ctx.ticker().now());
+        let (config, versions, now) = (ctx.config(), &ctx.dialer.versions, ctx.ticker().now());
         if std::mem::replace(&mut self.index, config.index) != config.index {
             self.defaults = config
                 .mysql

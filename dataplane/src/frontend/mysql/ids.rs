@@ -1,8 +1,9 @@
 //! The ids by which servers know a session.
 
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
+
 use super::{MysqlSession, Phase, Task};
-use crate::backend::mysql::Mysql;
-use crate::pool::PooledConnection;
 use crate::worker::inspect::ServerIds;
 
 impl MysqlSession {

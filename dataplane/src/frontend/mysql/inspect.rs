@@ -1,12 +1,13 @@
 //! A MySQL session in process lists and gauges.
 
-use super::run::ServerCommand;
-use super::{MysqlSession, Phase, Task};
-use crate::backend::mysql::Mysql;
-use crate::pool::PooledConnection;
-use crate::stats::inventory::{
+use quorumsql_observe::stats::inventory::{
     ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
 };
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
+
+use super::run::ServerCommand;
+use super::{MysqlSession, Phase, Task};
 use crate::worker::inspect::{Inspect, ServerIds};
 
 impl MysqlSession {

@@ -3,6 +3,11 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::{Protocol, Server};
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::{Backend, Mysql};
+use quorumsql_servers::backend::{AckWait, stop_in_background};
+use quorumsql_servers::pool::{Dialect, PooledConnection};
 use quorumsql_wire::mysql::error_code;
 use tokio::sync::oneshot;
 
@@ -10,13 +15,8 @@ use super::lost::LOST;
 use super::packet::Request;
 use super::run::PendingCommand;
 use super::{MysqlSession, RESET_LIMIT, Task};
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::{Backend, Mysql};
-use crate::backend::{AckWait, stop_in_background};
-use crate::config::{Protocol, Server};
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
-use crate::pool::{Dialect, PooledConnection};
 use crate::worker::kill::KillOutcome;
 
 /// MariaDB's `ER_CONNECTION_KILLED`, which it also says when it shuts down.

@@ -3,6 +3,8 @@
 //! A server cannot list a connection's locks, so the session remembers their names.
 
 use quorumsql_io::TICK;
+use quorumsql_servers::backend::mysql::{Mysql, Product, Traces};
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::Command;
 use quorumsql_wire::mysql::params::{ExecuteBody, ParameterKind, Value};
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
@@ -10,9 +12,7 @@ use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, lock_names};
 use super::relay::RunningCommand;
 use super::run::PendingCommand;
 use super::{MysqlSession, RESET_LIMIT, Task};
-use crate::backend::mysql::{Mysql, Product, Traces};
 use crate::frontend::drive::Next;
-use crate::pool::PooledConnection;
 
 /// Locks of a session that are followed.
 const MAX_LOCKS: usize = 64;

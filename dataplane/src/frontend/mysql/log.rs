@@ -3,6 +3,9 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Variables;
+use quorumsql_observe::logs::{AuditEvent, EventError, EventKind, Parameters, Statement};
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::mysql::params::ExecuteBody;
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::{Command, ErrPacket, error_code};
@@ -10,19 +13,6 @@ use quorumsql_wire::mysql::{Command, ErrPacket, error_code};
 use super::MysqlSession;
 use super::packet::Request;
 use super::run::ServerCommand;
-use crate::config::Variables;
-use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement};
-use crate::pipeline::scan::KnownStatement;
-
-impl From<&ErrPacket> for EventError {
-    fn from(error: &ErrPacket) -> Self {
-        Self {
-            number: error.code,
-            sqlstate: String::from_utf8_lossy(&error.sqlstate).into_owned(),
-            message: error.message.clone(),
-        }
-    }
-}
 
 impl MysqlSession {
     /// Begins the trace of a planned statement. `rule` is the column `log` of its rules.
@@ -43,20 +33,15 @@ impl MysqlSession {
         };
         let prepared = command.statement(&self.state).map(|bound| &*bound.text.sql);
         let sql = prepared.unwrap_or_else(|| &request.payload()[1..]);
-        let statement = Statement::new(
-            &self.ctx,
-            &self.session,
-            variables,
-            kind,
-            (sql, facts),
-            rule,
-        );
+        let statement = self.session.log_client().and_then(|client| {
+            Statement::new(&self.ctx.logs, client, variables, kind, (sql, facts), rule)
+        });
         let Some(mut statement) = statement.filter(Statement::is_wanted) else {
             return;
         };
         statement.id = id;
         statement.bind(|| self.parameters(request, id?));
-        self.session.log.plan(&self.ctx, statement);
+        self.session.log.plan(&self.ctx.logs, statement);
         self.session.log.with(|trace| {
             trace.start_planned(kind);
         });

@@ -3,7 +3,14 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::mapping::Mapping;
+use quorumsql_config::{Protocol, User, Variables};
 use quorumsql_io::Link;
+use quorumsql_observe::logs::AuditEvent;
+use quorumsql_servers::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
+use quorumsql_servers::consistency::LastWrite;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{KeyParts, Pool, PoolKey};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::handshake::{
     CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble,
@@ -16,14 +23,7 @@ use super::packet::CommandReader;
 use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::reply::send_packets;
 use super::{MysqlIdentity, MysqlSession, Phase};
-use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
-use crate::config::{Protocol, User, Variables};
-use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
-use crate::logins::mapping::Mapping;
-use crate::logs::AuditEvent;
-use crate::pool::snapshot::Snapshot;
-use crate::pool::{KeyParts, Pool, PoolKey};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 use crate::worker::WorkerContext;
@@ -98,10 +98,10 @@ impl ClientLogin {
             let sequence = wire.sequence;
             return self.admit_private(response, sequence, profile.status);
         }
-        let account = self.config.account(
+        let account = self.ctx.logins.account(
+            &self.config,
             Protocol::Mysql,
             &String::from_utf8_lossy(response.user),
-            &self.ctx.shared().logins.secret,
         );
         let first = FirstReply {
             offered,
@@ -257,7 +257,7 @@ impl ClientLogin {
             modes,
             capabilities.contains(Capabilities::MULTI_STATEMENTS),
         );
-        let pool = ctx.pool();
+        let pool = Rc::clone(&ctx.mysql_pool);
         let mut client = Box::new(MysqlSession {
             key: pool_key(&pool, &identity.user.name, capabilities, charset),
             pool,
@@ -274,7 +274,7 @@ impl ClientLogin {
             ctx,
             default_hostgroup: DefaultHostgroup::new(&identity.user),
             last_write: LastWrite::default(),
-            sharing: crate::sharing::Lookup::new(identity.user.sharing),
+            sharing: quorumsql_servers::sharing::Lookup::new(identity.user.sharing),
             parked: Vec::new(),
             transaction_slot: None,
             identity,

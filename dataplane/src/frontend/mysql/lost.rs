@@ -1,5 +1,11 @@
 //! Commands without a connection, and connections that were lost under one.
 
+use quorumsql_config::Protocol;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
+use quorumsql_servers::pool::{AcquireError, PooledConnection, ROLLED_BACK};
 use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
@@ -7,14 +13,8 @@ use super::kill::KillTarget;
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Phase, Task};
-use crate::backend::mysql::Mysql;
-use crate::config::Protocol;
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
-use crate::pipeline::attempts::Failure;
-use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
-use crate::session::mysql::affinity::ConnectionAffinity;
-use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 pub(super) const LOST: &str = "Lost connection to MySQL server during query";

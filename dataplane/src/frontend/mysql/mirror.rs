@@ -3,7 +3,17 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::driver;
+use quorumsql_observe::mirror::{Capture, MirrorPlan, Tally};
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_servers::backend::mysql::align::AlignError;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::settings::Settings;
+use quorumsql_servers::backend::mysql::{Backend, Mysql};
+use quorumsql_servers::pool::Dialect as _;
+use quorumsql_servers::sharing::ClientLogin;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner, ServerResponse};
@@ -12,16 +22,8 @@ use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
 use super::MysqlSession;
 use super::execute::put_execute;
 use super::run::{PendingCommand, ServerCommand};
-use crate::backend::mysql::align::AlignError;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::settings::Settings;
-use crate::backend::mysql::{Backend, Mysql};
-use crate::config::{Protocol, Server};
-use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
-use crate::pipeline::mirror::MirrorPlan;
-use crate::pool::Dialect as _;
-use crate::sharing::ClientLogin;
-use crate::stats::digests::RowCounts;
+use crate::mirror;
+use crate::mirror::{Client, Request};
 use crate::worker::WorkerContext;
 
 /// Where COM_STMT_EXECUTE has the id of its statement, and the flags that ask for a cursor.
@@ -77,7 +79,7 @@ impl MysqlSession {
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
             || payload.len() > MAX_STATEMENT;
-        let capture = Capture::begin(&self.ctx, Protocol::Mysql, plan, &unit.facts, cannot);
+        let capture = mirror::capture(&self.ctx, Protocol::Mysql, plan, &unit.facts, cannot);
         unit.mirrored = capture.map(|mut capture| {
             if has_cursor {
                 capture.tally.forgo_comparison();
@@ -109,7 +111,7 @@ impl MysqlSession {
             server,
             leaves_state: unit.pin.is_some(),
         };
-        capture.submit(&self.ctx, client, copy);
+        mirror::submit(capture, &self.ctx, client, copy);
     }
 
     fn copy_of(&self, unit: &PendingCommand, plan: &MirrorPlan) -> MysqlCopy {

@@ -11,6 +11,18 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 
+use quorumsql_config::workload::Class;
+use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_policy::vector::keys::KeyType;
+use quorumsql_policy::vector::statements::{Rewriter, is_lasting};
+use quorumsql_policy::vector::{
+    IndexError, Indexed, MAX_BYTES, MAX_CANDIDATES, MAX_LISTED, MAX_ROWS, Neighbor, Refusal, Reply,
+    Search, VectorIndex, is_repeatable,
+};
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::rows::Selected;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::{ErrPacket, error_code};
@@ -21,19 +33,7 @@ use super::kill::KillTarget;
 use super::lost::{INTERRUPTED, LossCause, TIMED_OUT};
 use super::relay::KILLS;
 use super::run::{PendingCommand, ServerCommand};
-use crate::backend::mysql::Mysql;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::rows::Selected;
 use crate::frontend::drive::Next;
-use crate::mirror::MAX_STATEMENT;
-use crate::pool::PooledConnection;
-use crate::vector::keys::KeyType;
-use crate::vector::statements::{Rewriter, is_lasting};
-use crate::vector::{
-    IndexError, Indexed, MAX_BYTES, MAX_CANDIDATES, MAX_LISTED, MAX_ROWS, Neighbor, Refusal, Reply,
-    Search, VectorIndex, is_repeatable,
-};
-use crate::workload::Class;
 
 /// Rows beyond those that are wanted, for those that are deleted before the statement runs.
 const SPARE_ROWS: usize = 32;

@@ -1,14 +1,14 @@
 //! The options of a session's user, and `select_version_forwarding`.
 
+use quorumsql_config::{Protocol, User, VersionSource};
+use quorumsql_servers::sharing::Lookup;
+use quorumsql_servers::versions::MARIADB_PREFIX;
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{ISOLATION, SettingChanges};
 
 use super::MysqlSession;
 use super::greeting::own_version;
-use crate::config::{Protocol, User, VersionSource};
 use crate::frontend::drive::Next;
-use crate::logins::versions::MARIADB_PREFIX;
-use crate::sharing::Lookup;
 
 /// The text of error 1044, if a login of `user` must not ask for this schema.
 pub(super) fn schema_refusal(user: &User, asked: Option<&[u8]>) -> Option<String> {
@@ -81,7 +81,7 @@ impl MysqlSession {
             let candidates = self.ctx.candidates();
             let servers = candidates.of(Protocol::Mysql, self.default_hostgroup(&config));
             let mut open = servers.iter().filter(|candidate| candidate.is_open());
-            open.find_map(|candidate| self.ctx.logins.versions.of(&candidate.server.address))
+            open.find_map(|candidate| self.ctx.dialer.versions.of(&candidate.server.address))
         };
         let known = match variables.options.version_source {
             _ if self.default_hostgroup.is_fixed() => return None,

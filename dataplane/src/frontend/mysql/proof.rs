@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use quorumsql_config::{Protocol, User};
 use quorumsql_io::{Chunk, Link};
+use quorumsql_observe::logs::AuditEvent;
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::auth::StoredPassword;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
@@ -11,12 +13,9 @@ use quorumsql_wire::mysql::packet::decode_packet;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
 
 use super::reply::send_packets;
-use crate::access;
 use crate::client_limits::Permit;
-use crate::config::{Protocol, User};
 use crate::logins::lookup::pass_through;
-use crate::logins::{Account, REFUSAL_TICKS};
-use crate::logs::AuditEvent;
+use crate::logins::{Account, REFUSAL_TICKS, access};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
@@ -114,13 +113,13 @@ impl LoginWire<'_> {
         occasion: AuthOccasion,
         first: &FirstReply<'_>,
     ) -> Option<Proof> {
-        if let Some(text) = access::blocked(self.ctx, Protocol::Mysql, self.link) {
+        if let Some(text) = access::blocked(&self.ctx.logins, Protocol::Mysql, self.link) {
             return self.refuse(error_code::HOST_IS_BLOCKED, &text);
         }
-        let account = access::screen(self.ctx, Protocol::Mysql, self.link, account);
+        let account = access::screen(&self.ctx.logins, Protocol::Mysql, self.link, account);
         let (user, ctx) = (&account.user, self.ctx);
         let known = match &account.lookup {
-            Some(key) => pass_through::last_password(ctx, key),
+            Some(key) => pass_through::last_password(&ctx.logins, key),
             None => ctx.shared().logins.known.of(&user.password),
         };
         let (mut auth, asked) = match occasion {
@@ -149,7 +148,7 @@ impl LoginWire<'_> {
                     if !before.is_empty() {
                         self.write(|out| out.extend(before));
                     }
-                    access::note_success(ctx, Protocol::Mysql, self.link);
+                    access::note_success(&ctx.logins, Protocol::Mysql, self.link);
                     return Some(proof);
                 }
                 AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
@@ -159,7 +158,7 @@ impl LoginWire<'_> {
                         Denial::WrongPassword
                     };
                     ctx.stats(Protocol::Mysql).denied_password.add(1);
-                    access::note_failure(ctx, Protocol::Mysql, self.link);
+                    access::note_failure(&ctx.logins, Protocol::Mysql, self.link);
                     ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                     return self.refuse(
                         error_code::ACCESS_DENIED,

@@ -1,16 +1,15 @@
 //! A session and the readers: what a reader refuses, and the session's own writes.
 
+use quorumsql_config::{HostgroupId, Protocol, ReplicationPair};
+use quorumsql_policy::pipeline::reader::ReaderFacts;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::sql::{ISOLATION, StatementClass};
 
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Task};
-use crate::backend::mysql::Mysql;
-use crate::config::{HostgroupId, Protocol, ReplicationPair};
-use crate::consistency;
 use crate::frontend::drive::Next;
-use crate::pipeline::reader::ReaderFacts;
-use crate::pool::PooledConnection;
 
 impl PendingCommand {
     /// It goes to `writer` after all.
@@ -91,16 +90,16 @@ impl MysqlSession {
             unit.hostgroup,
         );
         if let Some(writer) = unit.read.writer.filter(|_| is_routed)
-            && consistency::has_only_replicas(
-                &self.ctx,
-                Protocol::Mysql,
-                ReplicationPair { writer, reader },
-            )
+            && self
+                .ctx
+                .readers
+                .has_only_replicas(Protocol::Mysql, ReplicationPair { writer, reader })
         {
             return;
         }
         let side = (Protocol::Mysql, &*unit.config.mysql);
         let own = self.default_hostgroup.read_consistency();
-        self.last_write.note(&self.ctx, side, unit.hostgroup, own);
+        self.last_write
+            .note(&self.ctx.shared().domains, side, unit.hostgroup, own);
     }
 }

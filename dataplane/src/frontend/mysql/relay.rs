@@ -1,17 +1,17 @@
 //! A server's answer to the client: bounded memory, one write per read, rows unseen.
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code};
 
 use super::kill::KillTarget;
 use super::lost::{LossCause, TIMED_OUT};
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Phase};
-use crate::backend::mysql::Mysql;
-use crate::config::Protocol;
 use crate::frontend::commit::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
 use crate::frontend::drive::Next;
-use crate::pool::PooledConnection;
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.
 pub(super) const KILLS: usize = 3;
@@ -52,7 +52,10 @@ impl MysqlSession {
             );
             let (class, hostgroup) = (running.unit.workload, running.unit.hostgroup);
             if running.unit.started.is_some() {
-                let cells = self.ctx.class_cells(Protocol::Mysql, class, hostgroup);
+                let cells = self
+                    .ctx
+                    .workload
+                    .class_cells(Protocol::Mysql, class, hostgroup);
                 cells.errors.add(1);
             }
         }
@@ -74,7 +77,7 @@ impl MysqlSession {
             mirrored.on_bytes(&chunk);
         }
         if let Some(read) = &mut running.unit.cache {
-            read.record(&self.ctx, &chunk);
+            read.record(self.ctx.stats(Protocol::Mysql), &chunk);
         }
         let is_done = running.scanner.is_done();
         let spare = if is_done {

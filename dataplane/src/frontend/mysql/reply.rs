@@ -1,6 +1,8 @@
 //! Answers of our own to a client. Nobody waits until it has read them: the loop takes no further command while they pile up.
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Link;
+use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::mysql::column::{
     Column, End, flag, write_binary_row, write_columns, write_text_row,
 };
@@ -13,9 +15,7 @@ use super::packet::Request;
 use super::run::ServerCommand;
 use super::show::tls_status;
 use super::{MysqlSession, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::stats::digests::RowCounts;
 
 /// Longest text that may begin with a KILL: what stands behind each KILL is read anew.
 const MAX_KILL_TEXT: usize = 16 << 10;

@@ -4,17 +4,18 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::driver;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::attempts::{self, Failure};
+use quorumsql_policy::pipeline::rewrite;
+use quorumsql_servers::pool::snapshot::Snapshot;
 
 use super::packet::Request;
 use super::run::PendingCommand;
 use super::{MysqlSession, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::pipeline::attempts::{self, Failure};
-use crate::pipeline::rewrite::{self, Preparer};
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
+use crate::worker::Preparer;
 
 impl PendingCommand {
     /// Whether its rules let it go to one more connection after `failure`.

@@ -5,6 +5,22 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::rules::{Multiplex, RuleActions};
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_observe::logs;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::cache::CachedRead;
+use quorumsql_policy::workload::{Entry, Ticket};
+use quorumsql_servers::backend::mysql::align::AlignError;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
+use quorumsql_servers::backend::mysql::{Backend, Mysql, Traces};
+use quorumsql_servers::consistency::ReadRoute;
+use quorumsql_servers::pins::mysql::StatementTraits;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges};
@@ -15,26 +31,10 @@ use super::mirror::Mirrored;
 use super::packet::Request;
 use super::relay::RunningCommand;
 use super::{MysqlSession, Phase, Task};
-use crate::backend::mysql::align::AlignError;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::prepared::{BoundStatement, StatementText};
-use crate::backend::mysql::{Backend, Mysql, Traces};
-use crate::cache::CachedRead;
-use crate::config::{HostgroupId, Protocol};
-use crate::consistency;
 use crate::frontend::drive::Next;
 use crate::frontend::waits;
-use crate::logs;
-use crate::pipeline::reader::ReadRoute;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::pool::{self, Dialect as _, PooledConnection};
-use crate::rules::{Multiplex, RuleActions};
-use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
-use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
-use crate::workload::{Class, Entry, Ticket};
 
 /// What the client hears whose statement asks for counts that no connection of its has any more.
 const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
@@ -394,7 +394,9 @@ impl MysqlSession {
         let acquire = pin!(async {
             match unfit {
                 None => {
-                    consistency::acquire_for(&self.ctx, pool, config, request, unit.read, is_new)
+                    self.ctx
+                        .readers
+                        .acquire_for(pool, config, request, unit.read, is_new)
                         .await
                 }
                 Some(unfit) => Box::pin(pool.acquire_instead(config, request, unfit)).await,
@@ -512,9 +514,11 @@ impl MysqlSession {
             });
         }
         if let Some(read) = &mut unit.cache {
-            read.on_sent(&self.ctx, &unit.config.mysql, server.row());
+            read.on_sent(&self.ctx.readers, &unit.config.mysql, server.row());
         }
-        self.session.log.with(|trace| trace.sent_to(server.row()));
+        self.session
+            .log
+            .with(|trace| trace.sent_to(server.hostgroup(), server.row().address()));
         if let Some(mirrored) = &mut unit.mirrored {
             mirrored.start_clock();
         }

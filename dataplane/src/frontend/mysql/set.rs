@@ -1,13 +1,13 @@
 //! A SET that the session follows: the values that only its server knows.
 
+use quorumsql_servers::backend::mysql::Backend;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::sql::SettingChanges;
 
 use super::run::PendingCommand;
-use crate::backend::mysql::Backend;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
 
 /// What a server has selected behind a SET: the computed variables, then `sql_mode` if it is asked.
 pub(super) type SetValues = Vec<Option<String>>;

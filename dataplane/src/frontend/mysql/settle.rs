@@ -3,6 +3,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::{ConnectionSetup, Protocol};
+use quorumsql_observe::logs::AuditEvent;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_servers::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
+use quorumsql_servers::pins::mysql::{Failed, StatementTraits};
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
 use quorumsql_wire::mysql::{Status, error_code};
@@ -11,14 +17,8 @@ use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Trans
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, RESET_LIMIT, Task};
-use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
-use crate::config::{ConnectionSetup, Protocol};
 use crate::frontend::drive::Next;
-use crate::logs::AuditEvent;
-use crate::pool::PooledConnection;
-use crate::session::mysql::affinity::{Failed, StatementTraits};
 use crate::session::mysql::statements::ClientStatement;
-use crate::stats::digests::RowCounts;
 
 /// Errors with which a server may roll back the whole transaction: a changed record, a lock wait, a full lock table, a deadlock.
 const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];

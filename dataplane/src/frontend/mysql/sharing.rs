@@ -3,20 +3,19 @@
 use std::pin::pin;
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::pins;
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::{ClientLogin, Judgement, View, leaves_domain, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::run::PendingCommand;
 use super::{MysqlSession, Task};
-use crate::backend::mysql::{Mysql, Traces};
-use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig};
 use crate::frontend::drive::Next;
-use crate::pool::PooledConnection;
-use crate::rules::Multiplex;
-use crate::session::mysql::affinity::ConnectionAffinity;
-use crate::sharing::{
-    ClientLogin, Judgement, UserSharing, View, leaves_domain, may_add_code, pins,
-};
 
 /// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
 /// be called.
@@ -32,8 +31,12 @@ pub(super) struct Parked {
 impl MysqlSession {
     fn view(&self, unit: &PendingCommand) -> Option<Rc<View>> {
         let side = (Protocol::Mysql, &*unit.config.mysql);
-        self.sharing
-            .view(&self.ctx, side, unit.hostgroup, &self.key.parts().user)
+        self.sharing.view(
+            &self.ctx.catalogs,
+            side,
+            unit.hostgroup,
+            &self.key.parts().user,
+        )
     }
 
     /// The schema whose tables and routines a command means.
@@ -62,7 +65,7 @@ impl MysqlSession {
                     let login = || {
                         ClientLogin::Mysql(self.key.parts().user.clone(), self.server_login.clone())
                     };
-                    if !view.is_ready(&self.ctx, login) {
+                    if !view.is_ready(&self.ctx.catalogs, login) {
                         return self.begin(Task::AwaitCatalog(unit, view));
                     }
                     self.judge(&mut unit, &view);
@@ -77,7 +80,7 @@ impl MysqlSession {
         let ctx = Rc::clone(&self.ctx);
         match self
             .session
-            .watch(&mut self.link, pin!(view.ready(&ctx)))
+            .watch(&mut self.link, pin!(view.ready(&ctx.catalogs)))
             .await
         {
             Ok(()) => {
@@ -253,7 +256,7 @@ impl MysqlSession {
         if affinity.beyond_transaction() || !affinity.tickets.is_empty() {
             let reasons = affinity.reasons();
             affinity.tickets.update(
-                &self.ctx,
+                (&self.ctx.shared().pins, self.ctx.stats(Protocol::Mysql)),
                 (Protocol::Mysql, server.hostgroup()),
                 reasons.iter().copied(),
                 &unit.facts,

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::{Link, TICK};
 use quorumsql_wire::mysql::column::Column;
 use quorumsql_wire::sql::TlsVariable;
 
 use super::MysqlSession;
 use super::reply::{RowFormat, number};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::worker::session::SessionEntry;
 

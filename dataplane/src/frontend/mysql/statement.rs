@@ -3,7 +3,23 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol, RuntimeConfig};
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::pipeline::reader::ReaderFacts;
+use quorumsql_policy::pipeline::route::{
+    Affinity, Destination, HeldConnection, RouteError, RouteInput,
+};
+use quorumsql_policy::pipeline::rules::destination_for;
+use quorumsql_policy::pipeline::scan::scan;
+use quorumsql_policy::pipeline::{self, Action, Plan, SessionFacts, Text};
+use quorumsql_servers::consistency::ReadRoute;
+use quorumsql_servers::pins::mysql::StatementTraits;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
@@ -14,21 +30,9 @@ use quorumsql_wire::sql::{
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, upload};
-use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::begin::DeferredBegin;
 use crate::frontend::drive::Next;
 use crate::frontend::tunnel::ending::Ending;
-use crate::origin::Origin;
-use crate::pipeline::reader::{ReadRoute, ReaderFacts};
-use crate::pipeline::route::{Affinity, Destination, HeldConnection, RouteError, RouteInput};
-use crate::pipeline::rules::destination_for;
-use crate::pipeline::scan::{KnownStatement, scan};
-use crate::pipeline::{self, Action, Plan, SessionFacts, Text};
-use crate::pool::snapshot::Snapshot;
-use crate::rules::RuleOutcome;
-use crate::session::mysql::affinity::StatementTraits;
-use crate::stats::digests::RowCounts;
-use crate::workload::Class;
 
 /// Effects of statements that a server may see only if [`may_be_sent`].
 const RESTRICTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
@@ -98,7 +102,7 @@ impl MysqlSession {
         if command.runs() {
             self.state.flag = next_flag;
         }
-        if variables.logs.is_some() || self.ctx.exports_spans() || self.ctx.is_tailed() {
+        if variables.logs.is_some() || self.ctx.logs.exports_spans() || self.ctx.logs.is_tailed() {
             self.log_statement(variables, (&request, &command), &facts, log);
         }
         self.session

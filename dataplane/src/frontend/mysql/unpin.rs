@@ -1,12 +1,12 @@
 //! Pins that end when the last temporary table is dropped.
 
+use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::pins::mysql::Failed;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::sql::{Effects, StatementClass, TableName, TemporaryTables, temporary_tables};
 
 use super::MysqlSession;
 use super::run::{PendingCommand, ServerCommand};
-use crate::backend::mysql::{Mysql, Traces};
-use crate::pool::PooledConnection;
-use crate::session::mysql::affinity::Failed;
 
 /// Temporary tables that are followed.
 const MAX_NAMES: usize = 64;

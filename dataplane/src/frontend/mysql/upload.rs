@@ -5,7 +5,10 @@
 
 use std::future::poll_fn;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{ErrPacket, WireError, error_code};
@@ -15,10 +18,7 @@ use super::lost::LossCause;
 use super::relay::RunningCommand;
 use super::run::PendingCommand;
 use super::{MysqlSession, Phase, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
-use crate::pipeline::scan::KnownStatement;
-use crate::stats::digests::RowCounts;
 
 pub(super) const DISABLED: &str =
     "Unsupported 'LOAD DATA LOCAL INFILE' command: mysql-enable_load_data_local_infile is false";

@@ -3,6 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::mapping::Mapping;
+use quorumsql_config::{Protocol, User};
+use quorumsql_observe::logs::AuditEvent;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::rules::destination_for;
+use quorumsql_servers::backend::mysql::ServerLogin;
+use quorumsql_servers::pool::AcquireError;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{CACHING_SHA2, ChangeUser, NATIVE, new_scramble};
 use quorumsql_wire::mysql::scanner::ResponseKind;
@@ -14,15 +22,7 @@ use super::login::{first_schema, pool_key};
 use super::packet::Request;
 use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::statement::use_facts;
-use crate::backend::mysql::ServerLogin;
-use crate::config::{Protocol, User};
 use crate::frontend::drive::Next;
-use crate::logins::mapping::Mapping;
-use crate::logs::AuditEvent;
-use crate::pipeline::rules::destination_for;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::AcquireError;
-use crate::pool::snapshot::Snapshot;
 use crate::session::mysql::state::SessionState;
 
 /// Longest wait for a server's word on a new schema. After it, the first statement finds out.
@@ -79,7 +79,7 @@ impl MysqlSession {
         wire.attempt.asks_for(change.user, change.schema);
         let config = self.ctx.config();
         let name = String::from_utf8_lossy(change.user).into_owned();
-        let account = config.account(Protocol::Mysql, &name, &self.ctx.shared().logins.secret);
+        let account = self.ctx.logins.account(&config, Protocol::Mysql, &name);
         let default_plugin = &config
             .side(Protocol::Mysql)
             .variables
@@ -178,7 +178,7 @@ impl MysqlSession {
             charset,
             born: 0,
         };
-        self.sharing = crate::sharing::Lookup::new(user.sharing);
+        self.sharing = quorumsql_servers::sharing::Lookup::new(user.sharing);
         let of_login = SessionState::new(
             origin,
             charset,

@@ -3,6 +3,15 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::workload::Class;
+use quorumsql_observe::logs;
+use quorumsql_policy::pipeline::workload::class;
+use quorumsql_policy::pipeline::workload::diverted;
+use quorumsql_policy::workload::{Entry, Refusal, Standing, Ticket};
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
@@ -13,13 +22,6 @@ use super::lost::{LostTransaction, failed_context};
 use super::messages::MessageStep;
 use super::run::Unit;
 use super::{AttachedServer, End, PgsqlSession, Phase};
-use crate::config::Protocol;
-use crate::logs;
-use crate::pipeline::workload::class;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::StatementText;
-use crate::workload::{Class, Entry, Refusal, Standing, Ticket};
 
 impl AttachedServer {
     /// The unit is answered: its slot is free, unless it is that of the transaction it has begun.
@@ -91,7 +93,10 @@ impl PgsqlSession {
         if server.unit.ticket.as_deref().is_some_and(is_covered) || standing == Standing::Free {
             return Ok(());
         }
-        let (gate, hostgroup) = ((&self.ctx, Protocol::Pgsql), server.conn.hostgroup());
+        let (gate, hostgroup) = (
+            (&self.ctx.workload, Protocol::Pgsql),
+            server.conn.hostgroup(),
+        );
         if let Entry::Refuse(refusal) =
             ticket.enter(gate, &self.identity.origin, hostgroup, standing)
         {
@@ -149,11 +154,11 @@ impl PgsqlSession {
             server.standing(ticket.class())
         });
         ticket.may_divert &= unit.pin.is_none() && self.server.is_none();
-        let gate = (&self.ctx, Protocol::Pgsql);
+        let gate = (&self.ctx.workload, Protocol::Pgsql);
         match ticket.enter(gate, &self.identity.origin, unit.hostgroup, standing) {
             Entry::Run => Continue(unit),
             Entry::Divert(hostgroup) => {
-                unit.read = unit.read.diverted(&config.pgsql, unit.hostgroup);
+                unit.read = diverted(unit.read, &config.pgsql, unit.hostgroup);
                 unit.hostgroup = hostgroup;
                 self.admit(config, unit, header)
             }

@@ -3,6 +3,10 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_policy::pipeline::{Action, attempts, rewrite};
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText, next_id};
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
@@ -20,10 +24,6 @@ use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::frontend::begin::DeferredBegin;
-use crate::pipeline::{Action, attempts, rewrite};
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
-use crate::workload::Ticket;
 
 /// What stands in the input up to the end of the batch.
 #[derive(Default)]

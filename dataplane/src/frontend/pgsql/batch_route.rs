@@ -2,15 +2,15 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::HostgroupId;
+use quorumsql_policy::pipeline::{Action, Run};
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::consistency::ReadRoute;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Transaction};
 
 use super::PgsqlSession;
 use super::run::Unit;
-use crate::config::HostgroupId;
-use crate::pipeline::reader::ReadRoute;
-use crate::pipeline::{Action, Run};
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::prepared::StatementText;
 
 const BEGIN_READ_ONLY: StatementClass =
     StatementClass::Transaction(Transaction::Begin { read_only: true });

@@ -2,6 +2,11 @@
 
 use std::rc::Rc;
 
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::Run;
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{Dialect, StatementClass, lexemes};
@@ -9,11 +14,6 @@ use quorumsql_wire::sql::{Dialect, StatementClass, lexemes};
 use super::PgsqlSession;
 use super::run::Unit;
 use crate::frontend::begin::DeferredBegin;
-use crate::pipeline::Run;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::OnSuccess;
-use crate::workload::Ticket;
 
 /// The command tag by which a server would answer `begin`.
 pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {

@@ -6,6 +6,14 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::cache::{
+    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
+};
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -18,15 +26,7 @@ use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
 use super::run::Unit;
 use super::{PgsqlSession, Phase};
-use crate::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
-use crate::config::Protocol;
 use crate::frontend::drive::BACKLOG;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::prepared::StatementText;
-use crate::stats::digests::RowCounts;
 
 const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 
@@ -195,7 +195,11 @@ impl PgsqlSession {
             return Continue(unit);
         };
         let limit = config.pgsql.query_timeout(unit.timeout, unit.hostgroup);
-        match cached.read.step(&self.ctx, limit) {
+        match cached.read.step(
+            &self.ctx.shared().caches[Protocol::Pgsql.index()],
+            self.ctx.stats(Protocol::Pgsql),
+            limit,
+        ) {
             CacheStep::Hit(result) => {
                 Break(self.send_cached(config, cached, unit.workload, &result))
             }
@@ -228,7 +232,7 @@ impl PgsqlSession {
         &mut self,
         config: &Snapshot,
         cached: &CachedUnit,
-        workload: crate::workload::Class,
+        workload: quorumsql_config::workload::Class,
         result: &CachedResult,
     ) -> MessageStep {
         match &cached.unnamed {
@@ -265,12 +269,12 @@ impl PgsqlSession {
             return;
         };
         for part in parts {
-            cached.read.record(&self.ctx, part);
+            cached.read.record(self.ctx.stats(Protocol::Pgsql), part);
         }
         if server.conn.due.is_idle() {
             let has_state = !server.pins.is_empty();
             let check = |bytes: &mut [u8], _: &CachePolicy| rows_of(bytes).filter(|_| !has_state);
-            cached.read.finish(&self.ctx, check);
+            cached.read.finish(self.ctx.stats(Protocol::Pgsql), check);
             server.unit.cache = None;
         }
     }

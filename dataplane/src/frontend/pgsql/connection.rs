@@ -4,7 +4,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::driver;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::backend::pgsql::{PgBackend, Pgsql};
+use quorumsql_servers::pins::pgsql::{Pin, PinSet};
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -17,14 +23,7 @@ use super::run::Unit;
 use super::{
     AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown,
 };
-use crate::backend::pgsql::{PgBackend, Pgsql};
-use crate::config::Protocol;
-use crate::consistency;
 use crate::frontend::waits;
-use crate::pool::snapshot::Snapshot;
-use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
-use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
 use crate::worker::vacate::Vacating;
 
@@ -114,12 +113,14 @@ impl PgsqlSession {
                 return Box::pin(self.await_resume()).await;
             }
             if let Some(view) = unit.catalog.clone() {
-                return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
+                return self
+                    .wait_for(view.ready(&Rc::clone(&self.ctx.catalogs)))
+                    .await;
             }
             if let Some(wait) = unit
                 .cache
                 .as_ref()
-                .and_then(|cached| cached.read.wait(&self.ctx))
+                .and_then(|cached| cached.read.wait(self.ctx.ticker()))
             {
                 return self.wait_for(wait).await;
             }
@@ -143,9 +144,11 @@ impl PgsqlSession {
         );
         let (is_new, effects) = (unit.needs_new_connection(), unit.effects);
         let acquired = {
-            let acquire = pin!(consistency::acquire_for(
-                &self.ctx, pool, &config, request, unit.read, is_new
-            ));
+            let acquire = pin!(
+                self.ctx
+                    .readers
+                    .acquire_for(pool, &config, request, unit.read, is_new)
+            );
             let has_spare = || pool.has_spare(unit.hostgroup);
             let acquire = waits::for_connection(unit.ticket.as_deref_mut(), has_spare, acquire);
             // What stands before a Terminate is run though the client may be gone.

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
 use super::{End, PgsqlSession, shutdown};
-use crate::config::Protocol;
 use crate::frontend::commit::CANCEL_LIMIT;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
-use crate::workload::Ticket;
 
 /// Time for which a sequence's state keeps a connection
 /// (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).

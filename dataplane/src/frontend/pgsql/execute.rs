@@ -5,6 +5,12 @@ use std::num::NonZeroU32;
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
+use quorumsql_observe::logs::EventKind;
+use quorumsql_policy::pipeline::Run;
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::{ServerName, StatementText, is_ours, next_id};
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
@@ -15,12 +21,6 @@ use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forwa
 use super::reply::{has_reserved_name, reserved_name_error};
 use super::statement::{SentAs, run_or_error};
 use super::{Exchange, PgsqlSession, Portal};
-use crate::logs::EventKind;
-use crate::pipeline::Run;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::{ServerName, StatementText, is_ours, next_id};
 
 /// Statements that one client may have prepared.
 const PER_CLIENT_LIMIT: usize = 10_000;

@@ -5,7 +5,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::Multiplex;
 use quorumsql_io::driver;
+use quorumsql_servers::backend::AckWait;
+use quorumsql_servers::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
+use quorumsql_servers::fence;
+use quorumsql_servers::pins::pgsql::PinSet;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -17,13 +23,7 @@ use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
 use super::run::Unit;
 use super::{AttachedServer, End, PgsqlSession, Phase};
-use crate::backend::AckWait;
-use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
-use crate::config::Protocol;
-use crate::fence;
 use crate::frontend::commit::{UNACKNOWLEDGED, doubt};
-use crate::rules::Multiplex;
-use crate::session::pgsql::pins::PinSet;
 
 /// Time for a server to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);

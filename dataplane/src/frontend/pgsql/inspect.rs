@@ -1,12 +1,12 @@
 //! A PostgreSQL session in process lists and gauges.
 
+use quorumsql_observe::stats::inventory::{
+    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
+};
+use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use super::{AttachedServer, PgsqlSession};
-use crate::session::pgsql::pins::Pin;
-use crate::stats::inventory::{
-    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
-};
 use crate::worker::inspect::Inspect;
 
 impl PgsqlSession {

@@ -3,12 +3,12 @@
 //! The server runs the statement: it checks the right to call the function, and computes the argument. Of an id that it does not know it warns,
 //! and returns false. That warning is the request; if the session is ours, the client reads no warning, and true.
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::sql::Effects;
 
 use super::{AttachedServer, End, Exchange, PgsqlSession};
-use crate::config::Protocol;
-use crate::session::pgsql::pending::OnSuccess;
 use crate::worker::kill::{KillAuthority, KillOutcome, KillRequest};
 
 impl AttachedServer {

@@ -3,6 +3,11 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Variables;
+use quorumsql_observe::logs::{AuditEvent, EventKind, Parameters, Statement, Trace};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, PendingResponse};
+use quorumsql_servers::pool::ServerRow;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{Bind, Format};
@@ -10,21 +15,6 @@ use quorumsql_wire::pgsql::sqlstate;
 
 use super::statement::SentAs;
 use super::{End, PgsqlSession, Phase};
-use crate::config::Variables;
-use crate::logs::{AuditEvent, EventError, EventKind, Parameters, Statement, Trace};
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::ServerRow;
-use crate::session::pgsql::pending::{Audience, Expects, PendingResponse};
-
-impl From<&ErrorFields> for EventError {
-    fn from(fields: &ErrorFields) -> Self {
-        Self {
-            number: 0,
-            sqlstate: fields.code.clone(),
-            message: fields.message.clone(),
-        }
-    }
-}
 
 impl PgsqlSession {
     /// A statement is planned. `rule` is the column `log` of its rules.
@@ -40,8 +30,9 @@ impl PgsqlSession {
             SentAs::Query => EventKind::Query,
             SentAs::Batch(..) => EventKind::Execute,
         };
-        match Statement::new(&self.ctx, &self.guard, variables, kind, text, rule) {
-            Some(statement) => self.guard.log.plan(&self.ctx, statement),
+        let new = |client| Statement::new(&self.ctx.logs, client, variables, kind, text, rule);
+        match self.guard.log_client().and_then(new) {
+            Some(statement) => self.guard.log.plan(&self.ctx.logs, statement),
             None => self.guard.log.rest(),
         }
     }
@@ -53,7 +44,7 @@ impl PgsqlSession {
         self.guard.log.with(|trace| {
             is_logged = trace.start_planned(kind);
             if let Some(server) = self.server.as_ref().filter(|_| is_logged) {
-                trace.sent_to(server.conn.row());
+                trace.sent_to(server.conn.row().hostgroup(), server.conn.row().address());
             }
         });
         is_logged
@@ -79,11 +70,11 @@ impl PgsqlSession {
             return false;
         };
         if !self.guard.log.is_tracing() {
-            self.guard.log.plan(&self.ctx, statement.clone());
+            self.guard.log.plan(&self.ctx.logs, statement.clone());
         }
         self.guard.log.with(|trace| {
             trace.start(statement.clone());
-            trace.sent_to(server.conn.row());
+            trace.sent_to(server.conn.row().hostgroup(), server.conn.row().address());
         });
         true
     }
@@ -145,7 +136,7 @@ pub(super) fn log_failure(
     // A Bind whose Execute has not come yet, or the commit behind the last Execute.
     let is_of_planned = matches!(failed.expects, Expects::Bind | Expects::Sync);
     if is_of_planned && trace.oldest().is_none() && trace.start_planned(EventKind::Execute) {
-        trace.sent_to(server);
+        trace.sent_to(server.hostgroup(), server.address());
     }
     trace.fail(fields.into());
 }

@@ -5,7 +5,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_config::mapping::{Mapping, MappingError};
+use quorumsql_config::tls::{ALPN_POSTGRESQL, ClientTls};
+use quorumsql_config::{Protocol, User, UserSharing};
 use quorumsql_io::{Chunk, Link};
+use quorumsql_observe::logs::AuditEvent;
+use quorumsql_servers::backend::pgsql::messages::MessageReader;
+use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
+use quorumsql_servers::backend::pgsql::{Login, nonce};
+use quorumsql_servers::consistency::LastWrite;
+use quorumsql_servers::pool::KeyParts;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::Lookup;
+use quorumsql_types::Counter;
 use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -16,25 +28,12 @@ use super::sequences::Sequences;
 use super::welcome::welcome;
 use super::worker::{PgWorker, variables};
 use super::{PendingLogin, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
-use crate::access;
-use crate::backend::pgsql::messages::MessageReader;
-use crate::backend::pgsql::{Login, nonce};
 use crate::client_limits::Permit;
-use crate::config::{Protocol, User, UserSharing};
-use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
-use crate::logins::REFUSAL_TICKS;
 use crate::logins::lookup::auth_query;
-use crate::logins::mapping::{Mapping, MappingError};
-use crate::logs::AuditEvent;
-use crate::pool::KeyParts;
-use crate::pool::snapshot::Snapshot;
+use crate::logins::{REFUSAL_TICKS, access};
 use crate::private::Target;
 use crate::session::DefaultHostgroup;
-use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
-use crate::sharing::Lookup;
-use crate::stats::Counter;
-use crate::tls::{ALPN_POSTGRESQL, ClientTls};
 use crate::worker::WorkerContext;
 use crate::worker::kill::{KillAuthority, KillRequest};
 use crate::worker::session::{SessionGuard, Signal};
@@ -195,7 +194,7 @@ async fn dialogue(
         None => config
             .pgsql
             .mapping(&parameters.user, &parameters.database)?
-            .proved(user.password.as_bytes(), &ctx.logins.secret),
+            .proved(user.password.as_bytes(), ctx.logins.secret.bytes()),
     };
     let hostgroup = mapping.hostgroup.unwrap_or(user.default_hostgroup);
     // Not before the password is right: strangers would keep users out.
@@ -219,11 +218,11 @@ async fn dialogue(
     if let Some(text) = start.unsuitable().filter(|_| tunnel.is_none()) {
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
     }
-    let pool = ctx.pool();
+    let pool = Rc::clone(&ctx.pgsql_pool);
     let mut identity = PgsqlIdentity {
         worker,
         key: pool.key(
-            mapping.key(KeyParts {
+            KeyParts {
                 user: name,
                 database,
                 startup: start.opening(),
@@ -231,7 +230,8 @@ async fn dialogue(
                     .as_ref()
                     .map_or_else(String::new, |target| target.id.clone()),
                 ..KeyParts::default()
-            }),
+            }
+            .mapped(&mapping),
         ),
         pool,
         login: Login {
@@ -265,9 +265,9 @@ async fn dialogue(
         && !identity.is_paused(ctx)
         && !identity.has_catalog(ctx, &view)
     {
-        view.ready(ctx).await;
+        view.ready(&ctx.catalogs).await;
     }
-    identity.login.born = ctx.logins.new_defaults.load(Ordering::Relaxed);
+    identity.login.born = ctx.dialer.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
     identity.is_welcome_guessed =
         welcome(link, session, ctx, &identity, hostgroup, &mut out).await?;
@@ -434,21 +434,27 @@ async fn direct_tls(
 async fn authenticate(
     link: &mut Link,
     ctx: &Rc<WorkerContext>,
-    config: &Snapshot,
+    config: &Rc<Snapshot>,
     worker: &PgWorker,
     parameters: &StartupParameters,
     tls: Option<&ClientTls>,
     out: &mut Vec<u8>,
 ) -> Result<(Arc<User>, Option<String>), Refused> {
-    if let Some(text) = access::blocked(ctx, Protocol::Pgsql, link) {
+    if let Some(text) = access::blocked(&ctx.logins, Protocol::Pgsql, link) {
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     let logins = &ctx.shared().logins;
-    let account = auth_query::account(ctx, config, link, &parameters.user, &parameters.database)
-        .await
-        .map_err(|error| ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()))?;
+    let account = auth_query::account(
+        &ctx.logins,
+        config,
+        link,
+        &parameters.user,
+        &parameters.database,
+    )
+    .await
+    .map_err(|error| ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, error.to_string()))?;
     if access::is_enough(&account) {
-        access::note_success(ctx, Protocol::Pgsql, link);
+        access::note_success(&ctx.logins, Protocol::Pgsql, link);
         return Ok((account.user, None));
     }
     let secrets = worker.secrets(&account, &logins.secret);
@@ -488,12 +494,12 @@ async fn authenticate(
         match step {
             ServerStep::Continue => {}
             ServerStep::Done if account.exists => {
-                access::note_success(ctx, Protocol::Pgsql, messages.link);
+                access::note_success(&ctx.logins, Protocol::Pgsql, messages.link);
                 messages.unread();
                 return Ok((account.user, auth.into_proof()));
             }
             ServerStep::Done | ServerStep::Failed(_) => {
-                access::note_failure(ctx, Protocol::Pgsql, messages.link);
+                access::note_failure(&ctx.logins, Protocol::Pgsql, messages.link);
                 if let Some(key) = &account.lookup {
                     logins.lookups.doubt(key);
                 }

@@ -5,6 +5,10 @@
 
 use std::ops::ControlFlow::Break;
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::pgsql::pending::Unfinished;
+use quorumsql_servers::fence::UNSEEN_WRITES;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frame::Header;
@@ -16,11 +20,7 @@ use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::reply::LocalBatch;
 use super::run::Unit;
 use super::{End, PgsqlSession, Phase};
-use crate::config::Protocol;
-use crate::fence::UNSEEN_WRITES;
 use crate::frontend::begin::DeferredBegin;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::Unfinished;
 
 /// A failed transaction that no server has.
 #[derive(Debug)]

@@ -3,7 +3,9 @@
 use std::convert::Infallible;
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
+use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
@@ -11,9 +13,7 @@ use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::lost::{LostTransaction, failed_context};
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
 
 /// Longest message that the protocol can express.
 pub(super) const LONGEST: usize = i32::MAX as usize;

@@ -6,7 +6,18 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::driver;
+use quorumsql_observe::mirror::{Capture, Tally};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_servers::backend::pgsql::names::SettingNames;
+use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::backend::pgsql::{
+    BackendError, PgBackend, Pgsql, ends_connection, send_cancel,
+};
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::sharing::{ClientLogin, Judgement};
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Bind};
@@ -15,14 +26,8 @@ use quorumsql_wire::sql::Effects;
 
 use super::settle::rows_of;
 use super::{AttachedServer, PgsqlSession};
-use crate::backend::pgsql::{BackendError, PgBackend, Pgsql, ends_connection, send_cancel};
-use crate::config::{Protocol, Server};
-use crate::mirror::{Capture, Client, MAX_STATEMENT, Request, Tally};
-use crate::pipeline::scan::KnownStatement;
-use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::Settings;
-use crate::sharing::{ClientLogin, Judgement};
+use crate::mirror;
+use crate::mirror::{Client, Request};
 use crate::worker::WorkerContext;
 
 /// The copy of a statement.
@@ -92,7 +97,7 @@ impl PgsqlSession {
             || server.transaction.has_local_settings
             || server.conn.status == TransactionStatus::Failed;
         server.has_mirrored = true;
-        Capture::begin(&self.ctx, Protocol::Pgsql, plan, facts, cannot)
+        mirror::capture(&self.ctx, Protocol::Pgsql, plan, facts, cannot)
     }
 
     /// A Query is sent.
@@ -158,7 +163,7 @@ impl PgsqlSession {
                 .pin
                 .is_some(),
         };
-        capture.submit(&self.ctx, client, copy);
+        mirror::submit(capture, &self.ctx, client, copy);
     }
 }
 

@@ -6,7 +6,7 @@
 //!            └────► relay: the server's, each for what is due first ─► settle: what has changed
 //! ```
 //! A session decides and never waits: [`drive`] waits for it. What changes in a session changes with the server's answers
-//! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
+//! ([`PendingResponses`](quorumsql_servers::backend::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
 
 mod admission;
 mod batch;
@@ -48,7 +48,25 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::workload::Class;
 use quorumsql_io::{Chunk, Link, driver};
+use quorumsql_observe::logs::Statement;
+use quorumsql_observe::mirror::Capture;
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::names::SettingNames;
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::{Names, ServerName, StatementText, next_id};
+use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::backend::pgsql::{Login, Pgsql};
+use quorumsql_servers::consistency::LastWrite;
+use quorumsql_servers::notifiers::ListenStart;
+use quorumsql_servers::pins::PinTickets;
+use quorumsql_servers::pins::pgsql::PinSet;
+use quorumsql_servers::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
+use quorumsql_servers::sharing::Lookup;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};
@@ -58,28 +76,11 @@ use quorumsql_wire::sql::SessionChange;
 use super::begin::DeferredBegin;
 use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::backend::pgsql::{Login, Pgsql};
 use crate::client_limits::Permit;
-use crate::config::Protocol;
-use crate::consistency::LastWrite;
-use crate::logs::Statement;
-use crate::mirror::Capture;
-use crate::notifiers::ListenStart;
-use crate::origin::Origin;
-use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
-use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
-use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::session::pgsql::pins::PinSet;
-use crate::session::pgsql::prepared::{Names, ServerName, StatementText, next_id};
-use crate::session::pgsql::settings::Settings;
-use crate::sharing::Lookup;
-use crate::sharing::pins::PinTickets;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
-use crate::workload::{Class, Ticket};
 use deadline::Deadline;
 use lost::LostTransaction;
 use messages::ClientInput;

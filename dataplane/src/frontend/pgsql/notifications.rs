@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use quorumsql_servers::notifiers::Notifiers;
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::run::Unit;
 use super::{AttachedServer, PgsqlSession};
-use crate::notifiers::Notifiers;
 
 impl Unit {
     /// Whether it may send notifications or listen to them.

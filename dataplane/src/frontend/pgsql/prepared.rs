@@ -4,6 +4,13 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::{
+    ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
+};
+use quorumsql_servers::backend::pgsql::settings::{SET, encode_step, means_literals};
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -14,13 +21,6 @@ use quorumsql_wire::sql::StatementClass;
 use super::batch::unknown_statement;
 use super::messages::MessageStep;
 use super::{AttachedServer, PgsqlSession};
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::{
-    ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
-};
-use crate::session::pgsql::settings::{SET, encode_step, means_literals};
 
 impl AttachedServer {
     /// By which key the connection holds a statement for this session. A server reads the text again

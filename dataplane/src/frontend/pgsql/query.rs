@@ -3,9 +3,16 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::KeyParts;
-use crate::session::pgsql::settings::APPLICATION_NAME;
+use quorumsql_config::Protocol;
+use quorumsql_observe::logs::EventKind;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::firewall::judge_command;
+use quorumsql_policy::pipeline::{Action, Plan, Text, attempts};
+use quorumsql_servers::backend::pgsql::pending::{Expects, PendingResponse};
+use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::KeyParts;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, FrontendMessage};
@@ -20,14 +27,7 @@ use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error};
 use super::run::Unit;
 use super::statement::{SentAs, run_or_error};
-use crate::config::Protocol;
 use crate::frontend::begin::DeferredBegin;
-use crate::logs::EventKind;
-use crate::pipeline::firewall::judge_command;
-use crate::pipeline::{Action, Plan, Text, attempts};
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::{Expects, PendingResponse};
-use crate::session::pgsql::pins::Pin;
 
 /// Functions that work on large objects, of PostgreSQL's `pg_proc.dat`: clients call them by number.
 const LARGE_OBJECTS: [u32; 13] = [

@@ -1,15 +1,15 @@
 //! A session and the readers: what a reader refuses, and the session's own writes.
 
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_policy::pipeline::Run;
+use quorumsql_policy::pipeline::reader::ReaderFacts;
+use quorumsql_servers::fence::UNSEEN_WRITES;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::run::Unit;
 use super::{Exchange, PgsqlSession, Phase};
-use crate::config::{HostgroupId, Protocol};
-use crate::fence::UNSEEN_WRITES;
-use crate::pipeline::Run;
-use crate::pipeline::reader::ReaderFacts;
 
 /// The unit in flight is taken back, and runs on the writer.
 #[derive(Debug, thiserror::Error)]
@@ -151,7 +151,11 @@ impl PgsqlSession {
     pub(super) fn note_write(&self, hostgroup: HostgroupId) {
         let (config, own) = (self.config(), &self.identity.default_hostgroup);
         let side = (Protocol::Pgsql, &*config.pgsql);
-        self.last_write
-            .note(&self.ctx, side, hostgroup, own.read_consistency());
+        self.last_write.note(
+            &self.ctx.shared().domains,
+            side,
+            hostgroup,
+            own.read_consistency(),
+        );
     }
 }

@@ -2,13 +2,17 @@
 
 use std::error::Error;
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::pgsql::ends_connection;
+use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
+use quorumsql_servers::backend::pgsql::prepared::renamed;
+use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{StatementClass, Transaction};
-
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
+use quorumsql_wire::sql::{StatementClass, Transaction};
 
 use super::deadline::CANCELLED;
 use super::failover::ends_ack_wait;
@@ -16,11 +20,6 @@ use super::log::log_failure;
 use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
 use super::{End, Exchange, PgsqlSession, Phase};
-use crate::backend::pgsql::ends_connection;
-use crate::config::Protocol;
-use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::renamed;
 
 /// What the client gets in place of a message; `None` = the message. An error = the connection cannot go on, and why.
 pub(super) type Replacement = Result<Option<Vec<u8>>, Box<dyn Error>>;
@@ -277,7 +276,10 @@ impl PgsqlSession {
         }
         if let (Some(timer), Audience::Client) = (&failed.timer, &failed.audience) {
             let (class, hostgroup) = (timer.workload, server.conn.hostgroup());
-            let cells = self.ctx.class_cells(Protocol::Pgsql, class, hostgroup);
+            let cells = self
+                .ctx
+                .workload
+                .class_cells(Protocol::Pgsql, class, hostgroup);
             cells.errors.add(1);
         }
         if let Some(cached) = &mut server.unit.cache {

@@ -5,13 +5,13 @@
 //! RowDescription) in its buffer, so that arrives in the same read as the error and is thrown away with it.
 
 use quorumsql_io::Chunk;
+use quorumsql_policy::pipeline::attempts::Failure;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::Passing;
 use super::run::Unit;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
-use crate::pipeline::attempts::Failure;
 
 /// Bytes of the longest unit that is kept.
 const LIMIT: usize = 1 << 20;

@@ -3,7 +3,14 @@
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::workload::Class;
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_servers::backend::pgsql::pending::StatementTimer;
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -13,14 +20,7 @@ use quorumsql_wire::sql::{Effects, SessionChange};
 
 use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::{AttachedServer, PgsqlSession, Phase};
-use crate::config::Protocol;
 use crate::frontend::begin::DeferredBegin;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::StatementTimer;
-use crate::session::pgsql::prepared::StatementText;
-use crate::stats::digests::RowCounts;
-use crate::workload::Class;
 
 /// What a session answers to a Query from its own state.
 pub(super) enum LocalAnswer {

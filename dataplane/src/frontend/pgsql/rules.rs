@@ -3,13 +3,14 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_policy::pipeline::attempts::{self, Failure};
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
+
 use super::PgsqlSession;
 use super::run::Unit;
-use crate::config::Protocol;
-use crate::pipeline::attempts::{self, Failure};
-use crate::pipeline::rewrite::Preparer;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::prepared::StatementText;
+use crate::worker::Preparer;
 
 /// Where the rules start, by `next_query_flagIN`. All statements of a unit start at one flag.
 #[derive(Clone, Copy, Default)]

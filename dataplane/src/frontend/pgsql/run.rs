@@ -5,9 +5,22 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::rules::{Multiplex, RuleActions};
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol};
+use quorumsql_observe::logs;
+use quorumsql_observe::mirror::MirrorPlan;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::backend::pgsql::settings::means_literals;
+use quorumsql_servers::consistency::ReadRoute;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::Avoid;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::View;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frame::Header;
-
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::cache::CachedUnit;
@@ -16,19 +29,6 @@ use super::messages::MessageStep;
 use super::repeat::RepeatOn;
 use super::terminated::Terminated;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
-use crate::config::{HostgroupId, Protocol};
-use crate::logs;
-use crate::pipeline::mirror::MirrorPlan;
-use crate::pipeline::reader::ReadRoute;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::Avoid;
-use crate::pool::snapshot::Snapshot;
-use crate::rules::{Multiplex, RuleActions};
-use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::means_literals;
-use crate::sharing::View;
-use crate::workload::{Class, Ticket};
 
 /// What is known of a unit before it is sent.
 #[derive(Debug, Default)]
@@ -293,7 +293,7 @@ impl PgsqlSession {
         if let Some(cached) = &mut unit.cache {
             cached
                 .read
-                .on_sent(&self.ctx, &config.pgsql, server.conn.row());
+                .on_sent(&self.ctx.readers, &config.pgsql, server.conn.row());
         }
         server.conn.cells().queries.add(1);
         server.conn.traffic().queries.add(1);

@@ -4,19 +4,17 @@
 //! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. So does
 //! each transaction, from its first statement on: later, our statement could take its snapshot too early, or be refused because it has failed.
 
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::PgsqlSession;
 use super::begin::plain_end;
 use super::mirror::raises_isolation;
 use super::run::Unit;
-use crate::config::Protocol;
-use crate::pool::snapshot::Snapshot;
-use crate::rules::Multiplex;
-
-use crate::session::pgsql::pins::Pin;
 
 /// A server that reports this parameter knows `COMMIT AND CHAIN`.
 const SINCE_VERSION_14: &str = "in_hot_standby";

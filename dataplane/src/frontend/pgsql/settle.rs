@@ -3,24 +3,26 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
+use quorumsql_servers::backend::pgsql::pending::{
+    Expects, OnSuccess, PendingResponse, TextEffects,
+};
+use quorumsql_servers::backend::pgsql::prepared::{ParsedStatement, shape};
+use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
+use quorumsql_servers::notifiers::Notifier;
+use quorumsql_servers::pins::pgsql::{Pin, PinSet};
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::sharing::{Judgement, may_add_code};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
 
 use super::relay::Replacement;
 use super::{Exchange, PgsqlSession, TransactionChanges};
-use crate::config::Protocol;
-use crate::notifiers::Notifier;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::rules::Multiplex;
-use crate::session::pgsql::names::UNKNOWN_NAMES;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
-use crate::session::pgsql::pins::{Pin, PinSet};
-use crate::session::pgsql::prepared::{ParsedStatement, shape};
-use crate::session::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
-use crate::sharing::{Judgement, may_add_code};
-use crate::stats::digests::RowCounts;
 
 /// Statements behind which a server reports parameters.
 const SETS: Effects = Effects::SESSION_SETTING
@@ -264,7 +266,7 @@ impl PgsqlSession {
             .or_else(bound)
             .unwrap_or(&unknown);
         server.tickets.update(
-            &self.ctx,
+            (&self.ctx.shared().pins, self.ctx.stats(Protocol::Pgsql)),
             (Protocol::Pgsql, server.conn.hostgroup()),
             server.pins.names(),
             text,
@@ -499,7 +501,7 @@ impl PgsqlSession {
                 );
             }
             if redefines {
-                self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+                self.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
             self.state.portals.clear();
             if sets_date_style {

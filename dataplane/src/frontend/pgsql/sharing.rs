@@ -3,17 +3,20 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{
+    GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, UserSharing,
+};
+use quorumsql_observe::logs;
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
+use quorumsql_servers::pins;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::sharing::{ClientLogin, Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::run::Unit;
 use super::{AttachedServer, End, PgsqlIdentity, PgsqlSession};
-use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
-use crate::logs;
-use crate::rules::Multiplex;
-use crate::session::pgsql::names::UNKNOWN_NAMES;
-use crate::session::pgsql::pins::Pin;
-use crate::sharing::{ClientLogin, Judgement, UserSharing, View, leaves_domain, pins};
 use crate::worker::WorkerContext;
 
 /// In `planned_by`: several sessions.
@@ -29,7 +32,7 @@ impl PgsqlIdentity {
         hostgroup: HostgroupId,
     ) -> Option<Rc<View>> {
         self.sharing.view(
-            ctx,
+            &ctx.catalogs,
             (Protocol::Pgsql, &config.pgsql),
             hostgroup,
             &self.key.parts().database,
@@ -38,7 +41,7 @@ impl PgsqlIdentity {
 
     #[inline]
     pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(ctx, || ClientLogin::Pgsql {
+        view.is_ready(&ctx.catalogs, || ClientLogin::Pgsql {
             user: self.key.parts().user.clone(),
             password: self.login.password.clone(),
             database: self.key.client().1.into(),
@@ -125,7 +128,7 @@ impl PgsqlSession {
         match self.identity.view(&self.ctx, config, unit.hostgroup) {
             Some(view) => {
                 let needs_check = unit.catalog.take().is_none() && !self.is_in_batch();
-                if needs_check && !view.is_checked(&self.ctx) && self.is_held_by_pause() {
+                if needs_check && !view.is_checked(&self.ctx.catalogs) && self.is_held_by_pause() {
                     // The schema may change during the pause. The query cache still answers.
                     unit.awaits_resume = unit.cache.is_none() || !view.catalog().is_read();
                     if unit.awaits_resume {

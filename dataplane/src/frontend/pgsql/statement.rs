@@ -4,6 +4,17 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol, RuntimeConfig};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::reader::ReaderFacts;
+use quorumsql_policy::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
+use quorumsql_policy::pipeline::scan::scan;
+use quorumsql_policy::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -11,18 +22,8 @@ use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
 
 use super::PgsqlSession;
 use super::reply::{LocalAnswer, has_reserved_name, reserved_name_error};
-use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::begin::DeferredBegin;
-use crate::origin::Origin;
-use crate::pipeline::reader::ReaderFacts;
-use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
-use crate::pipeline::scan::{KnownStatement, scan};
-use crate::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
-use crate::pool::snapshot::Snapshot;
-use crate::rules::RuleOutcome;
-use crate::session::pgsql::prepared::StatementText;
 use crate::worker::Preview;
-use crate::workload::Class;
 
 /// How a statement has come.
 #[derive(Clone, Copy)]
@@ -80,8 +81,8 @@ impl PgsqlSession {
         let (sql, variables) = (text.sql, config.variables(Protocol::Pgsql));
         let plan = pipeline::plan(&*self.ctx, config, &sender, text);
         if variables.logs.is_some()
-            || self.ctx.exports_spans()
-            || self.ctx.is_tailed()
+            || self.ctx.logs.exports_spans()
+            || self.ctx.logs.is_tailed()
             || self.guard.log.is_tracing()
         {
             let sql = plan.rewritten.as_deref().unwrap_or(sql);

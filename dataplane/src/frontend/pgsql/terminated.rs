@@ -3,16 +3,16 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use quorumsql_config::Server;
+use quorumsql_servers::backend::LoginTarget;
+use quorumsql_servers::backend::pgsql::login::log_in;
+use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
+use quorumsql_servers::pool::{ConnectError, Dialect as _, Fault};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::repeat::RepeatOn;
 use super::{AttachedServer, PgsqlSession};
-use crate::backend::LoginTarget;
-use crate::backend::pgsql::login::log_in;
-use crate::backend::pgsql::{Credentials, Pgsql};
-use crate::config::Server;
-use crate::pool::{ConnectError, Dialect as _, Fault};
 
 /// Time for a server to show that it lives.
 const LOGIN_LIMIT: Duration = Duration::from_secs(3);

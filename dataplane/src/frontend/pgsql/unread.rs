@@ -7,13 +7,13 @@
 
 use std::sync::atomic::Ordering;
 
+use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
+use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::{AttachedServer, PgsqlSession};
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 
 /// Names that are asked for at once.
 const LIMIT: usize = 512;
@@ -154,7 +154,7 @@ impl PgsqlSession {
             } else {
                 // The server has read its files again. New clients are told the new value.
                 server.conn.tainted = true;
-                self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+                self.ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
             return;
         }

@@ -4,7 +4,10 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::Link;
+use quorumsql_servers::backend::pgsql::BackendError;
+use quorumsql_servers::pool::{AcquireError, ConnectionRequest};
 use quorumsql_wire::pgsql::backend;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::sqlstate;
@@ -12,9 +15,6 @@ use quorumsql_wire::pgsql::sqlstate;
 use super::login::Refused;
 use super::worker::{Welcome, variables};
 use super::{PgsqlIdentity, PgsqlSession, shutdown};
-use crate::backend::pgsql::BackendError;
-use crate::config::{HostgroupId, Protocol};
-use crate::pool::{AcquireError, ConnectionRequest};
 use crate::worker::WorkerContext;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard};
 

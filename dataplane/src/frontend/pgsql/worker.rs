@@ -5,15 +5,14 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::intern::Interner;
+use quorumsql_config::{HostgroupId, Protocol, User};
+use quorumsql_servers::backend::pgsql::prepared::Registry;
+use quorumsql_servers::backend::pgsql::settings::{Parameters, Settings};
 use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
-use crate::config::{HostgroupId, Protocol, User};
-use crate::intern::Interner;
 use crate::logins::{Account, Secret};
-
-use crate::session::pgsql::prepared::Registry;
-use crate::session::pgsql::settings::{Parameters, Settings};
 use crate::worker::WorkerContext;
 
 /// Users whose prepared secrets are kept.
@@ -90,6 +89,6 @@ impl PgWorker {
 }
 
 /// The variables of PostgreSQL under the present configuration.
-pub(super) fn variables(ctx: &WorkerContext) -> Arc<crate::config::Variables> {
+pub(super) fn variables(ctx: &WorkerContext) -> Arc<quorumsql_config::Variables> {
     Arc::clone(&ctx.config().side(Protocol::Pgsql).variables)
 }

@@ -1,8 +1,9 @@
 //! When a session with a server connection of its own ends, and what its client is told.
 
-use crate::config::HostgroupId;
-use crate::origin::Origin;
-use crate::pool::{Dialect, PooledConnection};
+use quorumsql_config::HostgroupId;
+use quorumsql_config::origin::Origin;
+use quorumsql_servers::pool::{Dialect, PooledConnection};
+
 use crate::worker::WorkerContext;
 
 /// What such a session does.

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use quorumsql_config::origin::Origin;
 use quorumsql_io::{Chunk, Link, TICK};
+use quorumsql_observe::stats::inventory::ConnectionEnds;
+use quorumsql_servers::pool::{Dialect, PooledConnection};
 
-use crate::origin::Origin;
-use crate::pool::{Dialect, PooledConnection};
-use crate::stats::inventory::ConnectionEnds;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
 use ending::{Activity, Ending};

@@ -1,9 +1,11 @@
 //! A tunnel in process lists and gauges.
 
+use quorumsql_config::HostgroupId;
 use quorumsql_io::Ticker;
+use quorumsql_observe::stats::inventory::{
+    ConnectionEnds, PreparedHandles, SessionRow, SessionSummary,
+};
 
-use crate::config::HostgroupId;
-use crate::stats::inventory::{ConnectionEnds, PreparedHandles, SessionRow, SessionSummary};
 use crate::worker::inspect::Inspect;
 
 pub(super) struct Status {

@@ -4,18 +4,17 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::{ProbeAccount, Protocol, ProtocolConfig, User};
 use quorumsql_io::{Link, Ticker, driver};
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{ConnectError, DatabaseUse, Gate};
+use quorumsql_servers::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::{Answer, Failure, Key, Lookup, Unavailable};
-use crate::access;
-use crate::config::{Protocol, ProtocolConfig, User};
-use crate::logins::Account;
+use crate::logins::WorkerLogins;
 use crate::logins::accounts::unknown_password;
-use crate::pool::snapshot::Snapshot;
-use crate::pool::{ConnectError, DatabaseUse, Gate};
-use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
-use crate::worker::WorkerContext;
+use crate::logins::{Account, access};
 
 /// Bytes of a name. A server would cut a longer one, and so take it for another.
 const MAX_NAME: usize = 63;
@@ -34,24 +33,24 @@ const OF_THIS_SERVER: [&str; 3] = [
 /// The account behind a name: a user's of the tables, a server's, or one that stands in, also for
 /// a user whose conditions the client on `link` does not meet.
 pub(crate) async fn account(
-    ctx: &Rc<WorkerContext>,
-    config: &Snapshot,
+    logins: &WorkerLogins,
+    config: &Rc<Snapshot>,
     link: &Link,
     name: &str,
     database: &str,
 ) -> Result<Account, Unavailable> {
-    let (side, secret) = (&*config.pgsql, &ctx.logins.secret);
+    let (side, secret) = (&*config.pgsql, &logins.secret);
     let template = side
         .template_for(name)
-        .filter(|row| access::admits(ctx, Protocol::Pgsql, link, name, row));
+        .filter(|row| access::admits(logins, Protocol::Pgsql, link, name, row));
     let Some((template, key)) =
         template.and_then(|row| Some((row, key(side, row, name, database)?)))
     else {
-        let stored = config.account(Protocol::Pgsql, name, secret);
-        return Ok(access::screen(ctx, Protocol::Pgsql, link, &stored));
+        let stored = logins.account(config, Protocol::Pgsql, name);
+        return Ok(access::screen(logins, Protocol::Pgsql, link, &stored));
     };
     let lookup = Lookup {
-        ctx,
+        logins,
         key: &key,
         client: &link.peer_addr().host(),
         ttl: side.accounts.settings.cache_ttl,
@@ -61,9 +60,9 @@ pub(crate) async fn account(
         key: key.clone(),
         password: side.accounts.backends.get(&key.question[0]).cloned(),
         limit: side.variables.connect_timeout_server.as_millis(),
-        spare: ctx.extension(|_| Rc::default()),
-        ticker: ctx.ticker().clone(),
-        gate: Arc::clone(ctx.rows.gate(Protocol::Pgsql)),
+        spare: Rc::clone(&logins.spare),
+        ticker: logins.worker.ticker().clone(),
+        gate: Arc::clone(logins.worker.rows.gate(Protocol::Pgsql)),
         client_database: database.into(),
     };
     let found = lookup.run(async move |connector, server| question.ask(connector, server).await);
@@ -76,7 +75,7 @@ pub(crate) async fn account(
             let there = format!("{name}\0{}", key.hostgroup.0);
             unknown_password(Protocol::Pgsql, "", &there, secret)
         }
-        Answer::Refused => return Ok(config.account(Protocol::Pgsql, name, secret)),
+        Answer::Refused => return Ok(logins.account(config, Protocol::Pgsql, name)),
     };
     let user = User {
         name: name.to_owned(),
@@ -121,7 +120,7 @@ fn key(side: &ProtocolConfig, template: &User, name: &str, database: &str) -> Op
 
 /// A worker's connection of the last lookup.
 #[derive(Default)]
-struct Spare {
+pub(in crate::logins) struct Spare {
     connection: RefCell<Option<(ProbedServer, ProbeAccount, ProbeConnection)>>,
     uses: Cell<u64>,
 }

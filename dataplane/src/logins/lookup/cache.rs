@@ -3,10 +3,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_wire::pgsql::password::equal;
 use zeroize::Zeroizing;
-
-use crate::config::{HostgroupId, Protocol};
 
 /// Accounts that are kept.
 const MAX_ACCOUNTS: usize = 10_000;

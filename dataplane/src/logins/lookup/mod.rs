@@ -17,17 +17,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::driver;
+use quorumsql_servers::pool::{ConnectError, Fault};
+use quorumsql_servers::probe::{ProbeConnector, ProbedServer};
 use tokio::sync::oneshot;
 
-pub(crate) use cache::Key;
+use crate::logins::WorkerLogins;
 use cache::{Answer, Cache, Known, Password};
 use lane::Lane;
 
-use crate::config::{HostgroupId, Protocol};
-use crate::pool::{ConnectError, Fault};
-use crate::probe::{ProbeConnector, ProbedServer};
-use crate::worker::WorkerContext;
+pub(crate) use cache::Key;
 
 /// Servers that one lookup tries.
 const MAX_SERVERS: usize = 3;
@@ -64,7 +64,7 @@ impl From<ConnectError> for Failure {
 
 /// One client's lookup.
 struct Lookup<'a> {
-    ctx: &'a WorkerContext,
+    logins: &'a WorkerLogins,
     key: &'a Key,
     /// The client's address.
     client: &'a str,
@@ -82,7 +82,7 @@ impl Lookups {
 
 impl Lookup<'_> {
     fn known(&self) -> Known {
-        let cache = self.ctx.logins.lookups.cache.lock();
+        let cache = self.logins.lookups.cache.lock();
         cache.get(self.key, self.given, self.ttl, Instant::now())
     }
 
@@ -91,24 +91,31 @@ impl Lookup<'_> {
         self,
         ask: impl AsyncFn(&ProbeConnector, &ProbedServer) -> Result<Answer, Failure> + 'static,
     ) -> Result<Answer, Unavailable> {
-        let (ctx, key) = (self.ctx, self.key);
+        let (logins, key) = (self.logins, self.key);
         let is_confirmed = match self.known() {
             Known::Fresh(answer) => return Ok(answer),
             Known::Stale => true,
             Known::Nothing => false,
         };
         let id = (key.protocol, key.hostgroup, is_confirmed);
-        let lane = Arc::clone(ctx.logins.lookups.lanes.lock().entry(id).or_default());
+        let lane = Arc::clone(logins.lookups.lanes.lock().entry(id).or_default());
         let place = lane.place(self.client).await.ok_or(Unavailable)?;
         if let Known::Fresh(answer) = self.known() {
             return Ok(answer);
         }
         while !is_confirmed && !lane.take_token() {
-            ctx.ticker().next_tick().await;
+            logins.worker.ticker().next_tick().await;
         }
-        let (servers, connector) = (servers(ctx, key), ProbeConnector::of_worker(ctx));
-        let limit = ctx.config().variables(key.protocol).connect_timeout_server;
-        let (logins, ticker) = (Arc::clone(&ctx.logins), ctx.ticker().clone());
+        let (servers, connector) = (
+            servers(logins, key),
+            ProbeConnector::of_worker(&logins.worker),
+        );
+        let limit = logins
+            .worker
+            .config()
+            .variables(key.protocol)
+            .connect_timeout_server;
+        let (shared, ticker) = (Arc::clone(&logins.shared), logins.worker.ticker().clone());
         let (key, given, client) = (key.clone(), self.given.cloned(), self.client.to_owned());
         let (tell, told) = oneshot::channel();
         // A task of its own, which the client's end does not cut short: MySQL shuts out a host
@@ -127,7 +134,7 @@ impl Lookup<'_> {
             }
             if let Err(Failure::Refused(why) | Failure::Unreachable(why)) = &answer {
                 let text = format!("hostgroup {hostgroup} does not confirm the user: {why}");
-                logins.refusals.log(&client, &text);
+                shared.refusals.log(&client, &text);
             }
             let answer = match answer {
                 Ok(answer) => Ok(answer),
@@ -135,7 +142,7 @@ impl Lookup<'_> {
                 Err(Failure::Unreachable(_)) => Err(Unavailable),
             };
             if let Ok(answer) = &answer {
-                let mut cache = logins.lookups.cache.lock();
+                let mut cache = shared.lookups.cache.lock();
                 cache.put(key, given.as_ref(), answer.clone(), began);
             }
             if !is_confirmed && matches!(answer, Ok(Answer::Account(_))) {
@@ -150,8 +157,12 @@ impl Lookup<'_> {
 }
 
 /// Whom to ask: the writers, which know of a change first, then their readers; shunned ones last.
-fn servers(ctx: &WorkerContext, key: &Key) -> Vec<ProbedServer> {
-    let (config, candidates, protocol) = (ctx.config(), ctx.candidates(), key.protocol);
+fn servers(logins: &WorkerLogins, key: &Key) -> Vec<ProbedServer> {
+    let (config, candidates, protocol) = (
+        logins.worker.config(),
+        logins.worker.candidates(),
+        key.protocol,
+    );
     let pairs = config.side(protocol).pairs.iter();
     let readers = pairs
         .filter(|pair| pair.writer == key.hostgroup)

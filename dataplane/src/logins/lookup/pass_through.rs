@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use super::{Answer, Failure, Key, Lookup, Password, Unavailable};
-use crate::backend::mysql::ServerLogin;
-use crate::config::{Protocol, ProtocolConfig, User};
-use crate::logins::Account;
-use crate::pool::ConnectError;
-use crate::probe::ProbeAccount;
-use crate::worker::WorkerContext;
+use quorumsql_config::{ProbeAccount, Protocol, ProtocolConfig, User};
+use quorumsql_servers::backend::mysql::ServerLogin;
+use quorumsql_servers::pool::ConnectError;
 use quorumsql_wire::mysql::charset;
 use quorumsql_wire::mysql::server_auth::Proof;
+
+use super::{Answer, Failure, Key, Lookup, Password, Unavailable};
+use crate::logins::Account;
+use crate::logins::WorkerLogins;
 
 /// Bytes of a name: MariaDB's 128 characters.
 const MAX_NAME: usize = 384;
@@ -47,13 +47,13 @@ pub(crate) fn account(side: &ProtocolConfig, name: &str) -> Option<Account> {
 }
 
 /// The password that was confirmed last. It may be outdated: only [`confirms`] lets a client in.
-pub(crate) fn last_password(ctx: &WorkerContext, key: &Key) -> Option<Password> {
-    ctx.logins.lookups.cache.lock().last(key)
+pub(crate) fn last_password(logins: &WorkerLogins, key: &Key) -> Option<Password> {
+    logins.lookups.cache.lock().last(key)
 }
 
 /// Whether a server takes this password, or has done so a moment ago.
 pub(crate) async fn confirms(
-    ctx: &WorkerContext,
+    logins: &WorkerLogins,
     key: &Key,
     password: &Password,
     client: &str,
@@ -62,10 +62,10 @@ pub(crate) async fn confirms(
         return Ok(false);
     }
     let lookup = Lookup {
-        ctx,
+        logins,
         key,
         client,
-        ttl: ctx.config().mysql.accounts.settings.cache_ttl,
+        ttl: logins.worker.config().mysql.accounts.settings.cache_ttl,
         given: Some(password),
     };
     let account = ProbeAccount {
@@ -73,7 +73,7 @@ pub(crate) async fn confirms(
         password: String::new(),
         database: String::new(),
     };
-    let was_confirmed = ctx.logins.lookups.cache.lock().has(key, password);
+    let was_confirmed = logins.lookups.cache.lock().has(key, password);
     let password = password.clone();
     let found = lookup.run(async move |connector, server| {
         let login = ServerLogin {

@@ -5,20 +5,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
+use quorumsql_config::{
+    HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, User, Variables,
+};
 use quorumsql_io::Link;
+use quorumsql_servers::testing::{block_on, next_turn, poll_once};
 use quorumsql_wire::mysql::auth::{Sha2Hash, native_reply, native_stage1, sha2_reply};
 use quorumsql_wire::mysql::handshake::{
     CLEAR, Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE,
 };
 use quorumsql_wire::mysql::{Capabilities, PacketWriter, decode_packet};
 
-use crate::config::{
-    HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, User, Variables,
-};
 use crate::logins::*;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
-use crate::worker::testing::{Workers, block_on, client, next_turn, poll_once};
+use crate::worker::testing::{Workers, client};
 
 const USER: &str = "alice";
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_servers::backend::mysql::settings::Settings;
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::sql::SettingChanges;
 
-use super::affinity::ConnectionAffinity;
 use super::statements::{LongData, Statements};
-use crate::backend::mysql::settings::Settings;
 use crate::frontend::begin::DeferredBegin;
-use crate::origin::Origin;
 
 /// One client's logical state.
 #[derive(Debug)]

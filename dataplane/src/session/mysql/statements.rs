@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::backend::mysql::prepared::{BoundStatement, StatementText};
-use crate::pipeline::scan::KnownStatement;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
 
 /// Most prepared statements of one session; the server's own default limit for all is 16382.
 pub(crate) const MAX_STATEMENTS: usize = 16_382;

@@ -84,7 +84,7 @@ impl Database for InPostgres {
     const NAME: &'static str = "postgres";
 
     fn plane(&self, connections: u32) -> (Plane, u16) {
-        let variables = quorumsql_dataplane::config::Variables {
+        let variables = quorumsql_config::Variables {
             connect_timeout_server_max: std::time::Duration::from_secs(15),
             ..quick()
         };

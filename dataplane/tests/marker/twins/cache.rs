@@ -2,7 +2,7 @@
 //! tells its age: it is what a direct connection was given at that number, and no older than its
 //! client's last write or the last flush.
 
-use quorumsql_dataplane::rules::{RuleActions, RuleRow};
+use quorumsql_config::rules::{RuleActions, RuleRow};
 
 use super::Twins;
 use crate::script::dice;

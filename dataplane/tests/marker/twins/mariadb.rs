@@ -2,9 +2,10 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-use quorumsql_dataplane::config::{Protocol, ReadConsistency};
-use quorumsql_dataplane::{DataPlane, PositionWatcher};
+use quorumsql_config::{Protocol, ReadConsistency};
+use quorumsql_dataplane::DataPlane;
 use quorumsql_harness::servers::MariaDb;
+use quorumsql_servers::consistency::PositionWatcher;
 
 use super::Twins;
 use crate::mysql_support::{Proxy, Setup};

@@ -8,8 +8,8 @@ mod postgres;
 
 use std::time::{Duration, Instant};
 
+use quorumsql_config::Protocol;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::Protocol;
 use quorumsql_harness::depth;
 use quorumsql_harness::random::SeededRandom;
 

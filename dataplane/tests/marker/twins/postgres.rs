@@ -1,9 +1,10 @@
 //! The twins on PostgreSQL.
 
-use quorumsql_dataplane::config::{Protocol, ReadConsistency, Variables};
-use quorumsql_dataplane::rules::RuleRow;
-use quorumsql_dataplane::{DataPlane, PositionWatcher};
+use quorumsql_config::rules::RuleRow;
+use quorumsql_config::{Protocol, ReadConsistency, Variables};
+use quorumsql_dataplane::DataPlane;
 use quorumsql_harness::servers::Postgres;
+use quorumsql_servers::consistency::PositionWatcher;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::Twins;

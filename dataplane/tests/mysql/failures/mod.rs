@@ -13,10 +13,9 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fake::{Act, At, Fake, Then};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
-use quorumsql_dataplane::config::{Placement, Protocol, RuntimeState, Server, ServerStatus};
+use quorumsql_config::{Placement, Protocol, RuntimeState, Server, ServerStatus};
 use quorumsql_dataplane::worker::kill::KillOutcome;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::MariaDb;
@@ -25,6 +24,7 @@ use quorumsql_wire::mysql::{PacketWriter, error_code};
 
 use crate::raw::{PLAIN, Raw};
 use crate::support::{Proxy, Setup, block_on, error, run, text};
+use fake::{Act, At, Fake, Then};
 
 /// An OK without a transaction.
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
@@ -33,7 +33,7 @@ fn setup(port: u16) -> Setup {
     let mut setup = Setup {
         connections: 1,
         // The fake server has no catalog.
-        sharing: quorumsql_dataplane::config::UserSharing::Always,
+        sharing: quorumsql_config::UserSharing::Always,
         ..Setup::sharing(port)
     };
     setup.variables.default_query_timeout = Duration::from_millis(400);

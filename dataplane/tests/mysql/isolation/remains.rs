@@ -1,7 +1,7 @@
 //! What a statement leaves behind on a connection is not seen by the next session, however it asks.
 
 use mysql_async::ChangeUserOpts;
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_harness::servers::MariaDb;
 
 use super::{close, direct, outcomes};

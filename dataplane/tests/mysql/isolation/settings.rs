@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_dataplane::config::Variables;
+use quorumsql_config::Variables;
 
 use super::{close, direct, outcome, outcomes};
 use crate::support::{Proxy, Setup, error, run, text};

@@ -2,7 +2,7 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_config::rules::RuleRow;
 
 use super::{close, direct, direct_options, outcome};
 use crate::support::{Setup, WRITER, error, own_id, rule, run, text};

@@ -9,7 +9,7 @@ use std::io::Write;
 use std::net::Shutdown;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Variables;
+use quorumsql_config::Variables;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;

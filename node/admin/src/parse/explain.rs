@@ -1,6 +1,6 @@
 //! `EXPLAIN [MYSQL | PGSQL] RULES '<statement>' [USER 'u'] [SCHEMA 's'] [CLIENT 'ip'] [PROXY 'ip[:port]']`.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_sql::lexer::Kind;
 
 use super::{Command, Cursor, refused};

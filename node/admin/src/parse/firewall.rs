@@ -1,6 +1,6 @@
 //! `LEARN MYSQL FIREWALL` and `LEARN PGSQL FIREWALL`.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 
 use super::{Command, Cursor, refused};
 

@@ -17,7 +17,7 @@ mod stats;
 mod tools;
 mod transaction;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_sql::lexer::{Token, tokens};
 
 pub(crate) use config::ShowConfig;

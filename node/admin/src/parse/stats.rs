@@ -1,6 +1,6 @@
 //! Commands about statistics and sessions.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_sql::lexer::Token;
 use quorumsql_stats::events::DumpTarget;
 use quorumsql_stats::members::KillScope;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use rusqlite::Connection;
 
 use super::local::{DatabaseStats, Pool, Socket};

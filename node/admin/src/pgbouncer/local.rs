@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, UNIX_EPOCH};
 
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::{Protocol, ServerAddress};
-use quorumsql_dataplane::pool::{OpenConnection, Traffic};
-use quorumsql_dataplane::stats::inventory::{ConnectionEnds, SessionRow};
+use quorumsql_observe::stats::inventory::{ConnectionEnds, SessionRow};
+use quorumsql_servers::pool::{OpenConnection, Traffic};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_raft::MemberStatus;
 use quorumsql_stats::members::{Excerpt, MAX_BYTES, PGBOUNCER_PREFIX};
 use serde::de::DeserializeOwned;

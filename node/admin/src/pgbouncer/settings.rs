@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupId, Paused, Placement, Protocol, ProtocolConfig};
-use quorumsql_dataplane::pool::STATS_PERIOD;
+use quorumsql_config::{HostgroupId, Paused, Placement, Protocol, ProtocolConfig};
 use quorumsql_documents::import::pgbouncer::{TIMES, VALUES};
 use quorumsql_raft::tables::Schema;
+use quorumsql_servers::pool::STATS_PERIOD;
 use quorumsql_sql::SqlError;
 use rusqlite::Connection;
 

@@ -1,6 +1,6 @@
 //! `DUMP EVENTSLOG`, and DELETE on the table that it fills.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_sql::lexer::tokens;
 use quorumsql_sql::{Done, SqlError};
 use quorumsql_stats::events::{DumpTarget, protocol_of};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_raft::command::Value;
 use quorumsql_sql::{Done, SqlError};
 use quorumsql_stats::firewall::LearnedRule;

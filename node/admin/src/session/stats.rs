@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_sql::{Done, SqlError};
 use quorumsql_stats::members::KillScope;
 use quorumsql_stats::sampler::save_digests;

@@ -1,7 +1,7 @@
 //! The mirrors `runtime_*`: runtime intent combined with this node's roles and observations.
 
-use quorumsql_dataplane::config::{Protocol, ServerStatus};
-use quorumsql_dataplane::stats::PoolRow;
+use quorumsql_config::{Protocol, ServerStatus};
+use quorumsql_observe::stats::PoolRow;
 use quorumsql_raft::tables::{Schema, TableDescription};
 use quorumsql_sql::engine::EngineError;
 use rusqlite::Connection;
@@ -134,7 +134,7 @@ fn users(
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_dataplane::config::{HostgroupId, ServerAddress};
+    use quorumsql_config::{HostgroupId, ServerAddress};
 
     use super::*;
 

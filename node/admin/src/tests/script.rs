@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::RuntimeState;
+use quorumsql_config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
 use quorumsql_host::lifecycle::Lifecycle;

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use quorumsql_dataplane::stats::Percentiles;
+use quorumsql_observe::stats::Percentiles;
 
 /// The upper bounds of a histogram's buckets, in microseconds.
 const BUCKETS: [u64; 14] = [

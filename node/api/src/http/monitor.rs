@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_monitor::Monitor;
 use quorumsql_topology::Domain;
 

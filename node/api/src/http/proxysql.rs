@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::stats::PoolRow;
+use quorumsql_config::Protocol;
 use quorumsql_host::telemetry;
+use quorumsql_observe::stats::PoolRow;
 use quorumsql_stats::PROTOCOLS;
 use quorumsql_stats::figures::{POOL, status_number};
 use quorumsql_stats::spelling::spell;

@@ -1,6 +1,6 @@
 //! Which domains an operator means. Pure.
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol};
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_topology::Domain;
 
 use crate::command::CommandError;

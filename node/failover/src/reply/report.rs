@@ -1,6 +1,6 @@
 //! The holder's view of a domain, as operators are shown it. Pure.
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerVerdict};
 use quorumsql_raft::ClusterStatus;
 use quorumsql_raft::failover::Pause;

@@ -9,11 +9,12 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_dataplane::config::{Protocol, RuntimeState, ServerAddress, TlsMode};
-use quorumsql_dataplane::tls::{ClientTls, Connector, Fingerprint, ServerTls, TlsIdentity, Trust};
+use quorumsql_config::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust};
+use quorumsql_config::{Protocol, RuntimeState, ServerAddress, TlsMode};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::certificates::{Authority, Validity};
 use quorumsql_runtime::{MonitorSettings, Target};
+use quorumsql_servers::known_servers::Fingerprint;
 use quorumsql_topology::Observations;
 use quorumsql_wire::mysql::error_code::ACCESS_DENIED;
 use quorumsql_wire::mysql::handshake::{AuthSwitch, CACHING_SHA2, Greeting, new_scramble};

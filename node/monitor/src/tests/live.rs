@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, RuntimeState, ServerAddress};
+use quorumsql_config::{Protocol, RuntimeState, ServerAddress};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::{Signal, wait_for};
 use quorumsql_harness::servers::{MariaDb, Postgres};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
-use quorumsql_dataplane::pool::{ConnectError, Fault, ServerError};
+use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 use quorumsql_runtime::{MonitorSettings, RoleCheck, Target, Targets};
+use quorumsql_servers::pool::{ConnectError, Fault, ServerError};
 use quorumsql_topology::{
     CheckType, DomainId, GroupFacts, MysqlFacts, Observation, ServerFacts, ServerId, Vote,
 };

@@ -7,17 +7,18 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use quorumsql_dataplane::config::TlsMode;
+use quorumsql_config::TlsMode;
 use quorumsql_proto::ai;
 use quorumsql_raft::command::TableRows;
 use rusqlite::Connection;
+
+use crate::source::{SourceError, existing_tables};
+use crate::variables::VariableMap;
 
 pub use self::rag::rag;
 pub use self::rows::rules;
 pub use self::settings::McpSettings;
 pub(crate) use self::settings::check as check_variables;
-use crate::source::{SourceError, existing_tables};
-use crate::variables::VariableMap;
 
 const TABLES: [&str; 7] = [
     "mcp_auth_profiles",

@@ -1,7 +1,7 @@
 //! Rows of the tables `mcp_*`. Each function takes the tables at hand, and finds nothing if its own
 //! is not among them.
 
-use quorumsql_dataplane::config::TlsMode;
+use quorumsql_config::TlsMode;
 use quorumsql_proto::ai;
 use quorumsql_raft::command::TableRows;
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
+use quorumsql_config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
 use quorumsql_topology::{
     Assignment, Domain, DomainKind, DomainMember, DomainState, MinorityPolicy, Observation,
     Observations, Readers, Reason, Role, RoleAttributes, ServerFacts,

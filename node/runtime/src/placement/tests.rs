@@ -1,6 +1,6 @@
 //! From rows, roles and observations to `runtime_mysql_servers`, and to LOAD's refusals and warnings.
 
-use quorumsql_dataplane::config::{Protocol, ServerAddress};
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_raft::command::{TableRows, Validator as _};
 use quorumsql_topology::{
     Assignment, DomainState, GaleraFacts, MysqlFacts, Observation, Observations, ServerFacts, Vote,

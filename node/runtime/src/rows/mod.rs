@@ -6,16 +6,15 @@ pub(super) mod tests;
 
 use std::cell::RefCell;
 
-use quorumsql_dataplane::config::{
-    HostgroupId, Protocol, ReadConsistency, ServerAddress, ServerStatus, User,
-};
-use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
-use quorumsql_dataplane::workload::Class;
+use quorumsql_config::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol, ReadConsistency, ServerAddress, ServerStatus, User};
 use quorumsql_documents::password_hashes;
 use quorumsql_raft::command::{TableRows, Value};
 
-pub(super) use self::row::{Row, each};
 use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY, WORKLOAD_CLASS};
+
+pub(super) use self::row::{Row, each};
 
 /// One row of `*_servers` as the operator wrote it.
 #[derive(Clone, PartialEq, Debug)]
@@ -96,7 +95,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
                 None => Default::default(),
                 Some(value) => value
                     .as_str()
-                    .and_then(quorumsql_dataplane::config::UserSharing::parse)
+                    .and_then(quorumsql_config::UserSharing::parse)
                     .ok_or_else(|| {
                         row.error(
                             "attributes",

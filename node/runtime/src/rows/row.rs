@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_config::ServerAddress;
 use quorumsql_raft::command::{TableRows, Value};
 
 pub(crate) fn each<T>(

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::tls::{ClientAuthorities, ClientTls, Trust};
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::{ClientAuthorities, ClientTls, Trust};
 use rustls::pki_types::pem::PemObject;
 
 use super::Shown;

@@ -15,16 +15,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::tls::{ClientTls, TlsIdentity};
+use quorumsql_config::Protocol;
+use quorumsql_config::tls::{ClientTls, TlsIdentity};
 use quorumsql_host::user_file;
 use quorumsql_raft::{Consensus, expired_on};
 use rustls::ServerConfig;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
-pub(crate) use self::clients::TlsForClients;
 use self::key_log::KeyLogFile;
+
+pub(crate) use self::clients::TlsForClients;
 pub(crate) use self::params::{TlsByServer, check_params};
 pub(crate) use self::servers::ServerFiles;
 

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{ServerAddress, TlsMode};
-use quorumsql_dataplane::tls::{ServerTls, TlsVersions};
+use quorumsql_config::tls::{ServerTls, TlsVersions};
+use quorumsql_config::{ServerAddress, TlsMode};
 use quorumsql_raft::command::TableRows;
 use rustls::KeyLog;
 
@@ -161,7 +161,7 @@ fn parse_versions(list: &str) -> Option<TlsVersions> {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_dataplane::config::Protocol;
+    use quorumsql_config::Protocol;
     use quorumsql_harness::random::SeededRandom;
 
     use super::*;

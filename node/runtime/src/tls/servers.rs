@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use quorumsql_dataplane::config::TlsMode;
-use quorumsql_dataplane::tls::{Connector, ServerTls, TlsIdentity, TlsVersions, Trust};
+use quorumsql_config::TlsMode;
+use quorumsql_config::tls::{Connector, ServerTls, TlsIdentity, TlsVersions, Trust};
 use quorumsql_host::user_file;
 use rustls::KeyLog;
 use rustls::pki_types::pem::PemObject as _;

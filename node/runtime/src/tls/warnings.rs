@@ -1,6 +1,6 @@
 //! Settings of TLS and sockets that protect less than an operator may think.
 
-use quorumsql_dataplane::config::{Protocol, TlsMode};
+use quorumsql_config::{Protocol, TlsMode};
 
 use crate::source::Committed;
 use crate::variables::{self, prefix};

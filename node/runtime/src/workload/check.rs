@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol};
-use quorumsql_dataplane::workload::{Class, Limit, OverAction, Route, Tenant, WorkloadConfig};
+use quorumsql_config::workload::{Class, Limit, OverAction, Route, Tenant, WorkloadConfig};
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_raft::command::{TableRows, Value};
 
 use super::rows::{self, BREAKERS, LIMITS, ROUTES, TENANTS, active};

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol};
-use quorumsql_dataplane::workload::{
+use quorumsql_config::workload::{
     Allowance, Breaker, Class, Fallback, Limit, OverAction, Route, Scope, Tenant, WorkloadConfig,
 };
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_raft::command::TableRows;
 
 use crate::rows::{Row, each, parse_digest};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use quorumsql_config::{Protocol, Server};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::{Protocol, Server};
 use quorumsql_raft::MemberStatus;
 use quorumsql_topology::{Observations, Vote};
 use tokio::sync::watch;

@@ -1,4 +1,4 @@
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 
 use super::rows::{BREAKERS, LIMITS, ROUTES, TENANTS};
 use super::*;

@@ -5,7 +5,7 @@ use std::hash::BuildHasher as _;
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-use quorumsql_dataplane::tls::ClientTls;
+use quorumsql_config::tls::ClientTls;
 use quorumsql_wire::pgsql::auth::{
     MESSAGE_CAP, Method, Secrets, ServerAuth, ServerStep, password_failed,
 };

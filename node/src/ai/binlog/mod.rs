@@ -10,15 +10,15 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
+use quorumsql_config::{ProbeAccount, Protocol, ServerStatus};
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::config::{Protocol, ServerStatus};
-use quorumsql_dataplane::pool::ConnectError;
 use quorumsql_dataplane::private::Target;
-use quorumsql_dataplane::probe::{
-    Dump, DumpStart, ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, Prober,
-};
 use quorumsql_proto::binlog::binlog_server::{Binlog, BinlogServer};
 use quorumsql_proto::binlog::{DumpRequest, Events, LocateRequest, Server};
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{
+    Dump, DumpStart, ProbeConnection, ProbeConnector, ProbedServer, Prober,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tonic::service::Routes;

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use quorumsql_dataplane::pool::ConnectError;
-use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
 use quorumsql_proto::binlog::Server;
+use quorumsql_servers::pool::ConnectError;
+use quorumsql_servers::probe::{ProbeConnection, QueryRows};
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', \
     'gtid_mode', 'log_slave_updates', 'log_replica_updates', 'read_only', 'server_id', 'wsrep_on', \

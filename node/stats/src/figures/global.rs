@@ -1,9 +1,8 @@
 //! The rows of `stats_*_global`.
 
-use quorumsql_dataplane::cache::CacheStats;
-use quorumsql_dataplane::logs::LogStats;
-use quorumsql_dataplane::stats::inventory::WorkerGauges;
-use quorumsql_dataplane::stats::{CommandRow, PoolRow, SessionStats};
+use quorumsql_observe::logs::LogStats;
+use quorumsql_observe::stats::inventory::WorkerGauges;
+use quorumsql_observe::stats::{CacheStats, CommandRow, PoolRow, SessionStats};
 
 use super::FigureDescription;
 

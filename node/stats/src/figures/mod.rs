@@ -6,11 +6,11 @@ mod global;
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, ServerStatus};
-use quorumsql_dataplane::stats::PoolRow;
+use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_host::allocator;
 use quorumsql_host::lifecycle::Stage;
 use quorumsql_host::process::memory_bytes;
+use quorumsql_observe::stats::PoolRow;
 use quorumsql_raft::{AdminPort, admin_ports};
 
 use self::global::{GLOBAL, ProtocolCounters};

@@ -78,7 +78,7 @@ pub(crate) fn phase_name(phase: Phase) -> &'static str {
 
 /// RFC 3339, in UTC.
 pub fn time(micros: u64) -> String {
-    quorumsql_dataplane::logs::timestamp(micros).replace(' ', "T") + "Z"
+    quorumsql_observe::logs::timestamp(micros).replace(' ', "T") + "Z"
 }
 
 /// Empty texts are left out.

@@ -20,7 +20,7 @@ mod workload;
 
 use std::sync::LazyLock;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 use serde::de::DeserializeOwned;
@@ -29,6 +29,7 @@ use super::history::{self, HistoryTable};
 use super::members::{MemberAnswer, StatsRequest};
 use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
+
 pub(super) use {servers::pool_rows, statements::digest_rows, statements::event_row};
 
 type RowsResult = rusqlite::Result<Vec<Vec<Value>>>;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::stats::inventory::IdleRow;
-use quorumsql_dataplane::stats::{ErrorKey, ErrorRow, PoolRow};
+use quorumsql_config::Protocol;
+use quorumsql_observe::stats::inventory::IdleRow;
+use quorumsql_observe::stats::{ErrorKey, ErrorRow, PoolRow};
 use quorumsql_topology::Position;
 use rusqlite::types::Value;
 use serde_json::json;

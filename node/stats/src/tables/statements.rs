@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use quorumsql_dataplane::config::Protocol;
-use quorumsql_dataplane::logs::QueryEvent;
-use quorumsql_dataplane::stats::{CommandRow, DigestRow};
+use quorumsql_config::Protocol;
+use quorumsql_observe::logs::QueryEvent;
+use quorumsql_observe::stats::{CommandRow, DigestRow};
 use rusqlite::types::Value;
 
 use super::{IntoValue, NULL, RowsResult, TableReading, TableTemplate};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use rusqlite::types::Value;
 
 use super::{RowsResult, TableReading, TableTemplate};

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Protocol, ServerStatus};
-use quorumsql_dataplane::stats::PoolRow;
-use quorumsql_dataplane::stats::inventory::SessionRow;
+use quorumsql_config::{Protocol, ServerStatus};
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_observe::stats::PoolRow;
+use quorumsql_observe::stats::inventory::SessionRow;
 use quorumsql_runtime::Effective;
 use quorumsql_stats::spelling::spell;
 use quorumsql_stats::tables::STATS;

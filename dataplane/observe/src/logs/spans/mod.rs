@@ -9,15 +9,14 @@ mod traceparent;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::sql::StatementClass;
 
-pub use traceparent::TraceParent;
-
-use super::{QueryEvent, admits};
-use crate::config::Protocol;
+use super::{QueryEvent, WorkerLogs, admits};
 use crate::stats::commands;
-use crate::worker::WorkerContext;
+
+pub use traceparent::TraceParent;
 
 /// Most bytes of a statement that a span is made of.
 const MAX_TEXT: usize = 2048;
@@ -53,7 +52,7 @@ pub struct StatementSpan {
 }
 
 /// Where a node's spans go.
-pub(crate) struct SpanSink {
+pub struct SpanSink {
     settings: SpanSettings,
     export: Box<dyn Fn(StatementSpan) + Send + Sync>,
     /// For [`admits`].
@@ -83,10 +82,7 @@ impl SpanSettings {
 }
 
 impl SpanSink {
-    pub(crate) fn new(
-        settings: SpanSettings,
-        export: Box<dyn Fn(StatementSpan) + Send + Sync>,
-    ) -> Self {
+    pub fn new(settings: SpanSettings, export: Box<dyn Fn(StatementSpan) + Send + Sync>) -> Self {
         Self {
             settings,
             export,
@@ -95,11 +91,11 @@ impl SpanSink {
     }
 }
 
-impl WorkerContext {
+impl WorkerLogs {
     /// Whether this node makes spans of statements.
     #[inline]
-    pub(crate) fn exports_spans(&self) -> bool {
-        self.shared().logs.spans.get().is_some()
+    pub fn exports_spans(&self) -> bool {
+        self.shared.spans.get().is_some()
     }
 
     /// `None` = `sql` gets no span, however it ends.
@@ -108,9 +104,9 @@ impl WorkerContext {
         sql: &[u8],
         has_password: impl FnOnce() -> bool,
     ) -> Option<Rc<Candidate>> {
-        let settings = &self.shared().logs.spans.get()?.settings;
+        let settings = &self.shared.spans.get()?.settings;
         let parent = TraceParent::find(sql);
-        let is_sampled = settings.samples(parent, self.random());
+        let is_sampled = settings.samples(parent, self.random.draw());
         (is_sampled || settings.keeps_slow && parent.is_none()).then(|| {
             Rc::new(Candidate {
                 parent,
@@ -129,15 +125,15 @@ impl WorkerContext {
         is_slow: bool,
         event: impl FnOnce() -> QueryEvent,
     ) {
-        let sink = self.shared().logs.spans.get();
+        let sink = self.shared.spans.get();
         let Some(sink) = sink.filter(|_| candidate.is_sampled || is_slow) else {
             return;
         };
         let second = micros() / 1_000_000;
         if !admits(&sink.rate, second, sink.settings.max_per_second) {
-            return self.stats(protocol).over_span_rate.add(1);
+            return self.cells.protocol(protocol).over_span_rate.add(1);
         }
-        self.stats(protocol).spanned.add(1);
+        self.cells.protocol(protocol).spanned.add(1);
         let masked = text::without_literals(protocol, &candidate.text);
         (sink.export)(StatementSpan {
             protocol,

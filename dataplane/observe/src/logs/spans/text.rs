@@ -3,9 +3,8 @@
 //! The digest text will not do. Like ProxySQL's, it keeps what stands in `/*! … */`, and takes a
 //! quote within a quoted name for the start of a string.
 
+use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Dialect, LexemeKind, lexemes};
-
-use crate::config::Protocol;
 
 /// Has `?` for each string and number, and no comments. It ends early where only the session's
 /// mode or character set could tell the values from the rest.

@@ -14,20 +14,17 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use quorumsql_io::Link;
 use quorumsql_io::ticker::micros;
+use quorumsql_types::{HostgroupId, ServerAddress};
 
-pub(crate) use statement::Statement;
-pub(crate) use stopwatch::Phase;
-
-use super::audit::AuditEvent;
+use super::WorkerLogs;
 use super::event::{EventError, EventKind};
-use crate::pool::ServerRow;
 use crate::stats::digests::RowCounts;
-use crate::worker::WorkerContext;
-use crate::worker::session::SessionEntry;
 use statement::Execution;
 use stopwatch::{Reading, Stopwatch};
+
+pub use statement::{Client, Statement};
+pub use stopwatch::Phase;
 
 /// Statements in flight beyond which a session keeps shorter texts.
 const LONG_PIPELINE: usize = 16;
@@ -41,8 +38,8 @@ pub struct SessionLog {
 }
 
 /// The statements of a session that is not idle.
-pub(crate) struct Trace {
-    ctx: Rc<WorkerContext>,
+pub struct Trace {
+    logs: Rc<WorkerLogs>,
     watch: Stopwatch,
     planned: Option<Planned>,
     open: VecDeque<Execution>,
@@ -66,7 +63,7 @@ enum PlannedState {
 }
 
 impl SessionLog {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self {
             opened: micros(),
             is_tracing: Cell::new(false),
@@ -75,13 +72,13 @@ impl SessionLog {
     }
 
     #[inline]
-    pub(crate) fn is_tracing(&self) -> bool {
+    pub fn is_tracing(&self) -> bool {
         self.is_tracing.get()
     }
 
     /// Works on the trace, if there is one.
     #[inline]
-    pub(crate) fn with(&self, work: impl FnOnce(&mut Trace)) {
+    pub fn with(&self, work: impl FnOnce(&mut Trace)) {
         if self.is_tracing() {
             self.with_trace(work);
         }
@@ -97,23 +94,23 @@ impl SessionLog {
 
     /// From now on the session's time goes to `phase`.
     #[inline]
-    pub(crate) fn enter(&self, phase: Phase) {
+    pub fn enter(&self, phase: Phase) {
         self.with(|trace| trace.watch.enter(phase));
     }
 
     /// The client has not taken all that was sent to it, or now has.
     #[inline]
-    pub(crate) fn note_client(&self, is_slow: bool) {
+    pub fn note_client(&self, is_slow: bool) {
         self.with(|trace| trace.watch.note_client(is_slow));
     }
 
     /// A statement has gone through the pipeline.
-    pub(crate) fn plan(&self, ctx: &Rc<WorkerContext>, mut statement: Statement) {
+    pub fn plan(&self, logs: &Rc<WorkerLogs>, mut statement: Statement) {
         self.is_tracing.set(true);
         let mut trace = self.trace.borrow_mut();
         let trace = trace.get_or_insert_with(|| {
             Box::new(Trace {
-                ctx: Rc::clone(ctx),
+                logs: Rc::clone(logs),
                 watch: Stopwatch::start(),
                 planned: None,
                 open: VecDeque::new(),
@@ -132,9 +129,16 @@ impl SessionLog {
         });
     }
 
+    /// The session ends: its open statements are logged with `error`. Returns its age in microseconds.
+    pub fn close(&self, error: impl FnOnce() -> EventError) -> u64 {
+        self.with(|trace| trace.lose(&error()));
+        self.rest();
+        micros().saturating_sub(self.opened)
+    }
+
     /// The session is idle: what is left is logged, and the trace ends.
     #[cold]
-    pub(crate) fn rest(&self) {
+    pub fn rest(&self) {
         self.is_tracing.set(false);
         if let Some(mut trace) = self.trace.take() {
             trace.log_answered();
@@ -145,37 +149,14 @@ impl SessionLog {
     }
 }
 
-impl WorkerContext {
-    /// Whether somebody reads the tail, for which statements are followed without any log.
-    #[inline]
-    pub(crate) fn is_tailed(&self) -> bool {
-        self.shared().logs.tail.is_read()
-    }
-
-    /// Logs the end of a session, and that of its statements which have not ended: with `error`.
-    #[cold]
-    pub(crate) fn log_close(
-        &self,
-        session: &SessionEntry,
-        link: &Link,
-        error: impl FnOnce() -> EventError,
-        reason: &str,
-    ) {
-        session.log.with(|trace| trace.lose(&error()));
-        session.log.rest();
-        let age = micros().saturating_sub(session.log.opened);
-        self.audit(session, link, AuditEvent::Close(age), reason);
-    }
-}
-
 impl Trace {
     /// The planned statement, to be sent in this way.
-    pub(crate) fn planned(&self, kind: EventKind) -> Option<Statement> {
+    pub fn planned(&self, kind: EventKind) -> Option<Statement> {
         Some(self.planned.as_ref()?.statement.sent_as(kind))
     }
 
     /// Opens an execution of `statement`.
-    pub(crate) fn start(&mut self, statement: Statement) {
+    pub fn start(&mut self, statement: Statement) {
         let planned = self.planned.as_mut();
         let at = planned.and_then(|planned| {
             planned.state = PlannedState::Taken;
@@ -186,33 +167,33 @@ impl Trace {
     }
 
     /// Opens an execution of the planned statement; `false` = there is none.
-    pub(crate) fn start_planned(&mut self, kind: EventKind) -> bool {
+    pub fn start_planned(&mut self, kind: EventKind) -> bool {
         let statement = self.planned(kind);
         statement.map(|statement| self.start(statement)).is_some()
     }
 
     /// The newest execution has gone to this server.
-    pub(crate) fn sent_to(&mut self, server: &ServerRow) {
+    pub fn sent_to(&mut self, hostgroup: HostgroupId, server: &ServerAddress) {
         self.watch.enter(Phase::Server);
         if let Some(newest) = self.open.back_mut() {
-            newest.server = Some((server.hostgroup(), server.address().to_string()));
+            newest.server = Some((hostgroup, server.to_string()));
         }
     }
 
     /// The execution whose answer comes next.
-    pub(crate) fn oldest(&mut self) -> Option<&mut Execution> {
+    pub fn oldest(&mut self) -> Option<&mut Execution> {
         self.open.front_mut()
     }
 
     /// Adds to the rows of the oldest execution.
-    pub(crate) fn add_rows(&mut self, rows: RowCounts) {
+    pub fn add_rows(&mut self, rows: RowCounts) {
         if let Some(oldest) = self.oldest() {
             oldest.add_rows(rows);
         }
     }
 
     /// The oldest execution is answered. It is logged when its session is done with it.
-    pub(crate) fn stop(&mut self, rows: RowCounts) {
+    pub fn stop(&mut self, rows: RowCounts) {
         let now = self.watch.read();
         if let Some(oldest) = self.oldest() {
             oldest.add_rows(rows);
@@ -221,7 +202,7 @@ impl Trace {
     }
 
     /// Logs the oldest execution.
-    pub(crate) fn finish(&mut self) {
+    pub fn finish(&mut self) {
         let Some(oldest) = self.open.pop_front() else {
             return;
         };
@@ -231,18 +212,18 @@ impl Trace {
         if !is_prepare {
             self.forget_wait();
         }
-        oldest.log(&self.ctx, self.watch.read(), may_be_slow);
+        oldest.log(&self.logs, self.watch.read(), may_be_slow);
     }
 
     /// The session waits for its client; that time is no statement's.
-    pub(crate) fn forget_wait(&mut self) {
+    pub fn forget_wait(&mut self) {
         if let Some(planned) = &mut self.planned {
             planned.at = None;
         }
     }
 
     /// The server has answered with an error, and skips the executions behind the oldest.
-    pub(crate) fn fail(&mut self, error: EventError) {
+    pub fn fail(&mut self, error: EventError) {
         self.open.truncate(1);
         if let Some(oldest) = self.oldest() {
             oldest.error = Some(error);
@@ -251,7 +232,7 @@ impl Trace {
     }
 
     /// The open executions do not run, or will be sent again.
-    pub(crate) fn take_back(&mut self, runs_again: bool) {
+    pub fn take_back(&mut self, runs_again: bool) {
         self.open.clear();
         if let Some(planned) = self.planned.as_mut().filter(|_| runs_again) {
             planned.state = PlannedState::Waiting;
@@ -259,7 +240,7 @@ impl Trace {
     }
 
     /// Nobody will learn how the statements end that have not ended yet.
-    pub(crate) fn lose(&mut self, error: &EventError) {
+    pub fn lose(&mut self, error: &EventError) {
         while let Some(oldest) = self.oldest() {
             if oldest.ended.is_none() {
                 oldest.error.get_or_insert_with(|| error.clone());
@@ -273,7 +254,7 @@ impl Trace {
     }
 
     /// The session answers the planned statement itself.
-    pub(crate) fn answer(&mut self, rows: RowCounts) {
+    pub fn answer(&mut self, rows: RowCounts) {
         self.log_answered();
         if let Some(planned) = &mut self.planned {
             planned.state = PlannedState::Answered(rows);
@@ -281,12 +262,12 @@ impl Trace {
     }
 
     /// The planned statement gets an error in place of a server, unless it has had its execution.
-    pub(crate) fn refuse(&mut self, kind: Option<EventKind>, error: EventError) {
+    pub fn refuse(&mut self, kind: Option<EventKind>, error: EventError) {
         self.log_unsent(kind, |execution| execution.error = Some(error));
     }
 
     /// Logs the planned statement if the session has answered it.
-    pub(crate) fn log_answered(&mut self) {
+    pub fn log_answered(&mut self) {
         let state = self.planned.as_ref().map(|planned| planned.state);
         if let Some(PlannedState::Answered(rows)) = state {
             self.log_unsent(None, |execution| execution.add_rows(rows));
@@ -305,6 +286,6 @@ impl Trace {
         let now = self.watch.read();
         let mut execution = Execution::new(statement, planned.at.take().unwrap_or(now));
         note(&mut execution);
-        execution.log(&self.ctx, now, true);
+        execution.log(&self.logs, now, true);
     }
 }

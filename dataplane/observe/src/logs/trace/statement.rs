@@ -3,30 +3,41 @@
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
+use quorumsql_config::logs::LogSettings;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{HostgroupId, Protocol, Variables};
 use quorumsql_io::Endpoint;
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::sql::StatementClass;
 
 use super::stopwatch::Reading;
-use crate::config::{HostgroupId, Protocol, Variables};
+use crate::logs::WorkerLogs;
 use crate::logs::event::{EventError, EventKind, QueryEvent, unix_micros};
-use crate::logs::settings::LogSettings;
 use crate::logs::spans::Candidate;
 use crate::logs::tail::Ended;
-use crate::origin::Origin;
-use crate::pipeline::scan::KnownStatement;
+use crate::statement::KnownStatement;
 use crate::stats::digests::RowCounts;
-use crate::worker::WorkerContext;
-use crate::worker::session::SessionEntry;
 
 /// Most bytes of a text that are logged.
 const MAX_TEXT: usize = 1 << 20;
 /// The same in a long pipeline, all of whose texts are kept at once.
 const MAX_PIPELINED_TEXT: usize = 64 << 10;
 
+/// The session that sends a statement, as the logs name it.
+pub struct Client {
+    /// The protocol of the session.
+    pub protocol: Protocol,
+    /// The session's id.
+    pub session: u32,
+    /// The client's end of the socket.
+    pub address: Endpoint,
+    /// The session's user and schema.
+    pub origin: Arc<Origin>,
+}
+
 /// A statement under the settings in force when it was planned.
 #[derive(Clone)]
-pub(crate) struct Statement {
+pub struct Statement {
     kind: EventKind,
     protocol: Protocol,
     session: u32,
@@ -43,7 +54,7 @@ pub(crate) struct Statement {
     /// `None` = no log may have its literals.
     text: Option<Rc<[u8]>>,
     /// MySQL: the client's id of a prepared statement.
-    pub(crate) id: Option<u32>,
+    pub id: Option<u32>,
     parameters: Option<Rc<str>>,
     /// `None` = it gets no span.
     span: Option<Rc<Candidate>>,
@@ -51,28 +62,28 @@ pub(crate) struct Statement {
 
 impl Statement {
     /// `rule` is the column `log` of its rules. `None` = nothing follows statements.
-    pub(crate) fn new(
-        ctx: &WorkerContext,
-        session: &SessionEntry,
+    pub fn new(
+        logs: &WorkerLogs,
+        client: Client,
         variables: &Variables,
         kind: EventKind,
         (sql, facts): (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) -> Option<Self> {
         static NO_LOGS: LazyLock<Arc<LogSettings>> = LazyLock::new(Arc::default);
-        let (settings, is_tailed) = (variables.logs.as_ref(), ctx.is_tailed());
+        let (settings, is_tailed) = (variables.logs.as_ref(), logs.is_tailed());
         let settings = settings.unwrap_or(&NO_LOGS);
-        if !settings.traces() && !is_tailed && !ctx.exports_spans() {
+        if !settings.traces() && !is_tailed && !logs.exports_spans() {
             return None;
         }
         let is_selected = settings.selects(rule);
         let needs_text = is_selected || settings.slow_literals;
         Some(Self {
             kind,
-            protocol: session.protocol(),
-            session: session.id(),
-            client: session.view.client.get(),
-            origin: session.origin()?,
+            protocol: client.protocol,
+            session: client.session,
+            client: client.address,
+            origin: client.origin,
             settings: Arc::clone(settings),
             slow_after: variables.long_query_micros,
             facts: Rc::clone(facts),
@@ -82,18 +93,18 @@ impl Statement {
                 .then(|| sql[..sql.len().min(MAX_TEXT)].into()),
             id: None,
             parameters: None,
-            span: ctx.span_candidate(sql, || may_have_password(facts.class, sql)),
+            span: logs.span_candidate(sql, || may_have_password(facts.class, sql)),
         })
     }
 
     /// Whether anything needs its times.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub fn is_wanted(&self) -> bool {
         let may_be_logged = self.is_selected || self.settings.judges_outcome();
         may_be_logged || self.is_tailed || self.span.is_some() || self.settings.times_servers
     }
 
     /// Notes the values of its parameters, if they are to be logged.
-    pub(crate) fn bind(&mut self, values: impl FnOnce() -> Option<String>) {
+    pub fn bind(&mut self, values: impl FnOnce() -> Option<String>) {
         if self.settings.parameters && self.text.is_some() {
             self.parameters = values().map(Rc::from);
         }
@@ -125,16 +136,16 @@ fn may_have_password(class: StatementClass, sql: &[u8]) -> bool {
 }
 
 /// One run of a statement.
-pub(crate) struct Execution {
+pub struct Execution {
     statement: Statement,
     began: Reading,
     /// `None` = it ends when it is logged.
     pub(super) ended: Option<Reading>,
     pub(super) server: Option<(HostgroupId, String)>,
     rows: RowCounts,
-    pub(crate) insert_id: u64,
-    pub(crate) warnings: u16,
-    pub(crate) error: Option<EventError>,
+    pub insert_id: u64,
+    pub warnings: u16,
+    pub error: Option<EventError>,
 }
 
 impl Execution {
@@ -161,29 +172,29 @@ impl Execution {
     }
 
     /// Gives it to the logs that want it.
-    pub(super) fn log(self, ctx: &WorkerContext, now: Reading, may_be_slow: bool) {
+    pub(super) fn log(self, logs: &WorkerLogs, now: Reading, may_be_slow: bool) {
         let statement = &self.statement;
         let (protocol, settings) = (statement.protocol, &*statement.settings);
         let duration = self.ended.unwrap_or(now).total() - self.began.total();
         if may_be_slow && duration > statement.slow_after {
-            ctx.log_slow(protocol, settings, || {
+            logs.log_slow(protocol, settings, || {
                 self.event(now, settings.slow_literals)
             });
         }
         if may_be_slow && settings.times_servers {
             let server = self.ended.unwrap_or(now).since(self.began).server;
-            ctx.stats(protocol).server_micros.add(server);
+            logs.cells.protocol(protocol).server_micros.add(server);
         }
         if let Some(span) = statement.span.as_deref().filter(|_| may_be_slow) {
             let (kind, is_slow) = (
                 (protocol, statement.facts.class),
                 duration > statement.slow_after,
             );
-            ctx.export_span(kind, span, is_slow, || self.event(now, false));
+            logs.export_span(kind, span, is_slow, || self.event(now, false));
         }
         let has_failed = self.error.is_some();
         if settings.errors && has_failed || settings.warnings && self.warnings > 0 {
-            ctx.log_trouble(protocol, self.warnings, || self.event(now, false));
+            logs.log_trouble(protocol, self.warnings, || self.event(now, false));
         }
         if statement.is_tailed && (has_failed || self.kind() != EventKind::Prepare) {
             let ended = Ended {
@@ -195,12 +206,12 @@ impl Execution {
                 micros: duration,
                 has_failed,
             };
-            let tail = &ctx.shared().logs.tail;
+            let tail = &logs.shared.tail;
             tail.offer(&ended, micros(), || self.event(now, false));
         }
         // At random, because every tenth statement of a loop may always be the same one.
-        if statement.is_selected && ctx.random().is_multiple_of(settings.one_in.max(1)) {
-            ctx.log_event(protocol, settings, self.event(now, true));
+        if statement.is_selected && logs.random.draw().is_multiple_of(settings.one_in.max(1)) {
+            logs.log_event(protocol, settings, self.event(now, true));
         }
     }
 

@@ -6,7 +6,7 @@ use crate::logs::Times;
 
 /// What a session waits for: the parts of [`Times`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Phase {
+pub enum Phase {
     Queue,
     Connect,
     Server,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::workload::Breaker;
+use quorumsql_config::workload::Breaker;
 
 /// Calm windows after which a half-open breaker closes.
 const TRIAL_WINDOWS: u32 = 5;
@@ -206,9 +206,10 @@ pub(super) fn decide(row: &Breaker, state: State, verdict: &Verdict, now: u64) -
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_config::workload::Class;
+    use quorumsql_types::HostgroupId;
+
     use super::*;
-    use crate::ids::HostgroupId;
-    use crate::workload::Class;
 
     fn row() -> Breaker {
         Breaker {

@@ -7,13 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-pub use self::decide::{Position, Reading, Trigger};
+use quorumsql_config::workload::{Breaker, Class, OverAction, WorkloadConfig};
+use quorumsql_config::{ProtocolConfig, Server, ServerStatus};
+use quorumsql_observe::stats::ConnectionWaits;
+use quorumsql_observe::stats::classes::ClassRow;
+use quorumsql_types::{HostgroupId, Protocol};
+
 use self::decide::{State, Verdict};
 use self::windows::{Traffic, Windows};
-use super::{Breaker, Class, ClassRow, OverAction, Shedding, WorkloadConfig};
-use crate::config::{ProtocolConfig, Server, ServerStatus};
-use crate::ids::{HostgroupId, Protocol};
-use crate::stats::ConnectionWaits;
+use super::Shedding;
+
+pub use self::decide::{Position, Reading, Trigger};
 
 /// Moves that are kept.
 const MAX_EVENTS: usize = 1000;
@@ -62,13 +66,13 @@ pub struct BreakerReport {
 }
 
 /// What breakers look at.
-pub(crate) struct Scene<'a> {
-    pub(crate) protocol: Protocol,
-    pub(crate) side: &'a ProtocolConfig,
-    pub(crate) servers: &'a [Arc<Server>],
-    pub(crate) waits: &'a dyn Fn() -> BTreeMap<HostgroupId, ConnectionWaits>,
+pub struct Scene<'a> {
+    pub protocol: Protocol,
+    pub side: &'a ProtocolConfig,
+    pub servers: &'a [Arc<Server>],
+    pub waits: &'a dyn Fn() -> BTreeMap<HostgroupId, ConnectionWaits>,
     /// `None` = the monitor does not know.
-    pub(crate) lag: &'a dyn Fn(&Server) -> Option<Duration>,
+    pub lag: &'a dyn Fn(&Server) -> Option<Duration>,
 }
 
 #[derive(Debug)]

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use quorumsql_observe::stats::Percentiles;
+
 use super::Reading;
-use crate::stats::Percentiles;
 
 /// A window with too few statements takes in earlier ones, up to so many in all.
 const MAX_WINDOWS: usize = 10;

@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::workload::{Class, OverAction};
+use quorumsql_types::HostgroupId;
 use tokio::sync::oneshot;
 
-use super::limits::{Demand, Policy};
 use super::meter::{Meter, MeterId, Meters};
+use super::policy::{Demand, Policy};
 use super::queue::{Place, Queue, Shares, Waiter};
 use super::refusal::{Cause, Verdict};
 use super::shedding::{self, Watched};
-use super::{Class, OverAction, Shedding, Standing};
-use crate::ids::HostgroupId;
+use super::{Shedding, Standing};
 
 /// Idle pairs of class and hostgroup are forgotten beyond so many: a hint can name any hostgroup.
 const MAX_WATCHED: usize = 4096;

@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::workload::{Allowance, Class, Limit, Scope, WorkloadConfig};
+use quorumsql_types::HostgroupId;
+
 use super::Gate;
-use crate::ids::HostgroupId;
-use crate::workload::limits::Policy;
 use crate::workload::meter::{Meter, MeterId};
+use crate::workload::policy::Policy;
 use crate::workload::shedding::{self, Effect};
-use crate::workload::{
-    AdaptiveLimit, AdaptiveSample, Allowance, Class, Limit, LimitRow, Scope, Shedding, TenantRow,
-    WorkloadConfig,
-};
+use crate::workload::{AdaptiveLimit, AdaptiveSample, LimitRow, Shedding, TenantRow};
 
 /// The lower of two limits, of which 0 is none.
 fn lower(one: u32, other: u32) -> u32 {

@@ -1,9 +1,10 @@
-use super::*;
-use crate::origin::Origin;
-use crate::workload::limits::Criteria;
-use crate::workload::{
-    AdaptiveLimit, Allowance, Breaker, Limit, Refusal, Scope, Tenant, WorkloadConfig,
+use quorumsql_config::origin::Origin;
+use quorumsql_config::workload::{
+    Allowance, Breaker, Criteria, Limit, Scope, Tenant, WorkloadConfig,
 };
+
+use super::*;
+use crate::workload::{AdaptiveLimit, Refusal};
 
 const HOSTGROUP: HostgroupId = HostgroupId(1);
 const SECOND: u64 = 1_000_000;

@@ -12,7 +12,7 @@ use super::settings::Settings;
 
 /// Why a statement cannot run on the connection.
 #[derive(Debug)]
-pub(crate) enum AlignError {
+pub enum AlignError {
     /// The server refused; the payload of its ERR goes to the client, the connection stays good.
     Refused(Vec<u8>),
     /// The connection is of no use any more.
@@ -30,7 +30,7 @@ const SCHEMA: &str = "";
 impl Backend {
     /// Sends what differs from `goal`. `changes_settings` = the command behind it is a SET or a USE: it runs though the server refuses what it
     /// may take the place of.
-    pub(crate) async fn align(
+    pub async fn align(
         &mut self,
         goal: &Settings,
         changes_settings: bool,

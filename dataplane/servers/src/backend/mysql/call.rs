@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::IdleCheck;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
@@ -12,14 +13,13 @@ use thiserror::Error;
 
 use super::Backend;
 use crate::backend::AckWait;
-use crate::config::Protocol;
 
 /// `ER_NEW_ABORTING_CONNECTION`.
 const ABORTED: u16 = 1184;
 
 /// The connection is of no use any more.
 #[derive(Debug, Error)]
-pub(crate) enum BrokenBackend {
+pub enum BrokenBackend {
     /// Socket.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -44,7 +44,7 @@ pub(crate) fn query(sql: &str) -> Vec<u8> {
 
 impl Backend {
     /// Sends a command and reads its whole answer.
-    pub(crate) async fn call(
+    pub async fn call(
         &mut self,
         question: ResponseKind,
         payload: &[u8],
@@ -126,7 +126,7 @@ impl Backend {
     }
 
     /// Whether the server is there and has said nothing unasked. It does only to say why it closes, which stays to be found again.
-    pub(crate) fn is_quiet(&mut self) -> bool {
+    pub fn is_quiet(&mut self) -> bool {
         match self.link.check_idle() {
             IdleCheck::Quiet => true,
             IdleCheck::Closed => false,
@@ -138,7 +138,7 @@ impl Backend {
     }
 
     /// Sends one command, headers included, after which an answer is due. Does not wait: a broken connection shows at its next receive.
-    pub(crate) fn send(&mut self, bytes: &[u8]) {
+    pub fn send(&mut self, bytes: &[u8]) {
         self.state.due += 1;
         self.state.is_new = false;
         self.count(bytes.get(HEADER_LEN..=HEADER_LEN).unwrap_or_default());
@@ -161,7 +161,7 @@ impl Backend {
     }
 
     /// COM_STMT_CLOSE, which has no answer, for statements by the server's ids.
-    pub(crate) fn close_statements(&mut self, ids: impl IntoIterator<Item = u32>) {
+    pub fn close_statements(&mut self, ids: impl IntoIterator<Item = u32>) {
         let mut bytes = Vec::new();
         for id in ids {
             self.count(&[byte::STMT_CLOSE]);
@@ -174,10 +174,7 @@ impl Backend {
     }
 
     /// The first row that a statement of our own selects, as texts; empty = it did not.
-    pub(crate) async fn select_row(
-        &mut self,
-        sql: &str,
-    ) -> Result<Vec<Option<String>>, BrokenBackend> {
+    pub async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
         self.ask(&[&query(sql)]).await?;
         let mut unread = Vec::new();
         let (outcome, payloads) = self.read_answer(ResponseKind::Results, &mut unread).await?;
@@ -214,7 +211,7 @@ impl Backend {
     }
 
     /// Asks whether commits of this user, and that of connection `thread`, wait for a semi-synchronous replica.
-    pub(crate) async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
+    pub async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
         const IS_ON: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
         if self.select_row(IS_ON).await?.is_empty() {
             return Ok(AckWait::Never);
@@ -233,7 +230,7 @@ impl Backend {
     }
 
     /// The session's values of these variables; empty = the server does not tell.
-    pub(crate) async fn select_variables(
+    pub async fn select_variables(
         &mut self,
         names: &[&str],
     ) -> Result<Vec<Option<String>>, BrokenBackend> {
@@ -245,7 +242,7 @@ impl Backend {
     }
 
     /// Whether the server is in service and has run a KILL since its start.
-    pub(crate) async fn has_killed(&mut self) -> Result<bool, BrokenBackend> {
+    pub async fn has_killed(&mut self) -> Result<bool, BrokenBackend> {
         const KILLS: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_kill' AND Value > 0";
         // Galera ends its connections when it loses its cluster, and goes on taking logins.
         const IS_APART: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'wsrep_cluster_status' AND Value = 'non-Primary'";
@@ -256,7 +253,7 @@ impl Backend {
     }
 
     /// Runs a statement of our own that has no result set.
-    pub(crate) async fn run(&mut self, sql: &str) -> Result<Outcome, BrokenBackend> {
+    pub async fn run(&mut self, sql: &str) -> Result<Outcome, BrokenBackend> {
         self.call(ResponseKind::Results, &query(sql)).await
     }
 }

@@ -1,10 +1,9 @@
 //! Compression towards servers whose row asks for it.
 
+use quorumsql_config::Server;
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::compression::Role;
-
-use crate::config::Server;
 
 /// What a login at `server` asks for.
 pub(super) fn wanted(server: &Server) -> Capabilities {

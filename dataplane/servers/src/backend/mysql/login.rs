@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_config::tls::TlsError;
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::auth::RsaError;
 use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientAuthError, ClientStep};
@@ -20,10 +22,10 @@ use super::settings::{Settings, handshake_id};
 use super::{
     Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
 };
-use crate::config::{Protocol, Server};
-use crate::logins::versions::has_0900_collations;
+use crate::backend::start_tls;
+use crate::known_servers::Fingerprint;
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
-use crate::tls::{Fingerprint, TlsError};
+use crate::versions::has_0900_collations;
 
 /// Capabilities that every connection wants.
 const WANTED: Capabilities = Capabilities(
@@ -42,7 +44,7 @@ const MAX_PACKET: u32 = 1 << 30;
 
 /// A connection behind its login.
 pub(crate) struct LoggedIn {
-    pub(crate) link: Link,
+    pub link: Link,
     pub(crate) thread_id: u32,
     pub(crate) product: Product,
     pub(crate) capabilities: Capabilities,
@@ -60,12 +62,12 @@ pub(crate) async fn log_in(
     let mut link = target
         .connect(Protocol::Mysql)
         .await
-        .inspect_err(|_| target.logins.versions.note_silent(target.address))?;
+        .inspect_err(|_| target.dialer.versions.note_silent(target.address))?;
     let mut packets = Packets::new(&mut link, MAX_LOGIN_PACKET);
     let payload = packets.read().await?;
     refuse(&payload)?;
     let greeting = Greeting::decode(&payload).map_err(protocol)?;
-    target.logins.versions.note(target.address, &greeting);
+    target.dialer.versions.note(target.address, &greeting);
     let capabilities = negotiate(&greeting, client)?;
     let product = Product::of(&greeting.server_version);
     let charset = handshake_id(login.charset, has_0900_collations(&greeting.server_version));
@@ -164,7 +166,7 @@ pub(super) async fn connect(
             is_new: true,
             is_ones_own: login.born == crate::pool::DEDICATED,
             born: worker
-                .logins
+                .dialer
                 .new_defaults
                 .load(std::sync::atomic::Ordering::Relaxed),
             prepared: PreparedStatements::new(product),
@@ -179,7 +181,7 @@ pub(super) async fn connect(
         })?
         .map_err(|reason| ConnectError::of_init_connect(&reason))?;
     worker
-        .logins
+        .dialer
         .max_packet
         .fetch_max(max_packet, Ordering::Relaxed);
     Ok(backend)
@@ -258,7 +260,7 @@ async fn answer(
     let (is_dear, payload) = (auth.is_dear(), payload.to_vec());
     let work = move || auth.on_packet(&payload).map(|step| (auth, step));
     let done = if is_dear {
-        target.logins.servers.run(&target.address.host, work).await
+        target.dialer.hashing.run(&target.address.host, work).await
     } else {
         Some(work())
     };
@@ -338,7 +340,5 @@ async fn encrypt(
     let mut payload = Vec::new();
     request.encode(&mut payload);
     packets.write(&payload).await?;
-    Ok(connector
-        .encrypt(packets.link, &target.address.host)
-        .await?)
+    Ok(start_tls(packets.link, connector, &target.address.host).await?)
 }

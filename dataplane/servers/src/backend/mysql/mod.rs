@@ -1,22 +1,24 @@
 //! Connections to MySQL and MariaDB servers.
 
-pub(crate) mod align;
-pub(crate) mod call;
+pub mod align;
+pub mod call;
 mod compression;
 mod init;
 pub(crate) mod login;
 pub(crate) mod packets;
-pub(crate) mod prepared;
+pub mod prepared;
 mod reset;
-pub(crate) mod rows;
-pub(crate) mod settings;
+pub mod rows;
+pub mod settings;
 
 use std::fmt;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
 
+use quorumsql_config::{ConnectionSetup, Protocol, Server};
 use quorumsql_io::{Chunk, Link};
+use quorumsql_observe::stats::WorkerCells;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::server_auth::Proof;
@@ -24,16 +26,14 @@ use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, Status};
 use tokio::sync::oneshot;
 
-use crate::config::{ConnectionSetup, Protocol, Server};
-use crate::logins::versions::is_mariadb;
 use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
-use crate::stats::WorkerCells;
+use crate::versions::is_mariadb;
 use prepared::PreparedStatements;
 use reset::LoginState;
 use settings::Settings;
 
 /// Capabilities of a client that change what a server answers: part of the pool key.
-pub(crate) const KEY_CAPABILITIES: Capabilities = Capabilities(
+pub const KEY_CAPABILITIES: Capabilities = Capabilities(
     Capabilities::FOUND_ROWS.0
         | Capabilities::LONG_FLAG.0
         | Capabilities::NO_SCHEMA.0
@@ -51,30 +51,30 @@ pub(crate) const KEY_CAPABILITIES: Capabilities = Capabilities(
 
 /// MySQL and MariaDB for the pool.
 #[derive(Debug)]
-pub(crate) struct Mysql;
+pub struct Mysql;
 
 /// What a login at a server needs beside the pool key.
 #[derive(Clone, Debug)]
-pub(crate) struct ServerLogin {
+pub struct ServerLogin {
     /// What the client proved.
-    pub(crate) proof: Proof,
+    pub proof: Proof,
     /// Collation id of its handshake.
-    pub(crate) charset: u8,
-    /// Connections that were opened before this value of `Logins::new_defaults` are not for it.
-    pub(crate) born: u64,
+    pub charset: u8,
+    /// Connections that were opened before this value of `Dialer::new_defaults` are not for it.
+    pub born: u64,
 }
 
 /// A server connection, logged in.
-pub(crate) struct Backend {
-    pub(crate) link: Link,
-    pub(crate) state: BackendState,
+pub struct Backend {
+    pub link: Link,
+    pub state: BackendState,
     /// Of the worker that has it.
     cells: Arc<WorkerCells>,
 }
 
 /// Whose server it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Product {
+pub enum Product {
     /// MySQL.
     Mysql,
     /// MariaDB.
@@ -94,44 +94,44 @@ impl Product {
 
 /// What is known of it.
 #[derive(Debug)]
-pub(crate) struct BackendState {
+pub struct BackendState {
     /// The server's id of it, for KILL.
-    pub(crate) thread_id: u32,
+    pub thread_id: u32,
     /// Whose server it is.
-    pub(crate) product: Product,
+    pub product: Product,
     /// Negotiated.
-    pub(crate) capabilities: Capabilities,
+    pub capabilities: Capabilities,
     /// That of the hostgroup for which it was opened.
-    pub(crate) setup: Option<Arc<ConnectionSetup>>,
+    pub setup: Option<Arc<ConnectionSetup>>,
     /// What is set on it.
-    pub(crate) settings: Settings,
+    pub settings: Settings,
     /// Commands whose answers have not come to their end.
-    pub(crate) due: u32,
+    pub due: u32,
     /// Status of the last answer that had one.
-    pub(crate) status: Status,
+    pub status: Status,
     /// Something has run since that may have begun a transaction and whose answer, an error, had no status.
-    pub(crate) in_doubt: bool,
+    pub in_doubt: bool,
     /// KILL QUERYs that were sent for its statement, and would hit the next one: each is ready when the server has it.
-    pub(crate) kills: Vec<oneshot::Receiver<()>>,
+    pub kills: Vec<oneshot::Receiver<()>>,
     /// What others would find on it.
-    pub(crate) traces: Traces,
+    pub traces: Traces,
     /// Its `LAST_INSERT_ID()` is surely the session's.
-    pub(crate) has_insert_id: bool,
+    pub has_insert_id: bool,
     /// What it had behind its login.
     login: LoginState,
     /// It is as behind its login, or its last reset.
     pub(crate) is_new: bool,
     /// It must not go to another session, reset or not: it has told its id, or keeps the texts of statements.
-    pub(crate) is_ones_own: bool,
-    /// `Logins::new_defaults` when it was opened.
+    pub is_ones_own: bool,
+    /// `Dialer::new_defaults` when it was opened.
     pub(crate) born: u64,
     /// Prepared statements.
-    pub(crate) prepared: PreparedStatements,
+    pub prepared: PreparedStatements,
 }
 
 /// What a session may have left on its connection beside its settings.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Traces {
+pub enum Traces {
     /// Nothing.
     Nothing,
     /// Of a statement: its warnings, its error, its insert id.
@@ -142,31 +142,31 @@ pub(crate) enum Traces {
 
 /// What an answer changed that the session must know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct SessionChanges {
+pub struct SessionChanges {
     /// The schema; it is in [`BackendState::settings`].
-    pub(crate) schema: bool,
+    pub schema: bool,
     /// Something that is not tracked.
-    pub(crate) untracked: bool,
+    pub untracked: bool,
 }
 
 impl BackendState {
     /// Whether a transaction is open.
-    pub(crate) fn in_transaction(&self) -> bool {
+    pub fn in_transaction(&self) -> bool {
         self.status.contains(Status::IN_TRANS)
     }
 
     /// MySQL tells that the session has changed with the next OK, not with the EOF of the result set that changed it.
-    pub(crate) fn tells_late(&self) -> bool {
+    pub fn tells_late(&self) -> bool {
         self.product == Product::Mysql && !self.capabilities.contains(Capabilities::DEPRECATE_EOF)
     }
 
     /// It has more of these from now on.
-    pub(crate) fn leave(&mut self, traces: Traces) {
+    pub fn leave(&mut self, traces: Traces) {
         self.traces = self.traces.max(traces);
     }
 
     /// Takes over what an answer says about the connection.
-    pub(crate) fn on_answer(&mut self, answer: &ServerResponse) -> SessionChanges {
+    pub fn on_answer(&mut self, answer: &ServerResponse) -> SessionChanges {
         if let Some(status) = answer.status {
             (self.status, self.in_doubt) = (status, false);
             self.settings.autocommit = status.contains(Status::AUTOCOMMIT);

@@ -16,20 +16,20 @@ const MAX_BYTES: usize = 1 << 20;
 /// What makes two prepared statements the same on a server: names, literals and functions of a text are resolved when it is prepared. The
 /// sessions of a worker share those that are equal.
 #[derive(PartialEq, Eq, Debug)]
-pub(crate) struct StatementText {
+pub struct StatementText {
     /// Of the rest: what differs here differs.
-    pub(crate) hash: u64,
+    pub hash: u64,
     /// Text.
-    pub(crate) sql: Box<[u8]>,
+    pub sql: Box<[u8]>,
     /// Schema in which it was prepared.
-    pub(crate) schema: Box<str>,
+    pub schema: Box<str>,
     /// Variables under which servers read it.
-    pub(crate) variables: Arc<Variables>,
+    pub variables: Arc<Variables>,
 }
 
 impl StatementText {
     /// Hashes once.
-    pub(crate) fn new(sql: &[u8], schema: &str, variables: &Arc<Variables>) -> Self {
+    pub fn new(sql: &[u8], schema: &str, variables: &Arc<Variables>) -> Self {
         let mut hasher = DefaultHasher::new();
         (sql, schema, variables).hash(&mut hasher);
         Self {
@@ -41,8 +41,8 @@ impl StatementText {
     }
 
     /// A text that is prepared in schema `s`.
-    #[cfg(test)]
-    pub(crate) fn of(sql: &[u8]) -> Arc<Self> {
+    #[cfg(any(test, feature = "test-util"))]
+    pub fn of(sql: &[u8]) -> Arc<Self> {
         Arc::new(Self::new(sql, "s", &Arc::default()))
     }
 }
@@ -55,13 +55,13 @@ impl Hash for StatementText {
 
 /// A client's statement, bound to values: what decides by which of a server's statements it can be executed.
 #[derive(Debug)]
-pub(crate) struct BoundStatement {
+pub struct BoundStatement {
     /// The client's id of it.
-    pub(crate) id: u32,
+    pub id: u32,
     /// What it is to servers.
-    pub(crate) text: Arc<StatementText>,
+    pub text: Arc<StatementText>,
     /// Kinds of its values.
-    pub(crate) kinds: Vec<ParameterKind>,
+    pub kinds: Vec<ParameterKind>,
 }
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl ServerStatement {
 
 /// The statements, most recently used last.
 #[derive(Debug)]
-pub(crate) struct PreparedStatements {
+pub struct PreparedStatements {
     prepared: Vec<ServerStatement>,
     /// Types of parameters outlive an execution.
     keeps_types: bool,
@@ -115,7 +115,7 @@ impl PreparedStatements {
     }
 
     /// The hashes of their texts.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = u64> {
+    pub fn keys(&self) -> impl Iterator<Item = u64> {
         self.prepared.iter().map(|prepared| prepared.text.hash)
     }
 
@@ -134,12 +134,12 @@ impl PreparedStatements {
     }
 
     /// Whether a client's statement can be executed at once.
-    pub(crate) fn has(&self, statement: &BoundStatement) -> bool {
+    pub fn has(&self, statement: &BoundStatement) -> bool {
         self.position(statement).is_some()
     }
 
     /// The server's id of the statement by which a client's is to be executed; it becomes the most recently used. `None` = there is none.
-    pub(crate) fn execute(&mut self, statement: &BoundStatement) -> Option<u32> {
+    pub fn execute(&mut self, statement: &BoundStatement) -> Option<u32> {
         let at = self.position(statement)?;
         self.prepared[at..].rotate_left(1);
         let prepared = self.prepared.last_mut()?;
@@ -150,12 +150,12 @@ impl PreparedStatements {
     }
 
     /// A client has prepared this text anew: forgets the statements whose place that takes, and returns the server's ids of them.
-    pub(crate) fn take(&mut self, text: &StatementText) -> Vec<u32> {
+    pub fn take(&mut self, text: &StatementText) -> Vec<u32> {
         self.shed(|prepared| *prepared.text == *text)
     }
 
     /// The server has too many: forgets all that can be closed. Returns the server's ids of them.
-    pub(crate) fn take_all(&mut self) -> Vec<u32> {
+    pub fn take_all(&mut self) -> Vec<u32> {
         self.shed(|_| true)
     }
 
@@ -167,7 +167,7 @@ impl PreparedStatements {
     }
 
     /// Adds a statement. Returns the server's id of the one that must be closed for it.
-    pub(crate) fn add(&mut self, text: Arc<StatementText>, id: u32) -> Option<u32> {
+    pub fn add(&mut self, text: Arc<StatementText>, id: u32) -> Option<u32> {
         let length = |at: usize| self.prepared[at].text.sql.len();
         let mut spare = (0..self.prepared.len()).filter(|at| self.prepared[*at].cursor.is_none());
         let place = if spare.clone().map(length).sum::<usize>() > MAX_BYTES {
@@ -186,14 +186,14 @@ impl PreparedStatements {
     }
 
     /// The execution of a client's statement, which was the last one here, has opened a cursor or has not.
-    pub(crate) fn executed(&mut self, id: u32, cursor: bool) {
+    pub fn executed(&mut self, id: u32, cursor: bool) {
         if let Some(prepared) = self.prepared.last_mut() {
             prepared.cursor = cursor.then_some(id);
         }
     }
 
     /// The server's id of the statement with a client's open cursor.
-    pub(crate) fn cursor(&self, id: u32) -> Option<u32> {
+    pub fn cursor(&self, id: u32) -> Option<u32> {
         self.prepared
             .iter()
             .find(|prepared| prepared.cursor == Some(id))
@@ -201,7 +201,7 @@ impl PreparedStatements {
     }
 
     /// A client's cursor is closed.
-    pub(crate) fn close_cursor(&mut self, id: u32) {
+    pub fn close_cursor(&mut self, id: u32) {
         self.prepared
             .iter_mut()
             .filter(|prepared| prepared.cursor == Some(id))
@@ -209,7 +209,7 @@ impl PreparedStatements {
     }
 
     /// Forgets the statement with a client's open cursor. Returns the server's id.
-    pub(crate) fn take_cursor(&mut self, id: u32) -> Option<u32> {
+    pub fn take_cursor(&mut self, id: u32) -> Option<u32> {
         let at = self
             .prepared
             .iter()
@@ -218,7 +218,7 @@ impl PreparedStatements {
     }
 
     /// The statement that was executed last serves nobody any more. Returns the server's id.
-    pub(crate) fn forget_last(&mut self) -> Option<u32> {
+    pub fn forget_last(&mut self) -> Option<u32> {
         self.prepared.pop().map(|prepared| prepared.id)
     }
 

@@ -116,12 +116,12 @@ impl Backend {
     }
 
     /// Whether [`Self::reset`] would try; if not, the connection is closed after its session.
-    pub(crate) fn may_be_reset_for_others(&self) -> bool {
+    pub fn may_be_reset_for_others(&self) -> bool {
         !self.state.login.is_lost_by_reset && !self.state.is_ones_own
     }
 
     /// Takes all session state but the schema off the connection, so that it may serve another client. `false` = it must be closed instead.
-    pub(crate) async fn reset(&mut self) -> Result<bool, BrokenBackend> {
+    pub async fn reset(&mut self) -> Result<bool, BrokenBackend> {
         if self.state.is_new {
             return Ok(true);
         }
@@ -195,7 +195,7 @@ impl Backend {
     }
 
     /// Whether the server can report changes of the session.
-    pub(crate) fn has_reports(&self) -> bool {
+    pub fn has_reports(&self) -> bool {
         self.state
             .capabilities
             .contains(Capabilities::SESSION_TRACK)

@@ -12,16 +12,16 @@ use super::call::BrokenBackend;
 
 /// The types of a result's columns, and the values of one of them.
 #[derive(Debug, Default)]
-pub(crate) struct Selected {
-    pub(crate) types: Vec<u8>,
+pub struct Selected {
+    pub types: Vec<u8>,
     /// Without NULLs.
-    pub(crate) values: Vec<Vec<u8>>,
+    pub values: Vec<Vec<u8>>,
     /// There were more values than may be kept.
-    pub(crate) is_cut: bool,
+    pub is_cut: bool,
 }
 
 /// An answer as far as it has come.
-pub(crate) struct Selection {
+pub struct Selection {
     scanner: ResponseScanner,
     unread: Vec<u8>,
     /// The column that is kept.
@@ -37,7 +37,7 @@ pub(crate) struct Selection {
 
 impl Backend {
     /// Sends a statement, of whose result up to `room` bytes of one `column` are wanted.
-    pub(crate) fn select(&mut self, sql: &[u8], column: usize, room: usize) -> Selection {
+    pub fn select(&mut self, sql: &[u8], column: usize, room: usize) -> Selection {
         let mut bytes = Vec::new();
         PacketWriter::new(&mut bytes, 0).payload(&[&[byte::QUERY], sql].concat());
         self.send(&bytes);
@@ -54,7 +54,7 @@ impl Backend {
     }
 
     /// Reads the answer to its end. The inner error is the payload of the server's.
-    pub(crate) async fn selected(
+    pub async fn selected(
         &mut self,
         selection: &mut Selection,
     ) -> Result<Result<Selected, Vec<u8>>, BrokenBackend> {

@@ -4,18 +4,18 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorumsql_config::intern::Interner;
 use quorumsql_wire::mysql::charset;
 use quorumsql_wire::sql::{ACCESS_MODE, Encoding, ISOLATION, NAMES, NAMES_COLLATE, SettingChanges};
 
 use super::Product;
-use crate::intern::Interner;
 
 /// Variables that a session has set, with the literal to set them by, by the words before it: a name in lower case, [`NAMES`],
 /// [`NAMES_COLLATE`], [`ISOLATION`] or [`ACCESS_MODE`]. What is not in it has the server's default.
 pub(crate) type Variables = BTreeMap<&'static str, String>;
 
 /// The one variable whose value the server tells: it may be computed from the old one, and changes how statements are read.
-pub(crate) const SQL_MODE: &str = "sql_mode";
+pub const SQL_MODE: &str = "sql_mode";
 
 /// Stands for the character sets that the server gives a login; its literal is the handshake's.
 const LOGIN_NAMES: &str = "NAMES OF LOGIN";
@@ -43,7 +43,7 @@ const COUPLED: [[&str; 2]; 3] = [
 
 /// The statement after which a server tells of `sql_mode` and of every other change of the session, beside what it tells clients anyway.
 /// MariaDB's Connector/J must hear of the isolation level, or it leaves out SETs of it. That has a new name since MariaDB 11.1.1 and MySQL 5.7.20.
-pub(crate) const REPORT_CHANGES: &str = "SET session_track_system_variables=CONCAT('autocommit,character_set_client,\
+pub const REPORT_CHANGES: &str = "SET session_track_system_variables=CONCAT('autocommit,character_set_client,\
      character_set_connection,character_set_results,time_zone,sql_mode,', \
      IF(0 /*M!110101 +1*/ /*!50720 +1*/, 'transaction_isolation', 'tx_isolation')), \
      session_track_schema=ON, session_track_transaction_info=OFF, session_track_state_change=ON";
@@ -55,25 +55,25 @@ thread_local! {
 
 /// What a session has set, and what a server connection has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// Current schema, empty if there is none.
-    pub(crate) schema: String,
+    pub schema: String,
     /// `autocommit`.
-    pub(crate) autocommit: bool,
+    pub autocommit: bool,
     /// MULTI_STATEMENTS, as COM_SET_OPTION changes it.
-    pub(crate) multi_statements: bool,
+    pub multi_statements: bool,
     /// All else.
-    pub(crate) variables: Arc<Variables>,
+    pub variables: Arc<Variables>,
 }
 
 impl Settings {
     /// Behind a login with this collation id.
-    pub(crate) fn of_login(charset: u8, multi_statements: bool) -> Self {
+    pub fn of_login(charset: u8, multi_statements: bool) -> Self {
         Self::with_names(LOGIN_NAMES, charset, multi_statements)
     }
 
     /// The same behind COM_RESET_CONNECTION.
-    pub(crate) fn of_reset(charset: u8, multi_statements: bool) -> Self {
+    pub fn of_reset(charset: u8, multi_statements: bool) -> Self {
         Self::with_names(RESET_NAMES, charset, multi_statements)
     }
 
@@ -88,7 +88,7 @@ impl Settings {
     }
 
     /// Takes over what a SET says.
-    pub(crate) fn apply(&mut self, changes: &SettingChanges) {
+    pub fn apply(&mut self, changes: &SettingChanges) {
         self.autocommit = changes.autocommit.unwrap_or(self.autocommit);
         if changes.variables.is_empty() {
             return;
@@ -108,7 +108,7 @@ impl Settings {
 
     /// Whether a connection with these can get those of `goal` one by one. Nothing takes a schema off it, and a variable only a reset: not
     /// `= DEFAULT`, which MySQL 9 takes for OFF with `foreign_key_checks`.
-    pub(crate) fn can_become(&self, goal: &Self) -> bool {
+    pub fn can_become(&self, goal: &Self) -> bool {
         let is_foreign =
             |name: &&str| !goal.variables.contains_key(name) && !OF_NAMES.contains(name);
         (self.schema.is_empty() || !goal.schema.is_empty())
@@ -144,7 +144,7 @@ impl Settings {
     }
 
     /// How `sql` is to be read; as most texts, if it is ASCII. Cost: a look at each byte.
-    pub(crate) fn encoding(&self, sql: &[u8]) -> Encoding {
+    pub fn encoding(&self, sql: &[u8]) -> Encoding {
         if sql.is_ascii() {
             return Encoding::Plain;
         }
@@ -155,7 +155,7 @@ impl Settings {
     }
 
     /// Double quotes hold names.
-    pub(crate) fn ansi_quotes(&self) -> bool {
+    pub fn ansi_quotes(&self) -> bool {
         self.variables.get(SQL_MODE).is_some_and(|modes| {
             modes
                 .trim_matches('\'')
@@ -170,7 +170,7 @@ fn shared(variables: Variables) -> Arc<Variables> {
 }
 
 /// The literal of `sql_mode` as a server told it. `None` = a mode in which statements are read by another grammar.
-pub(crate) fn sql_mode(told: &[u8]) -> Option<String> {
+pub fn sql_mode(told: &[u8]) -> Option<String> {
     let mode = std::str::from_utf8(told).ok()?;
     let is_plain = mode.bytes().all(|byte| {
         byte.is_ascii_uppercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b',')
@@ -193,7 +193,7 @@ pub(super) fn handshake_id(id: u8, has_0900: bool) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::logins::versions::has_0900_collations;
+    use crate::versions::has_0900_collations;
 
     fn after(variables: &[(&'static str, &str)]) -> Settings {
         let variables = variables

@@ -1,7 +1,9 @@
 //! Cancelling what a server runs.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
+use quorumsql_config::tls::{ServerTls, TlsError};
+use quorumsql_config::{Protocol, ServerAddress};
 use quorumsql_wire::pgsql::{backend, frontend, startup};
 use tokio::sync::oneshot;
 
@@ -9,38 +11,36 @@ use super::login::{encrypt, log_in};
 use super::messages::MessageReader;
 use super::{BackendError, Credentials};
 use crate::backend::{AckWait, LoginTarget, stop_in_background};
-use crate::config::{Protocol, ServerAddress};
-use crate::tls::{ServerTls, TlsError};
-use crate::worker::WorkerContext;
+use crate::pool::WorkerResources;
 
 /// Where and how to cancel.
 #[derive(Clone, Debug)]
-pub(crate) struct CancelKey {
-    pub(crate) address: ServerAddress,
+pub struct CancelKey {
+    pub address: ServerAddress,
     pub(crate) tls: ServerTls,
-    pub(crate) pid: u32,
+    pub pid: u32,
     pub(crate) secret: Box<[u8]>,
 }
 
 /// Ready when the server has got the request, or nobody tries any more.
-pub(crate) type CancelRequest = oneshot::Receiver<()>;
+pub type CancelRequest = oneshot::Receiver<()>;
 
 /// Sends a cancel request on a connection of its own, in the background, if `is_wanted` says so. The server answers with nothing but closing.
-pub(crate) fn send_cancel(
-    ctx: &Rc<WorkerContext>,
+pub fn send_cancel(
+    worker: &WorkerResources,
     key: CancelKey,
     is_wanted: impl Future<Output = bool> + 'static,
 ) -> CancelRequest {
-    let worker = Rc::clone(ctx);
+    let (dialer, chunks) = (Arc::clone(&worker.dialer), worker.chunks().clone());
     stop_in_background(
-        ctx.ticker(),
+        worker.ticker(),
         format!("a cancel request to {}", key.address),
         async move {
             if !is_wanted.await {
                 return Ok(());
             }
-            let mut link = worker.logins.names[Protocol::Pgsql.index()]
-                .connect(&key.address, worker.chunks())
+            let mut link = dialer.names[Protocol::Pgsql.index()]
+                .connect(&key.address, &chunks)
                 .await?;
             encrypt(&mut link, &key.address, &key.tls).await?;
             let mut request = Vec::with_capacity(16);
@@ -54,8 +54,8 @@ pub(crate) fn send_cancel(
 }
 
 /// Asks, on a connection of its own, whether commits of this user, and that of the connection with `key`, wait for a synchronous standby.
-pub(crate) async fn ack_wait(
-    ctx: &WorkerContext,
+pub async fn ack_wait(
+    worker: &WorkerResources,
     key: &CancelKey,
     credentials: Credentials<'_>,
 ) -> Result<AckWait, BackendError> {
@@ -63,8 +63,8 @@ pub(crate) async fn ack_wait(
     let target = LoginTarget {
         address: &key.address,
         tls: &key.tls,
-        logins: &ctx.logins,
-        chunks: ctx.chunks(),
+        dialer: &worker.dialer,
+        chunks: worker.chunks(),
     };
     let mut link = log_in(target, credentials).await?.link;
     let sql = format!(

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -9,27 +10,26 @@ use quorumsql_wire::pgsql::sqlstate;
 
 use super::login::connect;
 use super::{BackendError, ConnectionState, Credentials, PgBackend};
-use crate::config::{Protocol, Server};
+use crate::backend::pgsql::names::SettingNames;
 use crate::pool::{
     ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
 };
-use crate::session::pgsql::names::SettingNames;
 
 /// PostgreSQL, for the pool.
 #[derive(Debug)]
-pub(crate) struct Pgsql;
+pub struct Pgsql;
 
 /// What a login needs beside the pool key, and what an idle connection must suit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Login {
+pub struct Login {
     /// Password as stored, or what the client has revealed in place of a stored hash.
-    pub(crate) password: String,
+    pub password: String,
     /// How often what new sessions begin with had changed before it: older connections are not for it.
-    pub(crate) born: u64,
+    pub born: u64,
     /// The custom settings that the session may have used.
-    pub(crate) names: SettingNames,
+    pub names: SettingNames,
     /// It takes connections that have seen others.
-    pub(crate) takes_any_names: bool,
+    pub takes_any_names: bool,
 }
 
 impl Dialect for Pgsql {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_config::tls::{ServerTls, TlsError};
+use quorumsql_config::{Protocol, Server, ServerAddress};
 use quorumsql_io::{Endpoint, Link};
 use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth, ClientStep};
 use quorumsql_wire::pgsql::backend::{self, tag};
@@ -14,10 +16,9 @@ use quorumsql_wire::pgsql::startup::{self, ACCEPT_TLS, REFUSE_ENCRYPTION};
 use super::super::LoginTarget;
 use super::messages::MessageReader;
 use super::{BackendError, CancelKey, ConnectionState, PgBackend};
-use crate::config::{Protocol, Server, ServerAddress};
+use crate::backend::pgsql::settings::Settings;
+use crate::backend::start_tls;
 use crate::pool::WorkerResources;
-use crate::session::pgsql::settings::Settings;
-use crate::tls::{ServerTls, TlsError};
 
 /// Most bytes that a server sends during a login.
 const LOGIN_CAP: usize = 65_536;
@@ -26,25 +27,25 @@ const MAX_PARAMETERS: usize = 256;
 
 /// As whom, where to, and with what.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Credentials<'a> {
-    pub(crate) user: &'a str,
+pub struct Credentials<'a> {
+    pub user: &'a str,
     /// As stored, or the text of a key that a client has proved.
-    pub(crate) password: &'a str,
-    pub(crate) database: &'a str,
+    pub password: &'a str,
+    pub database: &'a str,
     /// Parameters that RESET leads back to.
-    pub(crate) startup: &'a [(String, String)],
+    pub startup: &'a [(String, String)],
 }
 
 /// A connection behind its login.
-pub(crate) struct LoggedIn {
-    pub(crate) link: Link,
+pub struct LoggedIn {
+    pub link: Link,
     /// Bodies of its ParameterStatus messages.
     pub(crate) parameters: Vec<Vec<u8>>,
     pub(crate) key: Option<CancelKey>,
 }
 
 /// Opens a connection and logs in. Bounded by the caller's deadline; dropping the future abandons the attempt.
-pub(crate) async fn log_in(
+pub async fn log_in(
     target: LoginTarget<'_>,
     credentials: Credentials<'_>,
 ) -> Result<LoggedIn, BackendError> {
@@ -103,7 +104,7 @@ async fn authenticate(
     } else {
         CleartextPolicy::Refuse
     };
-    let keys = Arc::clone(&target.logins.keys);
+    let keys = Arc::clone(&target.dialer.keys);
     let mut auth = ClientAuth::new(credentials.user, credentials.password, policy)
         .bound_to(end_point(link))
         .remembering(keys);
@@ -122,7 +123,7 @@ async fn authenticate(
             (auth, step, out)
         };
         let done = if is_dear {
-            target.logins.servers.run(&target.address.host, work).await
+            target.dialer.hashing.run(&target.address.host, work).await
         } else {
             Some(work())
         };
@@ -147,7 +148,7 @@ pub(crate) async fn connect(
     server: &Server,
     credentials: Credentials<'_>,
 ) -> Result<PgBackend, BackendError> {
-    let born = worker.logins.new_defaults.load(Ordering::Relaxed);
+    let born = worker.dialer.new_defaults.load(Ordering::Relaxed);
     let setup = server.attributes.setup.clone();
     // Of equal names the last counts, which is the client's.
     let of_client = credentials
@@ -188,7 +189,7 @@ pub(crate) async fn connect(
 }
 
 /// Fresh randomness for SCRAM.
-pub(crate) fn nonce() -> std::io::Result<[u8; NONCE_BYTES]> {
+pub fn nonce() -> std::io::Result<[u8; NONCE_BYTES]> {
     let mut bytes = [0; NONCE_BYTES];
     getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;
     Ok(bytes)
@@ -217,7 +218,7 @@ pub(super) async fn encrypt(
     link.send_bytes(&request).await?;
     let answer = link.recv().await?;
     match answer[..] {
-        [ACCEPT_TLS] => connector.encrypt(link, &address.host).await,
+        [ACCEPT_TLS] => start_tls(link, connector, &address.host).await,
         [REFUSE_ENCRYPTION] => tls.not_offered(),
         [ACCEPT_TLS, ..] => Err(TlsError::PlainBytes),
         [] => Err(std::io::Error::new(

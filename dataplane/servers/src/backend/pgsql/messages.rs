@@ -7,23 +7,23 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{WireError, frame, frontend};
 
 use super::{BackendError, PgBackend, ends_connection};
-use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::session::pgsql::settings::{Settings, encode};
+use crate::backend::pgsql::names::SettingNames;
+use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use crate::backend::pgsql::settings::{Settings, encode};
 
 /// Most bytes that a server answers to a command of ours.
 const ANSWER_LIMIT: usize = 1 << 20;
 
 /// Reads what a server says.
-pub(crate) struct MessageReader<'a> {
-    pub(crate) link: &'a mut Link,
+pub struct MessageReader<'a> {
+    pub link: &'a mut Link,
     buffer: Vec<u8>,
     /// Bytes that the server may still send.
     limit: usize,
 }
 
 impl<'a> MessageReader<'a> {
-    pub(crate) fn new(link: &'a mut Link, limit: usize) -> Self {
+    pub fn new(link: &'a mut Link, limit: usize) -> Self {
         Self {
             link,
             buffer: Vec::new(),
@@ -32,7 +32,7 @@ impl<'a> MessageReader<'a> {
     }
 
     /// Tag and body of the next message.
-    pub(crate) async fn next(&mut self) -> Result<(u8, Vec<u8>), BackendError> {
+    pub async fn next(&mut self) -> Result<(u8, Vec<u8>), BackendError> {
         loop {
             if let Some(frame) = frame::decode(&self.buffer, self.limit)? {
                 let message = (frame.tag, frame.body.to_vec());
@@ -74,7 +74,7 @@ impl<'a> MessageReader<'a> {
     }
 
     /// Whoever reads next reads what has come already.
-    pub(crate) fn unread(self) {
+    pub fn unread(self) {
         self.link.unread(Chunk::from_vec(self.buffer));
     }
 
@@ -91,7 +91,7 @@ impl PgBackend {
     ///
     /// # Errors
     /// The server refuses a value ([`BackendError::Server`]), or the connection must be closed.
-    pub(crate) async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
+    pub async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
         let steps = self.state.steps_to(want);
         if !steps.is_empty() {
             let mut request = Vec::with_capacity(256);
@@ -103,7 +103,7 @@ impl PgBackend {
     }
 
     /// Defines those of the custom settings that the connection does not know, without a value.
-    pub(crate) async fn define(&mut self, names: &SettingNames) -> Result<(), BackendError> {
+    pub async fn define(&mut self, names: &SettingNames) -> Result<(), BackendError> {
         let unknown = names.iter().filter(|name| !self.state.names.has(name));
         let steps: Vec<_> = unknown.map(|name| (name, None)).collect();
         if steps.is_empty() {
@@ -119,7 +119,7 @@ impl PgBackend {
     ///
     /// # Errors
     /// The connection must be closed.
-    pub(crate) async fn reset(&mut self) -> Result<(), BackendError> {
+    pub async fn reset(&mut self) -> Result<(), BackendError> {
         let rollback = if self.status == TransactionStatus::Idle {
             ""
         } else {

@@ -2,35 +2,40 @@
 
 mod cancel;
 mod dialect;
-pub(crate) mod login;
-pub(crate) mod messages;
+pub mod login;
+pub mod messages;
+pub mod names;
+pub mod pending;
+pub mod prepared;
 mod read_only;
+pub mod settings;
 
 use std::fmt;
 use std::sync::Arc;
 
+use quorumsql_config::ConnectionSetup;
+use quorumsql_config::tls::TlsError;
 use quorumsql_io::Link;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::scanner::{MessagePart, Scanner};
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::config::ConnectionSetup;
-use crate::notifiers::Notifier;
-use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pending::PendingResponses;
-use crate::session::pgsql::prepared::HeldStatements;
-use crate::session::pgsql::settings::{
+use crate::backend::pgsql::names::SettingNames;
+use crate::backend::pgsql::pending::PendingResponses;
+use crate::backend::pgsql::prepared::HeldStatements;
+use crate::backend::pgsql::settings::{
     APPLICATION_NAME, ParameterChange, Settings, encode, name_before_16,
 };
-use crate::tls::{TlsError, UnknownServer};
+use crate::known_servers::UnknownServer;
+use crate::notifiers::Notifier;
 
-pub(crate) use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
-pub(crate) use dialect::{Login, Pgsql};
-pub(crate) use login::{Credentials, nonce};
+pub use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
+pub use dialect::{Login, Pgsql};
+pub use login::{Credentials, nonce};
 
 /// The start-up parameter that asks for a replication connection.
-pub(crate) const REPLICATION: &str = "replication";
+pub const REPLICATION: &str = "replication";
 
 /// PostgreSQL 18 reports 16 parameters; a server that invents names is not followed.
 const REPORT_LIMIT: usize = 64;
@@ -39,61 +44,61 @@ const REPORT_LIMIT: usize = 64;
 type ReportedParameter = (Box<[u8]>, Box<[u8]>);
 
 /// One connection with everything that we know of its state.
-pub(crate) struct PgBackend {
-    pub(crate) link: Link,
-    pub(crate) scanner: Scanner,
-    pub(crate) status: TransactionStatus,
+pub struct PgBackend {
+    pub link: Link,
+    pub scanner: Scanner,
+    pub status: TransactionStatus,
     /// What it still owes.
-    pub(crate) due: PendingResponses,
+    pub due: PendingResponses,
     /// A cancel request that is under way: it would hit whatever runs next.
-    pub(crate) cancel: Option<CancelRequest>,
+    pub cancel: Option<CancelRequest>,
     /// Something is there that no reset ends: it must not go to another client.
-    pub(crate) tainted: bool,
-    pub(crate) state: ConnectionState,
+    pub tainted: bool,
+    pub state: ConnectionState,
 }
 
 /// What is known of a connection on which nothing runs.
 #[derive(Default)]
-pub(crate) struct ConnectionState {
-    pub(crate) prepared: HeldStatements,
+pub struct ConnectionState {
+    pub prepared: HeldStatements,
     /// Settings that it was opened with: what RESET leads to.
-    pub(crate) opened: Settings,
+    pub opened: Settings,
     /// That of the hostgroup for which it was opened.
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// Settings that it has.
-    pub(crate) settings: Settings,
+    pub settings: Settings,
     /// How often what new sessions begin with had changed before it was opened.
     pub(crate) born: u64,
     /// The stamp of the session that was the last to use sequences on it; 0 = none has.
-    pub(crate) sequences: u64,
+    pub sequences: u64,
     /// Its role or database is read-only by default, though its server is not.
-    pub(crate) is_read_only_account: bool,
+    pub is_read_only_account: bool,
     /// The custom settings that it may have seen.
-    pub(crate) names: SettingNames,
+    pub names: SettingNames,
     /// The session whose plans it has; 0 = none.
-    pub(crate) planned_by: u32,
+    pub planned_by: u32,
     /// Settings that decide what literals mean have changed since its plans were discarded last.
-    pub(crate) has_other_literals: bool,
+    pub has_other_literals: bool,
     /// An event trigger has run at its login.
-    pub(crate) has_login_trigger: bool,
+    pub has_login_trigger: bool,
     /// What it has said of itself behind its login, which a reset must bring back.
     at_login: Vec<u8>,
     /// As reported last, in the order in which they first came.
     report: Vec<ReportedParameter>,
     /// To cancel what it runs; `None` for servers that tell no key.
-    pub(crate) key: Option<CancelKey>,
+    pub key: Option<CancelKey>,
     /// Tells listeners whose notifications come from it.
-    pub(crate) notifier: Option<Notifier>,
+    pub notifier: Option<Notifier>,
 }
 
 /// Whether an error of this severity ends the connection it came on.
-pub(crate) fn ends_connection(severity: Severity) -> bool {
+pub fn ends_connection(severity: Severity) -> bool {
     matches!(severity, Severity::Fatal | Severity::Panic)
 }
 
 /// Why a connection cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BackendError {
+pub enum BackendError {
     /// The server refused, in its own words.
     #[error("{}", .0.message)]
     Server(Box<ErrorFields>),
@@ -125,7 +130,7 @@ pub(crate) enum BackendError {
 
 impl ConnectionState {
     /// Notes a ParameterStatus.
-    pub(crate) fn note_parameter(&mut self, name: &[u8], value: &[u8]) {
+    pub fn note_parameter(&mut self, name: &[u8], value: &[u8]) {
         if let Some((_, known)) = self.report.iter_mut().find(|(known, _)| **known == *name) {
             *known = value.into();
         } else if self.report.len() < REPORT_LIMIT {
@@ -141,7 +146,7 @@ impl ConnectionState {
     }
 
     /// What it reported last of `name`.
-    pub(crate) fn reported(&self, name: &str) -> Option<&str> {
+    pub fn reported(&self, name: &str) -> Option<&str> {
         let (_, value) = self
             .report
             .iter()
@@ -150,19 +155,19 @@ impl ConnectionState {
     }
 
     /// The names and last values of all reported parameters.
-    pub(crate) fn reports(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    pub fn reports(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.report.iter().map(|(name, value)| (&**name, &**value))
     }
 
     /// The ParameterStatus messages of a welcome.
-    pub(crate) fn welcome(&self, out: &mut Vec<u8>) {
+    pub fn welcome(&self, out: &mut Vec<u8>) {
         self.report
             .iter()
             .for_each(|(name, value)| backend::parameter_status(out, name, value));
     }
 
     /// What gives it the settings of a session. Those that its hostgroup ignores go back to their first values.
-    pub(crate) fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
+    pub fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
         let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
         want.align(&self.settings)
             .into_iter()
@@ -181,7 +186,7 @@ impl ConnectionState {
     }
 
     /// Appends what takes these steps on this server.
-    pub(crate) fn encode_steps(&self, out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
+    pub fn encode_steps(&self, out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
         // The name is the last step.
         if let [others @ .., (APPLICATION_NAME, Some(name))] = steps
             && name.contains('\\')
@@ -194,7 +199,7 @@ impl ConnectionState {
     }
 
     /// `init_connect`, if it does more than set parameters.
-    pub(crate) fn init_connect(&self) -> Option<String> {
+    pub fn init_connect(&self) -> Option<String> {
         self.setup
             .as_ref()
             .map(|setup| setup.statements.clone())
@@ -202,7 +207,7 @@ impl ConnectionState {
     }
 
     /// DISCARD ALL has been done on it.
-    pub(crate) fn forget(&mut self) {
+    pub fn forget(&mut self) {
         self.prepared.clear();
         (self.sequences, self.planned_by) = (0, 0);
     }
@@ -228,7 +233,7 @@ impl PgBackend {
     }
 
     /// Whether no cancel request is under way.
-    pub(crate) fn is_spared(&mut self) -> bool {
+    pub fn is_spared(&mut self) -> bool {
         if self
             .cancel
             .as_mut()

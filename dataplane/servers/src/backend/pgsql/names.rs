@@ -7,17 +7,17 @@
 use quorumsql_wire::sql::SessionChange;
 
 /// Stands for names that no text tells, such as those that a function sets.
-pub(crate) const UNKNOWN_NAMES: &str = "";
+pub const UNKNOWN_NAMES: &str = "";
 /// Names that are told apart.
 const LIMIT: usize = 256;
 
 /// Sorted.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub(crate) struct SettingNames(Vec<Box<str>>);
+pub struct SettingNames(Vec<Box<str>>);
 
 impl SettingNames {
     /// Adds a name, unless it is one of the server's own settings.
-    pub(crate) fn add(&mut self, name: &str) {
+    pub fn add(&mut self, name: &str) {
         let name = if self.0.len() < LIMIT || self.has(name) {
             name
         } else {
@@ -31,7 +31,7 @@ impl SettingNames {
     }
 
     /// Adds those that these changes define. A RESET does, too.
-    pub(crate) fn add_those_of(&mut self, changes: &[SessionChange]) {
+    pub fn add_those_of(&mut self, changes: &[SessionChange]) {
         for change in changes {
             match change {
                 SessionChange::Unread(name) if name.is_empty() => {}
@@ -45,16 +45,16 @@ impl SettingNames {
         }
     }
 
-    pub(crate) fn remove(&mut self, name: &str) {
+    pub fn remove(&mut self, name: &str) {
         self.0.retain(|known| **known != *name);
     }
 
-    pub(crate) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.find(name).is_ok()
     }
 
     #[inline(always)]
-    pub(crate) fn is_within(&self, others: &Self) -> bool {
+    pub fn is_within(&self, others: &Self) -> bool {
         self.0.is_empty() || self.are_all_in(others)
     }
 
@@ -64,7 +64,7 @@ impl SettingNames {
         self.iter().all(|name| others.has(name))
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
+    pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|name| &**name)
     }
 

@@ -6,16 +6,15 @@
 
 use std::sync::Arc;
 
+use quorumsql_config::intern::Interner;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{SessionChange, SettingValue};
 
-use crate::intern::Interner;
-
 /// The parameter that tells clients of one application apart: they make it up of host and process, and it means nothing to a statement. So it is
 /// aligned, though it comes at start-up, and apart from all others.
-pub(crate) const APPLICATION_NAME: &str = "application_name";
+pub const APPLICATION_NAME: &str = "application_name";
 /// The parameter of which a value may name one half (`ISO`, `DMY`), and leaves the other as it was.
-pub(crate) const DATE_STYLE: &str = "datestyle";
+pub const DATE_STYLE: &str = "datestyle";
 /// Parameters that one client may have; start-up packets are bounded by their length.
 const LIMIT: usize = 256;
 /// The parameter that decides what may be set, and so is set last and reset first.
@@ -25,25 +24,25 @@ const ENCODING: &str = "client_encoding";
 
 /// What a session wants, or a connection has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Settings {
+pub struct Settings {
     parameters: Arc<Parameters>,
     application_name: Arc<str>,
 }
 
 /// Parameters by name: names in lower case, sorted, each once.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Parameters(Vec<(String, String)>);
+pub struct Parameters(Vec<(String, String)>);
 
 /// A parameter and its new value; `None` = what the connection was opened with.
 pub(crate) type ParameterChange<'s> = (&'s str, Option<&'s str>);
 
 /// A change that no other connection can be given: the session must keep its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct NotFollowed;
+pub struct NotFollowed;
 
 impl Settings {
     /// Those of a start-up packet; of equal names the last one counts.
-    pub(crate) fn from_startup(mut parameters: Vec<(String, String)>) -> Self {
+    pub fn from_startup(mut parameters: Vec<(String, String)>) -> Self {
         parameters.reverse();
         parameters.sort_by(|(one, _), (other, _)| one.cmp(other));
         parameters.dedup_by(|(later, _), (first, _)| later == first);
@@ -78,12 +77,12 @@ impl Settings {
     }
 
     /// Those with which a server connection is opened.
-    pub(crate) fn opening(&self) -> Vec<(String, String)> {
+    pub fn opening(&self) -> Vec<(String, String)> {
         self.parameters.0.clone()
     }
 
     /// The same with the parameters that others have, too.
-    pub(crate) fn shared(self, known: &mut Interner<Parameters>) -> Self {
+    pub fn shared(self, known: &mut Interner<Parameters>) -> Self {
         Self {
             parameters: known.intern(Arc::unwrap_or_clone(self.parameters)),
             ..self
@@ -91,7 +90,7 @@ impl Settings {
     }
 
     /// All that means something to the text of a statement: an application's own, which have a dot in their names, do not.
-    pub(crate) fn of_texts(&self) -> Arc<Parameters> {
+    pub fn of_texts(&self) -> Arc<Parameters> {
         let is_own = |(name, _): &(String, String)| name.contains('.');
         if !self.parameters.0.iter().any(is_own) {
             return Arc::clone(&self.parameters);
@@ -107,13 +106,13 @@ impl Settings {
     }
 
     /// The names of its parameters.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+    pub fn names(&self) -> impl Iterator<Item = &str> {
         self.parameters.iter().map(|(name, _)| name)
     }
 
     /// Whether the literals of a text mean what they do under `others`.
     #[inline]
-    pub(crate) fn reads_literals_as(&self, others: &Arc<Parameters>) -> bool {
+    pub fn reads_literals_as(&self, others: &Arc<Parameters>) -> bool {
         let of_literals = |(name, _): &(&str, &str)| means_literals(name);
         Arc::ptr_eq(&self.parameters, others)
             || self
@@ -124,7 +123,7 @@ impl Settings {
     }
 
     /// The value of `name`, if it is not the server's own.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         if name == APPLICATION_NAME {
             Some(&self.application_name)
         } else {
@@ -133,7 +132,7 @@ impl Settings {
     }
 
     /// Why no client can start with these: what they make of the session is not told by its statements.
-    pub(crate) fn unsuitable(&self) -> Option<&'static str> {
+    pub fn unsuitable(&self) -> Option<&'static str> {
         let off = |value: &str| {
             ["off", "false", "no", "0"]
                 .iter()
@@ -164,11 +163,7 @@ impl Settings {
     ///
     /// # Errors
     /// What it did cannot be followed.
-    pub(crate) fn apply(
-        &mut self,
-        change: &SessionChange,
-        start: &Self,
-    ) -> Result<(), NotFollowed> {
+    pub fn apply(&mut self, change: &SessionChange, start: &Self) -> Result<(), NotFollowed> {
         match change {
             SessionChange::Set(name, SettingValue::Text(value)) if name == APPLICATION_NAME => {
                 self.application_name = value.as_str().into()
@@ -215,7 +210,7 @@ impl Settings {
     }
 
     /// What a connection has on which a session that wants these has just made `change`: RESET has led it back to what it was opened with.
-    pub(crate) fn behind(&self, change: &SessionChange) -> Self {
+    pub fn behind(&self, change: &SessionChange) -> Self {
         let resets_name = matches!(change, SessionChange::ResetAll)
             || matches!(change, SessionChange::Reset(name) if name == APPLICATION_NAME);
         if resets_name {
@@ -226,7 +221,7 @@ impl Settings {
     }
 
     /// What a connection has that was opened for a session which began with these.
-    pub(crate) fn without_name(&self) -> Self {
+    pub fn without_name(&self) -> Self {
         Self {
             application_name: Arc::default(),
             ..self.clone()
@@ -235,7 +230,7 @@ impl Settings {
 
     /// The same behind DISCARD ALL, which ends SESSION AUTHORIZATION. That leaves no role, whatever the session began with, on servers older than the
     /// repair of CVE-2024-10978; on others it does no harm to set it once more.
-    pub(crate) fn discarded(&self) -> Self {
+    pub fn discarded(&self) -> Self {
         let mut discarded = self.without_name();
         let _has_room = Arc::make_mut(&mut discarded.parameters).set(ROLE, "none");
         discarded
@@ -283,7 +278,7 @@ impl Parameters {
     }
 
     /// The same of those that decide what the literals of a text mean. Names are resolved anew under the `search_path` and role of each execution.
-    pub(crate) fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
+    pub fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         self.align(have)
             .into_iter()
             .filter(|(name, _)| means_literals(name))
@@ -325,7 +320,7 @@ impl Parameters {
 }
 
 /// Whether a parameter decides what the literals of a text mean; empty = it is not known which it is.
-pub(crate) fn means_literals(name: &str) -> bool {
+pub fn means_literals(name: &str) -> bool {
     matches!(
         name,
         "" | ENCODING
@@ -341,7 +336,7 @@ pub(crate) fn means_literals(name: &str) -> bool {
 }
 
 /// Whether a change may be of such a parameter.
-pub(crate) fn changes_literals(change: &SessionChange) -> bool {
+pub fn changes_literals(change: &SessionChange) -> bool {
     match change {
         SessionChange::Set(name, _)
         | SessionChange::Reset(name)
@@ -387,10 +382,10 @@ pub(crate) fn name_before_16(escaped: &str) -> String {
 }
 
 /// What takes a step, by its values.
-pub(crate) const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
+pub const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
 
 /// Appends what takes a step by the statement of this name, which is [`SET`], in a portal of the same name.
-pub(crate) fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): ParameterChange<'_>) {
+pub fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): ParameterChange<'_>) {
     // No formats (2), two values (2), each with its length (4), no formats of results (2).
     let mut rest = vec![0, 0, 0, 2];
     for text in [Some(name), value] {

@@ -39,7 +39,7 @@ impl Outcome {
 /// takes a `haste`th of the time. The clients come in their order, so the first get all connections.
 fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome {
     block_on(async {
-        let mut workers = Workers::new(workers, config(1, &[server(1, "a", limit)]));
+        let workers = Workers::new(workers, config(1, &[server(1, "a", limit)]));
         let (script, snapshot) = (Arc::default(), workers.contexts[0].config());
         let user = |(name, flavour, worker): &Client| {
             let mut user = User::new(&workers, *worker, &name.to_string(), &script);

@@ -38,7 +38,7 @@ fn a_server_out_of_service_loses_its_connections() {
             let [one, two, three] = users.get_disjoint_mut([0, 1, 2]).unwrap();
             let (held, returned) = (one.take(1), two.take(1));
             returned.release();
-            let entry = one.session.entry();
+            let session = Rc::clone(&one.session);
             // An observation: the log index stays.
             workers.swap(config(
                 1,
@@ -56,11 +56,7 @@ fn a_server_out_of_service_loses_its_connections() {
                 status,
                 ServerStatus::OfflineHard | ServerStatus::Unreachable
             );
-            assert_eq!(
-                entry.take_signal(),
-                cut.then_some(Signal::ServerGone),
-                "{status:?}"
-            );
+            assert_eq!(session.is_cut.get(), cut, "{status:?}");
             held.release();
             assert_eq!(counts(&workers, 0), (0, 0, 2));
             waits(&mut waiting);
@@ -78,7 +74,7 @@ fn a_removed_server_disappears_when_its_connections_have() {
         workers.swap(config(2, &[]));
         assert_eq!(row(&workers, 0).status, ServerStatus::OfflineHard);
         held.release();
-        assert!(workers.contexts[0].shared().rows.stats().is_empty());
+        assert!(workers.rows.stats().is_empty());
     });
 }
 
@@ -90,7 +86,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
             let script: Arc<Script> = Arc::default();
             let mut user = User::new(&workers, 0, "u", &script);
             let held = user.take(from);
-            let entry = user.session.entry();
+            let session = Rc::clone(&user.session);
             let mut moved = config(1, &[server(to, "a", 5)]);
             let mysql = &mut Arc::make_mut(&mut moved.config).mysql;
             Arc::make_mut(mysql).pairs.push(ReplicationPair {
@@ -100,8 +96,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
             workers.swap(moved);
             workers.advance(1);
             assert!(!held.is_current());
-            let signal = entry.take_signal();
-            assert_eq!(signal, cut.then_some(Signal::ServerGone), "{from} to {to}");
+            assert_eq!(session.is_cut.get(), cut, "{from} to {to}");
         }
     });
 }

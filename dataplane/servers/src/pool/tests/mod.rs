@@ -5,6 +5,7 @@ mod full;
 mod idle;
 mod sizes;
 mod waits;
+mod workers;
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -18,13 +19,13 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_config::{HostgroupId, ReplicationPair, ServerStatus, Variables};
+use quorumsql_config::{Placement, RuntimeState};
+use quorumsql_observe::stats::PoolRow;
 
 use super::*;
-use crate::config::{HostgroupId, ReplicationPair, ServerStatus, Variables};
-use crate::stats::PoolRow;
-use crate::worker::WorkerContext;
-use crate::worker::session::{SessionGuard, Signal};
-use crate::worker::testing::{Workers, block_on, client, config, next_turn, poll_once, server};
+use crate::testing::{block_on, config, next_turn, poll_once, server};
+use workers::{Session, Worker, Workers};
 
 struct Fake;
 
@@ -153,11 +154,9 @@ impl Dialect for Fake {
 
 /// A client of one worker that wants connections.
 struct User {
-    ctx: Rc<WorkerContext>,
+    ctx: Rc<Worker>,
     pool: Rc<Pool<Fake>>,
-    session: SessionGuard,
-    /// Its client, which says nothing.
-    _ends: [Link; 2],
+    session: Rc<Session>,
     key: PoolKey,
     login: Login,
 }
@@ -168,16 +167,15 @@ type Acquiring<'a> = Pin<Box<dyn Future<Output = Acquired> + 'a>>;
 impl User {
     fn new(workers: &Workers, worker: usize, name: &str, script: &Arc<Script>) -> Self {
         let ctx = Rc::clone(&workers.contexts[worker]);
-        let (far, front, session) = client(&ctx, Protocol::Mysql);
+        let session = ctx.open_session();
         let key = PoolKey::new(KeyParts {
             user: name.into(),
             ..KeyParts::default()
         });
         Self {
-            pool: ctx.pool(),
+            pool: Rc::clone(&ctx.pool),
             ctx,
             session,
-            _ends: [far, front],
             key,
             login: Login {
                 script: Arc::clone(script),
@@ -188,7 +186,7 @@ impl User {
 
     fn request(&self, hostgroup: u32) -> ConnectionRequest<'_, Fake> {
         ConnectionRequest {
-            holder: self.session.holder(),
+            holder: &self.session.holder,
             key: &self.key,
             login: &self.login,
             hostgroup: HostgroupId(hostgroup),
@@ -226,7 +224,7 @@ fn with_runtime(test: impl FnOnce()) {
 }
 
 fn row(workers: &Workers, position: usize) -> PoolRow {
-    workers.contexts[0].shared().rows.stats()[position].clone()
+    workers.rows.stats()[position].clone()
 }
 
 /// used, free, opened.
@@ -280,7 +278,7 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
         .for_each(|steps| {
             block_on(async {
                 const MAX: u32 = 2;
-                let mut workers = Workers::new(2, config(1, &[server(1, "a", MAX)]));
+                let workers = Workers::new(2, config(1, &[server(1, "a", MAX)]));
                 let script: Arc<Script> = Arc::default();
                 let mut users: Vec<User> = (0..6)
                     .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }, &script))
@@ -381,4 +379,40 @@ fn only_the_server_s_own_word_makes_a_connection_clean() {
     ] {
         assert!(unclean.judge().is_err(), "{unclean:?}");
     }
+}
+
+#[test]
+fn an_observation_derives_nothing_from_the_configuration_anew() {
+    let first = config(1, &[server(1, "a", 1)]);
+    let workers = Workers::new(1, first.clone());
+    let ctx = &workers.contexts[0];
+    let snapshot = ctx.config();
+    let slower = Arc::new(Placement::new(
+        vec![Server {
+            latency_us: 700,
+            ..server(1, "a", 1)
+        }],
+        Vec::new(),
+    ));
+    workers.swap(RuntimeState {
+        placement: Arc::clone(&slower),
+        ..first
+    });
+    assert!(Rc::ptr_eq(&snapshot, &ctx.config()));
+    let candidates = ctx.candidates();
+    assert_eq!(
+        candidates.of(Protocol::Mysql, HostgroupId(1))[0]
+            .server
+            .latency_us,
+        700
+    );
+    workers.swap(RuntimeState {
+        placement: slower,
+        ..config(2, &[])
+    });
+    assert_eq!(ctx.config().index, 2);
+    assert!(
+        Rc::ptr_eq(&candidates, &ctx.candidates()),
+        "nor the other way round"
+    );
 }

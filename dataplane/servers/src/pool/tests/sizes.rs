@@ -1,7 +1,8 @@
 //! The minimum, the reserve, and pauses.
 
+use quorumsql_config::{HostgroupAttributes, Paused, RuntimeState};
+
 use super::*;
-use crate::config::{HostgroupAttributes, Paused, RuntimeState};
 
 fn with(max_connections: u32, attributes: HostgroupAttributes) -> RuntimeState {
     let attributes = Arc::new(attributes);

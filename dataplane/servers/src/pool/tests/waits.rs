@@ -52,7 +52,7 @@ fn an_idle_connection_of_another_user_makes_room() {
 #[test]
 fn a_connection_moves_to_a_waiter_of_another_worker() {
     block_on(async {
-        let mut workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
+        let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
         let script = Arc::default();
         let mut here = User::new(&workers, 0, "u", &script);
         let mut there = User::new(&workers, 1, "u", &script);
@@ -77,7 +77,7 @@ fn a_connection_moves_to_a_waiter_of_another_worker() {
 #[test]
 fn an_idle_connection_is_not_closed_while_another_worker_has_one_that_fits() {
     with_runtime(|| {
-        let mut workers = Workers::new(2, config(1, &[server(1, "a", 2)]));
+        let workers = Workers::new(2, config(1, &[server(1, "a", 2)]));
         let script = Arc::default();
         User::new(&workers, 0, "anna", &script).take(1).release();
         User::new(&workers, 1, "bert", &script).take(1).release();

@@ -9,7 +9,13 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{Protocol, User};
 use quorumsql_io::Link;
+use quorumsql_observe::logs::EventError;
+use quorumsql_servers::backend::pgsql::settings::APPLICATION_NAME;
+use quorumsql_servers::backend::pgsql::{Login, Pgsql, REPLICATION};
+use quorumsql_servers::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::sqlstate;
@@ -17,14 +23,8 @@ use quorumsql_wire::pgsql::startup::{Replication, StartupParameters};
 
 use super::login::new_key;
 use super::{PgsqlIdentity, shutdown};
-use crate::backend::pgsql::{Login, Pgsql, REPLICATION};
-use crate::config::{Protocol, User};
 use crate::frontend::tunnel::ending::{self, Ending};
 use crate::frontend::tunnel::{self, Client};
-use crate::logs::EventError;
-use crate::origin::Origin;
-use crate::pool::{AcquireError, ConnectionRequest, DEDICATED, PooledConnection};
-use crate::session::pgsql::settings::APPLICATION_NAME;
 use crate::worker::WorkerContext;
 use crate::worker::session::{NoConnection, SessionGuard};
 use observer::Observer;

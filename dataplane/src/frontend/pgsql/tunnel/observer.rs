@@ -4,7 +4,12 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::ticker::micros;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::pipeline::scan::scan;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::frame::Frame;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
@@ -12,10 +17,6 @@ use quorumsql_wire::pgsql::startup::NAME_LENGTH;
 use quorumsql_wire::sql::Encoding;
 
 use super::dialogue::Sent;
-use crate::config::{HostgroupId, Protocol};
-use crate::origin::Origin;
-use crate::pipeline::scan::{KnownStatement, scan};
-use crate::stats::digests::RowCounts;
 use crate::worker::WorkerContext;
 
 /// Prepared statements that are remembered, and as many portals. Then all are forgotten.

@@ -4,6 +4,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::Context;
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::pgsql::{CancelRequest, Pgsql, send_cancel};
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -11,14 +14,11 @@ use quorumsql_wire::pgsql::sqlstate;
 use super::TunnelKind;
 use super::dialogue::Dialogue;
 use super::observer::Observer;
-use crate::backend::pgsql::{CancelRequest, Pgsql, send_cancel};
-use crate::config::Protocol;
 use crate::frontend::commit::{CommitWatch, UNACKNOWLEDGED, doubt};
 use crate::frontend::pgsql::PgsqlIdentity;
 use crate::frontend::pgsql::failover::ends_ack_wait;
 use crate::frontend::tunnel::ending::{Activity, Ending};
 use crate::frontend::tunnel::{FAST_FORWARD, Listening, Passed, Stream};
-use crate::pool::PooledConnection;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 

@@ -1,6 +1,6 @@
 //! When the certificates in use expire. A renewed file counts once it is loaded.
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use tokio_rustls::rustls::SignatureScheme;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 

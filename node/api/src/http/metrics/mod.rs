@@ -9,7 +9,7 @@ mod statements;
 mod traffic;
 mod workload;
 
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_host::process::{cpu_time, descriptor_limit};
 use quorumsql_host::telemetry;

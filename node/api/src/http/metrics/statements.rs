@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_dataplane::stats::{CommandRow, Percentiles};
-use quorumsql_dataplane::{DataPlane, Stats};
+use quorumsql_dataplane::DataPlane;
 use quorumsql_host::telemetry;
+use quorumsql_observe::stats::{CommandRow, Percentiles, Stats};
 
 use super::PROTOCOLS;
 use crate::http::exposition::Exposition;

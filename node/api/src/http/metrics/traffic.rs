@@ -1,7 +1,7 @@
 //! The series of sessions, pools and rules.
 
-use quorumsql_dataplane::Stats;
-use quorumsql_dataplane::config::Protocol;
+use quorumsql_config::Protocol;
+use quorumsql_observe::stats::Stats;
 
 use crate::http::exposition::{Exposition, MetricKind};
 

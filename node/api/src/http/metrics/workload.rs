@@ -1,8 +1,9 @@
 //! Workload classes, tenants and breakers, and waits for server connections.
 
 use quorumsql_dataplane::DataPlane;
-use quorumsql_dataplane::stats::Stats;
-use quorumsql_dataplane::workload::{ClassRow, Position};
+use quorumsql_observe::stats::Stats;
+use quorumsql_observe::stats::classes::ClassRow;
+use quorumsql_policy::workload::Position;
 use quorumsql_stats::figures::WORKERS_TIMEOUT;
 use tokio::time::timeout;
 

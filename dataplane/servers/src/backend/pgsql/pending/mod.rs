@@ -11,16 +11,16 @@ use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_observe::mirror::Capture;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::SessionChange;
 
-use super::pins::PinSet;
 use super::prepared::PreparedStatement;
 use super::settings::{Settings, changes_literals};
-use crate::mirror::Capture;
-use crate::pipeline::scan::KnownStatement;
-use crate::stats::digests::RowCounts;
+use crate::pins::pgsql::PinSet;
 
 /// Places for responses that an idle connection keeps.
 const ROOM: usize = 16;
@@ -29,7 +29,7 @@ const LIMIT: usize = 1000;
 
 /// The queue of one server connection.
 #[derive(Debug, Default)]
-pub(crate) struct PendingResponses {
+pub struct PendingResponses {
     due: VecDeque<PendingResponse>,
     /// Something was sent behind the last Sync: it is one transaction until the next, though all of it may be answered.
     awaits_sync: bool,
@@ -39,22 +39,22 @@ pub(crate) struct PendingResponses {
 
 /// One response, or group of responses, that is due.
 #[derive(Debug)]
-pub(crate) struct PendingResponse {
-    pub(crate) expects: Expects,
-    pub(crate) audience: Audience,
-    pub(crate) on_success: OnSuccess,
-    pub(crate) timer: Option<StatementTimer>,
+pub struct PendingResponse {
+    pub expects: Expects,
+    pub audience: Audience,
+    pub on_success: OnSuccess,
+    pub timer: Option<StatementTimer>,
     /// Milliseconds for which the statement of an Execute may run.
-    pub(crate) limit: Option<NonZeroU32>,
+    pub limit: Option<NonZeroU32>,
     /// It ends the oldest execution of the session's trace.
-    pub(crate) is_logged: bool,
+    pub is_logged: bool,
     /// What is kept of the answer, if its statement is to be copied.
-    pub(crate) mirrored: Option<Box<Capture>>,
+    pub mirrored: Option<Box<Capture>>,
 }
 
 /// What a server sends in answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Expects {
+pub enum Expects {
     /// Everything up to one ReadyForQuery; also of a FunctionCall.
     Query,
     /// The same of commands of our own, whatever they are.
@@ -75,7 +75,7 @@ pub(crate) enum Expects {
 
 /// Who reads the answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Audience {
+pub enum Audience {
     /// The client.
     Client,
     /// We alone, unless it is an error within the client's batch.
@@ -86,7 +86,7 @@ pub(crate) enum Audience {
 
 /// What becomes of session and connection when the answer is good.
 #[derive(Debug, Default)]
-pub(crate) enum OnSuccess {
+pub enum OnSuccess {
     #[default]
     Nothing,
     /// The client has a statement of this name, and the server by the name with this number; 0 = as its unnamed one.
@@ -117,38 +117,38 @@ pub(crate) enum OnSuccess {
 
 /// What a text leaves in its session.
 #[derive(Debug)]
-pub(crate) struct TextEffects {
-    pub(crate) text: Rc<KnownStatement>,
+pub struct TextEffects {
+    pub text: Rc<KnownStatement>,
     /// Its changes with the values of its Bind.
-    pub(crate) bound: Option<Vec<SessionChange>>,
+    pub bound: Option<Vec<SessionChange>>,
     /// These it leaves, too, if it fails.
-    pub(crate) pins: PinSet,
+    pub pins: PinSet,
 }
 
 impl TextEffects {
-    pub(crate) fn changes(&self) -> &[SessionChange] {
+    pub fn changes(&self) -> &[SessionChange] {
         self.bound.as_deref().unwrap_or(&self.text.changes)
     }
 }
 
 /// A statement that is being counted.
 #[derive(Debug)]
-pub(crate) struct StatementTimer {
-    pub(crate) facts: Rc<KnownStatement>,
-    pub(crate) workload: crate::workload::Class,
+pub struct StatementTimer {
+    pub facts: Rc<KnownStatement>,
+    pub workload: quorumsql_config::workload::Class,
     /// Of [`quorumsql_io::ticker::micros`].
-    pub(crate) started: u64,
-    pub(crate) rows: RowCounts,
+    pub started: u64,
+    pub rows: RowCounts,
 }
 
 /// The server said something that was not due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("unexpected message \"{}\" from server", self.0 as char)]
-pub(crate) struct Unexpected(pub(crate) u8);
+pub struct Unexpected(pub u8);
 
 /// The client's unit, if not all of it is answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Unfinished {
+pub enum Unfinished {
     /// A Query or FunctionCall.
     Query,
     /// A batch whose Sync was sent.
@@ -165,7 +165,7 @@ impl Expects {
 
 impl PendingResponse {
     /// The client's message, which changes nothing.
-    pub(crate) fn new(expects: Expects) -> Self {
+    pub fn new(expects: Expects) -> Self {
         Self {
             expects,
             audience: Audience::Client,
@@ -178,7 +178,7 @@ impl PendingResponse {
     }
 
     /// Of a message of our own.
-    pub(crate) fn own(expects: Expects, on_success: OnSuccess) -> Self {
+    pub fn own(expects: Expects, on_success: OnSuccess) -> Self {
         Self {
             audience: Audience::Proxy,
             on_success,
@@ -219,20 +219,20 @@ impl PendingResponse {
 
 impl PendingResponses {
     /// The first statement that is timed and has not ended.
-    pub(crate) fn running(&self) -> Option<&Rc<KnownStatement>> {
+    pub fn running(&self) -> Option<&Rc<KnownStatement>> {
         self.due
             .iter()
             .find_map(|response| Some(&response.timer.as_ref()?.facts))
     }
 
     /// The time limit of the first statement of a batch that has not ended.
-    pub(crate) fn limit(&self) -> Option<Duration> {
+    pub fn limit(&self) -> Option<Duration> {
         let millis = self.due.iter().find_map(|response| response.limit)?;
         Some(Duration::from_millis(millis.get().into()))
     }
 
     /// Whether a deferred BEGIN is on its way.
-    pub(crate) fn is_beginning(&self) -> bool {
+    pub fn is_beginning(&self) -> bool {
         (self.due.iter()).any(|due| matches!(due.on_success, OnSuccess::Begin))
     }
 
@@ -244,50 +244,50 @@ impl PendingResponses {
     }
 
     /// A message was sent.
-    pub(crate) fn push(&mut self, response: PendingResponse) {
+    pub fn push(&mut self, response: PendingResponse) {
         self.awaits_sync = !response.expects.ends_unit();
         self.due.push_back(response);
     }
 
     /// Of the last message a part is still to be sent, or none any more.
-    pub(crate) fn set_cut(&mut self, is_cut: bool) {
+    pub fn set_cut(&mut self, is_cut: bool) {
         self.is_cut = is_cut;
     }
 
     /// So much is due that nothing more is to be sent.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.due.len() >= LIMIT
     }
 
     /// Nothing is due.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.due.is_empty()
     }
 
     /// Nothing is due, and the server waits neither for a Sync nor for the rest of a message.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.due.is_empty() && !self.awaits_sync && !self.is_cut
     }
 
     /// The server is in a batch.
-    pub(crate) fn awaits_sync(&self) -> bool {
+    pub fn awaits_sync(&self) -> bool {
         self.awaits_sync
     }
 
     /// The response that comes next.
-    pub(crate) fn head(&self) -> Option<&PendingResponse> {
+    pub fn head(&self) -> Option<&PendingResponse> {
         self.due.front()
     }
 
     /// Whether the next response answers a message of the proxy's own.
     #[inline]
-    pub(crate) fn is_own_next(&self) -> bool {
+    pub fn is_own_next(&self) -> bool {
         self.head()
             .is_some_and(|head| head.audience == Audience::Proxy)
     }
 
     /// Rows may come next, and the client reads them.
-    pub(crate) fn relays_rows(&self) -> bool {
+    pub fn relays_rows(&self) -> bool {
         self.head().is_some_and(|head| {
             matches!(
                 (head.expects, &head.audience),
@@ -297,7 +297,7 @@ impl PendingResponses {
     }
 
     /// The same, to note what it has told so far.
-    pub(crate) fn head_mut(&mut self) -> Option<&mut PendingResponse> {
+    pub fn head_mut(&mut self) -> Option<&mut PendingResponse> {
         self.due.front_mut()
     }
 
@@ -305,7 +305,7 @@ impl PendingResponses {
     ///
     /// # Errors
     /// It was not due.
-    pub(crate) fn take(&mut self, message: u8) -> Result<Option<PendingResponse>, Unexpected> {
+    pub fn take(&mut self, message: u8) -> Result<Option<PendingResponse>, Unexpected> {
         let is_over = self
             .due
             .front()
@@ -316,7 +316,7 @@ impl PendingResponses {
 
     /// The server has sent an error: the response that has failed. In a batch nothing up to its Sync is answered, nor happens; of a whole unit
     /// the ReadyForQuery is still to come.
-    pub(crate) fn fail(&mut self) -> Option<PendingResponse> {
+    pub fn fail(&mut self) -> Option<PendingResponse> {
         let head = self.due.front_mut()?;
         if head.expects.ends_unit() {
             let (audience, on_success) =
@@ -342,7 +342,7 @@ impl PendingResponses {
     }
 
     /// Whether the client has ended the batch that has failed.
-    pub(crate) fn has_client_sync(&self) -> bool {
+    pub fn has_client_sync(&self) -> bool {
         self.due
             .front()
             .is_some_and(|next| next.audience == Audience::Client)
@@ -354,7 +354,7 @@ impl PendingResponses {
     }
 
     /// What the client will mean by the name of a statement when all is answered. Outer `None`: what is due is not about it.
-    pub(crate) fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
+    pub fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
                 name: known,
@@ -373,7 +373,7 @@ impl PendingResponses {
     }
 
     /// The number of the name by which the server will hold the statement with this key.
-    pub(crate) fn number_of(&self, key: u64) -> Option<u64> {
+    pub fn number_of(&self, key: u64) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
                 statement, number, ..
@@ -384,7 +384,7 @@ impl PendingResponses {
     }
 
     /// The statement that the server will hold as its unnamed one, by its id. `None` = what is due is not about it.
-    pub(crate) fn unnamed(&self) -> Option<u64> {
+    pub fn unnamed(&self) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
                 statement,
@@ -396,7 +396,7 @@ impl PendingResponses {
     }
 
     /// Whether the message at the front of the client waits for a description of ours.
-    pub(crate) fn is_comparing(&self) -> bool {
+    pub fn is_comparing(&self) -> bool {
         matches!(
             self.due.back(),
             Some(PendingResponse {
@@ -407,7 +407,7 @@ impl PendingResponses {
     }
 
     /// Whether a statement is under way that does more than read and write.
-    pub(crate) fn may_change_session(&self) -> bool {
+    pub fn may_change_session(&self) -> bool {
         self.due
             .iter()
             .any(|due| matches!(due.on_success, OnSuccess::Run(_)))
@@ -415,12 +415,12 @@ impl PendingResponses {
 
     /// Whether a statement is under way that may change what literals mean.
     #[inline]
-    pub(crate) fn may_change_literals(&self) -> bool {
+    pub fn may_change_literals(&self) -> bool {
         self.due.iter().any(|due| matches!(&due.on_success, OnSuccess::Run(effects) if effects.changes().iter().any(changes_literals)))
     }
 
     /// What the client waits for.
-    pub(crate) fn unfinished(&self) -> Option<Unfinished> {
+    pub fn unfinished(&self) -> Option<Unfinished> {
         match self.due.back() {
             _ if self.awaits_sync => Some(Unfinished::OpenBatch),
             Some(PendingResponse {

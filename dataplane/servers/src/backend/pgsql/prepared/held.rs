@@ -1,6 +1,6 @@
 //! What one server connection has prepared.
 
-use crate::intern::HashedMap;
+use quorumsql_config::intern::HashedMap;
 
 /// Statements that a connection holds when a unit begins; if there are more, all are parsed anew when they are needed.
 const LIMIT: usize = 200;
@@ -9,33 +9,33 @@ const FEW: usize = 50;
 
 /// The statements of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct HeldStatements {
+pub struct HeldStatements {
     /// The numbers of their names there, by [`super::PreparedStatement::key`].
     held: HashedMap<u64>,
     /// Numbers of those that nobody uses any more.
     replaced: Vec<u64>,
     /// Id of the unnamed statement; 0 = none that we know.
-    pub(crate) unnamed: u64,
+    pub unnamed: u64,
 }
 
 impl HeldStatements {
     /// The number of a statement that it holds.
-    pub(crate) fn find(&self, key: u64) -> Option<u64> {
+    pub fn find(&self, key: u64) -> Option<u64> {
         self.held.get(&key).copied()
     }
 
     /// The keys of all that it holds.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = u64> {
+    pub fn keys(&self) -> impl Iterator<Item = u64> {
         self.held.keys().copied()
     }
 
     /// It holds the statement by the name with this number.
-    pub(crate) fn add(&mut self, key: u64, number: u64) {
+    pub fn add(&mut self, key: u64, number: u64) {
         self.replaced.extend(self.held.insert(key, number));
     }
 
     /// The statement that was added by the key `own` means the same as that of the key `shared`, of which it is the latest.
-    pub(crate) fn settle(&mut self, own: u64, shared: u64) {
+    pub fn settle(&mut self, own: u64, shared: u64) {
         if own != shared
             && let Some(number) = self.held.remove(&own)
         {
@@ -44,19 +44,19 @@ impl HeldStatements {
     }
 
     /// The statement is not to be used again.
-    pub(crate) fn retire(&mut self, key: u64) {
+    pub fn retire(&mut self, key: u64) {
         self.replaced.extend(self.held.remove(&key));
     }
 
     /// Retires the copies that were parsed under other settings than the connection has. Without
     /// their plans they would mean something else.
-    pub(crate) fn retire_private(&mut self) {
+    pub fn retire_private(&mut self) {
         let private = self.held.extract_if(|key, _| key.leading_zeros() == 0);
         self.replaced.extend(private.map(|(_, number)| number));
     }
 
     /// By which key it holds the statement with this number.
-    pub(crate) fn key_of(&self, number: u64) -> Option<u64> {
+    pub fn key_of(&self, number: u64) -> Option<u64> {
         self.held
             .iter()
             .find(|(_, held)| **held == number)
@@ -64,13 +64,13 @@ impl HeldStatements {
     }
 
     /// Everything is gone (DISCARD ALL, DEALLOCATE ALL).
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.held.clear();
         self.replaced.clear();
     }
 
     /// The numbers of the statements that are to be closed now.
-    pub(crate) fn take_old(&mut self) -> Vec<u64> {
+    pub fn take_old(&mut self) -> Vec<u64> {
         if self.held.len() > LIMIT {
             self.replaced
                 .extend(self.held.drain().map(|(_, number)| number));

@@ -13,50 +13,50 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::sql::StatementClass;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::settings::Parameters;
-use crate::pipeline::scan::KnownStatement;
 
 pub(crate) use held::HeldStatements;
-pub(crate) use name::{ServerName, is_ours, renamed};
-pub(crate) use registry::Registry;
+pub use name::{ServerName, is_ours, renamed};
+pub use registry::Registry;
 
 /// Ids are unique in the process, because a connection may go to another worker with its statements.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// An id that nothing has.
-pub(crate) fn next_id() -> u64 {
+pub fn next_id() -> u64 {
     NEXT_ID.fetch_add(1, Ordering::Relaxed)
 }
 
 /// A text with the parameter types that its client gave, and what the lexer said of it.
 #[derive(Debug, Default)]
-pub(crate) struct StatementText {
-    pub(crate) id: u64,
-    pub(crate) sql: Box<[u8]>,
+pub struct StatementText {
+    pub id: u64,
+    pub sql: Box<[u8]>,
     /// Oids as in Parse.
-    pub(crate) types: Box<[u8]>,
+    pub types: Box<[u8]>,
     /// `client_encoding` of its text, if the client has named one and that matters.
-    pub(crate) encoding: Option<Box<str>>,
+    pub encoding: Option<Box<str>>,
     /// What its text scanned to, and what came of its last execution.
-    pub(crate) scanned: Rc<KnownStatement>,
+    pub scanned: Rc<KnownStatement>,
 }
 
 impl StatementText {
     /// The text of its client, if rules have rewritten that.
-    pub(crate) fn written(&self) -> Option<&[u8]> {
+    pub fn written(&self) -> Option<&[u8]> {
         self.scanned.written.as_ref().map(|written| &*written.sql)
     }
 
     /// The bytes of both texts.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.sql.len() + self.scanned.written_len()
     }
 
     /// Whether it means the same to every server at any time: it names nothing, has no parameters and yields no rows.
-    pub(crate) fn says_all(&self) -> bool {
+    pub fn says_all(&self) -> bool {
         matches!(self.scanned.class, StatementClass::Transaction(_))
     }
 
@@ -81,32 +81,32 @@ impl StatementText {
 
 /// What a server has made of a text. Statements are shared only if all of it is equal.
 #[derive(Debug, Default)]
-pub(crate) struct ParsedStatement {
+pub struct ParsedStatement {
     /// By which connections know that they hold it.
-    pub(crate) id: u64,
-    pub(crate) text: Rc<StatementText>,
+    pub id: u64,
+    pub text: Rc<StatementText>,
     /// Under which it was parsed: literals and names take their meaning from them.
-    pub(crate) settings: Arc<Parameters>,
+    pub settings: Arc<Parameters>,
     /// Oids of its parameters.
-    pub(crate) types: Box<[u8]>,
+    pub types: Box<[u8]>,
     /// [`shape`] of its rows.
-    pub(crate) rows: u64,
+    pub rows: u64,
     /// The connection was in a state that no other client can have been in.
-    pub(crate) is_private: bool,
+    pub is_private: bool,
 }
 
 /// A prepared statement of one client.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PreparedStatement {
+pub struct PreparedStatement {
     id: u64,
-    pub(crate) text: Rc<StatementText>,
+    pub text: Rc<StatementText>,
     /// `None` until a server has said it.
-    pub(crate) parsed: Option<Rc<ParsedStatement>>,
+    pub parsed: Option<Rc<ParsedStatement>>,
 }
 
 impl PreparedStatement {
     /// One that a server is to parse.
-    pub(crate) fn new(text: Rc<StatementText>) -> Self {
+    pub fn new(text: Rc<StatementText>) -> Self {
         Self {
             id: next_id(),
             text,
@@ -115,26 +115,26 @@ impl PreparedStatement {
     }
 
     /// By which a connection knows that it holds the statement.
-    pub(crate) fn key(&self) -> u64 {
+    pub fn key(&self) -> u64 {
         self.parsed.as_ref().map_or(self.id, |parsed| parsed.id)
     }
 
     /// The same for a copy that no other client gets.
-    pub(crate) fn private_key(&self) -> u64 {
+    pub fn private_key(&self) -> u64 {
         !self.id
     }
 
     /// The same before it was known what it means.
-    pub(crate) fn id(&self) -> u64 {
+    pub fn id(&self) -> u64 {
         self.id
     }
 }
 
 /// A client's prepared statements by its names for them; the unnamed one has the empty name. Most clients have few: comparing is cheaper than hashing.
-pub(crate) type Names = BTreeMap<Box<[u8]>, PreparedStatement>;
+pub type Names = BTreeMap<Box<[u8]>, PreparedStatement>;
 
 /// What a RowDescription (or the empty NoData) says that a plan may not change, in one number: names, types and type modifiers of the columns.
-pub(crate) fn shape(description: &[u8]) -> u64 {
+pub fn shape(description: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
     let mut rest = description.get(2..).unwrap_or_default();
     // Behind the name: table (4), column (2), type (4), its length (2), modifier (4), format (2).

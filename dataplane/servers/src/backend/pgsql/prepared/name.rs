@@ -6,17 +6,17 @@ use quorumsql_wire::sql::RESERVED_PREFIX as PREFIX;
 
 /// The name of a statement on a server: [`PREFIX`] and a number in hexadecimal digits. Each Parse has a number of its own.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ServerName {
+pub struct ServerName {
     text: [u8; PREFIX.len() + 16],
     length: usize,
 }
 
 impl ServerName {
     /// The name of no statement.
-    pub(crate) const NONE: &[u8] = b"__qsql_0";
+    pub const NONE: &[u8] = b"__qsql_0";
 
     /// The name with this number.
-    pub(crate) fn of(number: u64) -> Self {
+    pub fn of(number: u64) -> Self {
         let mut name = Self {
             length: PREFIX.len(),
             ..Self::default()
@@ -40,13 +40,13 @@ impl Deref for ServerName {
 }
 
 /// Whether a name could be one of ours: a client never reaches a statement by it, for it may be another's.
-pub(crate) fn is_ours(name: &[u8]) -> bool {
+pub fn is_ours(name: &[u8]) -> bool {
     name.starts_with(PREFIX)
 }
 
 /// An ErrorResponse that names a statement as the server knows it, with the client's name, which `name_of` knows by the number; `None` = it names
 /// none.
-pub(crate) fn renamed<'n>(
+pub fn renamed<'n>(
     message: &[u8],
     name_of: impl FnOnce(u64) -> Option<&'n [u8]>,
 ) -> Option<Vec<u8>> {

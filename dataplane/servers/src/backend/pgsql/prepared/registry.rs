@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::intern::HashedMap;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{ParsedStatement, PreparedStatement, StatementText, next_id, shape};
-use crate::intern::HashedMap;
 
 /// Texts that a worker keeps though no client refers to them, and as many of what servers made of them.
 const LIMIT: usize = 10_000;
@@ -16,7 +16,7 @@ const PLACE: usize = 8 * 1024;
 
 /// The texts of one worker, and what servers made of them.
 #[derive(Debug, Default)]
-pub(crate) struct Registry {
+pub struct Registry {
     texts: Shared<StatementText>,
     parsed: Shared<ParsedStatement>,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Registry {
 impl Registry {
     /// The text that reads so, in this encoding, with these types; `make` describes it if it is new.
     /// `written` is the client's text, if rules have rewritten it.
-    pub(crate) fn text(
+    pub fn text(
         &mut self,
         (sql, encoding): (&[u8], Option<&str>),
         written: Option<&[u8]>,
@@ -54,7 +54,7 @@ impl Registry {
     }
 
     /// What a server has made of a statement, as all have it who got the same.
-    pub(crate) fn settle(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
+    pub fn settle(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
         let is_private = parsed.is_private
             || parsed.text.sql.len() > SHARED_TEXT
             || parsed.text.may_name_a_moment();
@@ -66,7 +66,7 @@ impl Registry {
     }
 
     /// A statement of which no server needs to say what it means.
-    pub(crate) fn plain(&mut self, text: Rc<StatementText>) -> PreparedStatement {
+    pub fn plain(&mut self, text: Rc<StatementText>) -> PreparedStatement {
         let types = text.types.clone();
         let parsed = ParsedStatement {
             id: next_id(),

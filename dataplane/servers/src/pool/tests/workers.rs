@@ -1,0 +1,109 @@
+//! Workers without threads: the test's own thread is all of them, and the clock moves when the test says so.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use quorumsql_config::RuntimeState;
+
+use super::Fake;
+use crate::pool::{Pool, ServerRows, Upkeep, WorkerResources};
+
+pub(super) struct Workers {
+    pub(super) contexts: Vec<Rc<Worker>>,
+    pub(super) rows: Arc<ServerRows>,
+    state: Arc<ArcSwap<RuntimeState>>,
+}
+
+pub(super) struct Worker {
+    resources: Rc<WorkerResources>,
+    upkeep: Upkeep,
+    pub(super) pool: Rc<Pool<Fake>>,
+    sessions: RefCell<Vec<Rc<Session>>>,
+}
+
+#[derive(Default)]
+pub(super) struct Session {
+    pub(super) holder: Rc<Cell<u64>>,
+    /// The upkeep has said that the session must abort its work.
+    pub(super) is_cut: Cell<bool>,
+}
+
+impl Workers {
+    pub(super) fn new(count: usize, state: RuntimeState) -> Self {
+        let rows = Arc::new(ServerRows::new(count));
+        rows.apply(&state);
+        let state = Arc::new(ArcSwap::from_pointee(state));
+        let worker = |index| {
+            let resources = WorkerResources::new(
+                index,
+                &state,
+                Arc::default(),
+                Arc::clone(&rows),
+                Arc::default(),
+            );
+            let resources = Rc::new(resources);
+            let upkeep = Upkeep::new(Rc::clone(&resources));
+            Rc::new(Worker {
+                resources,
+                pool: upkeep.add_pool(),
+                upkeep,
+                sessions: RefCell::default(),
+            })
+        };
+        Self {
+            contexts: (0..count).map(worker).collect(),
+            rows,
+            state,
+        }
+    }
+
+    /// Puts another state in force.
+    pub(super) fn swap(&self, state: RuntimeState) {
+        self.rows.apply(&state);
+        self.state.store(Arc::new(state));
+    }
+
+    /// Moves the clocks of all workers by `ticks` of 100 ms, one by one.
+    pub(super) fn advance(&self, ticks: u64) {
+        for worker in &self.contexts {
+            for _ in 0..ticks {
+                worker.ticker().advance_to(worker.ticker().now() + 1);
+                worker.upkeep.keep_up(|rows| worker.cut(rows), &|_| false);
+            }
+        }
+    }
+
+    /// Lets the workers pass their idle connections to waiters.
+    pub(super) fn deliver(&self) {
+        for worker in &self.contexts {
+            worker.upkeep.serve_waiters();
+        }
+    }
+}
+
+impl Worker {
+    pub(super) fn open_session(&self) -> Rc<Session> {
+        let session = Rc::<Session>::default();
+        self.sessions.borrow_mut().push(Rc::clone(&session));
+        session
+    }
+
+    fn cut(&self, rows: &[u64]) {
+        for session in self.sessions.borrow().iter() {
+            if rows.contains(&session.holder.get()) {
+                session.is_cut.set(true);
+            }
+        }
+    }
+}
+
+impl Deref for Worker {
+    type Target = WorkerResources;
+
+    fn deref(&self) -> &WorkerResources {
+        &self.resources
+    }
+}

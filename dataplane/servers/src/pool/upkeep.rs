@@ -1,0 +1,85 @@
+//! The periodic work on one worker's pools: sweeping idle connections and serving waiters.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use super::idle::Sweep;
+use super::{Dialect, Pool, PoolKey, WorkerResources};
+
+/// Ticks between two sweeps of the pools (one second).
+const SWEEP_TICKS: u64 = 10;
+
+/// All pools of one worker, whatever their dialect.
+pub struct Upkeep {
+    worker: Rc<WorkerResources>,
+    pools: RefCell<Vec<Rc<dyn Sweep>>>,
+    /// The generation of configuration and rows at the last sweep, and the tick of that sweep.
+    swept: Cell<(u64, u64)>,
+}
+
+impl Upkeep {
+    /// Begins without pools.
+    #[must_use]
+    pub fn new(worker: Rc<WorkerResources>) -> Self {
+        Self {
+            worker,
+            pools: RefCell::default(),
+            swept: Cell::new((0, 0)),
+        }
+    }
+
+    /// Makes an empty pool, which is looked after from now on.
+    pub fn add_pool<D: Dialect>(&self) -> Rc<Pool<D>> {
+        let pool = Rc::new(Pool::<D>::new(Rc::clone(&self.worker)));
+        self.pools
+            .borrow_mut()
+            .push(Rc::clone(&pool) as Rc<dyn Sweep>);
+        pool
+    }
+
+    /// Sweeps the pools once a second and after each change of the servers; otherwise only serves
+    /// waiters. Returns whether it has swept.
+    ///
+    /// After a change, `cut` gets the ids of the server rows whose sessions must abort their work.
+    pub fn keep_up(&self, cut: impl FnOnce(&[u64]), has_client: &dyn Fn(&PoolKey) -> bool) -> bool {
+        let worker = &self.worker;
+        // Asking for the configuration brings the generation up to date.
+        let (_config, tick) = (worker.config(), worker.ticker().now());
+        let generation = worker.generation() + worker.rows.advance();
+        let (swept, at) = self.swept.get();
+        if swept != generation {
+            cut(&worker.rows.cut());
+        }
+        let is_due = swept != generation || tick >= at + SWEEP_TICKS;
+        if is_due {
+            self.swept.set((generation, tick));
+            self.sweep(has_client);
+        } else {
+            self.serve_waiters();
+        }
+        is_due
+    }
+
+    /// Closes the idle connections that are no longer wanted. `has_client` tells whether a session of
+    /// this worker could still use a key.
+    pub fn sweep(&self, has_client: &dyn Fn(&PoolKey) -> bool) {
+        let config = self.worker.config();
+        for pool in self.pools.borrow().iter() {
+            Rc::clone(pool).sweep(&config, has_client);
+        }
+    }
+
+    /// Closes the idle connections to a PostgreSQL database.
+    pub fn vacate(&self, database: &str) {
+        for pool in self.pools.borrow().iter() {
+            pool.vacate(database);
+        }
+    }
+
+    /// Gives idle connections to the sessions that wait for their servers.
+    pub fn serve_waiters(&self) {
+        for pool in self.pools.borrow().iter() {
+            pool.serve_waiters();
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! One worker's side of client logins: the account behind a name.
+
+use std::cell::{OnceCell, RefCell};
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use quorumsql_config::{ANY_NAME, Protocol};
+use quorumsql_servers::pool::WorkerResources;
+use quorumsql_servers::pool::snapshot::Snapshot;
+
+use super::accounts::StandIns;
+use super::lookup::auth_query::Spare;
+use super::lookup::pass_through;
+use super::{Account, Logins};
+
+/// What the logins of one worker use. Derefs to the state that all workers share.
+pub(crate) struct WorkerLogins {
+    pub(super) worker: Rc<WorkerResources>,
+    pub(super) shared: Arc<Logins>,
+    pub(super) spare: Rc<Spare>,
+    /// The stand-ins of each protocol, and the configuration that they were made of.
+    stand_ins: RefCell<(Weak<Snapshot>, [OnceCell<StandIns>; 2])>,
+}
+
+impl WorkerLogins {
+    pub(crate) fn new(worker: Rc<WorkerResources>, shared: Arc<Logins>) -> Self {
+        Self {
+            worker,
+            shared,
+            spare: Rc::default(),
+            stand_ins: RefCell::default(),
+        }
+    }
+
+    /// The account behind a name, whether or not a user has that name.
+    pub(crate) fn account(&self, config: &Rc<Snapshot>, protocol: Protocol, name: &str) -> Account {
+        let side = config.side(protocol);
+        // Also for users who exist, so that the first login under a configuration takes as long for all.
+        self.with_stand_ins(config, protocol, |stand_ins| {
+            if protocol == Protocol::Mysql
+                && let Some(account) = pass_through::account(side, name)
+            {
+                return account;
+            }
+            match side.users.get(name).filter(|_| name != ANY_NAME) {
+                Some(user) => Account {
+                    user: Arc::clone(user),
+                    exists: true,
+                    lookup: None,
+                },
+                None => {
+                    stand_ins.account(protocol, side.accounts.settings.method, name, &self.secret)
+                }
+            }
+        })
+    }
+
+    /// The account that `name` would have if no user had that name.
+    pub(super) fn stand_in(&self, protocol: Protocol, name: &str) -> Account {
+        let config = self.worker.config();
+        let method = config.side(protocol).accounts.settings.method;
+        self.with_stand_ins(&config, protocol, |stand_ins| {
+            stand_ins.account(protocol, method, name, &self.secret)
+        })
+    }
+
+    fn with_stand_ins(
+        &self,
+        config: &Rc<Snapshot>,
+        protocol: Protocol,
+        find: impl FnOnce(&StandIns) -> Account,
+    ) -> Account {
+        let (made_of, stand_ins) = &mut *self.stand_ins.borrow_mut();
+        if made_of.as_ptr() != Rc::as_ptr(config) {
+            (*made_of, *stand_ins) = (Rc::downgrade(config), Default::default());
+        }
+        let among = || StandIns::among(&config.side(protocol).users, &self.secret);
+        find(stand_ins[protocol.index()].get_or_init(among))
+    }
+}
+
+impl Deref for WorkerLogins {
+    type Target = Logins;
+
+    fn deref(&self) -> &Logins {
+        &self.shared
+    }
+}
