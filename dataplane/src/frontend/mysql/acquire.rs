@@ -6,6 +6,15 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::pin;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_observe::logs;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::workload::Entry;
+use quorumsql_servers::backend::mysql::align::AlignError;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::{Backend, Mysql, Traces};
+use quorumsql_servers::pool::{self, Dialect as _, PooledConnection};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet};
 
@@ -14,19 +23,10 @@ use super::connection::reset;
 use super::execute::prepare_again;
 use super::lost::{LOST, LossCause};
 use super::request::{Request, ServerCommand};
-use crate::backend::mysql::align::AlignError;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::{Backend, Mysql, Traces};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::logs;
-use crate::pool::{self, Dialect as _, PooledConnection};
-use crate::rules::Multiplex;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::may_take_idle;
-use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
-use crate::workload::Entry;
 
 /// The outcome of the acquire step.
 pub(super) enum Acquired {

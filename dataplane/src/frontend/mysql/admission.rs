@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::workload::{Entry, Refusal};
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::sql::Effects;
 
@@ -9,8 +11,6 @@ use super::request::Request;
 use super::{MysqlSession, Task};
 use crate::frontend::drive::Next;
 use crate::session::parts::Log;
-use crate::stats::digests::RowCounts;
-use crate::workload::{Entry, Refusal};
 
 /// Effects of statements that only the connection of the previous statement can answer.
 const READS_PREVIOUS_RESULT: Effects = Effects::SHOW_WARNINGS

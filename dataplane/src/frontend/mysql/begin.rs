@@ -3,16 +3,17 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{Protocol, ProtocolConfig};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::route::{Affinity, RouteInput};
+use quorumsql_policy::pipeline::scan::scan;
+use quorumsql_policy::pipeline::{Context as _, Run, rules};
+use quorumsql_servers::pins::mysql::{Failed, StatementTraits};
 use quorumsql_wire::sql::{ACCESS_MODE, Dialect, MysqlCommand, StatementClass, Transaction};
 
 use super::MysqlSession;
 use super::request::Request;
-use crate::config::{Protocol, ProtocolConfig};
-use crate::pipeline::route::{Affinity, RouteInput};
-use crate::pipeline::scan::{KnownStatement, scan};
-use crate::pipeline::{Context as _, Run, rules};
-use crate::rules::Multiplex;
-use crate::session::mysql::affinity::{Failed, StatementTraits};
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{DeferredBegin, Route};
 use crate::worker::Preview;

@@ -2,6 +2,9 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use quorumsql_config::Protocol;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::ServerResponse;
@@ -12,12 +15,9 @@ use super::execute::put_execute;
 use super::lost::TIMED_OUT;
 use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Task};
-use crate::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{Cache, CacheLookup};
-use crate::stats::digests::RowCounts;
 
 impl MysqlSession {
     /// Whether the session has no state on any server, apart from the settings that it tracks.

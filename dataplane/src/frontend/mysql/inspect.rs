@@ -1,11 +1,14 @@
 //! A MySQL session in process lists and gauges.
 
+use quorumsql_observe::stats::inventory::{
+    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
+};
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
+
 use super::request::ServerCommand;
 use super::{MysqlSession, Phase, Task};
-use crate::backend::mysql::Mysql;
-use crate::pool::PooledConnection;
 use crate::session::parts::HeldServer;
-use crate::stats::inventory::{PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown};
 use crate::worker::inspect::{Inspect, ServerIds};
 
 impl MysqlSession {

@@ -3,6 +3,9 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Variables;
+use quorumsql_observe::logs::{EventError, EventKind, Parameters, SessionLog, Statement};
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::mysql::params::ExecuteBody;
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::mysql::{Command, ErrPacket};
@@ -10,20 +13,7 @@ use quorumsql_wire::mysql::{Command, ErrPacket};
 use super::MysqlSession;
 use super::packet::CommandPacket;
 use super::request::ServerCommand;
-use crate::config::Variables;
-use crate::logs::{EventError, EventKind, Parameters, SessionLog, Statement};
-use crate::pipeline::scan::KnownStatement;
 use crate::session::mysql::state::SessionState;
-
-impl From<&ErrPacket> for EventError {
-    fn from(error: &ErrPacket) -> Self {
-        Self {
-            number: error.code,
-            sqlstate: String::from_utf8_lossy(&error.sqlstate).into_owned(),
-            message: error.message.clone(),
-        }
-    }
-}
 
 impl MysqlSession {
     /// Begins the trace of a planned statement. `rule` is the column `log` of its rules.

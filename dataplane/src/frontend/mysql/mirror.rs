@@ -2,7 +2,17 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::driver;
+use quorumsql_observe::mirror::{Capture, MirrorPlan, Tally};
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_servers::backend::mysql::align::AlignError;
+use quorumsql_servers::backend::mysql::call::BrokenBackend;
+use quorumsql_servers::backend::mysql::settings::Settings;
+use quorumsql_servers::backend::mysql::{Backend, Mysql};
+use quorumsql_servers::pool::Dialect as _;
+use quorumsql_servers::sharing::ClientLogin;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner, ServerResponse};
@@ -11,17 +21,8 @@ use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
 use super::MysqlSession;
 use super::execute::put_execute;
 use super::request::{Request, ServerCommand};
-use crate::backend::mysql::align::AlignError;
-use crate::backend::mysql::call::BrokenBackend;
-use crate::backend::mysql::settings::Settings;
-use crate::backend::mysql::{Backend, Mysql};
-use crate::config::{Protocol, Server};
-use crate::mirror::{self, Capture, Client, MAX_STATEMENT, Tally};
-use crate::pipeline::mirror::MirrorPlan;
-use crate::pool::Dialect as _;
+use crate::mirror::{self, Client};
 use crate::session::mysql::state::SessionState;
-use crate::sharing::ClientLogin;
-use crate::stats::digests::RowCounts;
 use crate::worker::WorkerContext;
 
 /// Where COM_STMT_EXECUTE has the id of its statement, and the flags that ask for a cursor.
@@ -77,7 +78,7 @@ impl MysqlSession {
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
             || payload.len() > MAX_STATEMENT;
-        let capture = Capture::begin(&self.ctx, Protocol::Mysql, plan, &request.facts, cannot);
+        let capture = mirror::capture(&self.ctx, Protocol::Mysql, plan, &request.facts, cannot);
         request.mirrored = capture.map(|mut capture| {
             if has_cursor {
                 capture.tally.forgo_comparison();
@@ -105,7 +106,7 @@ impl MysqlSession {
         let client = self
             .account
             .for_mirror(self.scope(), server, request.pin.is_some());
-        capture.submit(&self.ctx, client, copy);
+        mirror::submit(capture, &self.ctx, client, copy);
     }
 }
 

@@ -58,27 +58,27 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::intern::Interner;
+use quorumsql_config::{Protocol, Server, User};
 use quorumsql_io::{Link, TICK, driver};
+use quorumsql_observe::logs::EventError;
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::mysql::prepared::StatementText;
+use quorumsql_servers::backend::mysql::{Mysql, SessionChanges};
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::View;
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
 
-use crate::backend::mysql::prepared::StatementText;
-use crate::backend::mysql::{Mysql, SessionChanges};
 use crate::client_limits::Permit;
-use crate::config::{Protocol, Server, User};
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::intern::Interner;
-use crate::logs::EventError;
-use crate::pool::PooledConnection;
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{
     Log, OwnWrites, SESSION_ENDED, Scope, ServerAccount, Sharing, TransactionSlot,
 };
-use crate::sharing::View;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
-use crate::workload::Ticket;
 use lost::LossCause;
 use packet::CommandReader;
 use relay::RunningRequest;

@@ -4,15 +4,15 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 
 use quorumsql_io::Chunk;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::{ErrPacket, PacketWriter, ResponseScanner, error_code};
 
 use super::kill::KillTarget;
 use super::lost::{LossCause, TIMED_OUT};
 use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
-use crate::backend::mysql::Mysql;
 use crate::frontend::drive::Next;
-use crate::pool::PooledConnection;
 use crate::session::parts::{CANCEL_LIMIT, CommitWatch, Log, UNACKNOWLEDGED};
 
 /// KILL QUERYs that are sent for one statement: the first may fail, and each needs a connection of its own.

@@ -1,6 +1,8 @@
 //! Answers of our own to a client. Nobody waits until it has read them: the loop takes no further command while they pile up.
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Link;
+use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::mysql::column::{
     Column, End, flag, write_binary_row, write_columns, write_text_row,
 };
@@ -14,10 +16,8 @@ use super::packet::CommandPacket;
 use super::request::ServerCommand;
 use super::show::tls_status;
 use super::{MysqlSession, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::session::mysql::state::SessionState;
-use crate::stats::digests::RowCounts;
 
 /// Longest text that may begin with a KILL: what stands behind each KILL is read anew.
 const MAX_KILL_TEXT: usize = 16 << 10;

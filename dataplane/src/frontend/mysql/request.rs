@@ -4,16 +4,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::backend::mysql::prepared::{BoundStatement, StatementText};
+use quorumsql_servers::pins::mysql::StatementTraits;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass};
 
 use super::mirror::Mirrored;
 use super::packet::CommandPacket;
-use crate::backend::mysql::prepared::{BoundStatement, StatementText};
-use crate::pipeline::attempts::Failure;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{Admission, Attempts, Cache, Route};
 

@@ -1,5 +1,8 @@
 //! The send step: the last checks of a request, and its bytes for the server.
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::ResponseScanner;
 use quorumsql_wire::sql::Effects;
@@ -9,10 +12,7 @@ use super::lost::LossCause;
 use super::relay::RunningRequest;
 use super::request::{Request, ServerCommand};
 use super::{MysqlSession, Phase};
-use crate::backend::mysql::Mysql;
-use crate::config::Protocol;
 use crate::frontend::drive::Next;
-use crate::pool::PooledConnection;
 
 /// The error for a statement that asks for counts which none of the session's connections has any
 /// more.
@@ -44,7 +44,9 @@ impl MysqlSession {
             });
         }
         (request.cache).on_sent(self.scope(), &request.config.mysql, server.row());
-        self.session.log.with(|trace| trace.sent_to(server.row()));
+        self.session
+            .log
+            .with(|trace| trace.sent_to(server.row().hostgroup(), server.row().address()));
         if let Some(mirrored) = &mut request.mirrored {
             mirrored.start_clock();
         }

@@ -4,19 +4,20 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use quorumsql_servers::backend::mysql::{Mysql, Traces};
+use quorumsql_servers::pins;
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
+use quorumsql_servers::pool::PooledConnection;
+use quorumsql_servers::sharing::{Judgement, View, leaves_domain, may_add_code};
 use quorumsql_wire::mysql::scanner::ServerResponse;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::MysqlSession;
 use super::request::Request;
-use crate::backend::mysql::{Mysql, Traces};
-use crate::config::{HostgroupId, Protocol, ProtocolConfig};
-use crate::pool::PooledConnection;
-use crate::rules::Multiplex;
-use crate::session::mysql::affinity::ConnectionAffinity;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{is_guarded, pin_on_writer};
-use crate::sharing::{Judgement, UserSharing, View, leaves_domain, may_add_code, pins};
 
 /// Errors of a statement that has not begun: its syntax, or a routine that does not exist or may not
 /// be called.
@@ -67,7 +68,7 @@ impl MysqlSession {
                     if request.traits.is_opaque() {
                         view.ask_for_calls(self.state.schema_of(request), &request.facts);
                     }
-                    if !view.is_ready(&self.ctx, || self.account.catalog_login()) {
+                    if !view.is_ready(&self.ctx.catalogs, || self.account.catalog_login()) {
                         return Break(view);
                     }
                     self.judge_by(request, &view);
@@ -249,7 +250,7 @@ impl MysqlSession {
         if affinity.beyond_transaction() || !affinity.tickets.is_empty() {
             let reasons = affinity.reasons();
             affinity.tickets.update(
-                &self.ctx,
+                (&self.ctx.shared().pins, self.ctx.stats(Protocol::Mysql)),
                 (Protocol::Mysql, server.hostgroup()),
                 reasons.iter().copied(),
                 &request.facts,

@@ -6,7 +6,10 @@
 
 use std::future::poll_fn;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::Chunk;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, Header};
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{ErrPacket, WireError, error_code};
@@ -16,11 +19,8 @@ use super::lost::LossCause;
 use super::relay::RunningRequest;
 use super::request::Request;
 use super::{MysqlSession, Phase, Task};
-use crate::config::Protocol;
 use crate::frontend::drive::{Input, Needs, Next, Session as _, SessionEvent, poll_event};
-use crate::pipeline::scan::KnownStatement;
 use crate::session::mysql::state::SessionState;
-use crate::stats::digests::RowCounts;
 
 pub(super) const DISABLED: &str =
     "Unsupported 'LOAD DATA LOCAL INFILE' command: mysql-enable_load_data_local_infile is false";

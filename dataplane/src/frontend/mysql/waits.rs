@@ -4,14 +4,14 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use quorumsql_io::driver;
+use quorumsql_observe::logs;
+use quorumsql_servers::sharing::View;
 use quorumsql_wire::mysql::error_code;
 
 use super::MysqlSession;
 use super::lost::LOST;
 use super::request::Request;
 use crate::frontend::drive::Next;
-use crate::logs;
-use crate::sharing::View;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 impl MysqlSession {
@@ -24,7 +24,7 @@ impl MysqlSession {
     pub(super) async fn await_catalog(&mut self, mut request: Request, view: Rc<View>) -> Next {
         let waited = self
             .session
-            .watch(&mut self.link, pin!(view.ready(&self.ctx)))
+            .watch(&mut self.link, pin!(view.ready(&self.ctx.catalogs)))
             .await;
         if waited.is_ok() {
             self.judge_by(&mut request, &view);

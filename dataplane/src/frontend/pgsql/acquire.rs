@@ -1,32 +1,28 @@
 //! The acquire step: a connection for a request, with the session's settings on it.
 
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::pin::pin;
 
+use quorumsql_config::Protocol;
+use quorumsql_observe::logs;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::backend::pgsql::settings::means_literals;
+use quorumsql_servers::backend::pgsql::{PgBackend, Pgsql};
+use quorumsql_servers::pins::pgsql::PinSet;
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{AcquireError, Dialect as _, PooledConnection};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
+use super::deadline::CANCELLED;
 use super::messages::MessageStep;
+use super::request::Request;
 use super::{
     AttachedServer, End, Exchange, PgsqlSession, Phase, SessionState, TransactionChanges, shutdown,
 };
-use crate::config::Protocol;
-use crate::logs;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::settings::means_literals;
-
-use std::pin::pin;
-
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::sqlstate;
-
-use super::deadline::CANCELLED;
-use super::request::Request;
-use crate::backend::pgsql::{PgBackend, Pgsql};
-use crate::pool::{AcquireError, Dialect as _, PooledConnection};
 use crate::session::parts::may_take_idle;
-use crate::session::pgsql::pins::PinSet;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 impl PgsqlSession {

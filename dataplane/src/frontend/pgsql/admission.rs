@@ -3,6 +3,10 @@
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
+use quorumsql_config::workload::Class;
+use quorumsql_policy::workload::{Entry, Refusal, Standing};
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Routine};
 use quorumsql_wire::pgsql::frame::Header;
@@ -13,10 +17,7 @@ use super::lost::{LostTransaction, failed_context};
 use super::messages::MessageStep;
 use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
-use crate::pool::snapshot::Snapshot;
 use crate::session::parts::{Admission, Route, Scope};
-use crate::session::pgsql::pins::Pin;
-use crate::workload::{Class, Entry, Refusal, Standing};
 
 impl AttachedServer {
     fn standing(&self, class: Class) -> Standing {

@@ -3,6 +3,11 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_policy::pipeline::{Action, rewrite};
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText, next_id};
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
@@ -18,13 +23,8 @@ use super::request::{Request, only_sets};
 use super::run::{Progress, Source};
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::config::Protocol;
-use crate::pipeline::rewrite::Preparer;
-use crate::pipeline::{Action, rewrite};
-use crate::pool::snapshot::Snapshot;
 use crate::session::parts::{Admission, DeferredBegin};
-use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
-use crate::workload::Ticket;
+use crate::worker::Preparer;
 
 /// What stands in the input up to the end of the batch.
 #[derive(Default)]

@@ -3,17 +3,17 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
+use quorumsql_policy::pipeline::workload::class;
+use quorumsql_policy::pipeline::{Action, Run};
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts, Transaction};
 
 use super::PgsqlSession;
 use super::request::Request;
-use crate::config::Protocol;
-use crate::pipeline::workload::class;
-use crate::pipeline::{Action, Run};
-use crate::pool::snapshot::Snapshot;
 use crate::session::parts::Route;
-use crate::session::pgsql::prepared::StatementText;
-use crate::workload::Ticket;
 
 const BEGIN_READ_ONLY: StatementClass =
     StatementClass::Transaction(Transaction::Begin { read_only: true });

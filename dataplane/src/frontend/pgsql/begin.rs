@@ -2,17 +2,17 @@
 
 use std::rc::Rc;
 
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::Run;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{Dialect, lexemes};
 
 use super::PgsqlSession;
 use super::request::Request;
-use crate::pipeline::Run;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
 use crate::session::parts::{DeferredBegin, Route};
-use crate::session::pgsql::pending::OnSuccess;
 
 /// The command tag by which a server would answer `begin`.
 pub(super) fn tag_of(begin: &DeferredBegin) -> &'static str {

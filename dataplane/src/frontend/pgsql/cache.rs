@@ -6,6 +6,11 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_policy::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -18,13 +23,8 @@ use super::messages::{LONGEST, MessageStep, Passing, decode};
 use super::reply::timer;
 use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
-use crate::cache::{CacheKey, CachePolicy, CachedResult, Timeout, TimeoutKind};
 use crate::frontend::drive::BACKLOG;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
 use crate::session::parts::{Cache, CacheLookup, Scope};
-use crate::session::pgsql::prepared::StatementText;
-use crate::stats::digests::RowCounts;
 
 const STATEMENT_TIMEOUT: &str = "canceling statement due to statement timeout";
 

@@ -4,6 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_io::driver;
+use quorumsql_servers::backend::pgsql::pending::OnSuccess;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -14,9 +17,6 @@ use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
 use super::request::Request;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::pins::Pin;
 use crate::worker::WorkerContext;
 use crate::worker::vacate::Vacating;
 

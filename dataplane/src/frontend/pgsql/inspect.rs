@@ -1,13 +1,13 @@
 //! A PostgreSQL session in process lists and gauges.
 
+use quorumsql_observe::stats::inventory::{
+    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
+};
+use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use super::{AttachedServer, PgsqlSession};
 use crate::session::parts::HeldServer;
-use crate::session::pgsql::pins::Pin;
-use crate::stats::inventory::{
-    PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown, tls_version,
-};
 use crate::worker::inspect::Inspect;
 
 impl PgsqlSession {

@@ -3,28 +3,18 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::Variables;
+use quorumsql_observe::logs::{AuditEvent, EventKind, Parameters, SessionLog, Statement, Trace};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, PendingResponse};
+use quorumsql_servers::pool::ServerRow;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{Bind, Format};
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::statement::SentAs;
 use super::{End, PgsqlSession, Phase};
-use crate::config::Variables;
-use crate::logs::{AuditEvent, EventError, EventKind, Parameters, SessionLog, Statement, Trace};
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::ServerRow;
 use crate::session::parts::SESSION_ENDED;
-use crate::session::pgsql::pending::{Audience, Expects, PendingResponse};
-
-impl From<&ErrorFields> for EventError {
-    fn from(fields: &ErrorFields) -> Self {
-        Self {
-            number: 0,
-            sqlstate: fields.code.clone(),
-            message: fields.message.clone(),
-        }
-    }
-}
 
 impl PgsqlSession {
     /// A statement is planned. `rule` is the column `log` of its rules.
@@ -53,7 +43,7 @@ impl PgsqlSession {
         self.guard.log.with(|trace| {
             is_logged = trace.start_planned(kind);
             if let Some(server) = self.server.as_ref().filter(|_| is_logged) {
-                trace.sent_to(server.conn.row());
+                trace.sent_to(server.conn.row().hostgroup(), server.conn.row().address());
             }
         });
         is_logged
@@ -70,7 +60,7 @@ impl PgsqlSession {
         }
         self.guard.log.with(|trace| {
             trace.start(statement.clone());
-            trace.sent_to(server.conn.row());
+            trace.sent_to(server.conn.row().hostgroup(), server.conn.row().address());
         });
         true
     }
@@ -121,7 +111,7 @@ pub(super) fn log_failure(
     // A Bind whose Execute has not come yet, or the commit behind the last Execute.
     let is_of_planned = matches!(failed.expects, Expects::Bind | Expects::Sync);
     if is_of_planned && trace.oldest().is_none() && trace.start_planned(EventKind::Execute) {
-        trace.sent_to(server);
+        trace.sent_to(server.hostgroup(), server.address());
     }
     trace.fail(fields.into());
 }

@@ -6,7 +6,18 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::{Protocol, Server};
 use quorumsql_io::driver;
+use quorumsql_observe::mirror::{Capture, Tally};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::mirror::MAX_STATEMENT;
+use quorumsql_servers::backend::pgsql::names::SettingNames;
+use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::backend::pgsql::{
+    BackendError, PgBackend, Pgsql, ends_connection, send_cancel,
+};
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::sharing::{ClientLogin, Judgement};
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Bind};
@@ -15,14 +26,7 @@ use quorumsql_wire::sql::Effects;
 
 use super::settle::rows_of;
 use super::{AttachedServer, PgsqlSession, SessionState};
-use crate::backend::pgsql::{BackendError, PgBackend, Pgsql, ends_connection, send_cancel};
-use crate::config::{Protocol, Server};
-use crate::mirror::{self, Capture, Client, MAX_STATEMENT, Tally};
-use crate::pipeline::scan::KnownStatement;
-use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::Settings;
-use crate::sharing::{ClientLogin, Judgement};
+use crate::mirror::{self, Client};
 use crate::worker::WorkerContext;
 
 /// The copy of a statement.
@@ -87,7 +91,7 @@ impl AttachedServer {
             || self.transaction.has_local_settings
             || self.conn.status == TransactionStatus::Failed;
         self.has_mirrored = true;
-        Capture::begin(ctx, Protocol::Pgsql, plan, facts, cannot)
+        mirror::capture(ctx, Protocol::Pgsql, plan, facts, cannot)
     }
 
     /// Begins to follow a Query whose text on the server is `sent`.
@@ -157,7 +161,7 @@ impl PgsqlSession {
             server.conn.server(),
             judgement.pin.is_some(),
         );
-        capture.submit(&self.ctx, client, copy);
+        mirror::submit(capture, &self.ctx, client, copy);
     }
 }
 

@@ -6,7 +6,7 @@
 //! ```
 //! [`run`] shows the way of a request. A session decides and never waits: [`drive`] waits for it.
 //! The session's state changes only with the server's answers
-//! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)). [`worker`] has the
+//! ([`PendingResponses`](quorumsql_servers::backend::pgsql::pending::PendingResponses)). [`worker`] has the
 //! caches that all sessions of a worker share.
 
 mod acquire;
@@ -51,36 +51,36 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::workload::Class;
 use quorumsql_io::{Chunk, ChunkPool, Link, driver};
+use quorumsql_observe::logs::Statement;
+use quorumsql_observe::mirror::Capture;
+use quorumsql_servers::backend::pgsql::Pgsql;
+use quorumsql_servers::backend::pgsql::names::SettingNames;
+use quorumsql_servers::backend::pgsql::pending::PendingResponse;
+use quorumsql_servers::backend::pgsql::prepared::{Names, StatementText};
+use quorumsql_servers::backend::pgsql::settings::Settings;
+use quorumsql_servers::notifiers::ListenStart;
+use quorumsql_servers::pins::PinTickets;
+use quorumsql_servers::pins::pgsql::PinSet;
+use quorumsql_servers::pool::PooledConnection;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::backend::pgsql::Pgsql;
 use crate::client_limits::Permit;
-use crate::config::Protocol;
-use crate::logs::Statement;
-use crate::mirror::Capture;
-use crate::notifiers::ListenStart;
-use crate::origin::Origin;
-use crate::pool::PooledConnection;
-use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
 use crate::session::parts::{
     CommitWatch, DeferredBegin, Log, OwnWrites, Scope, ServerAccount, Sharing, TransactionSlot,
 };
-use crate::session::pgsql::names::SettingNames;
-use crate::session::pgsql::pending::PendingResponse;
-use crate::session::pgsql::pins::PinSet;
-use crate::session::pgsql::prepared::{Names, StatementText};
-use crate::session::pgsql::settings::Settings;
-use crate::sharing::pins::PinTickets;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
-use crate::workload::Class;
 use deadline::Deadline;
 use lost::LostTransaction;
 use messages::ClientInput;

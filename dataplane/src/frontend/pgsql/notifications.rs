@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use quorumsql_servers::notifiers::Notifiers;
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::AttachedServer;
 use super::request::Request;
-use crate::notifiers::Notifiers;
 
 impl Request {
     /// Whether it may send notifications or listen to them.

@@ -3,13 +3,16 @@
 
 use std::error::Error;
 
+use quorumsql_io::Chunk;
+use quorumsql_servers::backend::pgsql::ends_connection;
+use quorumsql_servers::backend::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
+use quorumsql_servers::backend::pgsql::prepared::renamed;
+use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::sql::{SessionChange, StatementClass, Transaction};
-
-use quorumsql_io::Chunk;
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::{SessionChange, StatementClass, Transaction};
 
 use super::deadline::CANCELLED;
 use super::failover::ends_ack_wait;
@@ -18,11 +21,7 @@ use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
 use super::run::Progress;
 use super::{End, Exchange, PgsqlSession, Phase};
-use crate::backend::pgsql::ends_connection;
 use crate::session::parts::Log;
-use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::renamed;
 
 /// The bytes that the client gets in place of a message; `None` = the message itself. An error says
 /// why the connection cannot go on.

@@ -3,20 +3,20 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::Variables;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_observe::mirror::MirrorPlan;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::Run;
+use quorumsql_policy::pipeline::attempts::Failure;
+use quorumsql_servers::fence::UNSEEN_WRITES;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::cache::CachedRequest;
 use super::repeat::RepeatOn;
 use super::sharing::Verdict;
 use super::terminated::Terminated;
-use crate::config::Variables;
-use crate::fence::UNSEEN_WRITES;
-use crate::pipeline::Run;
-use crate::pipeline::attempts::Failure;
-use crate::pipeline::mirror::MirrorPlan;
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::snapshot::Snapshot;
-use crate::rules::Multiplex;
 use crate::session::parts::{Admission, Attempts, Cache, Route};
 
 /// A request with what is known of its statements, and the state of each part that it passes.

@@ -3,13 +3,13 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::frame::Header;
 
 use super::messages::MessageStep;
 use super::relay::Relay;
 use super::request::Request;
 use super::{PgsqlSession, Phase};
-use crate::pool::snapshot::Snapshot;
 
 /// What moves a request on.
 pub(super) enum Progress<'a> {

@@ -1,15 +1,15 @@
 //! The send step: a request becomes the one in flight on its connection.
 
+use quorumsql_config::Protocol;
+use quorumsql_servers::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use quorumsql_servers::backend::pgsql::prepared::{ServerName, next_id};
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
 use super::deadline::Deadline;
 use super::request::Request;
 use super::{AttachedServer, PgsqlSession};
-use crate::config::Protocol;
-use crate::pool::snapshot::Snapshot;
-use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
-use crate::session::pgsql::prepared::{ServerName, next_id};
 
 impl PgsqlSession {
     /// Hands the request to its server: its messages are forwarded from now on.

@@ -4,18 +4,19 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use quorumsql_config::rules::Multiplex;
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, UserSharing};
+use quorumsql_servers::backend::pgsql::names::UNKNOWN_NAMES;
+use quorumsql_servers::pins;
+use quorumsql_servers::pins::pgsql::Pin;
+use quorumsql_servers::sharing::{Judgement, View, leaves_domain};
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::messages::MessageStep;
 use super::request::Request;
 use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
-use crate::config::{HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
-use crate::rules::Multiplex;
 use crate::session::parts::pin_on_writer;
-use crate::session::pgsql::names::UNKNOWN_NAMES;
-use crate::session::pgsql::pins::Pin;
-use crate::sharing::{Judgement, UserSharing, View, leaves_domain, pins};
 use crate::worker::WorkerContext;
 
 /// In `planned_by`: several sessions.
@@ -64,7 +65,7 @@ impl PgsqlIdentity {
 
     #[inline]
     pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
-        view.is_ready(ctx, || self.account.catalog_login())
+        view.is_ready(&ctx.catalogs, || self.account.catalog_login())
     }
 
     /// Whether an operator has paused the client's database.
@@ -194,7 +195,7 @@ impl PgsqlSession {
         {
             Some(view) => {
                 let needs_check = request.verdict.catalog.take().is_none() && !self.is_in_batch();
-                if needs_check && !view.is_checked(&self.ctx) && self.is_held_by_pause() {
+                if needs_check && !view.is_checked(&self.ctx.catalogs) && self.is_held_by_pause() {
                     // The schema may change during the pause. The query cache still answers.
                     request.awaits_resume = !request.cache.is_used() || !view.catalog().is_read();
                     if request.awaits_resume {

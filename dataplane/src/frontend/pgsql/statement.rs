@@ -5,6 +5,18 @@ use std::ops::ControlFlow::{self, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::origin::Origin;
+use quorumsql_config::rules::RuleOutcome;
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Protocol, RuntimeConfig};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::reader::ReaderFacts;
+use quorumsql_policy::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
+use quorumsql_policy::pipeline::scan::scan;
+use quorumsql_policy::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
+use quorumsql_policy::workload::Ticket;
+use quorumsql_servers::backend::pgsql::prepared::StatementText;
+use quorumsql_servers::pool::snapshot::Snapshot;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -16,18 +28,8 @@ use super::reply::{LocalAnswer, has_reserved_name, reserved_name_error};
 use super::request::Request;
 use super::run::Source;
 use super::{PgsqlIdentity, PgsqlSession};
-use crate::config::{HostgroupId, Protocol, RuntimeConfig};
-use crate::origin::Origin;
-use crate::pipeline::reader::ReaderFacts;
-use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
-use crate::pipeline::scan::{KnownStatement, scan};
-use crate::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
-use crate::pool::snapshot::Snapshot;
-use crate::rules::RuleOutcome;
 use crate::session::parts::{Admission, DeferredBegin, Route};
-use crate::session::pgsql::prepared::StatementText;
 use crate::worker::Preview;
-use crate::workload::{Class, Ticket};
 
 /// How a statement has come.
 #[derive(Clone, Copy)]

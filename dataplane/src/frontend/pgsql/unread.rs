@@ -7,13 +7,13 @@
 
 use std::sync::atomic::Ordering;
 
+use quorumsql_servers::backend::pgsql::settings::{APPLICATION_NAME, Settings};
+use quorumsql_servers::pins::pgsql::Pin;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::{AttachedServer, PgsqlIdentity, PgsqlSession, SessionState};
-use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 use crate::worker::WorkerContext;
 
 /// Names that are asked for at once.
@@ -156,7 +156,7 @@ impl AttachedServer {
             } else {
                 // The server has read its files again. New clients are told the new value.
                 self.conn.tainted = true;
-                ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+                ctx.dialer.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
             return;
         }

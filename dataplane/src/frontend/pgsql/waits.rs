@@ -4,12 +4,12 @@
 use std::pin::pin;
 use std::rc::Rc;
 
+use quorumsql_config::Protocol;
 use quorumsql_io::driver;
+use quorumsql_observe::logs;
 
 use super::admission::error_of;
 use super::{End, PgsqlSession, Phase};
-use crate::config::Protocol;
-use crate::logs;
 use crate::session::parts::Admission;
 use crate::worker::session::Interruption;
 
@@ -29,7 +29,9 @@ impl PgsqlSession {
                 return Box::pin(self.await_resume()).await;
             }
             if let Some(view) = request.verdict.catalog.clone() {
-                return self.wait_for(view.ready(&Rc::clone(&self.ctx))).await;
+                return self
+                    .wait_for(view.ready(&Rc::clone(&self.ctx.catalogs)))
+                    .await;
             }
             if let Some(wait) = request.cache.wait(self.identity.scope(&self.ctx)) {
                 return self.wait_for(wait).await;

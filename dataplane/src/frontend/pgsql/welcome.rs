@@ -4,16 +4,16 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_io::Link;
+use quorumsql_servers::backend::pgsql::BackendError;
+use quorumsql_servers::pool::AcquireError;
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::{backend, sqlstate};
 
 use super::login::Refused;
 use super::worker::{Welcome, variables};
 use super::{PgsqlIdentity, PgsqlSession, shutdown};
-use crate::backend::pgsql::BackendError;
-use crate::config::{HostgroupId, Protocol};
-use crate::pool::AcquireError;
 use crate::session::parts::ServerAccount;
 use crate::worker::WorkerContext;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard};

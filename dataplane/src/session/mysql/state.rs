@@ -4,14 +4,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::Protocol;
+use quorumsql_config::origin::Origin;
+use quorumsql_servers::backend::mysql::settings::Settings;
+use quorumsql_servers::pins::mysql::ConnectionAffinity;
 use quorumsql_wire::mysql::Status;
 use quorumsql_wire::sql::SettingChanges;
 
-use super::affinity::ConnectionAffinity;
 use super::statements::{LongData, Statements};
-use crate::backend::mysql::settings::Settings;
-use crate::config::Protocol;
-use crate::origin::Origin;
 use crate::session::parts::{DeferredBegin, Scope};
 use crate::worker::WorkerContext;
 

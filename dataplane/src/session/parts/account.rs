@@ -5,21 +5,23 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::driver;
+use quorumsql_servers::backend::mysql::Mysql;
+use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
+use quorumsql_servers::pool::snapshot::Snapshot;
+use quorumsql_servers::pool::{
+    AcquireError, ConnectionRequest, Dialect, Pool, PoolKey, PooledConnection,
+};
+use quorumsql_servers::sharing::ClientLogin;
 
 use super::admission::Admission;
 use super::reader::Route;
 use super::rules::Attempts;
 use super::scope::Scope;
-use crate::backend::mysql::Mysql;
-use crate::backend::pgsql::{Credentials, Pgsql};
-use crate::config::{HostgroupId, Server};
-use crate::pool::snapshot::Snapshot;
-use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PoolKey, PooledConnection};
-use crate::sharing::ClientLogin;
+use crate::mirror;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
-use crate::{consistency, mirror};
 
 /// Time for a login, or for an idle connection to come over from another worker.
 const AT_ONCE: Duration = Duration::from_millis(250);
@@ -84,7 +86,9 @@ impl<D: Dialect> ServerAccount<D> {
             match unfit {
                 None => {
                     let is_new = attempts.needs_new_connection();
-                    consistency::acquire_for(ctx, pool, config, wanted, route.read(), is_new).await
+                    ctx.readers
+                        .acquire_for(pool, config, wanted, route.read(), is_new)
+                        .await
                 }
                 Some(unfit) => Box::pin(pool.acquire_instead(config, wanted, unfit)).await,
             }

@@ -1,10 +1,12 @@
 //! Workload limits: a request runs, waits without a connection, is diverted, or is refused.
 
+use quorumsql_config::ProtocolConfig;
+use quorumsql_config::workload::{Class, WorkloadConfig};
+use quorumsql_policy::pipeline::Run;
+use quorumsql_policy::workload::{Entry, Refusal, Standing, Ticket};
+
 use super::reader::Route;
 use super::scope::Scope;
-use crate::config::ProtocolConfig;
-use crate::pipeline::Run;
-use crate::workload::{Class, Entry, Refusal, Standing, Ticket, WorkloadConfig};
 
 /// A request's workload class and its place under the limits. Dropping it frees the place.
 #[derive(Debug, Default)]
@@ -79,7 +81,7 @@ impl Admission {
             return Entry::Run;
         };
         ticket.may_divert &= may_divert;
-        let gate = (scope.ctx, scope.protocol);
+        let gate = (&scope.ctx.workload, scope.protocol);
         let entry = ticket.enter(gate, scope.origin, route.hostgroup(), standing);
         if let Entry::Divert(hostgroup) = entry {
             route.divert(side, hostgroup);
@@ -212,10 +214,10 @@ impl TransactionSlot {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_config::workload::Limit;
     use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_pgsql};
 
     use super::*;
-    use crate::workload::Limit;
 
     fn limits() -> WorkloadConfig {
         WorkloadConfig {

@@ -6,17 +6,17 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::ProtocolConfig;
+use quorumsql_config::rules::Multiplex;
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_policy::pipeline::route::{Affinity, HeldConnection};
+use quorumsql_policy::pipeline::{Run, attempts};
+use quorumsql_policy::workload::Ticket;
 use quorumsql_wire::sql::{Dialect, LexemeKind, StatementClass, Transaction, lexemes};
 
 use super::admission::Admission;
 use super::reader::Route;
 use super::rules::Attempts;
-use crate::config::ProtocolConfig;
-use crate::pipeline::route::{Affinity, HeldConnection};
-use crate::pipeline::scan::KnownStatement;
-use crate::pipeline::{Run, attempts};
-use crate::rules::Multiplex;
-use crate::workload::Ticket;
 
 /// Longest text that is deferred, with its comments.
 const MAX_TEXT: usize = 4096;

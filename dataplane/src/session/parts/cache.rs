@@ -6,14 +6,15 @@
 use std::hash::Hash;
 use std::sync::Arc;
 
+use quorumsql_config::ProtocolConfig;
+use quorumsql_policy::cache::{
+    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
+};
+use quorumsql_servers::pool::{KeyParts, ServerRow};
+
 use super::reader::Route;
 use super::rules::Attempts;
 use super::scope::Scope;
-use crate::cache::{
-    CacheKey, CachePolicy, CacheStep, CachedRead, CachedResult, Timeout, TimeoutKind,
-};
-use crate::config::ProtocolConfig;
-use crate::pool::{KeyParts, ServerRow};
 
 /// A request's use of the query cache; the default is none. `T` is what the protocol needs to
 /// answer a hit.
@@ -83,7 +84,11 @@ impl<T> Cache<T> {
     ) -> CacheLookup {
         self.0.take_if(|_| may_have_effects);
         let limit = attempts.time_limit(side, route.hostgroup());
-        match self.read_mut().map(|read| read.step(scope.ctx, limit)) {
+        let results = &scope.ctx.shared().caches[scope.protocol.index()];
+        match self
+            .read_mut()
+            .map(|read| read.step(results, scope.stats(), limit))
+        {
             None | Some(CacheStep::Run) => CacheLookup::Miss,
             Some(CacheStep::RunFor(millis)) => {
                 attempts.set_timeout(Some(millis));
@@ -97,14 +102,14 @@ impl<T> Cache<T> {
 
     /// The wait for an equal request, if the last lookup has found one running.
     pub(crate) fn wait(&self, scope: Scope<'_>) -> Option<impl Future<Output = ()> + use<T>> {
-        self.read()?.wait(scope.ctx)
+        self.read()?.wait(scope.ctx.ticker())
     }
 
     /// Notes the server to which the request is sent.
     #[inline]
     pub(crate) fn on_sent(&mut self, scope: Scope<'_>, side: &ProtocolConfig, row: &ServerRow) {
         if let Some(read) = self.read_mut() {
-            read.on_sent(scope.ctx, side, row);
+            read.on_sent(&scope.ctx.readers, side, row);
         }
     }
 
@@ -118,7 +123,7 @@ impl<T> Cache<T> {
     #[inline]
     pub(crate) fn record(&mut self, scope: Scope<'_>, bytes: &[u8]) {
         if let Some(read) = self.read_mut() {
-            read.record(scope.ctx, bytes);
+            read.record(scope.stats(), bytes);
         }
     }
 
@@ -130,7 +135,7 @@ impl<T> Cache<T> {
         check: impl FnOnce(&mut [u8], &CachePolicy) -> Option<u64>,
     ) {
         if let Some(read) = self.read_mut() {
-            read.finish(scope.ctx, check);
+            read.finish(scope.stats(), check);
         }
     }
 

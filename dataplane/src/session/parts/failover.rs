@@ -14,9 +14,10 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorumsql_servers::backend::AckWait;
+use quorumsql_servers::pool::{Dialect, PooledConnection};
+
 use super::scope::Scope;
-use crate::backend::AckWait;
-use crate::pool::{Dialect, PooledConnection};
 use crate::worker::session::{SessionEntry, Signal};
 
 /// How long a statement may take to end after it was cancelled at its time limit.

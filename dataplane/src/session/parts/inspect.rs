@@ -1,10 +1,9 @@
 //! A session's server connection in process lists.
 
 use quorumsql_io::Endpoint;
-
-use crate::pool::{Dialect, PooledConnection};
-use crate::sharing::pins::PinTickets;
-use crate::stats::inventory::{ConnectionEnds, SessionRow};
+use quorumsql_observe::stats::inventory::{ConnectionEnds, SessionRow};
+use quorumsql_servers::pins::PinTickets;
+use quorumsql_servers::pool::{Dialect, PooledConnection};
 
 /// The server connection that a session holds, and why it holds the connection.
 pub(crate) struct HeldServer<'a, D: Dialect> {

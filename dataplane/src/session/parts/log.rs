@@ -6,17 +6,17 @@
 use std::fmt::Display;
 use std::rc::Rc;
 
+use quorumsql_config::workload::Class;
+use quorumsql_config::{HostgroupId, Variables};
 use quorumsql_io::Link;
+use quorumsql_observe::logs::{AuditEvent, EventError, EventKind, Statement};
+use quorumsql_observe::statement::KnownStatement;
+use quorumsql_observe::stats::digests::RowCounts;
+use quorumsql_servers::pool::ServerRow;
+use quorumsql_servers::pool::snapshot::Snapshot;
 
 use super::scope::Scope;
-use crate::config::{HostgroupId, Variables};
-use crate::logs::{AuditEvent, EventError, EventKind, Statement};
-use crate::pipeline::scan::KnownStatement;
-use crate::pool::ServerRow;
-use crate::pool::snapshot::Snapshot;
-use crate::stats::digests::RowCounts;
 use crate::worker::session::SessionEntry;
-use crate::workload::Class;
 
 /// The error text that the logs get for a statement whose session ends first.
 pub(crate) const SESSION_ENDED: &str = "the session has ended during the statement";
@@ -38,7 +38,7 @@ impl<'a> Log<'a> {
     #[inline]
     pub(crate) fn is_on(self, variables: &Variables) -> bool {
         let ctx = self.scope.ctx;
-        variables.logs.is_some() || ctx.exports_spans() || ctx.is_tailed()
+        variables.logs.is_some() || ctx.logs.exports_spans() || ctx.logs.is_tailed()
     }
 
     /// A planned statement as the logs get it; `None` if nothing is traced. `rule` is the column
@@ -50,12 +50,13 @@ impl<'a> Log<'a> {
         text: (&[u8], &Rc<KnownStatement>),
         rule: Option<bool>,
     ) -> Option<Statement> {
-        Statement::new(self.scope.ctx, self.session, variables, kind, text, rule)
+        let client = self.session.log_client()?;
+        Statement::new(&self.scope.ctx.logs, client, variables, kind, text, rule)
     }
 
     /// Begins to trace `statement`.
     pub(crate) fn plan(self, statement: Statement) {
-        self.session.log.plan(self.scope.ctx, statement);
+        self.session.log.plan(&self.scope.ctx.logs, statement);
     }
 
     /// Counts an ended statement under its digest and class, and returns its microseconds since
@@ -87,7 +88,10 @@ impl<'a> Log<'a> {
     /// Counts a failed statement of a workload class.
     pub(crate) fn count_failure(self, class: Class, hostgroup: HostgroupId) {
         let Scope { ctx, protocol, .. } = self.scope;
-        ctx.class_cells(protocol, class, hostgroup).errors.add(1);
+        ctx.workload
+            .class_cells(protocol, class, hostgroup)
+            .errors
+            .add(1);
     }
 
     #[cold]

@@ -20,7 +20,7 @@
 //! | [`TransactionSlot`] | the transaction | admit |
 //! | [`ServerAccount`] | the session | judge, acquire |
 //! | [`CommitWatch`] | the request | relay |
-//! | [`crate::mirror::Capture`] | each statement | plan or send, relay, settle |
+//! | [`quorumsql_observe::mirror::Capture`] | each statement | plan or send, relay, settle |
 //! | [`Log`] | the session | all |
 //! | [`HeldServer`] | process lists | none |
 //!

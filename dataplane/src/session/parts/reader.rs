@@ -1,10 +1,12 @@
 //! Writer or reader: the hostgroup of a request, and the writes that a session's reads must see.
 
+use quorumsql_config::{HostgroupId, ProtocolConfig, ReplicationPair};
+use quorumsql_policy::pipeline::Run;
+use quorumsql_policy::pipeline::reader::ReaderFacts;
+use quorumsql_policy::pipeline::workload::diverted;
+use quorumsql_servers::consistency::{LastWrite, ReadRoute, Refusals};
+
 use super::scope::Scope;
-use crate::config::{HostgroupId, ProtocolConfig, ReplicationPair};
-use crate::consistency::{self, LastWrite, Refusals};
-use crate::pipeline::Run;
-use crate::pipeline::reader::{ReadRoute, ReaderFacts};
 use crate::session::DefaultHostgroup;
 
 /// The hostgroup where a request runs, and what the request demands of a reader there.
@@ -92,7 +94,7 @@ impl Route {
 
     /// Follows a workload limit that sends the request to `hostgroup`.
     pub(super) fn divert(&mut self, side: &ProtocolConfig, hostgroup: HostgroupId) {
-        (self.hostgroup, self.read) = (hostgroup, self.read.diverted(side, self.hostgroup));
+        (self.hostgroup, self.read) = (hostgroup, diverted(self.read, side, self.hostgroup));
     }
 }
 
@@ -123,7 +125,12 @@ impl OwnWrites {
         hostgroup: HostgroupId,
     ) {
         let level = user.read_consistency();
-        (self.0).note(scope.ctx, (scope.protocol, side), hostgroup, level);
+        (self.0).note(
+            &scope.ctx.shared().domains,
+            (scope.protocol, side),
+            hostgroup,
+            level,
+        );
     }
 }
 
@@ -139,7 +146,7 @@ impl<'a> Scope<'a> {
         let is_routed = !side.is_in_domain(reader);
         (route.read.writer.filter(|_| is_routed)).is_some_and(|writer| {
             let pair = ReplicationPair { writer, reader };
-            consistency::has_only_replicas(self.ctx, self.protocol, pair)
+            self.ctx.readers.has_only_replicas(self.protocol, pair)
         })
     }
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::config::{HostgroupId, ProtocolConfig, Variables};
-use crate::pipeline::Run;
-use crate::pipeline::attempts::{self, Failure};
-use crate::pool::Avoid;
-use crate::rules::RuleActions;
+use quorumsql_config::rules::RuleActions;
+use quorumsql_config::{HostgroupId, ProtocolConfig, Variables};
+use quorumsql_policy::pipeline::Run;
+use quorumsql_policy::pipeline::attempts::{self, Failure};
+use quorumsql_servers::pool::Avoid;
 
 /// When a request is sent, how long it may run, and how often it goes to another connection.
 #[derive(Debug, Default)]

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::config::Protocol;
-use crate::origin::Origin;
-use crate::stats::ProtocolCells;
+use quorumsql_config::Protocol;
+use quorumsql_config::origin::Origin;
+use quorumsql_observe::stats::ProtocolCells;
+
 use crate::worker::WorkerContext;
 
 /// The worker, protocol and client of the session that calls a part.
@@ -26,9 +27,11 @@ impl<'a> Scope<'a> {
 
 #[cfg(test)]
 pub(super) mod testing {
+    use quorumsql_config::{HostgroupId, ProtocolConfig, ReplicationPair};
+    use quorumsql_servers::testing::config;
+
     use super::*;
-    use crate::config::{HostgroupId, ProtocolConfig, ReplicationPair};
-    use crate::worker::testing::{Workers, config};
+    use crate::worker::testing::Workers;
 
     pub(crate) const WRITER: HostgroupId = HostgroupId(10);
     pub(crate) const READER: HostgroupId = HostgroupId(20);

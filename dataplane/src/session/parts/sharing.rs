@@ -7,11 +7,12 @@
 
 use std::rc::Rc;
 
+use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, UserSharing};
+use quorumsql_servers::sharing::{Lookup, View};
+
 use super::reader::Route;
 use super::scope::Scope;
-use crate::config::{GuardMode, HostgroupId, ProtocolConfig};
 use crate::session::DefaultHostgroup;
-use crate::sharing::{Lookup, UserSharing, View};
 
 /// A session's catalog and its parked connections. `P` is a connection with the protocol's state.
 pub(crate) struct Sharing<P> {
@@ -49,7 +50,7 @@ impl<P> Sharing<P> {
         hostgroup: HostgroupId,
         name: &str,
     ) -> Option<Rc<View>> {
-        (self.lookup).view(scope.ctx, (scope.protocol, side), hostgroup, name)
+        (self.lookup).view(&scope.ctx.catalogs, (scope.protocol, side), hostgroup, name)
     }
 
     /// Whether, by the last catalog, only the routines that a text calls can leave state.

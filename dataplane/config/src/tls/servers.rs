@@ -1,0 +1,330 @@
+//! TLS with servers.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use quorumsql_types::TlsMode;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, KeyLog, RootCertStore,
+    SignatureScheme, SupportedProtocolVersion,
+};
+
+use super::version1::{self, is_version_1, readable};
+use super::{TlsError, TlsIdentity};
+
+/// How connections to a server are protected: plain text, or a [`Connector`]. Cheap to clone; equal only if made by
+/// the same call, so that connections made with other settings are never taken for the same.
+#[derive(Clone, Debug, Default)]
+pub struct ServerTls(Option<Arc<Connector>>);
+
+/// Whom to believe.
+#[derive(Clone, Debug, Default)]
+pub struct Trust {
+    /// Authorities.
+    pub roots: Vec<CertificateDer<'static>>,
+    /// Certificates that their authorities took back.
+    pub revoked: Vec<CertificateRevocationListDer<'static>>,
+}
+
+impl Trust {
+    pub(super) fn root_store(&self) -> Arc<RootCertStore> {
+        let mut roots = RootCertStore::empty();
+        let (_, unusable) = roots.add_parsable_certificates(self.roots.iter().cloned());
+        if unusable > 0 {
+            tracing::warn!(
+                unusable,
+                "certificates of authorities that cannot be used are passed over"
+            );
+        }
+        Arc::new(roots)
+    }
+}
+
+/// The versions of TLS that are offered to a server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsVersions {
+    /// 1.2 and 1.3.
+    Both,
+    /// 1.2.
+    Only12,
+    /// 1.3.
+    Only13,
+}
+
+/// Makes TLS connections to servers of one kind of settings, and remembers their sessions for resumption.
+pub struct Connector {
+    mode: TlsMode,
+    /// The error text of settings that cannot be used: every connection fails with it.
+    config: Result<Arc<ClientConfig>, String>,
+    /// The users that have settings of their own.
+    users: HashMap<String, ServerTls>,
+}
+
+impl ServerTls {
+    /// Plain text.
+    pub const DISABLE: Self = Self(None);
+
+    /// As the connector's mode says.
+    #[must_use]
+    pub fn new(connector: Connector) -> Self {
+        Self((connector.mode != TlsMode::Disable).then(|| Arc::new(connector)))
+    }
+
+    /// The connector, unless the connection is to be plain.
+    #[must_use]
+    pub fn connector(&self) -> Option<&Arc<Connector>> {
+        self.0.as_ref()
+    }
+
+    /// The settings for connections that log in as `user`.
+    #[must_use]
+    pub fn of_user(&self, user: &str) -> &Self {
+        let own = self.0.as_ref().and_then(|common| common.users.get(user));
+        own.unwrap_or(self)
+    }
+
+    /// How connections are protected.
+    #[must_use]
+    pub fn mode(&self) -> TlsMode {
+        self.0
+            .as_ref()
+            .map_or(TlsMode::Disable, |connector| connector.mode)
+    }
+
+    /// Whether an authority vouches for the server at the other end of its TLS.
+    pub fn verifies(&self) -> bool {
+        self.0.as_ref().is_some_and(|connector| {
+            matches!(connector.mode, TlsMode::VerifyCa | TlsMode::VerifyFull)
+        })
+    }
+
+    /// What to do with a server that does not offer TLS: go on in plain text, or fail.
+    pub fn not_offered(&self) -> Result<(), TlsError> {
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|connector| connector.mode == TlsMode::Prefer)
+        {
+            Ok(())
+        } else {
+            Err(TlsError::NotOffered)
+        }
+    }
+
+    /// A number that tells different settings apart as long as they are in use.
+    pub fn tag(&self) -> u64 {
+        self.0
+            .as_ref()
+            .map_or(0, |connector| Arc::as_ptr(connector) as usize as u64)
+    }
+}
+
+impl PartialEq for ServerTls {
+    fn eq(&self, other: &Self) -> bool {
+        self.tag() == other.tag()
+    }
+}
+
+impl Eq for ServerTls {}
+
+impl Hash for ServerTls {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.tag().hash(state);
+    }
+}
+
+impl Connector {
+    /// `trust` counts in the modes that verify; `identity` is shown to servers that ask for a certificate.
+    ///
+    /// # Errors
+    /// No authority to verify with, or certificates, lists and keys that cannot be used.
+    pub fn new(
+        mode: TlsMode,
+        trust: &Trust,
+        identity: Option<TlsIdentity>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        Self::with_versions(mode, TlsVersions::Both, trust, identity, key_log)
+    }
+
+    /// As [`Self::new`], offering only `versions`.
+    ///
+    /// # Errors
+    /// As of [`Self::new`].
+    pub fn with_versions(
+        mode: TlsMode,
+        versions: TlsVersions,
+        trust: &Trust,
+        identity: Option<TlsIdentity>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
+        let versions: &[&SupportedProtocolVersion] = match versions {
+            TlsVersions::Both => &[&TLS13, &TLS12],
+            TlsVersions::Only12 => &[&TLS12],
+            TlsVersions::Only13 => &[&TLS13],
+        };
+        let provider = Arc::new(version1::provider());
+        let verifier = verifier(mode, trust, &provider)?;
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(versions)?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier);
+        let mut config = match identity {
+            None => builder.with_no_client_auth(),
+            Some(TlsIdentity { chain, key }) => {
+                // rustls compares the key with a certificate that it can read; the server gets the real one.
+                let read = chain.iter().map(readable).collect();
+                let mut certified = CertifiedKey::from_der(read, key, &provider)?;
+                certified.cert = chain;
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
+            }
+        };
+        config.key_log = key_log;
+        Ok(Self {
+            mode,
+            config: Ok(Arc::new(config)),
+            users: HashMap::new(),
+        })
+    }
+
+    /// With other settings for these users.
+    #[must_use]
+    pub fn with_users(self, users: HashMap<String, ServerTls>) -> Self {
+        Self { users, ..self }
+    }
+
+    /// For settings that cannot be used: every connection fails with `reason`, as plain text is no way out.
+    #[must_use]
+    pub fn broken(mode: TlsMode, reason: String) -> Self {
+        Self {
+            mode,
+            config: Err(reason),
+            users: HashMap::new(),
+        }
+    }
+
+    /// As rustls has it.
+    ///
+    /// # Errors
+    /// The settings cannot be used.
+    pub fn config(&self) -> Result<&Arc<ClientConfig>, TlsError> {
+        self.config
+            .as_ref()
+            .map_err(|reason| TlsError::Setup(reason.clone()))
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector")
+            .field("broken", &self.config.as_ref().err())
+            .finish_non_exhaustive()
+    }
+}
+
+/// The verifier of a mode: `prefer` and `require` take any certificate whose key the server has, `verify_ca` looks at the
+/// chain, `verify_full` also at the name.
+fn verifier(
+    mode: TlsMode,
+    trust: &Trust,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+    let provider = Arc::clone(provider);
+    if matches!(mode, TlsMode::Disable | TlsMode::Prefer | TlsMode::Require) {
+        return Ok(Arc::new(Verifier {
+            chain: None,
+            checks_name: false,
+            provider,
+        }));
+    }
+    let chain =
+        WebPkiServerVerifier::builder_with_provider(trust.root_store(), Arc::clone(&provider))
+            // As libpq and libmysqlclient: with any list, every certificate of the chain must be covered by a current one.
+            .with_crls(trust.revoked.iter().cloned())
+            .enforce_revocation_expiration()
+            .build()
+            .map_err(|error| TlsError::Setup(error.to_string()))?;
+    Ok(Arc::new(Verifier {
+        chain: Some(chain),
+        checks_name: mode == TlsMode::VerifyFull,
+        provider,
+    }))
+}
+
+/// rustls's checks, as far as the mode wants them, also for certificates of version 1.
+#[derive(Debug)]
+struct Verifier {
+    checks_name: bool,
+    /// `verify_ca` looks at the chain. `None` = `prefer`, `require`: protection against listeners, not against impostors.
+    chain: Option<Arc<WebPkiServerVerifier>>,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let Some(chain) = &self.chain else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        match chain.verify_server_cert(&readable(leaf), intermediates, name, ocsp, now) {
+            // The name is looked at last, when chain, times and revocation have been found good.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if is_version_1(leaf) => Err(Error::General(
+                "a version 1 certificate has no subjectAltName, which verify_full needs: issue one that has, or use verify_ca".into(),
+            )),
+            verdict => verdict,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(
+            message,
+            &readable(leaf),
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(
+            message,
+            &readable(leaf),
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}

@@ -1,0 +1,223 @@
+//! The counters of one worker. Only the worker writes them, so adding is a load and a store, no locked instruction;
+//! other threads read them when statistics are asked for.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use quorumsql_types::Counter;
+use quorumsql_types::{HostgroupId, Protocol};
+
+use super::ConnectionWaits;
+use super::commands::CommandCells;
+use super::errors::ServerErrors;
+
+/// What is counted of a protocol's sessions, said once: the cells of a worker, and their sums.
+macro_rules! session_counters {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        /// What one worker counts for one protocol.
+        #[derive(Debug, Default)]
+        pub struct ProtocolCells {
+            $($(#[$doc])* pub $name: Counter,)*
+        }
+
+        /// Counters of one protocol, summed over the workers.
+        #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+        pub struct SessionStats {
+            $($(#[$doc])* pub $name: u64,)*
+        }
+
+        impl SessionStats {
+            pub(super) fn add(&mut self, cells: &ProtocolCells) {
+                $(self.$name += cells.$name.get();)*
+            }
+        }
+    };
+}
+
+session_counters! {
+    /// Client connections that were accepted.
+    created,
+    /// Client connections that exist now.
+    connected,
+    /// Client connections that ended without a good login or by an error.
+    aborted,
+    /// TLS handshakes with clients that succeeded.
+    tls_handshakes,
+    /// TLS handshakes with clients that failed.
+    tls_failed,
+    /// Statements of clients.
+    queries,
+    /// Statements that went to a server.
+    forwarded,
+    /// Statements for which the routing guard changed the destination or refused.
+    guarded,
+    /// Reads that went to the writer because no reader had their session's last write.
+    session_reads_on_writer,
+    /// Strong reads that went to the writer because no reader caught up in time.
+    strong_reads_on_writer,
+    /// Reads that a reader refused and that ran again on the writer.
+    refused_reads,
+    /// Statements that have looked into the query cache.
+    cache_gets,
+    /// Those that were answered from it.
+    cache_hits,
+    /// Those that were answered by waiting for an equal statement.
+    cache_shared,
+    /// Those that went to a server.
+    cache_misses,
+    /// Results that were stored.
+    cache_sets,
+    /// Results that were too large for that.
+    cache_too_large,
+    /// Bytes of the results that were stored.
+    cache_bytes_in,
+    /// Bytes of the results that the cache has answered with.
+    cache_bytes_out,
+    /// Statements that the firewall does not list, and has let through.
+    firewall_detected,
+    /// Statements that it has refused.
+    firewall_blocked,
+    /// Mirrored copies that run now.
+    mirror_running,
+    /// Those that wait.
+    mirror_queued,
+    /// Copies that a server has answered.
+    mirror_answered,
+    /// Copies that got no answer.
+    mirror_failed,
+    /// Copies for which the queue had no room.
+    mirror_dropped,
+    /// Statements that could not be copied.
+    mirror_skipped,
+    /// Copies whose answer differed from the original's.
+    mirror_mismatches,
+    /// Bytes from clients.
+    bytes_recv,
+    /// Bytes to clients.
+    bytes_sent,
+    /// Statements for which no server connection could be had.
+    acquire_failed,
+    /// Server connections that were idle when a session asked for one.
+    acquired_at_once,
+    /// Server connections that a session opened or waited for.
+    acquired_later,
+    /// Waits for a server connection that ended by `connect_timeout_server_max`.
+    acquire_timeouts,
+    /// Server connections that sessions have given back clean.
+    released,
+    /// Server connections that sessions have closed instead.
+    discarded,
+    /// Sessions that were ended for `max_transaction_time`.
+    long_transactions,
+    /// Statements whose server went out of service under them.
+    cut_off,
+    /// Attempts to open a server connection that the throttle put off.
+    throttled,
+    /// Statements that took longer than `long_query_time`.
+    slow,
+    /// Statements that have got a span.
+    spanned,
+    /// Sampled statements that have got none because of the rate.
+    over_span_rate,
+    /// Microseconds that statements have waited for servers, while that is measured.
+    server_micros,
+    /// Nanoseconds in the query rules, while that is measured.
+    rule_nanos,
+    /// Statements that were refused because the session is tied to another hostgroup.
+    locked,
+    /// Times that a session was pinned, once for each reason.
+pins,
+/// Logins with a wrong password or an unknown user.
+    denied_password,
+    /// Logins beyond `max_connections`.
+    denied_limit,
+    /// Logins beyond the user's `max_connections`.
+    denied_user_limit,
+    /// Logins from an address that `client_host_error_counts` blocks.
+    denied_host,
+    /// MySQL: errors that this node made for logged-in clients.
+    own_errors,
+    /// MySQL: COM_STMT_PREPARE of clients.
+    prepares,
+    /// MySQL: COM_STMT_EXECUTE of clients.
+    executes,
+    /// MySQL: COM_STMT_CLOSE of clients.
+    closes,
+    /// MySQL: COM_INIT_DB of clients.
+    init_dbs,
+    /// MySQL: SETs of `autocommit` by clients.
+    autocommits,
+    /// MySQL: those of them that needed no server.
+    autocommits_answered,
+    /// MySQL: COMMITs that needed no server.
+    commits_answered,
+    /// MySQL: ROLLBACKs that needed no server.
+    rollbacks_answered,
+    /// MySQL: SET NAMES of clients.
+    set_names,
+    /// MySQL: SETs that tie their session to its connection.
+    untracked_sets,
+    /// MySQL: locking reads with `autocommit` off.
+    locking_reads,
+    /// MySQL: commands of clients that are malformed or unknown.
+    unexpected_packets,
+    /// MySQL: COM_STMT_PREPARE to servers.
+    server_prepares,
+    /// MySQL: COM_STMT_EXECUTE to servers.
+    server_executes,
+    /// MySQL: COM_STMT_CLOSE to servers.
+    server_closes,
+    /// MySQL: COM_INIT_DB to servers.
+    server_init_dbs,
+    /// MySQL: SET NAMES that this node has sent to servers.
+    server_set_names,
+    /// MySQL: server connections that a session has reset.
+    resets,
+    /// MySQL: attempts to end a statement on a server.
+    killed_queries,
+    /// MySQL: attempts to end a connection on a server.
+    killed_connections,
+}
+
+/// What one worker counts for a server's row.
+#[derive(Debug, Default)]
+pub struct RowCells {
+    pub used: Counter,
+    pub free: Counter,
+    pub ok: Counter,
+    pub err: Counter,
+    pub max_used: Counter,
+    /// Writes that wait for their answers now.
+    pub writes_waiting: Counter,
+    /// Writes that were answered, other than with "storage is full".
+    pub writes_answered: Counter,
+    /// Writes that failed because storage is full.
+    pub writes_full: Counter,
+    /// Statements sent.
+    pub queries: Counter,
+    /// Bytes sent.
+    pub bytes_sent: Counter,
+    /// Bytes received.
+    pub bytes_recv: Counter,
+}
+
+/// All counters of one worker.
+#[derive(Debug, Default)]
+pub struct WorkerCells {
+    protocols: [ProtocolCells; 2],
+    pub commands: [CommandCells; 2],
+    /// Locked by the worker when a server answers with an error, and by readers.
+    pub errors: [Mutex<ServerErrors>; 2],
+    /// Locked by the worker when a statement has had to wait, and by readers.
+    pub waits: [Mutex<BTreeMap<HostgroupId, ConnectionWaits>>; 2],
+    /// Session tasks that ended by a panic.
+    pub panics: Counter,
+}
+
+impl WorkerCells {
+    /// Counters of one protocol.
+    #[must_use]
+    pub fn protocol(&self, protocol: Protocol) -> &ProtocolCells {
+        &self.protocols[protocol.index()]
+    }
+}

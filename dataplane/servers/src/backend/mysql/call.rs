@@ -1,0 +1,267 @@
+//! Commands of our own to a server: whole answers, not forwarded to anybody.
+
+use std::io;
+
+use quorumsql_config::Protocol;
+use quorumsql_io::IdleCheck;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
+use quorumsql_wire::mysql::reader::Reader;
+use quorumsql_wire::mysql::scanner::{MAX_CONTROL, ResponseKind, ResponseScanner, ServerResponse};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
+use thiserror::Error;
+
+use super::Backend;
+use crate::backend::AckWait;
+
+/// `ER_NEW_ABORTING_CONNECTION`.
+const ABORTED: u16 = 1184;
+
+/// The connection is of no use any more.
+#[derive(Debug, Error)]
+pub enum BrokenBackend {
+    /// Socket.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The server closed.
+    #[error("server closed the connection")]
+    Closed,
+    /// The server ends a connection that it has let in: its `init_connect` fails for the account.
+    #[error("{}", .0.message)]
+    Aborted(ErrPacket),
+    /// Bytes.
+    #[error(transparent)]
+    Wire(#[from] WireError),
+}
+
+/// What came of a command: the answer, or the ERR packet's payload.
+pub(crate) type Outcome = Result<ServerResponse, Vec<u8>>;
+
+/// The payload of a COM_QUERY.
+pub(crate) fn query(sql: &str) -> Vec<u8> {
+    [&[byte::QUERY], sql.as_bytes()].concat()
+}
+
+impl Backend {
+    /// Sends a command and reads its whole answer.
+    pub async fn call(
+        &mut self,
+        question: ResponseKind,
+        payload: &[u8],
+    ) -> Result<Outcome, BrokenBackend> {
+        self.ask(&[payload]).await?;
+        let mut unread = Vec::new();
+        let (outcome, _) = self.read_answer(question, &mut unread).await?;
+        nothing_behind(&unread)?;
+        Ok(outcome)
+    }
+
+    /// Sends commands in one piece and reads their answers, which must be one packet each (OK, EOF or ERR).
+    pub(crate) async fn pipeline(
+        &mut self,
+        payloads: &[Vec<u8>],
+    ) -> Result<Vec<Outcome>, BrokenBackend> {
+        self.ask(&payloads.iter().map(Vec::as_slice).collect::<Vec<_>>())
+            .await?;
+        let mut unread = Vec::new();
+        let mut outcomes = Vec::with_capacity(payloads.len());
+        for _ in payloads {
+            outcomes.push(self.read_answer(ResponseKind::Simple, &mut unread).await?.0);
+        }
+        nothing_behind(&unread)?;
+        Ok(outcomes)
+    }
+
+    /// Who stops waiting for the answers leaves them behind: the connection is not clean then.
+    async fn ask(&mut self, payloads: &[&[u8]]) -> Result<(), BrokenBackend> {
+        let mut bytes = Vec::new();
+        for payload in payloads {
+            self.count(payload);
+            PacketWriter::new(&mut bytes, 0).payload(payload);
+        }
+        if !bytes.is_empty() {
+            self.state.due += u32::try_from(payloads.len()).unwrap_or(u32::MAX);
+            self.state.is_new = false;
+            self.link.send_bytes(&bytes).await?;
+        }
+        Ok(())
+    }
+
+    /// One answer, and the payloads of its packets. `unread` has what came behind it. Nothing that we ask has a long one.
+    async fn read_answer(
+        &mut self,
+        question: ResponseKind,
+        unread: &mut Vec<u8>,
+    ) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
+        let capabilities = self.state.capabilities;
+        let mut scanner = ResponseScanner::new(question, capabilities, capabilities);
+        let (mut payloads, mut left) = (Vec::new(), MAX_CONTROL);
+        while !scanner.is_done() {
+            let Some(packet) = decode_packet(unread, left)? else {
+                let chunk = self.link.recv().await?;
+                if chunk.is_empty() {
+                    return Err(BrokenBackend::Closed);
+                }
+                unread.extend_from_slice(&chunk);
+                continue;
+            };
+            let (payload, consumed) = (packet.payload.into_owned(), packet.consumed);
+            scanner.scan(&mut unread[..consumed])?;
+            unread.drain(..consumed);
+            left = left.saturating_sub(consumed);
+            payloads.push(payload);
+        }
+        self.state.due -= 1;
+        let answer = scanner.into_answer();
+        self.state.on_answer(&answer);
+        if let Some(error) = answer.error.as_ref().filter(|error| error.code == ABORTED) {
+            return Err(BrokenBackend::Aborted(error.clone()));
+        }
+        let outcome = if answer.error.is_some() {
+            Err(payloads.pop().unwrap_or_default())
+        } else {
+            Ok(answer)
+        };
+        Ok((outcome, payloads))
+    }
+
+    /// Whether the server is there and has said nothing unasked. It does only to say why it closes, which stays to be found again.
+    pub fn is_quiet(&mut self) -> bool {
+        match self.link.check_idle() {
+            IdleCheck::Quiet => true,
+            IdleCheck::Closed => false,
+            IdleCheck::Bytes(bytes) => {
+                self.link.unread(bytes);
+                false
+            }
+        }
+    }
+
+    /// Sends one command, headers included, after which an answer is due. Does not wait: a broken connection shows at its next receive.
+    pub fn send(&mut self, bytes: &[u8]) {
+        self.state.due += 1;
+        self.state.is_new = false;
+        self.count(bytes.get(HEADER_LEN..=HEADER_LEN).unwrap_or_default());
+        self.link.send_bytes(bytes);
+    }
+
+    /// Counts a command by the beginning of its payload.
+    fn count(&self, payload: &[u8]) {
+        let stats = self.cells.protocol(Protocol::Mysql);
+        match payload {
+            [byte::STMT_EXECUTE | byte::STMT_BULK_EXECUTE, ..] => stats.server_executes.add(1),
+            [byte::STMT_PREPARE, ..] => stats.server_prepares.add(1),
+            [byte::STMT_CLOSE, ..] => stats.server_closes.add(1),
+            [byte::INIT_DB, ..] => stats.server_init_dbs.add(1),
+            [byte::QUERY, sql @ ..] if sql.starts_with(b"SET NAMES ") => {
+                stats.server_set_names.add(1)
+            }
+            _ => {}
+        }
+    }
+
+    /// COM_STMT_CLOSE, which has no answer, for statements by the server's ids.
+    pub fn close_statements(&mut self, ids: impl IntoIterator<Item = u32>) {
+        let mut bytes = Vec::new();
+        for id in ids {
+            self.count(&[byte::STMT_CLOSE]);
+            PacketWriter::new(&mut bytes, 0)
+                .payload(&[&[byte::STMT_CLOSE], &id.to_le_bytes()[..]].concat());
+        }
+        if !bytes.is_empty() {
+            self.link.send_bytes(&bytes);
+        }
+    }
+
+    /// The first row that a statement of our own selects, as texts; empty = it did not.
+    pub async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
+        self.ask(&[&query(sql)]).await?;
+        let mut unread = Vec::new();
+        let (outcome, payloads) = self.read_answer(ResponseKind::Results, &mut unread).await?;
+        nothing_behind(&unread)?;
+        // Column count, definitions, their EOF for an old server; then the row.
+        let columns = payloads
+            .first()
+            .and_then(|count| count.first())
+            .copied()
+            .filter(|count| *count < 0xfb)
+            .map_or(0, usize::from);
+        let before = if self
+            .state
+            .capabilities
+            .contains(Capabilities::DEPRECATE_EOF)
+        {
+            1 + columns
+        } else {
+            2 + columns
+        };
+        let Some(row) = payloads
+            .get(before)
+            .filter(|_| outcome.is_ok_and(|answer| answer.rows > 0))
+        else {
+            return Ok(Vec::new());
+        };
+        let mut reader = Reader::new(row);
+        let cells = (0..columns).map(|_| {
+            Ok(reader
+                .nullable_bytes("value")?
+                .map(|text| String::from_utf8_lossy(text).into_owned()))
+        });
+        Ok(cells.collect::<Result<_, WireError>>()?)
+    }
+
+    /// Asks whether commits of this user, and that of connection `thread`, wait for a semi-synchronous replica.
+    pub async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
+        const IS_ON: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
+        if self.select_row(IS_ON).await?.is_empty() {
+            return Ok(AckWait::Never);
+        }
+        let waiters = format!(
+            "SELECT MAX(ID = {thread}) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'"
+        );
+        Ok(AckWait::of_waiters(
+            self.select_row(&waiters)
+                .await?
+                .pop()
+                .flatten()
+                .as_deref()
+                .map(str::as_bytes),
+        ))
+    }
+
+    /// The session's values of these variables; empty = the server does not tell.
+    pub async fn select_variables(
+        &mut self,
+        names: &[&str],
+    ) -> Result<Vec<Option<String>>, BrokenBackend> {
+        // As bytes, whatever the character set of results is.
+        let column = |name| format!("CAST(@@SESSION.{name} AS BINARY)");
+        let columns: Vec<_> = names.iter().map(column).collect();
+        self.select_row(&format!("SELECT {} LIMIT 1", columns.join(", ")))
+            .await
+    }
+
+    /// Whether the server is in service and has run a KILL since its start.
+    pub async fn has_killed(&mut self) -> Result<bool, BrokenBackend> {
+        const KILLS: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_kill' AND Value > 0";
+        // Galera ends its connections when it loses its cluster, and goes on taking logins.
+        const IS_APART: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'wsrep_cluster_status' AND Value = 'non-Primary'";
+        Ok(
+            !self.select_row(KILLS).await?.is_empty()
+                && self.select_row(IS_APART).await?.is_empty(),
+        )
+    }
+
+    /// Runs a statement of our own that has no result set.
+    pub async fn run(&mut self, sql: &str) -> Result<Outcome, BrokenBackend> {
+        self.call(ResponseKind::Results, &query(sql)).await
+    }
+}
+
+fn nothing_behind(unread: &[u8]) -> Result<(), WireError> {
+    if unread.is_empty() {
+        Ok(())
+    } else {
+        Err(WireError::Malformed("bytes after the end of an answer"))
+    }
+}

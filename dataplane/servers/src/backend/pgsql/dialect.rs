@@ -1,0 +1,209 @@
+//! What the pool must know of PostgreSQL.
+
+use std::io;
+
+use quorumsql_config::{Protocol, Server};
+use quorumsql_io::{Chunk, Link};
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
+
+use super::login::connect;
+use super::{BackendError, ConnectionState, Credentials, PgBackend};
+use crate::backend::pgsql::names::SettingNames;
+use crate::pool::{
+    ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
+};
+
+/// PostgreSQL, for the pool.
+#[derive(Debug)]
+pub struct Pgsql;
+
+/// What a login needs beside the pool key, and what an idle connection must suit.
+#[derive(Clone, Debug, Default)]
+pub struct Login {
+    /// Password as stored, or what the client has revealed in place of a stored hash.
+    pub password: String,
+    /// How often what new sessions begin with had changed before it: older connections are not for it.
+    pub born: u64,
+    /// The custom settings that the session may have used.
+    pub names: SettingNames,
+    /// It takes connections that have seen others.
+    pub takes_any_names: bool,
+}
+
+impl Dialect for Pgsql {
+    const PROTOCOL: Protocol = Protocol::Pgsql;
+    type Backend = Box<PgBackend>;
+    type Login = Login;
+    type State = ConnectionState;
+
+    async fn connect(
+        worker: &WorkerResources,
+        server: &Server,
+        key: &PoolKey,
+        login: &Login,
+    ) -> Result<Self::Backend, ConnectError> {
+        let parts = key.parts();
+        let credentials = Credentials {
+            user: &parts.user,
+            password: &login.password,
+            database: &parts.database,
+            startup: &parts.startup,
+        };
+        let mut backend = Box::new(connect(worker, server, credentials).await?);
+        // A physical walsender takes no SQL, and a logical one is no application's session.
+        if parts
+            .startup
+            .iter()
+            .any(|(name, _)| name == super::REPLICATION)
+        {
+            return Ok(backend);
+        }
+        backend.note_read_only_account().await?;
+        match backend.run_init_connect().await {
+            Ok(()) if backend.status == TransactionStatus::Idle => {
+                backend.state.at_login = backend.read_state().await?;
+                Ok(backend)
+            }
+            Ok(()) => Err(ConnectError::of_init_connect(
+                "it leaves a transaction open",
+            )),
+            Err(BackendError::Server(fields)) => {
+                Err(ConnectError::of_init_connect(&fields.message))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn link(backend: &mut Self::Backend) -> &mut Link {
+        &mut backend.link
+    }
+
+    fn id_on_server(backend: &Self::Backend) -> Option<u32> {
+        backend.state.key.as_ref().map(|key| key.pid)
+    }
+
+    fn into_parts(backend: Self::Backend) -> (Link, ConnectionState) {
+        // On a clean connection the rest is as on a new one.
+        let PgBackend {
+            link,
+            state,
+            scanner: _,
+            status: _,
+            due: _,
+            cancel: _,
+            tainted: _,
+        } = *backend;
+        (link, state)
+    }
+
+    fn from_parts(link: Link, state: ConnectionState, _: &WorkerResources) -> Self::Backend {
+        Box::new(PgBackend::new(link, state))
+    }
+
+    fn evidence(backend: &mut Self::Backend) -> Evidence {
+        backend.due.shrink();
+        Evidence {
+            responses_due: !backend.due.is_idle() || backend.scanner.pending() > 0,
+            last_word: if backend.status == TransactionStatus::Idle {
+                LastWord::Idle
+            } else {
+                LastWord::InTransaction
+            },
+            cancelled: backend.tainted || !backend.is_spared(),
+            // The next client's connection is aligned with what functions may have changed when it is taken.
+            leftovers: false,
+            is_ones_own: false,
+        }
+    }
+
+    fn fits(backend: &Self::Backend, login: &Login) -> bool {
+        backend.state.born >= login.born
+            && (backend.state.names.is_within(&login.names) || login.takes_any_names)
+    }
+
+    fn on_idle_bytes(backend: &mut Self::Backend, bytes: &Chunk) -> bool {
+        backend.on_idle_bytes(bytes)
+    }
+
+    async fn ping(backend: &mut Self::Backend) -> io::Result<()> {
+        backend.query("").await.map_err(io::Error::other)
+    }
+
+    fn goodbye() -> &'static [u8] {
+        b"X\0\0\0\x04"
+    }
+}
+
+impl From<BackendError> for ConnectError {
+    fn from(error: BackendError) -> Self {
+        match error {
+            BackendError::Server(fields) => {
+                let fault = fault(&fields.code);
+                Self::Server {
+                    error: server_error(&fields),
+                    fault,
+                }
+            }
+            BackendError::Io(error) => Self::Io(error),
+            BackendError::Tls(error) => Self::Tls(error),
+            BackendError::UnknownServer(error) => Self::UnknownServer(error),
+            BackendError::Auth(_) => Self::Unusable(error.to_string()),
+            BackendError::Closed
+            | BackendError::NotRestored
+            | BackendError::Protocol(_)
+            | BackendError::Unexpected(_) => Self::Protocol(error.to_string()),
+        }
+    }
+}
+
+fn server_error(fields: &ErrorFields) -> ServerError {
+    let sqlstate = fields.code.as_bytes().try_into().unwrap_or(*b"08006");
+    let raw = fields
+        .to_bytes()
+        .split_off(quorumsql_wire::pgsql::frame::HEADER_LENGTH);
+    ServerError {
+        code: 0,
+        sqlstate,
+        message: fields.message.clone(),
+        raw,
+    }
+}
+
+/// Whose fault a refused login is, by SQLSTATE. A login trigger can raise any code, so the server's
+/// own troubles are listed, and all else is told to the client at once.
+fn fault(code: &str) -> Fault {
+    match (code, code.get(..2)) {
+        // It starts, recovers or stops.
+        (sqlstate::CANNOT_CONNECT_NOW, _) => Fault::Starting,
+        (sqlstate::TOO_MANY_CONNECTIONS, _) => Fault::Full,
+        // The role's own time limit, a dropped database, a library that the role is to load.
+        ("57014" | "57P04" | "58P01", _) => Fault::Client,
+        (_, None | Some("08" | "53" | "57" | "58" | "F0" | "XX")) => Fault::Server,
+        _ => Fault::Client,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whose_fault() {
+        for (code, expected) in [
+            ("28P01", Fault::Client),
+            ("3D000", Fault::Client),
+            ("42704", Fault::Client),
+            ("P0001", Fault::Client),
+            ("58P01", Fault::Client),
+            ("53200", Fault::Server),
+            ("53300", Fault::Full),
+            ("57P03", Fault::Starting),
+            ("57P01", Fault::Server),
+            ("", Fault::Server),
+        ] {
+            assert_eq!(fault(code), expected, "{code}");
+        }
+    }
+}

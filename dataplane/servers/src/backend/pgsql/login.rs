@@ -1,0 +1,234 @@
+//! Logging in to a server.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use quorumsql_config::tls::{ServerTls, TlsError};
+use quorumsql_config::{Protocol, Server, ServerAddress};
+use quorumsql_io::{Endpoint, Link};
+use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth, ClientStep};
+use quorumsql_wire::pgsql::backend::{self, tag};
+use quorumsql_wire::pgsql::channel_binding::server_end_point;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::scram::NONCE_BYTES;
+use quorumsql_wire::pgsql::startup::{self, ACCEPT_TLS, REFUSE_ENCRYPTION};
+
+use super::super::LoginTarget;
+use super::messages::MessageReader;
+use super::{BackendError, CancelKey, ConnectionState, PgBackend};
+use crate::backend::pgsql::settings::Settings;
+use crate::backend::start_tls;
+use crate::pool::WorkerResources;
+
+/// Most bytes that a server sends during a login.
+const LOGIN_CAP: usize = 65_536;
+/// Most parameters that a server may tell then; PostgreSQL 18 tells 16.
+const MAX_PARAMETERS: usize = 256;
+
+/// As whom, where to, and with what.
+#[derive(Clone, Copy, Debug)]
+pub struct Credentials<'a> {
+    pub user: &'a str,
+    /// As stored, or the text of a key that a client has proved.
+    pub password: &'a str,
+    pub database: &'a str,
+    /// Parameters that RESET leads back to.
+    pub startup: &'a [(String, String)],
+}
+
+/// A connection behind its login.
+pub struct LoggedIn {
+    pub link: Link,
+    /// Bodies of its ParameterStatus messages.
+    pub(crate) parameters: Vec<Vec<u8>>,
+    pub(crate) key: Option<CancelKey>,
+}
+
+/// Opens a connection and logs in. Bounded by the caller's deadline; dropping the future abandons the attempt.
+pub async fn log_in(
+    target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
+) -> Result<LoggedIn, BackendError> {
+    let target = target.for_user(credentials.user);
+    let mut link = target.connect(Protocol::Pgsql).await?;
+    encrypt(&mut link, target.address, target.tls).await?;
+    let mut out = Vec::with_capacity(256);
+    let identity = [
+        ("user", credentials.user),
+        ("database", credentials.database),
+    ];
+    let more = credentials
+        .startup
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    startup::startup_message(&mut out, identity.into_iter().chain(more));
+    link.send_bytes(&out).await?;
+    let mut messages = MessageReader::new(&mut link, LOGIN_CAP);
+    authenticate(target, credentials, &mut messages).await?;
+    let (mut parameters, mut key) = (Vec::new(), None);
+    loop {
+        let (message, body) = messages.next().await?;
+        match message {
+            tag::PARAMETER_STATUS if parameters.len() < MAX_PARAMETERS => parameters.push(body),
+            tag::BACKEND_KEY_DATA => {
+                let (pid, secret) = backend::decode_backend_key_data(&body)?;
+                key = Some(CancelKey {
+                    address: target.address.clone(),
+                    tls: target.tls.clone(),
+                    pid,
+                    secret: secret.into(),
+                });
+            }
+            tag::NOTICE => {}
+            tag::ERROR => return Err(BackendError::Server(Box::new(ErrorFields::decode(&body)?))),
+            tag::READY => break,
+            other => return Err(BackendError::Unexpected(other)),
+        }
+    }
+    messages.end()?;
+    Ok(LoggedIn {
+        link,
+        parameters,
+        key,
+    })
+}
+
+async fn authenticate(
+    target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
+    messages: &mut MessageReader<'_>,
+) -> Result<(), BackendError> {
+    let link = &messages.link;
+    let policy = if link.is_secure() || is_local(link.peer_addr()) {
+        CleartextPolicy::Allow
+    } else {
+        CleartextPolicy::Refuse
+    };
+    let keys = Arc::clone(&target.dialer.keys);
+    let mut auth = ClientAuth::new(credentials.user, credentials.password, policy)
+        .bound_to(end_point(link))
+        .remembering(keys);
+    loop {
+        let (message, body) = messages.next().await?;
+        if message == tag::ERROR {
+            return Err(BackendError::Server(Box::new(ErrorFields::decode(&body)?)));
+        }
+        if message != tag::AUTHENTICATION {
+            return Err(BackendError::Unexpected(message));
+        }
+        let (is_dear, random) = (auth.is_dear(), nonce()?);
+        let work = move || {
+            let mut out = Vec::new();
+            let step = auth.on_request(&body, &random, &mut out);
+            (auth, step, out)
+        };
+        let done = if is_dear {
+            target.dialer.hashing.run(&target.address.host, work).await
+        } else {
+            Some(work())
+        };
+        let (step, out);
+        (auth, step, out) = done.ok_or_else(|| std::io::Error::other("no key could be derived"))?;
+        let step = step?;
+        if step == ClientStep::Reveal {
+            target.may_read_password(messages.link, None)?;
+        }
+        if !out.is_empty() {
+            messages.link.send_bytes(&out).await?;
+        }
+        if step == ClientStep::Done {
+            return Ok(());
+        }
+    }
+}
+
+/// Opens a connection for the pool.
+pub(crate) async fn connect(
+    worker: &WorkerResources,
+    server: &Server,
+    credentials: Credentials<'_>,
+) -> Result<PgBackend, BackendError> {
+    let born = worker.dialer.new_defaults.load(Ordering::Relaxed);
+    let setup = server.attributes.setup.clone();
+    // Of equal names the last counts, which is the client's.
+    let of_client = credentials
+        .startup
+        .iter()
+        .filter(|(name, _)| !setup.as_ref().is_some_and(|setup| setup.ignores(name)));
+    let startup: Vec<_> = setup
+        .iter()
+        .flat_map(|setup| &setup.parameters)
+        .chain(of_client)
+        .cloned()
+        .collect();
+    let LoggedIn {
+        link,
+        parameters,
+        key,
+    } = log_in(
+        LoginTarget::of_worker(worker, server),
+        Credentials {
+            startup: &startup,
+            ..credentials
+        },
+    )
+    .await?;
+    let opened = Settings::opened_with(credentials.startup);
+    let mut state = ConnectionState {
+        settings: opened.clone(),
+        opened,
+        setup,
+        born,
+        key,
+        ..ConnectionState::default()
+    };
+    parameters
+        .iter()
+        .for_each(|body| state.on_parameter_status(body));
+    Ok(PgBackend::new(link, state))
+}
+
+/// Fresh randomness for SCRAM.
+pub fn nonce() -> std::io::Result<[u8; NONCE_BYTES]> {
+    let mut bytes = [0; NONCE_BYTES];
+    getrandom::fill(&mut bytes).map_err(std::io::Error::other)?;
+    Ok(bytes)
+}
+
+/// `tls-server-end-point` of the server's certificate.
+fn end_point(link: &Link) -> Option<Vec<u8>> {
+    server_end_point(link.tls()?.peer_certificates()?.first()?)
+}
+
+fn is_local(peer: &Endpoint) -> bool {
+    peer.ip().is_none_or(|ip| ip.is_loopback())
+}
+
+/// Asks for TLS as the server's row says. A Unix socket needs none, and PostgreSQL offers none there.
+pub(super) async fn encrypt(
+    link: &mut Link,
+    address: &ServerAddress,
+    tls: &ServerTls,
+) -> Result<(), TlsError> {
+    let Some(connector) = tls.connector().filter(|_| address.port != 0) else {
+        return Ok(());
+    };
+    let mut request = Vec::with_capacity(8);
+    startup::ssl_request(&mut request);
+    link.send_bytes(&request).await?;
+    let answer = link.recv().await?;
+    match answer[..] {
+        [ACCEPT_TLS] => start_tls(link, connector, &address.host).await,
+        [REFUSE_ENCRYPTION] => tls.not_offered(),
+        [ACCEPT_TLS, ..] => Err(TlsError::PlainBytes),
+        [] => Err(std::io::Error::new(
+            std::io::ErrorKind::UnexpectedEof,
+            "the server closed when it was asked for it",
+        )
+        .into()),
+        // An error message of a server that is too old or too busy: plain text that anyone could have put there is not shown.
+        _ => Err(TlsError::Setup(
+            "the server answered neither yes nor no when it was asked for it".into(),
+        )),
+    }
+}

@@ -1,0 +1,210 @@
+//! Whole messages of a server, one at a time: for logins, and for commands of our own on a connection that nobody else uses. Sessions relay answers
+//! instead.
+
+use quorumsql_io::{Chunk, Link};
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::{WireError, frame, frontend};
+
+use super::{BackendError, PgBackend, ends_connection};
+use crate::backend::pgsql::names::SettingNames;
+use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use crate::backend::pgsql::settings::{Settings, encode};
+
+/// Most bytes that a server answers to a command of ours.
+const ANSWER_LIMIT: usize = 1 << 20;
+
+/// Reads what a server says.
+pub struct MessageReader<'a> {
+    pub link: &'a mut Link,
+    buffer: Vec<u8>,
+    /// Bytes that the server may still send.
+    limit: usize,
+}
+
+impl<'a> MessageReader<'a> {
+    pub fn new(link: &'a mut Link, limit: usize) -> Self {
+        Self {
+            link,
+            buffer: Vec::new(),
+            limit,
+        }
+    }
+
+    /// Tag and body of the next message.
+    pub async fn next(&mut self) -> Result<(u8, Vec<u8>), BackendError> {
+        loop {
+            if let Some(frame) = frame::decode(&self.buffer, self.limit)? {
+                let message = (frame.tag, frame.body.to_vec());
+                let size = frame.size();
+                self.buffer.drain(..size);
+                self.limit = self.limit.saturating_sub(size);
+                return Ok(message);
+            }
+            let chunk = self.link.recv().await?;
+            if chunk.is_empty() {
+                return Err(BackendError::Closed);
+            }
+            self.buffer.extend_from_slice(&chunk);
+        }
+    }
+
+    /// The answer to a Query, up to its ReadyForQuery, also behind an error unless the connection ends with it.
+    pub(crate) async fn answer(
+        mut self,
+        mut on_message: impl FnMut(u8, &[u8]) -> Result<(), WireError>,
+    ) -> Result<(), BackendError> {
+        let mut refused = Ok(());
+        loop {
+            let (message, body) = self.next().await?;
+            if message == tag::ERROR {
+                let fields = ErrorFields::decode(&body)?;
+                let is_last = ends_connection(fields.severity);
+                refused = Err(BackendError::Server(Box::new(fields)));
+                if is_last {
+                    return refused;
+                }
+            }
+            on_message(message, &body)?;
+            if message == tag::READY {
+                self.end()?;
+                return refused;
+            }
+        }
+    }
+
+    /// Whoever reads next reads what has come already.
+    pub fn unread(self) {
+        self.link.unread(Chunk::from_vec(self.buffer));
+    }
+
+    /// The dialogue is over: nothing may have come behind it.
+    pub(crate) fn end(self) -> Result<(), BackendError> {
+        self.buffer
+            .first()
+            .map_or(Ok(()), |tag| Err(BackendError::Unexpected(*tag)))
+    }
+}
+
+impl PgBackend {
+    /// Gives the connection the settings of a session.
+    ///
+    /// # Errors
+    /// The server refuses a value ([`BackendError::Server`]), or the connection must be closed.
+    pub async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
+        let steps = self.state.steps_to(want);
+        if !steps.is_empty() {
+            let mut request = Vec::with_capacity(256);
+            self.state.encode_steps(&mut request, &steps);
+            self.run(&request).await?;
+        }
+        self.state.settings = want.clone();
+        Ok(())
+    }
+
+    /// Defines those of the custom settings that the connection does not know, without a value.
+    pub async fn define(&mut self, names: &SettingNames) -> Result<(), BackendError> {
+        let unknown = names.iter().filter(|name| !self.state.names.has(name));
+        let steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+        if steps.is_empty() {
+            return Ok(());
+        }
+        let mut request = Vec::new();
+        encode(&mut request, &steps);
+        self.run(&request).await.map(drop)
+    }
+
+    /// Ends what a client left behind: a transaction, then every state of the session. Older servers leave the role that the connection began with
+    /// behind DISCARD ALL ([`Settings::discarded`]).
+    ///
+    /// # Errors
+    /// The connection must be closed.
+    pub async fn reset(&mut self) -> Result<(), BackendError> {
+        let rollback = if self.status == TransactionStatus::Idle {
+            ""
+        } else {
+            "ROLLBACK"
+        };
+        for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
+            self.query(sql).await?;
+        }
+        self.state.forget();
+        self.state.settings = self.state.opened.clone();
+        self.run_init_connect().await?;
+        let is_restored = self.read_state().await? == self.state.at_login;
+        is_restored.then_some(()).ok_or(BackendError::NotRestored)
+    }
+
+    /// What the connection is like: the parameters that the server reports, and on servers that have
+    /// login triggers (17 and later), what those commonly set.
+    pub(super) async fn read_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        const QUESTION: &[u8] = b"SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
+    current_user, pg_catalog.current_setting('search_path')";
+        let mut state = Vec::new();
+        if self.state.major_version() >= Some(17) {
+            let mut request = Vec::new();
+            frontend::query(&mut request, QUESTION);
+            match self.run(&request).await {
+                Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => {}
+                row => state = row?,
+            }
+            let row = backend::decode_data_row(&state).unwrap_or_default();
+            self.state.has_login_trigger = row.first() != Some(&Some(&b"f"[..]));
+        }
+        self.state.welcome(&mut state);
+        Ok(state)
+    }
+
+    /// Runs `init_connect`, if it does more than set parameters. Then the client's start-up parameters are put back, because they win.
+    pub(super) async fn run_init_connect(&mut self) -> Result<(), BackendError> {
+        let Some(sql) = self.state.init_connect() else {
+            return Ok(());
+        };
+        self.query(&sql).await?;
+        let mut resets = Vec::new();
+        encode(&mut resets, &Settings::default().align(&self.state.opened));
+        self.run(&resets).await.map(drop)
+    }
+
+    /// Runs a statement whose answer does not matter; an empty one asks whether the server is well.
+    ///
+    /// # Errors
+    /// The connection must be closed.
+    pub(crate) async fn query(&mut self, sql: &str) -> Result<(), BackendError> {
+        let mut request = Vec::with_capacity(sql.len() + 6);
+        frontend::query(&mut request, sql.as_bytes());
+        self.run(&request).await.map(drop)
+    }
+
+    /// Sends what yields one ReadyForQuery, and waits for that. Returns the last row.
+    async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
+        // Who stops waiting leaves it behind: the connection is not clean then.
+        self.due.push(PendingResponse::own(
+            Expects::OwnCommands,
+            OnSuccess::Nothing,
+        ));
+        self.link.send_bytes(request).await?;
+        let Self {
+            link,
+            state,
+            status,
+            due,
+            ..
+        } = self;
+        state.prepared.unnamed = 0;
+        let mut row = Vec::new();
+        let answer = MessageReader::new(link, ANSWER_LIMIT).answer(|message, body| {
+            match message {
+                tag::PARAMETER_STATUS => state.on_parameter_status(body),
+                tag::DATA_ROW => row = body.to_vec(),
+                tag::READY => {
+                    *status = TransactionStatus::decode(body)?;
+                    let _answered = due.take(message);
+                }
+                _ => {}
+            }
+            Ok(())
+        });
+        answer.await.map(|()| row)
+    }
+}

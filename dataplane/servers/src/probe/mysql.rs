@@ -1,0 +1,100 @@
+//! MySQL and MariaDB.
+
+use quorumsql_config::ProbeAccount;
+use quorumsql_io::Link;
+use quorumsql_wire::mysql::column::Column;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::server_auth::Proof;
+use quorumsql_wire::mysql::{Capabilities, Reader, WireError, charset};
+use zeroize::Zeroizing;
+
+use super::QueryRows;
+use crate::backend::LoginTarget;
+use crate::backend::mysql::ServerLogin;
+use crate::backend::mysql::login::{self, LoggedIn, protocol, refuse};
+use crate::backend::mysql::packets::Packets;
+use crate::pool::ConnectError;
+
+/// Logs in without any option that changes the form of answers: [`rows`] reads the plainest.
+pub(super) async fn log_in(
+    target: LoginTarget<'_>,
+    account: &ProbeAccount,
+    proved: Option<&ServerLogin>,
+) -> Result<LoggedIn, ConnectError> {
+    let password = Zeroizing::new(account.password.as_bytes().to_vec());
+    let proof = if let Some(login) = proved {
+        login.proof.clone()
+    } else if password.is_empty() {
+        Proof::Empty
+    } else {
+        Proof::Clear(password)
+    };
+    let login = ServerLogin {
+        proof,
+        charset: charset::UTF8MB4_GENERAL_CI,
+        born: 0,
+    };
+    login::log_in(target, &account.user, &login, Capabilities::NONE).await
+}
+
+pub(super) async fn ask(
+    link: &mut Link,
+    sql: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
+    let mut packets = Packets::new(link, limit);
+    let command = if sql.is_empty() {
+        byte::PING
+    } else {
+        byte::QUERY
+    };
+    packets
+        .write(&[&[command], sql.as_bytes()].concat())
+        .await?;
+    let rows = rows(&mut packets).await?;
+    packets.end()?;
+    Ok(rows)
+}
+
+/// ```text
+/// ERR, or OK, or: column count, a definition each, EOF, rows, EOF or ERR
+/// ```
+async fn rows(packets: &mut Packets<'_>) -> Result<QueryRows, ConnectError> {
+    let mut rows = QueryRows::default();
+    let head = packets.read().await?;
+    refuse(&head)?;
+    if head.first() == Some(&0) {
+        return Ok(rows);
+    }
+    for _ in 0..Reader::new(&head)
+        .lenenc("column count")
+        .map_err(protocol)?
+    {
+        rows.columns.push(
+            packets
+                .read_with(|definition| Column::decode_name(definition).map_err(protocol))
+                .await?,
+        );
+    }
+    packets.read().await?;
+    loop {
+        let payload = packets.read().await?;
+        refuse(&payload)?;
+        if payload.first() == Some(&0xfe) && payload.len() < 9 {
+            return Ok(rows);
+        }
+        let mut reader = Reader::new(&payload);
+        let value = |_: &String| {
+            Ok(reader
+                .nullable_bytes("value")?
+                .map(|value| String::from_utf8_lossy(value).into_owned()))
+        };
+        rows.rows.push(
+            rows.columns
+                .iter()
+                .map(value)
+                .collect::<Result<_, WireError>>()
+                .map_err(protocol)?,
+        );
+    }
+}

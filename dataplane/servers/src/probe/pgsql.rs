@@ -1,0 +1,83 @@
+//! PostgreSQL.
+
+use quorumsql_config::ProbeAccount;
+use quorumsql_io::Link;
+use quorumsql_wire::pgsql::backend::{self, tag};
+use quorumsql_wire::pgsql::frontend;
+
+use super::QueryRows;
+use crate::backend::LoginTarget;
+use crate::backend::pgsql::login;
+use crate::backend::pgsql::messages::MessageReader;
+use crate::backend::pgsql::{BackendError, Credentials};
+use crate::pool::ConnectError;
+
+pub(super) async fn log_in(
+    target: LoginTarget<'_>,
+    account: &ProbeAccount,
+) -> Result<login::LoggedIn, ConnectError> {
+    let startup = [(
+        "application_name".to_owned(),
+        "quorumsql-monitor".to_owned(),
+    )];
+    let credentials = Credentials {
+        user: &account.user,
+        password: &account.password,
+        database: &account.database,
+        startup: &startup,
+    };
+    Ok(login::log_in(target, credentials).await?)
+}
+
+pub(super) async fn ask(
+    link: &mut Link,
+    sql: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
+    let mut request = Vec::with_capacity(sql.len() + 6);
+    frontend::query(&mut request, sql.as_bytes());
+    link.send_bytes(&request).await?;
+    Ok(rows(MessageReader::new(link, limit)).await?)
+}
+
+pub(super) async fn ask_for(
+    link: &mut Link,
+    sql: &str,
+    value: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
+    let length = u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes();
+    // No formats, which means text, and one value.
+    let values = [&[0, 0, 0, 1][..], &length, value.as_bytes(), &[0, 0]].concat();
+    let mut request = Vec::new();
+    frontend::parse(&mut request, b"", sql.as_bytes(), &[]);
+    frontend::bind(&mut request, b"", b"", &values);
+    frontend::execute(&mut request, b"", 2);
+    frontend::sync(&mut request);
+    link.send_bytes(&request).await?;
+    Ok(rows(MessageReader::new(link, limit)).await?)
+}
+
+async fn rows(messages: MessageReader<'_>) -> Result<QueryRows, BackendError> {
+    let mut rows = QueryRows::default();
+    let answer = messages.answer(|tag, body| {
+        match tag {
+            tag::ROW_DESCRIPTION => rows.columns = backend::decode_column_names(body)?,
+            tag::DATA_ROW => {
+                let text = |value: Option<&[u8]>| {
+                    value.map(|value| String::from_utf8_lossy(value).into_owned())
+                };
+                rows.rows.push(
+                    backend::decode_data_row(body)?
+                        .into_iter()
+                        .map(text)
+                        .collect(),
+                );
+            }
+            _ => {}
+        }
+        Ok(())
+    });
+    answer.await?;
+    Ok(rows)
+}
