@@ -1,32 +1,44 @@
-//! What a query passes through: sessions, rules, routing, pools and relay of both protocols.
+//! Workers and sessions: the top layer of the data plane, and the handle that a node holds.
 //!
 //! ```text
-//! client ─► acceptor ─► worker (thread): session ─► pipeline::plan ──────► pool.acquire ─► server
-//!                          ▲                  ▲                               │
-//!        chunks, links, ticker, counters      └── relay, chunk by chunk ◄─────┘
+//! client ─► acceptor ─► worker (thread): session ─► plan ─► pool ─► server
+//!                                           ▲                         │
+//!                                           └── relay, chunk by chunk ┘
 //! ```
-//! Reading order: [`worker`] (what a session runs on, with a sketch of one), [`pool`] (server connections, with a sketch
-//! of their use), [`rules`] and `pipeline` (where a statement goes), `frontend` and `backend` (the dialogues of the two
-//! protocols), [`probe`] (what the monitor asks), [`DataPlane`] (the handle). `ARCHITECTURE.md` tells the life of a query.
+//! The layers below are crates of their own: `quorumsql_config` (the configuration in force),
+//! `quorumsql_observe` (counters and logs), `quorumsql_servers` (pools and server connections) and
+//! `quorumsql_policy` (the plan of a statement, the cache and workload limits).
 //!
-//! What holds everywhere:
-//! - A session, its buffers and its server connection belong to one worker; per statement nothing is locked and nothing that
-//!   workers share is written.
-//! - A statement sees one [`config::RuntimeConfig`] from its first byte to its end.
+//! | Module | Job |
+//! |---|---|
+//! | [`DataPlane`] | The handle: starts workers, swaps the configuration, reads statistics. |
+//! | `frontend` | Logins and sessions in each protocol's bytes. `frontend/*/run.rs` shows the way of a statement. |
+//! | `session` | A session's state, and the parts that both protocols share. |
+//! | `mirror` | Runs the copies of mirrored statements. |
+//! | [`worker`] | The threads, and the state that the sessions of one thread share. |
+//! | [`logins`], [`client_limits`], [`private`] | Who may log in, how many clients may, and the listeners for the node's own clients. |
+//!
+//! Invariants:
+//! - A session, its buffers and its server connection belong to one worker. A plain statement takes
+//!   no lock and writes nothing that workers share.
+//! - A statement keeps the [`quorumsql_config::RuntimeConfig`] of its plan until it is answered. An
+//!   idle session keeps none. The servers' roles are not part of that snapshot: the pool reads them
+//!   anew for each attempt.
 //! - A waiting session owns no buffer and no timer of the runtime.
-//! - Dropping a server connection instead of releasing it is always right: its slot and its counters follow.
+//! - Dropping a server connection instead of releasing it is always safe: its slot and its counters
+//!   follow.
 //!
-//! What this crate does not do: it knows nothing of consensus or SQLite, asks servers for nothing but their stored code and decides no role. It is given
-//! a configuration and serves with it until it is given another, for ever if need be.
+//! This crate knows nothing of consensus or SQLite, and decides no server's role. It serves with the
+//! configuration that it was given until it gets another, for ever if need be.
 #![forbid(unsafe_code)]
 
 pub mod client_limits;
 mod data_plane;
-pub(crate) mod frontend;
+mod frontend;
 pub mod logins;
-pub mod mirror;
+mod mirror;
 pub mod private;
-pub(crate) mod session;
+mod session;
 pub mod worker;
 
 pub use data_plane::{DataPlane, DataPlaneOptions};

@@ -81,11 +81,7 @@ struct Plane {
 impl DataPlane {
     /// Starts the workers; nothing is listened on yet.
     pub fn start(options: DataPlaneOptions, state: RuntimeState) -> io::Result<Self> {
-        Self::start_with(
-            options,
-            state,
-            [crate::frontend::mysql::spawn, crate::frontend::pgsql::spawn],
-        )
+        Self::start_with(options, state, crate::frontend::handlers)
     }
 
     pub(crate) fn start_with(

@@ -7,12 +7,13 @@
 //! header and the TLS handshake before it.
 
 pub(crate) mod drive;
-pub(crate) mod mysql;
+mod mysql;
 mod pace;
-pub(crate) mod pgsql;
+mod pgsql;
 mod tunnel;
 
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::task::Poll;
 
 use quorumsql_config::Protocol;
@@ -20,10 +21,64 @@ use quorumsql_config::tls::{ClientTls, TlsError};
 use quorumsql_io::{Link, TlsRole};
 use quorumsql_wire::proxy_protocol::ProxyHeader;
 
-use crate::worker::WorkerContext;
-use crate::worker::session::SessionEntry;
+use crate::worker::session::{SessionEntry, SessionGuard};
+use crate::worker::{Handler, WorkerContext};
 
-/// Runs the login of the client at `address`: for as long as it may take, and unless its session is told to stop; `None` = it is not let in.
+/// A client that has not logged in yet. `W` is the state that the sessions of its protocol share
+/// on this worker.
+struct PendingLogin<W> {
+    link: Link,
+    session: SessionGuard,
+    ctx: Rc<WorkerContext>,
+    worker: Rc<W>,
+}
+
+/// One worker's handlers for MySQL and PostgreSQL clients.
+pub(crate) fn handlers() -> [Handler; 2] {
+    [handler(mysql::spawn), handler(pgsql::spawn)]
+}
+
+fn handler<W: Default + 'static>(spawn: fn(PendingLogin<W>)) -> Handler {
+    let worker = Rc::<W>::default();
+    Box::new(move |link, session, ctx| {
+        session.view.client.set(*link.peer_addr());
+        let worker = Rc::clone(&worker);
+        spawn(PendingLogin {
+            link,
+            session,
+            ctx,
+            worker,
+        });
+    })
+}
+
+/// Whether a client is let in, for tests of logins.
+#[cfg(test)]
+pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
+    match session.protocol() {
+        Protocol::Mysql => {
+            mysql::logs_in(PendingLogin {
+                link,
+                session,
+                ctx,
+                worker: Rc::default(),
+            })
+            .await
+        }
+        Protocol::Pgsql => {
+            pgsql::logs_in(PendingLogin {
+                link,
+                session,
+                ctx,
+                worker: Rc::default(),
+            })
+            .await
+        }
+    }
+}
+
+/// Runs the login of the client at `address` until its time is over or its session is told to
+/// stop. `None` = the client is not let in.
 async fn login_with_timeout<T>(
     ctx: &WorkerContext,
     session: &SessionEntry,
@@ -98,8 +153,8 @@ async fn read_proxy_header(link: &mut Link, ctx: &WorkerContext, protocol: Proto
     Some(())
 }
 
-/// The TLS handshake with a client that has asked for it; counted, and logged with its address if it fails. Then there is nothing to say to it
-/// any more: TLS has its own alerts.
+/// Runs and counts the TLS handshake with a client. A failure is logged with the client's address;
+/// the client has had a TLS alert and needs no other answer.
 async fn accept_tls(
     link: &mut Link,
     tls: &ClientTls,

@@ -5,8 +5,8 @@
 //! ```
 //! A copy is queued when its original has been answered, so nothing of the original waits for it.
 //! Copies run on connections of their own, which never enter a pool: they take no client's place,
-//! shun no server, and cannot carry state to a client. Each session kind says how its copies are
-//! sent, as a `Request`.
+//! shun no server, and cannot carry state to a client. Each protocol says how its copies are
+//! sent, as a `Request`. Sessions hand copies over through their part `Mirror`.
 
 mod connections;
 mod guard;
@@ -15,15 +15,16 @@ mod queue;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use quorumsql_config::Server;
 use quorumsql_config::origin::Origin;
-use quorumsql_config::{Protocol, Server};
-use quorumsql_observe::mirror::MirrorPlan;
-use quorumsql_observe::mirror::{Answer, Capture, Tally};
+use quorumsql_observe::mirror::{Answer, MirrorPlan, Tally};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_servers::pool::{Dialect, PoolKey};
 use quorumsql_servers::sharing::ClientLogin;
 
 use crate::worker::WorkerContext;
+
+pub(crate) use queue::{Queue, is_full};
 
 type Backend<R> = <<R as Request>::Dialect as Dialect>::Backend;
 type Login<R> = <<R as Request>::Dialect as Dialect>::Login;
@@ -62,62 +63,13 @@ pub(crate) struct Client<R: Request> {
 }
 
 /// A copy that waits or runs.
-struct Job<R: Request> {
-    plan: Rc<MirrorPlan>,
+pub(crate) struct Job<R: Request> {
+    pub(crate) plan: Rc<MirrorPlan>,
     /// The scan of the original.
-    facts: Rc<KnownStatement>,
-    original: Answer,
-    client: Client<R>,
-    request: R,
-}
-
-/// Begins to follow a statement that is about to run. `None` = it is not copied, because of its
-/// plan, a full queue, or because the session `cannot` have it copied.
-#[cold]
-pub(crate) fn capture(
-    ctx: &WorkerContext,
-    protocol: Protocol,
-    plan: Rc<MirrorPlan>,
-    facts: &Rc<KnownStatement>,
-    cannot: bool,
-) -> Option<Box<Capture>> {
-    if cannot || plan.skipped.is_some() {
-        ctx.stats(protocol).mirror_skipped.add(1);
-        return None;
-    }
-    // While a mirror hangs, statements do not pay for copies that would be dropped.
-    if queue::is_full(ctx, protocol) {
-        ctx.stats(protocol).mirror_dropped.add(1);
-        return None;
-    }
-    Some(Box::new(Capture {
-        tally: Tally::new(plan.compares),
-        plan,
-        facts: Rc::clone(facts),
-        messages: Vec::new(),
-    }))
-}
-
-/// The original has been answered: queues the copy, or counts why not.
-pub(crate) fn submit<R: Request>(
-    capture: Capture,
-    ctx: &Rc<WorkerContext>,
-    client: Client<R>,
-    request: R,
-) {
-    let original = capture.tally.finish();
-    // A write that has failed is sent again by its application, and would be applied twice.
-    if capture.plan.may_write && original.error.is_some() {
-        return ctx.stats(R::Dialect::PROTOCOL).mirror_skipped.add(1);
-    }
-    let job = Job {
-        plan: capture.plan,
-        facts: capture.facts,
-        original,
-        client,
-        request,
-    };
-    queue::Queue::of(ctx).push(ctx, job);
+    pub(crate) facts: Rc<KnownStatement>,
+    pub(crate) original: Answer,
+    pub(crate) client: Client<R>,
+    pub(crate) request: R,
 }
 
 impl<R: Request> Job<R> {

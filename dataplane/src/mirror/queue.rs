@@ -22,7 +22,8 @@ use crate::worker::WorkerContext;
 /// Most memory of a node's waiting copies, per protocol.
 const MAX_BYTES: usize = 64 << 20;
 
-pub(super) struct Queue<R: Request> {
+/// One worker's copies of one protocol.
+pub(crate) struct Queue<R: Request> {
     waiting: RefCell<VecDeque<Box<Job<R>>>>,
     bytes: Cell<usize>,
     connections: Rc<Connections<R>>,
@@ -48,27 +49,27 @@ fn running(ctx: &WorkerContext, protocol: Protocol) -> usize {
 }
 
 /// Whether a copy could neither start nor wait now.
-pub(super) fn is_full(ctx: &WorkerContext, protocol: Protocol) -> bool {
+pub(crate) fn is_full(ctx: &WorkerContext, protocol: Protocol) -> bool {
     let length = ctx.config().variables(protocol).mirror_max_queue_length;
     let stats = ctx.stats(protocol);
     stats.mirror_queued.get() >= own_share(ctx, length) as u64
         && running(ctx, protocol) >= concurrency(ctx, protocol)
 }
 
-impl<R: Request> Queue<R> {
-    pub(super) fn of(ctx: &Rc<WorkerContext>) -> Rc<Self> {
-        ctx.extension(|_| {
-            Rc::new(Self {
-                waiting: RefCell::default(),
-                bytes: Cell::new(0),
-                connections: Rc::new(Connections::new()),
-                guard: WriteGuard::default(),
-            })
-        })
+impl<R: Request> Default for Queue<R> {
+    fn default() -> Self {
+        Self {
+            waiting: RefCell::default(),
+            bytes: Cell::new(0),
+            connections: Rc::new(Connections::new()),
+            guard: WriteGuard::default(),
+        }
     }
+}
 
+impl<R: Request> Queue<R> {
     /// Starts a copy, or queues it, or drops it.
-    pub(super) fn push(self: Rc<Self>, ctx: &Rc<WorkerContext>, job: Job<R>) {
+    pub(crate) fn push(self: Rc<Self>, ctx: &Rc<WorkerContext>, job: Job<R>) {
         let (config, stats) = (ctx.config(), ctx.stats(R::Dialect::PROTOCOL));
         let length = config
             .variables(R::Dialect::PROTOCOL)

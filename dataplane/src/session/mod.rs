@@ -1,7 +1,7 @@
 //! A client's state and the decisions about it, without sockets.
 //!
-//! [`mysql`] and [`pgsql`] have each protocol's variables, transaction, prepared statements and pins.
-//! [`parts`] has the features that both protocols share.
+//! [`parts`] has the features that both protocols share. [`mysql`] has a MySQL session's variables
+//! and prepared statements.
 
 mod default_hostgroup;
 pub(crate) mod mysql;

@@ -12,6 +12,7 @@ use quorumsql_config::Protocol;
 use quorumsql_io::{Acceptor, Backlog, Link, Listener, connect, driver};
 use tokio::sync::Notify;
 
+use super::Handler;
 use super::WorkerContext;
 use super::runtime::{Message, SessionPlace};
 use super::session::Signal;
@@ -60,7 +61,7 @@ pub(crate) struct NewClient {
 
 impl NewClient {
     /// Starts its session on this worker.
-    pub(super) fn start(self, ctx: &Rc<WorkerContext>) {
+    pub(super) fn start(self, ctx: &Rc<WorkerContext>, handlers: &[Handler; 2]) {
         if !self.is_private {
             connect::tune(
                 &self.socket,
@@ -74,7 +75,7 @@ impl NewClient {
                 if ctx.shared.drain().is_some() {
                     session.signal(Signal::Drain);
                 }
-                ctx.shared.handlers[self.protocol.index()](link, session, Rc::clone(ctx));
+                handlers[self.protocol.index()](link, session, Rc::clone(ctx));
             }
             // The client has gone already.
             Err(error) => tracing::debug!(%error, "accepted socket is unusable"),

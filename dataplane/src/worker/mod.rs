@@ -3,7 +3,7 @@
 //! What drives the thread is [`quorumsql_io`]'s business. Everything here lives on one thread (`Rc`, `Cell`); what workers share
 //! is in `SharedState` and touched when sessions or connections start and end.
 //!
-//! A worker starts a session by its protocol's `spawn`; the loop under it is `frontend::drive`. What a session finds here:
+//! A worker starts a session by its protocol's handler; the loop under it is `frontend::drive`. What a session finds here:
 //! ```text
 //! let config = ctx.config();                            // one atomic load; a statement keeps this snapshot to its end
 //! let plan = pipeline::plan(ctx, &config, …);           // what becomes of the statement
@@ -27,9 +27,8 @@ pub(crate) mod testing;
 mod transactions;
 pub mod vacate;
 
-use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,8 +57,8 @@ use quorumsql_servers::sharing::Catalogs;
 use crate::logins::WorkerLogins;
 use sessions::Sessions;
 
-pub(crate) use planning::{Preparer, Preview};
-pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
+pub(crate) use planning::Preview;
+pub(crate) use runtime::{Handler, Handlers, Message, SharedState, WorkerSeat, start};
 
 /// Everything that the sessions of one worker share. Derefs to what its pools share with them.
 pub struct WorkerContext {
@@ -74,7 +73,6 @@ pub struct WorkerContext {
     pub(crate) mysql_pool: Rc<Pool<Mysql>>,
     pub(crate) pgsql_pool: Rc<Pool<Pgsql>>,
     pub(crate) upkeep: Upkeep,
-    extensions: RefCell<HashMap<TypeId, Rc<dyn Any>>>,
     /// Tick at which this worker learned that the node drains.
     draining_since: Cell<Option<u64>>,
     statements: [RefCell<StatementCache>; 2],
@@ -122,7 +120,6 @@ impl WorkerContext {
             upkeep,
             resources,
             sessions,
-            extensions: RefCell::default(),
             draining_since: Cell::new(None),
             statements: [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| RefCell::new(StatementCache::new(protocol))),
@@ -249,19 +246,6 @@ impl WorkerContext {
     /// What all workers share.
     pub(crate) fn shared(&self) -> &Arc<SharedState> {
         &self.shared
-    }
-
-    /// A worker-wide object of type `T`, made at first use (a pool, caches of a protocol). Look it up once per session.
-    pub fn extension<T: 'static>(self: &Rc<Self>, make: impl FnOnce(&Rc<Self>) -> Rc<T>) -> Rc<T> {
-        let known = self.extensions.borrow().get(&TypeId::of::<T>()).cloned();
-        if let Some(known) = known.and_then(|any| any.downcast::<T>().ok()) {
-            return known;
-        }
-        let made = make(self);
-        self.extensions
-            .borrow_mut()
-            .insert(TypeId::of::<T>(), Rc::clone(&made) as Rc<dyn Any>);
-        made
     }
 
     pub(crate) fn sessions(&self) -> &Rc<Sessions> {

@@ -1,7 +1,6 @@
 //! A worker's part in the statement pipeline: its caches, its counters and its log.
 
 use std::cell::RefMut;
-use std::sync::Arc;
 use std::time::Instant;
 
 use quorumsql_config::origin::Origin;
@@ -15,7 +14,6 @@ use quorumsql_policy::firewall::Verdict;
 use quorumsql_policy::pipeline::Context;
 use quorumsql_policy::pipeline::hints::{self, HintResult};
 use quorumsql_policy::pipeline::route::{Destination, Route, RouteError, RouteInput};
-use quorumsql_policy::pipeline::rules::input;
 use quorumsql_servers::consistency::{ReaderChoice, Refusals};
 use quorumsql_wire::sql::StatementFacts;
 
@@ -175,32 +173,6 @@ impl Context for Preview<'_> {
         if let Route::Server(_) = route {
             self.0.on_route(protocol, side, input, facts, route);
         }
-    }
-}
-
-/// A session that prepares a statement.
-pub(crate) struct Preparer<'a> {
-    pub(crate) ctx: &'a WorkerContext,
-    pub(crate) protocol: Protocol,
-    pub(crate) side: &'a ProtocolConfig,
-    pub(crate) origin: &'a Arc<Origin>,
-    /// The flag at which its rules start.
-    pub(crate) flag: u32,
-    /// Its id, so that it draws the same among `flagOUTs` each time that it asks about a text.
-    pub(crate) id: u32,
-}
-
-impl Preparer<'_> {
-    /// The text that servers prepare in place of `sql`; `None` = that itself. Counts no hits.
-    #[cold]
-    pub(crate) fn rewrite(&self, sql: &[u8], facts: &KnownStatement) -> Option<Vec<u8>> {
-        let input = RuleInput {
-            flag: self.flag,
-            seed: self.id.max(1),
-            ..input(self.origin, sql, facts)
-        };
-        let rules = Preview(self.ctx).evaluate(self.protocol, self.side, &input, facts);
-        rules.rewritten.map(|text| text.sql)
     }
 }
 

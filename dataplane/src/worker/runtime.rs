@@ -42,11 +42,12 @@ use crate::private::Targets;
 /// Accepted clients that may wait for a busy worker before accepting waits, too.
 const INBOX: usize = 1024;
 
-/// Starts the task of a client (`driver::spawn` of the protocol's `serve`, without a box around it).
-pub(crate) type Serve = fn(Link, SessionGuard, Rc<WorkerContext>);
+/// Starts the task of a client. A handler owns the state that its protocol's sessions share on one
+/// worker.
+pub(crate) type Handler = Box<dyn Fn(Link, SessionGuard, Rc<WorkerContext>)>;
 
-/// MySQL's and PostgreSQL's.
-pub(crate) type Handlers = [Serve; 2];
+/// Makes a worker's handlers for MySQL and PostgreSQL.
+pub(crate) type Handlers = fn() -> [Handler; 2];
 
 /// What all workers share. Nothing in it is written per query.
 pub(crate) struct SharedState {
@@ -262,14 +263,14 @@ pub(crate) fn start(
 }
 
 async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
-    let mut meter = LoadMeter::new();
+    let (mut meter, handlers) = (LoadMeter::new(), (ctx.shared.handlers)());
     if ctx.index == 0 {
         driver::spawn(accept::serve_ports(Rc::clone(&ctx)));
     }
     loop {
         tokio::select! {
             message = messages.recv() => match message {
-                Some(Message::Accept(client)) => client.start(&ctx),
+                Some(Message::Accept(client)) => client.start(&ctx, &handlers),
                 Some(Message::Run(work)) => {
                     let ctx = Rc::clone(&ctx);
                     // In a task, so that a panic ends the work and not the worker.

@@ -23,7 +23,7 @@ impl Workers {
         let (shared, _inboxes) = SharedState::new(
             crate::DataPlaneOptions::of_environment(count, 1),
             state,
-            [|_, _, _| {}; 2],
+            || [Box::new(|_, _, _| {}), Box::new(|_, _, _| {})],
         );
         let contexts = shared
             .seats

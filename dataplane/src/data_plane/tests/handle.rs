@@ -58,14 +58,11 @@ fn spawn_echo(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
     driver::spawn(echo(Box::new(Echo { link, session, ctx })));
 }
 
+const ECHOES: Handlers = || [Box::new(spawn_echo), Box::new(spawn_echo)];
+
 fn start(threads: usize) -> (DataPlane, String) {
     let options = DataPlaneOptions::of_environment(threads, 3);
-    let plane = DataPlane::start_with(
-        options,
-        config(1, &[server(1, "a", 5)]),
-        [spawn_echo, spawn_echo],
-    )
-    .unwrap();
+    let plane = DataPlane::start_with(options, config(1, &[server(1, "a", 5)]), ECHOES).unwrap();
     let address = plane.listen(Protocol::Mysql, "127.0.0.1:0").unwrap();
     (plane, address)
 }
@@ -122,7 +119,7 @@ fn few_clients_share_a_worker() {
         pack_clients: 4,
         ..DataPlaneOptions::of_environment(3, 3)
     };
-    let plane = DataPlane::start_with(options, config(1, &[]), [spawn_echo; 2]).unwrap();
+    let plane = DataPlane::start_with(options, config(1, &[]), ECHOES).unwrap();
     let address = plane.listen(Protocol::Mysql, "127.0.0.1:0").unwrap();
     let connect = |_| {
         let mut client = TcpStream::connect(&address).unwrap();
@@ -235,7 +232,7 @@ impl std::task::Wake for Trap {
 fn a_worker_that_panics_begins_anew() {
     for place in ["accept", "tick"] {
         let options = DataPlaneOptions::of_environment(1, 3);
-        let handlers: Handlers = [spawn_echo, |_, _, _| panic!("as asked")];
+        let handlers: Handlers = || [Box::new(spawn_echo), Box::new(|_, _, _| panic!("as asked"))];
         let plane = DataPlane::start_with(options, config(1, &[]), handlers).unwrap();
         let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql]
             .map(|protocol| plane.listen(protocol, "127.0.0.1:0").unwrap());

@@ -192,7 +192,10 @@ fn many_clients_share_few_connections_without_losing_an_answer() {
     let mut target = server(1, "127.0.0.1", MAX);
     target.address.port = echo_server();
     let options = DataPlaneOptions::of_environment(3, 1);
-    let plane = DataPlane::start_with(options, config(1, &[target]), [spawn; 2]).unwrap();
+    let plane = DataPlane::start_with(options, config(1, &[target]), || {
+        [Box::new(spawn), Box::new(spawn)]
+    })
+    .unwrap();
     let address = plane.listen(Protocol::Mysql, "127.0.0.1:0").unwrap();
     let clients: Vec<_> = (0..CLIENTS)
         .map(|number| {

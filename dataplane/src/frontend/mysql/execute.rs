@@ -26,7 +26,6 @@ use super::packet::CommandPacket;
 use super::request::ServerCommand;
 use crate::frontend::drive::Next;
 use crate::session::mysql::statements::{ClientStatement, LongData};
-use crate::worker::Preparer;
 
 /// `ER_STMT_HAS_NO_OPEN_CURSOR`.
 const NO_OPEN_CURSOR: ErrorCode = ErrorCode {
@@ -53,7 +52,7 @@ impl MysqlSession {
             return self.send_error(packet.sequence, error_code::MAX_PREPARED, text);
         };
         let settings = &self.state.settings;
-        let text = self.texts.borrow_mut().intern(StatementText::new(
+        let text = self.worker.texts.borrow_mut().intern(StatementText::new(
             sql,
             &settings.schema,
             &settings.variables,
@@ -76,7 +75,7 @@ impl MysqlSession {
         let (bound, variables) = (&mut statement.bound, &self.state.settings.variables);
         if bound.text.variables != *variables {
             // Under other settings it is another statement, in the schema in which it was prepared.
-            bound.text = self.texts.borrow_mut().intern(StatementText::new(
+            bound.text = self.worker.texts.borrow_mut().intern(StatementText::new(
                 &bound.text.sql,
                 &bound.text.schema,
                 variables,
@@ -163,19 +162,16 @@ impl MysqlSession {
     fn scan_prepared(&self, config: &Snapshot, packet: &mut CommandPacket) -> Rc<KnownStatement> {
         let written = &packet.payload()[1..];
         let facts = self.scan(config, written);
-        let preparer = Preparer {
-            ctx: &self.ctx,
-            protocol: Protocol::Mysql,
-            side: &config.mysql,
-            origin: &self.state.origin,
-            flag: self.state.flag,
-            id: self.session.id(),
+        let rewrite = || {
+            self.scope().rewrite_prepared(
+                &config.mysql,
+                (self.session.id(), self.state.flag),
+                written,
+                &facts,
+            )
         };
         let rewrites = config.mysql.rules.rewrites() && !self.default_hostgroup.is_fixed();
-        let Some(sql) = rewrites
-            .then(|| preparer.rewrite(written, &facts))
-            .flatten()
-        else {
+        let Some(sql) = rewrites.then(rewrite).flatten() else {
             return facts;
         };
         let facts = rewrite::remember(&self.scan(config, &sql), written, facts);

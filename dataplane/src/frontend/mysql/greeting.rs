@@ -4,7 +4,6 @@
 use std::cell::RefCell;
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::rc::Rc;
 
 use quorumsql_config::{FALLBACK_VERSION, HostgroupId, MysqlProtocol, Protocol, Variables};
 use quorumsql_io::Endpoint;
@@ -29,7 +28,7 @@ pub(super) struct ServerProfile {
 
 /// What one worker has derived of the servers' versions.
 #[derive(Default)]
-struct VersionSummary {
+pub(super) struct VersionSummary {
     /// The worker's generation and the count of changed versions from which it was derived.
     stamp: (u64, u64),
     /// Log index of the configuration that has these default hostgroups.
@@ -44,11 +43,11 @@ struct VersionSummary {
 
 /// The profile for a client that has connected to `local`.
 pub(super) async fn profile(
-    ctx: &Rc<WorkerContext>,
+    ctx: &WorkerContext,
+    summary: &RefCell<VersionSummary>,
     variables: &Variables,
     local: &Endpoint,
 ) -> ServerProfile {
-    let summary = ctx.extension(|_| Rc::<RefCell<VersionSummary>>::default());
     let of_listener = of_listener(
         &variables.server_version_by_interface,
         local.ip().zip(local.port()).map(SocketAddr::from),
@@ -62,11 +61,11 @@ pub(super) async fn profile(
 
 /// The version with which a client of `local` is greeted now.
 pub(super) fn own_version(
-    ctx: &Rc<WorkerContext>,
+    ctx: &WorkerContext,
+    summary: &RefCell<VersionSummary>,
     variables: &Variables,
     local: &Endpoint,
 ) -> String {
-    let summary = ctx.extension(|_| Rc::<RefCell<VersionSummary>>::default());
     let local = local.ip().zip(local.port()).map(SocketAddr::from);
     let of_listener = of_listener(&variables.server_version_by_interface, local);
     let mut summary = summary.borrow_mut();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use quorumsql_config::mapping::Mapping;
 use quorumsql_config::{Protocol, User, Variables};
-use quorumsql_io::Link;
 use quorumsql_observe::logs::AuditEvent;
 use quorumsql_servers::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use quorumsql_servers::pool::snapshot::Snapshot;
@@ -20,40 +19,22 @@ use super::greeting::{ServerProfile, profile};
 use super::packet::CommandReader;
 use super::proof::{Attempt, AuthOccasion, LoginWire};
 use super::reply::send_packets;
-use super::{MysqlIdentity, MysqlSession, Phase};
-use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
+use super::{MysqlIdentity, MysqlSession, MysqlWorker, Phase};
+use crate::frontend::{PendingLogin, accept_tls, login_with_timeout, read_proxy_header};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{OwnWrites, ServerAccount, Sharing, TransactionSlot};
-use crate::worker::WorkerContext;
-use crate::worker::session::SessionGuard;
 
 /// Greets a client and lets it in, or says why not.
-pub(super) async fn log_in(
-    link: Link,
-    session: SessionGuard,
-    ctx: Rc<WorkerContext>,
-) -> Option<Box<MysqlSession>> {
-    let (address, entry) = (link.peer_addr().host(), session.entry());
-    let login = ClientLogin {
-        link,
-        session,
-        config: ctx.config(),
-        ctx: Rc::clone(&ctx),
-    };
-    login_with_timeout(&ctx, &entry, &address, login.run()).await
+pub(super) async fn log_in(pending: PendingLogin<MysqlWorker>) -> Option<Box<MysqlSession>> {
+    let (address, entry) = (pending.link.peer_addr().host(), pending.session.entry());
+    let ctx = Rc::clone(&pending.ctx);
+    login_with_timeout(&ctx, &entry, &address, pending.run(ctx.config())).await
 }
 
-struct ClientLogin {
-    link: Link,
-    session: SessionGuard,
-    ctx: Rc<WorkerContext>,
-    config: Rc<Snapshot>,
-}
-
-impl ClientLogin {
-    async fn run(mut self) -> Option<Box<MysqlSession>> {
-        let variables = Arc::clone(&self.config.side(Protocol::Mysql).variables);
+impl PendingLogin<MysqlWorker> {
+    async fn run(mut self, config: Rc<Snapshot>) -> Option<Box<MysqlSession>> {
+        let variables = Arc::clone(&config.side(Protocol::Mysql).variables);
         let is_private = self.session.is_private.get();
         let offered = if variables.default_authentication_plugin == CACHING_SHA2 && !is_private {
             CACHING_SHA2
@@ -61,8 +42,14 @@ impl ClientLogin {
             NATIVE
         };
         let scramble = new_scramble().ok()?;
-        let profile = profile(&self.ctx, &variables, self.link.local_addr()).await;
-        let greeting = self.greeting(&profile, offered, scramble);
+        let profile = profile(
+            &self.ctx,
+            &self.worker.versions,
+            &variables,
+            self.link.local_addr(),
+        )
+        .await;
+        let greeting = self.greeting(&config, &profile, offered, scramble);
         let mut wire = LoginWire {
             link: &mut self.link,
             sequence: 0,
@@ -73,7 +60,7 @@ impl ClientLogin {
         read_proxy_header(wire.link, &self.ctx, Protocol::Mysql).await?;
         let mut payload = wire.read().await?;
         if let (Some(tls), Some(_)) = (
-            &self.config.side(Protocol::Mysql).client_tls,
+            &config.side(Protocol::Mysql).client_tls,
             SslRequest::decode(&payload),
         ) {
             accept_tls(wire.link, tls, &self.ctx, Protocol::Mysql)
@@ -95,10 +82,10 @@ impl ClientLogin {
         }
         if is_private {
             let sequence = wire.sequence;
-            return self.admit_private(response, sequence, profile.status);
+            return self.admit_private(&config, response, sequence, profile.status);
         }
         let account = self.ctx.logins.account(
-            &self.config,
+            &config,
             Protocol::Mysql,
             &String::from_utf8_lossy(response.user),
         );
@@ -130,27 +117,25 @@ impl ClientLogin {
         if let Some(text) = super::options::schema_refusal(&identity.user, response.schema) {
             return wire.refuse(error_code::SCHEMA_DENIED, &text);
         }
-        let config = Rc::clone(&self.config);
+
         let (mapping, proof) = wire.map(&config.mysql, &identity.user, proof)?;
-        let (sequence, ok) = (
-            wire.sequence,
-            OkPacket {
-                status: profile.status,
-                ..OkPacket::default()
-            },
+        let sequence = wire.sequence;
+        let client = self.into_client(
+            &config,
+            &response,
+            identity,
+            proof,
+            &mapping,
+            profile.status,
         );
-        let mut client = self.into_client(&response, identity, proof, &mapping, profile.status);
-        send_packets(&mut client.link, sequence, |packets| {
-            packets.packet(|out| ok.encode(0, out))
-        });
-        client.log().audit(&client.link, AuditEvent::Connect);
-        Some(client)
+        Some(welcome(client, sequence))
     }
 
     /// Lets a client of the private listener in as the target that it names.
     #[cold]
     fn admit_private(
         mut self,
+        config: &Snapshot,
         mut response: HandshakeResponse<'_>,
         sequence: u8,
         status: Status,
@@ -168,7 +153,7 @@ impl ClientLogin {
             Ok(target) => target,
             Err(text) => return wire.refuse(error_code::ACCESS_DENIED, &text),
         };
-        let max = self.config.variables(Protocol::Mysql).max_connections;
+        let max = config.variables(Protocol::Mysql).max_connections;
         let places = shared
             .limits
             .client(Protocol::Mysql, max)
@@ -193,29 +178,34 @@ impl ClientLogin {
             .capabilities
             .without(Capabilities::MULTI_STATEMENTS);
         response.schema = response.schema.filter(|schema| !schema.is_empty());
-        let mut client = self.into_client(&response, identity, proof, &Mapping::default(), status);
+        let mut client = self.into_client(
+            config,
+            &response,
+            identity,
+            proof,
+            &Mapping::default(),
+            status,
+        );
         client.default_hostgroup = DefaultHostgroup::new(&client.identity.user).fixed_if(true);
         client.account.key = client.account.pool.key(KeyParts {
             target: target.id.clone(),
             ..client.account.key.parts().clone()
         });
-        let ok = OkPacket {
-            status,
-            ..OkPacket::default()
-        };
-        send_packets(&mut client.link, sequence, |packets| {
-            packets.packet(|out| ok.encode(0, out))
-        });
-        client.log().audit(&client.link, AuditEvent::Connect);
-        Some(client)
+        Some(welcome(client, sequence))
     }
 
-    fn greeting(&self, profile: &ServerProfile, offered: &str, scramble: Scramble) -> Greeting {
+    fn greeting(
+        &self,
+        config: &Snapshot,
+        profile: &ServerProfile,
+        offered: &str,
+        scramble: Scramble,
+    ) -> Greeting {
         Greeting {
             server_version: profile.version.clone(),
             connection_id: self.session.id(),
             scramble,
-            capabilities: match self.config.side(Protocol::Mysql).client_tls {
+            capabilities: match config.side(Protocol::Mysql).client_tls {
                 Some(_) => profile.capabilities.with(Capabilities::SSL),
                 None => profile.capabilities,
             },
@@ -228,6 +218,7 @@ impl ClientLogin {
     /// The session as it is after login.
     fn into_client(
         self,
+        config: &Snapshot,
         response: &HandshakeResponse<'_>,
         identity: MysqlIdentity,
         proof: Proof,
@@ -237,7 +228,7 @@ impl ClientLogin {
         let schema = first_schema(
             response.schema,
             &identity.user,
-            self.config.variables(Protocol::Mysql),
+            config.variables(Protocol::Mysql),
         );
         let mut capabilities = response.capabilities;
         if capabilities.contains(Capabilities::MULTI_STATEMENTS) {
@@ -245,7 +236,10 @@ impl ClientLogin {
         }
         let charset = response.charset;
         let Self {
-            link, session, ctx, ..
+            link,
+            session,
+            ctx,
+            worker,
         } = self;
         session.logged_in();
         let origin = ctx.origin(&link, &identity.user.name, &schema, mapping.is_looked_up);
@@ -271,7 +265,7 @@ impl ClientLogin {
             link,
             kept_until: 0,
             session,
-            texts: ctx.extension(|_| Rc::default()),
+            worker,
             ctx,
             default_hostgroup: DefaultHostgroup::new(&identity.user),
             own_writes: OwnWrites::default(),
@@ -318,4 +312,17 @@ pub(super) fn pool_key(
         collation,
         ..KeyParts::default()
     })
+}
+
+/// Ends a login with its OK packet.
+fn welcome(mut client: Box<MysqlSession>, sequence: u8) -> Box<MysqlSession> {
+    let ok = OkPacket {
+        status: client.state.login_modes,
+        ..OkPacket::default()
+    };
+    send_packets(&mut client.link, sequence, |packets| {
+        packets.packet(|out| ok.encode(0, out))
+    });
+    client.log().audit(&client.link, AuditEvent::Connect);
+    client
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use quorumsql_config::{Protocol, Server};
+use quorumsql_config::Server;
 use quorumsql_io::driver;
 use quorumsql_observe::mirror::{Capture, MirrorPlan, Tally};
 use quorumsql_observe::stats::digests::RowCounts;
@@ -23,6 +23,7 @@ use super::execute::put_execute;
 use super::request::{Request, ServerCommand};
 use crate::mirror::{self, Client};
 use crate::session::mysql::state::SessionState;
+use crate::session::parts::Mirror;
 use crate::worker::WorkerContext;
 
 /// Where COM_STMT_EXECUTE has the id of its statement, and the flags that ask for a cursor.
@@ -36,7 +37,7 @@ pub(super) struct Mirrored {
 }
 
 /// The copy of a statement.
-struct MysqlCopy {
+pub(super) struct MysqlCopy {
     settings: Settings,
     /// The payload of its COM_STMT_PREPARE, if it is a prepared statement.
     prepare: Option<Vec<u8>>,
@@ -78,7 +79,7 @@ impl MysqlSession {
             || payload[0] == byte::STMT_BULK_EXECUTE
             || has_long_data
             || payload.len() > MAX_STATEMENT;
-        let capture = mirror::capture(&self.ctx, Protocol::Mysql, plan, &request.facts, cannot);
+        let capture = Mirror::<MysqlCopy>::capture(self.scope(), plan, &request.facts, cannot);
         request.mirrored = capture.map(|mut capture| {
             if has_cursor {
                 capture.tally.forgo_comparison();
@@ -103,10 +104,14 @@ impl MysqlSession {
         };
         note_answer(&mut capture.tally, answer);
         let copy = MysqlCopy::of(&self.state, request, &capture.plan);
-        let client = self
-            .account
-            .for_mirror(self.scope(), server, request.pin.is_some());
-        mirror::submit(capture, &self.ctx, client, copy);
+        let (mirror, leaves_state) = (&self.worker.mirror, request.pin.is_some());
+        mirror.submit(
+            self.scope(),
+            &self.account,
+            (capture, server),
+            copy,
+            leaves_state,
+        );
     }
 }
 

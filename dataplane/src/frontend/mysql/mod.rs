@@ -70,16 +70,20 @@ use quorumsql_servers::sharing::View;
 use quorumsql_wire::mysql::upload::UploadScanner;
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, error_code};
 
+use super::PendingLogin;
+use super::pace::Pace;
 use crate::client_limits::Permit;
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
 use crate::session::parts::{
-    Log, OwnWrites, SESSION_ENDED, Scope, ServerAccount, Sharing, TransactionSlot,
+    Log, Mirror, OwnWrites, SESSION_ENDED, Scope, ServerAccount, Sharing, TransactionSlot,
 };
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
+use greeting::VersionSummary;
 use lost::LossCause;
+use mirror::MysqlCopy;
 use packet::CommandReader;
 use relay::RunningRequest;
 use request::Request;
@@ -89,15 +93,22 @@ use run::Progress;
 const RESET_LIMIT: Duration = Duration::from_secs(1);
 
 /// Starts the task of a client.
-pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
-    session.view.client.set(*link.peer_addr());
-    driver::spawn(serve(Box::pin(login::log_in(link, session, ctx))));
+pub(super) fn spawn(pending: PendingLogin<MysqlWorker>) {
+    driver::spawn(serve(Box::pin(login::log_in(pending))));
 }
 
-/// Whether a client is let in, for tests of logins.
 #[cfg(test)]
-pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
-    login::log_in(link, session, ctx).await.is_some()
+pub(super) async fn logs_in(pending: PendingLogin<MysqlWorker>) -> bool {
+    login::log_in(pending).await.is_some()
+}
+
+/// The state that the MySQL sessions of one worker share.
+#[derive(Default)]
+pub(super) struct MysqlWorker {
+    /// The texts of prepared statements.
+    texts: RefCell<Interner<StatementText>>,
+    versions: RefCell<VersionSummary>,
+    mirror: Mirror<MysqlCopy>,
 }
 
 /// The session of a logged-in client.
@@ -105,8 +116,7 @@ struct MysqlSession {
     link: Link,
     session: SessionGuard,
     ctx: Rc<WorkerContext>,
-    /// The texts that the sessions of this worker have prepared.
-    texts: Rc<RefCell<Interner<StatementText>>>,
+    worker: Rc<MysqlWorker>,
     account: ServerAccount<Mysql>,
     identity: MysqlIdentity,
     default_hostgroup: DefaultHostgroup,
@@ -187,17 +197,8 @@ async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>)
     let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else {
         return;
     };
-    client.borrow_mut().start_compression();
-    client.borrow_mut().take_user_options();
-    client.borrow_mut().rest();
-    let rate = client
-        .borrow()
-        .ctx
-        .config()
-        .mysql
-        .variables
-        .bytes_per_second;
-    drive(client, super::pace::Pace::new(rate)).await;
+    let pace = client.borrow_mut().start();
+    drive(client, pace).await;
 }
 
 impl Session for MysqlSession {
@@ -303,6 +304,14 @@ impl MysqlSession {
     #[inline]
     fn log(&self) -> Log<'_> {
         Log::new(self.scope(), &self.session)
+    }
+
+    /// Prepares a session that has logged in for its first command, and returns its rate limit.
+    fn start(&mut self) -> Option<Box<Pace>> {
+        self.start_compression();
+        self.take_user_options();
+        self.rest();
+        Pace::new(self.ctx.config().mysql.variables.bytes_per_second)
     }
 
     /// Begins a dialogue.

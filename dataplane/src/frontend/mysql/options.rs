@@ -91,8 +91,14 @@ impl MysqlSession {
             VersionSource::Remembered => of_server().map(|version| version.text),
             VersionSource::Greeting => None,
         };
-        let text =
-            known.unwrap_or_else(|| own_version(&self.ctx, variables, self.link.local_addr()));
+        let text = known.unwrap_or_else(|| {
+            own_version(
+                &self.ctx,
+                &self.worker.versions,
+                variables,
+                self.link.local_addr(),
+            )
+        });
         Some(
             text.strip_prefix(MARIADB_PREFIX)
                 .unwrap_or(&text)

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_config::Protocol;
 use quorumsql_policy::pipeline::{Action, rewrite};
 use quorumsql_policy::workload::Ticket;
 use quorumsql_servers::backend::pgsql::prepared::{PreparedStatement, StatementText, next_id};
@@ -24,7 +23,6 @@ use super::run::{Progress, Source};
 use super::statement::{SentAs, run_or_error};
 use super::{PgsqlIdentity, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::session::parts::{Admission, DeferredBegin};
-use crate::worker::Preparer;
 
 /// What stands in the input up to the end of the batch.
 #[derive(Default)]
@@ -270,11 +268,16 @@ impl PgsqlSession {
     #[inline]
     pub(super) fn text(&self, config: &Snapshot, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         let text = self.shared_text(config, sql, types, None);
-        if config.pgsql.rules.rewrites() && !self.identity.default_hostgroup.is_fixed() {
-            self.rewrite(config, text)
-        } else {
-            text
+        let start = (self.guard.id(), self.state.flags.current);
+        if config.pgsql.rules.rewrites()
+            && !self.identity.default_hostgroup.is_fixed()
+            && let Some(sql) =
+                self.scope()
+                    .rewrite_prepared(&config.pgsql, start, &text.sql, &text.scanned)
+        {
+            return self.shared_text(config, &sql, &text.types, Some(&text));
         }
+        text
     }
 
     /// This text with these types, read once. Rules have made it of `written`, if that is given.
@@ -320,23 +323,6 @@ impl PgsqlSession {
             .as_ref()
             .and_then(|server| server.conn.due.statement(name));
         pending.unwrap_or_else(|| self.state.statements.get(name))
-    }
-
-    /// What servers prepare in place of a text that the client has `written`.
-    #[cold]
-    fn rewrite(&self, config: &Snapshot, written: Rc<StatementText>) -> Rc<StatementText> {
-        let preparer = Preparer {
-            ctx: &self.ctx,
-            protocol: Protocol::Pgsql,
-            side: &config.pgsql,
-            origin: &self.identity.origin,
-            flag: self.state.flags.current,
-            id: self.guard.id(),
-        };
-        match preparer.rewrite(&written.sql, &written.scanned) {
-            Some(sql) => self.shared_text(config, &sql, &written.types, Some(&written)),
-            None => written,
-        }
     }
 }
 

@@ -197,7 +197,8 @@ impl PgsqlSession {
         self.note_portal(text, &bind);
         if let Some(server) = &mut self.server {
             if server.request.mirror.is_some() {
-                server.capture_bind(&self.ctx, &self.state, &bind, input.len() >= header.size());
+                let scope = self.identity.scope(&self.ctx);
+                server.capture_bind(scope, &self.state, &bind, input.len() >= header.size());
             }
             server.request.has_bound = true;
         }

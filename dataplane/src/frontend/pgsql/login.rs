@@ -80,12 +80,13 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         mut link,
         session,
         ctx,
+        worker,
     } = *pending;
     let address = link.peer_addr().host();
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
         let mut names = <[String; 2]>::default();
-        match dialogue(&mut link, &session, &ctx, &mut names).await {
+        match dialogue(&mut link, &session, &ctx, worker, &mut names).await {
             Ok(identity) => return Some(identity),
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
@@ -146,6 +147,7 @@ async fn dialogue(
     link: &mut Link,
     session: &SessionGuard,
     ctx: &Rc<WorkerContext>,
+    worker: Rc<PgWorker>,
     names: &mut [String; 2],
 ) -> Result<Option<PgsqlIdentity>, Refused> {
     let Some((packet, tls)) = first_packets(link, ctx).await? else {
@@ -164,7 +166,7 @@ async fn dialogue(
     {
         return Err(shutdown().into());
     }
-    let worker = ctx.extension(|_| Rc::<PgWorker>::default());
+
     let target = private_target(session, ctx, &mut parameters)?;
     let config = ctx.config();
     let (user, proof) = match &target {

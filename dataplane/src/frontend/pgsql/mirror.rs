@@ -27,10 +27,11 @@ use quorumsql_wire::sql::Effects;
 use super::settle::rows_of;
 use super::{AttachedServer, PgsqlSession, SessionState};
 use crate::mirror::{self, Client};
+use crate::session::parts::{Mirror, Scope};
 use crate::worker::WorkerContext;
 
 /// The copy of a statement.
-struct PgsqlCopy {
+pub(super) struct PgsqlCopy {
     settings: Settings,
     /// The custom settings that the session has defined: without a value they are empty, not NULL.
     defined: SettingNames,
@@ -79,7 +80,7 @@ impl AttachedServer {
     /// Begins to follow the request's latest statement, if the rules want a copy.
     fn capture(
         &mut self,
-        ctx: &WorkerContext,
+        scope: Scope<'_>,
         facts: &Rc<KnownStatement>,
         is_whole: bool,
     ) -> Option<Box<Capture>> {
@@ -91,18 +92,18 @@ impl AttachedServer {
             || self.transaction.has_local_settings
             || self.conn.status == TransactionStatus::Failed;
         self.has_mirrored = true;
-        mirror::capture(ctx, Protocol::Pgsql, plan, facts, cannot)
+        Mirror::<PgsqlCopy>::capture(scope, plan, facts, cannot)
     }
 
     /// Begins to follow a Query whose text on the server is `sent`.
     #[cold]
     pub(super) fn capture_query(
         &mut self,
-        ctx: &WorkerContext,
+        scope: Scope<'_>,
         facts: &Rc<KnownStatement>,
         sent: &[u8],
     ) -> Option<Box<Capture>> {
-        let mut capture = self.capture(ctx, facts, true)?;
+        let mut capture = self.capture(scope, facts, true)?;
 
         frontend::query(&mut capture.messages, capture.plan.sql_or(sent));
         Some(capture)
@@ -112,7 +113,7 @@ impl AttachedServer {
     #[cold]
     pub(super) fn capture_bind(
         &mut self,
-        ctx: &WorkerContext,
+        scope: Scope<'_>,
         state: &SessionState,
         bind: &Bind<'_>,
         is_whole: bool,
@@ -123,7 +124,7 @@ impl AttachedServer {
         };
         let text = Rc::clone(&portal.text);
         let is_whole = is_whole && bind.rest.len() <= MAX_STATEMENT;
-        let Some(mut capture) = self.capture(ctx, &text.scanned, is_whole) else {
+        let Some(mut capture) = self.capture(scope, &text.scanned, is_whole) else {
             return;
         };
         let out = &mut capture.messages;
@@ -156,12 +157,17 @@ impl PgsqlSession {
             messages: std::mem::take(&mut capture.messages),
         };
         let judgement = self.judge_text(&self.config(), server.conn.hostgroup(), &capture.facts);
-        let client = (self.identity.account).for_mirror(
+        let (mirror, original) = (
+            &self.identity.worker.mirror,
+            (capture, server.conn.server()),
+        );
+        mirror.submit(
             self.scope(),
-            server.conn.server(),
+            &self.identity.account,
+            original,
+            copy,
             judgement.pin.is_some(),
         );
-        mirror::submit(capture, &self.ctx, client, copy);
     }
 }
 

@@ -97,17 +97,13 @@ use worker::PgWorker;
 const SMALL_MESSAGE: usize = 64 * 1024;
 
 /// Starts the task of a client.
-pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
-    session.view.client.set(*link.peer_addr());
-    driver::spawn(serve(Box::new(PendingLogin { link, session, ctx })));
+pub(super) fn spawn(pending: PendingLogin) {
+    driver::spawn(serve(Box::new(pending)));
 }
 
-/// Whether a client is let in, for tests of logins.
 #[cfg(test)]
-pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
-    login::log_in(Box::new(PendingLogin { link, session, ctx }))
-        .await
-        .is_some()
+pub(super) async fn logs_in(pending: PendingLogin) -> bool {
+    login::log_in(Box::new(pending)).await.is_some()
 }
 
 /// Serves one client to its end.
@@ -116,23 +112,12 @@ async fn serve(pending: Box<PendingLogin>) {
         .await
         .map(|session| Rc::new(RefCell::new(*session)))
     {
-        let rate = session
-            .borrow()
-            .ctx
-            .config()
-            .pgsql
-            .variables
-            .bytes_per_second;
+        let rate = session.borrow().config().pgsql.variables.bytes_per_second;
         drive(session, super::pace::Pace::new(rate)).await;
     }
 }
 
-/// A client that has not logged in yet.
-struct PendingLogin {
-    link: Link,
-    session: SessionGuard,
-    ctx: Rc<WorkerContext>,
-}
+type PendingLogin = super::PendingLogin<PgWorker>;
 
 /// The session of a logged-in client.
 struct PgsqlSession {

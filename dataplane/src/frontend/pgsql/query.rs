@@ -77,7 +77,7 @@ impl PgsqlSession {
         let (multiplex, rewritten) = (server.request.multiplex, server.request.rewritten.clone());
         let sent = rewritten.as_ref().map_or(sql, |sql| sql);
         let mirrored = (server.request.mirror.is_some())
-            .then(|| server.capture_query(&self.ctx, &text, sent))
+            .then(|| server.capture_query(self.identity.scope(&self.ctx), &text, sent))
             .flatten();
         let on_success = self.text_effects(config, &text, None, multiplex);
         let Some(server) = &mut self.server else {

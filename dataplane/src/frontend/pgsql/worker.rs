@@ -12,7 +12,9 @@ use quorumsql_servers::backend::pgsql::settings::{Parameters, Settings};
 use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
+use super::mirror::PgsqlCopy;
 use crate::logins::{Account, Secret};
+use crate::session::parts::Mirror;
 use crate::worker::WorkerContext;
 
 /// Users whose prepared secrets are kept.
@@ -37,7 +39,7 @@ pub(super) struct Welcome {
 
 /// Caches of one worker.
 #[derive(Default)]
-pub(super) struct PgWorker {
+pub(in crate::frontend) struct PgWorker {
     /// What is derived from stored passwords.
     secrets: RefCell<HashMap<StoredAccount, Arc<Secrets>>>,
     pub(super) welcomes: RefCell<HashMap<WelcomeKey, Welcome>>,
@@ -46,6 +48,7 @@ pub(super) struct PgWorker {
     pub(super) parameters: RefCell<Interner<Parameters>>,
     /// Statements that clients of this worker share.
     pub(super) registry: RefCell<Registry>,
+    pub(super) mirror: Mirror<PgsqlCopy>,
 }
 
 impl PgWorker {

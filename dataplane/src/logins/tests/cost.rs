@@ -16,6 +16,7 @@ use quorumsql_wire::mysql::handshake::{
 };
 use quorumsql_wire::mysql::{Capabilities, PacketWriter, decode_packet};
 
+use crate::frontend::{handlers, logs_in};
 use crate::logins::*;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
@@ -77,18 +78,7 @@ impl Stranger {
         let ctx = Rc::clone(&workers.contexts[0]);
         let (far, front, guard) = client(&ctx, protocol);
         let session = guard.entry();
-        let login: Pin<Box<dyn Future<Output = bool>>> = match protocol {
-            Protocol::Mysql => Box::pin(crate::frontend::mysql::logs_in(
-                front,
-                guard,
-                Rc::clone(&ctx),
-            )),
-            Protocol::Pgsql => Box::pin(crate::frontend::pgsql::logs_in(
-                front,
-                guard,
-                Rc::clone(&ctx),
-            )),
-        };
+        let login = Box::pin(logs_in(front, guard, Rc::clone(&ctx)));
         let mut stranger = Self {
             far,
             session,
@@ -275,7 +265,7 @@ fn a_login_packet_is_short() {
 /// A client that has logged in, and is served.
 async fn served(ctx: &Rc<WorkerContext>) -> Link {
     let (mut far, front, session) = client(ctx, Protocol::Mysql);
-    crate::frontend::mysql::spawn(front, session, Rc::clone(ctx));
+    handlers()[Protocol::Mysql.index()](front, session, Rc::clone(ctx));
     let greeting = far.recv().await.unwrap();
     far.send_bytes(&response(&greeting, USER, NATIVE, b"secret"));
     assert_eq!(far.recv().await.unwrap()[4], 0);
@@ -377,11 +367,7 @@ fn hashes_are_not_computed_by_workers() {
             Link::new(near, ctx.chunks().clone()).unwrap(),
         );
         let (_far, _front, session) = client(&ctx, Protocol::Mysql);
-        let mut login = Box::pin(crate::frontend::mysql::logs_in(
-            near,
-            session,
-            Rc::clone(&ctx),
-        ));
+        let mut login = Box::pin(logs_in(near, session, Rc::clone(&ctx)));
         assert!(futures::poll!(&mut login).is_pending());
         let greeting = far.recv().await.unwrap().to_vec();
         far.send_bytes(&response(&greeting, USER, CLEAR, b"secret\0"))
@@ -396,11 +382,7 @@ fn hashes_are_not_computed_by_workers() {
         // Nobody waits for it again, nor needs a channel on which it may travel: on whatever worker.
         for ctx in &workers.contexts {
             let (mut far, front, session) = client(ctx, Protocol::Mysql);
-            let mut login = Box::pin(crate::frontend::mysql::logs_in(
-                front,
-                session,
-                Rc::clone(ctx),
-            ));
+            let mut login = Box::pin(logs_in(front, session, Rc::clone(ctx)));
             assert!(futures::poll!(&mut login).is_pending());
             let greeting = far.recv().await.unwrap().to_vec();
             far.send_bytes(&response(&greeting, USER, NATIVE, b"secret"));

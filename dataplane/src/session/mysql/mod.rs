@@ -1,5 +1,4 @@
-//! The pure part of a MySQL session: settings, prepared statements, and why it keeps a connection.
-//! No I/O.
+//! The state of a MySQL session: settings, counts and prepared statements. No I/O.
 
 pub(crate) mod state;
 pub(crate) mod statements;

@@ -2,10 +2,9 @@
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_config::{HostgroupId, Server};
+use quorumsql_config::HostgroupId;
 use quorumsql_io::driver;
 use quorumsql_servers::backend::mysql::Mysql;
 use quorumsql_servers::backend::pgsql::{Credentials, Pgsql};
@@ -18,8 +17,6 @@ use quorumsql_servers::sharing::ClientLogin;
 use super::admission::Admission;
 use super::reader::Route;
 use super::rules::Attempts;
-use super::scope::Scope;
-use crate::mirror;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
@@ -105,23 +102,6 @@ impl<D: Dialect> ServerAccount<D> {
         }
         admission.withdraw();
         acquire.await
-    }
-
-    /// The identity under which the copy of a mirrored statement runs. `server` has run the
-    /// original, whose stored code `leaves_state` or not.
-    pub(crate) fn for_mirror<R: mirror::Request<Dialect = D>>(
-        &self,
-        scope: Scope<'_>,
-        server: Server,
-        leaves_state: bool,
-    ) -> mirror::Client<R> {
-        mirror::Client {
-            origin: Arc::clone(scope.origin),
-            key: self.key.clone(),
-            login: self.login.clone(),
-            server,
-            leaves_state,
-        }
     }
 }
 

@@ -20,7 +20,7 @@
 //! | [`TransactionSlot`] | the transaction | admit |
 //! | [`ServerAccount`] | the session | judge, acquire |
 //! | [`CommitWatch`] | the request | relay |
-//! | [`quorumsql_observe::mirror::Capture`] | each statement | plan or send, relay, settle |
+//! | [`Mirror`] | the worker | plan or send, settle |
 //! | [`Log`] | the session | all |
 //! | [`HeldServer`] | process lists | none |
 //!
@@ -60,6 +60,7 @@ mod cache;
 mod failover;
 mod inspect;
 mod log;
+mod mirror;
 mod reader;
 mod rules;
 mod scope;
@@ -72,6 +73,7 @@ pub(crate) use cache::{Cache, CacheLookup};
 pub(crate) use failover::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED, doubt, note_loss};
 pub(crate) use inspect::HeldServer;
 pub(crate) use log::{Log, SESSION_ENDED};
+pub(crate) use mirror::Mirror;
 pub(crate) use reader::{OwnWrites, Route};
 pub(crate) use rules::Attempts;
 pub(crate) use scope::Scope;

@@ -1,12 +1,17 @@
-//! The effects of query rules other than routing: a delay, a time limit, and further attempts.
+//! The effects of query rules other than routing: a delay, a time limit, further attempts, and the
+//! text of a prepared statement.
 
 use std::time::Duration;
 
-use quorumsql_config::rules::RuleActions;
+use quorumsql_config::rules::{RuleActions, RuleInput};
 use quorumsql_config::{HostgroupId, ProtocolConfig, Variables};
-use quorumsql_policy::pipeline::Run;
+use quorumsql_observe::statement::KnownStatement;
 use quorumsql_policy::pipeline::attempts::{self, Failure};
+use quorumsql_policy::pipeline::{Context as _, Run, rules};
 use quorumsql_servers::pool::Avoid;
+
+use super::scope::Scope;
+use crate::worker::Preview;
 
 /// When a request is sent, how long it may run, and how often it goes to another connection.
 #[derive(Debug, Default)]
@@ -103,6 +108,28 @@ impl Attempts {
     #[inline]
     pub(super) fn avoid(&self) -> Option<Avoid> {
         self.avoid
+    }
+}
+
+impl Scope<'_> {
+    /// The text that servers prepare in place of `sql`; `None` if no rule rewrites it. The rules
+    /// start at `flag`, and count no hits. The `session` id seeds the choice among `flagOUTs`, so a
+    /// session gets the same text each time.
+    #[cold]
+    pub(crate) fn rewrite_prepared(
+        self,
+        side: &ProtocolConfig,
+        (session, flag): (u32, u32),
+        sql: &[u8],
+        facts: &KnownStatement,
+    ) -> Option<Vec<u8>> {
+        let input = RuleInput {
+            flag,
+            seed: session.max(1),
+            ..rules::input(self.origin, sql, facts)
+        };
+        let outcome = Preview(self.ctx).evaluate(self.protocol, side, &input, facts);
+        outcome.rewritten.map(|text| text.sql)
     }
 }
 
