@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    pub fn scan(scans: &mut StatementCache, sql: &str) -> Rc<KnownStatement> {
+    fn scan(scans: &mut StatementCache, sql: &str) -> Rc<KnownStatement> {
         scans.scan(sql.as_bytes(), &ScanOptions::MYSQL, |_| Encoding::Plain)
     }
 

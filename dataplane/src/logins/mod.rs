@@ -22,7 +22,6 @@ mod worker;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
