@@ -155,8 +155,6 @@ impl Status {
     pub const NO_BACKSLASH_ESCAPES: Self = Self(0x200);
     /// `ANSI_QUOTES` is in `sql_mode`; MariaDB says it, MySQL does not.
     pub const ANSI_QUOTES: Self = Self(0x8000);
-    /// The statement was slow.
-    pub const SLOW: Self = Self(0x800);
     /// Session state data follow in this OK.
     pub const SESSION_STATE_CHANGED: Self = Self(0x4000);
 

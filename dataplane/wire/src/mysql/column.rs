@@ -43,10 +43,6 @@ pub mod kind {
     pub const JSON: u8 = 245;
     /// DECIMAL.
     pub const NEWDECIMAL: u8 = 246;
-    /// ENUM.
-    pub const ENUM: u8 = 247;
-    /// SET.
-    pub const SET: u8 = 248;
     /// TINYBLOB.
     pub const TINY_BLOB: u8 = 249;
     /// BLOB and TEXT.

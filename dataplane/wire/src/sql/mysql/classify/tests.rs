@@ -1,3 +1,6 @@
+use crate::sql::StatementClass::{
+    Ddl, Empty, Kill, LockingRead, Neutral, Other, Read, Set, Use, Write,
+};
 use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, Transaction, scan_mysql};
 
 fn scan(sql: &str) -> StatementFacts {
@@ -16,482 +19,324 @@ const TWO_PHASE: StatementClass = StatementClass::Transaction(Transaction::TwoPh
 
 #[test]
 fn statements_without_effects() {
-    let table = [
-        ("", StatementClass::Empty),
-        (" ;; /* x */ -- y", StatementClass::Empty),
-        ("SELECT 1", StatementClass::Read),
-        ("select c from sbtest1 where id=5", StatementClass::Read),
-        ("(SELECT 1) UNION (SELECT 2)", StatementClass::Read),
-        ("VALUES ROW(1)", StatementClass::Read),
-        ("TABLE t", StatementClass::Read),
-        ("WITH x AS (SELECT 1) SELECT * FROM x", StatementClass::Read),
+    let table: &[(StatementClass, &[&str])] = &[
+        (Empty, &["", " ;; /* x */ -- y"]),
         (
-            "(WITH x AS (SELECT 1) SELECT * FROM x)",
-            StatementClass::Read,
+            Read,
+            &[
+                "SELECT 1",
+                "select c from sbtest1 where id=5",
+                "(SELECT 1) UNION (SELECT 2)",
+                "VALUES ROW(1)",
+                "TABLE t",
+                "WITH x AS (SELECT 1) SELECT * FROM x",
+                "(WITH x AS (SELECT 1) SELECT * FROM x)",
+                "SELECT `update` FROM `for` WHERE a='for update'",
+                "SELECT a FROM t -- FOR UPDATE",
+                "SELECT a FROM t # FOR UPDATE",
+                "SELECT a FROM t /* FOR UPDATE */",
+                "SELECT `a'b` FROM t",
+                "EXPLAIN SELECT 1",
+                "EXPLAIN FORMAT=JSON UPDATE t SET a=1",
+                "DESC t",
+                "DESCRIBE t a",
+                "SELECT /*! STRAIGHT_JOIN */ a FROM t",
+                "SELECT /*!40001 SQL_NO_CACHE */ * FROM t",
+                "SELECT a AS 1FOR, 0x1FOR, 1e, 1eFOR FROM t",
+                "ANALYZE FORMAT=JSON SELECT 1",
+                "SELECT 1; SELECT 2",
+                "SELECT ';'; ",
+            ],
         ),
         (
-            "SELECT `update` FROM `for` WHERE a='for update'",
-            StatementClass::Read,
-        ),
-        ("SELECT a FROM t -- FOR UPDATE", StatementClass::Read),
-        ("SELECT a FROM t # FOR UPDATE", StatementClass::Read),
-        ("SELECT a FROM t /* FOR UPDATE */", StatementClass::Read),
-        ("SELECT `a'b` FROM t", StatementClass::Read),
-        ("EXPLAIN SELECT 1", StatementClass::Read),
-        ("EXPLAIN FORMAT=JSON UPDATE t SET a=1", StatementClass::Read),
-        ("DESC t", StatementClass::Read),
-        ("DESCRIBE t a", StatementClass::Read),
-        ("SELECT /*! STRAIGHT_JOIN */ a FROM t", StatementClass::Read),
-        (
-            "SELECT /*!40001 SQL_NO_CACHE */ * FROM t",
-            StatementClass::Read,
-        ),
-        ("SELECT a FROM t FOR UPDATE", StatementClass::LockingRead),
-        ("select a from t\tfor\nupdate", StatementClass::LockingRead),
-        ("SELECT a FROM t FOR/**/UPDATE", StatementClass::LockingRead),
-        (
-            "SELECT a FROM t FOR SHARE SKIP LOCKED",
-            StatementClass::LockingRead,
+            LockingRead,
+            &[
+                "SELECT a FROM t FOR UPDATE",
+                "select a from t\tfor\nupdate",
+                "SELECT a FROM t FOR/**/UPDATE",
+                "SELECT a FROM t FOR SHARE SKIP LOCKED",
+                "SELECT a FROM t LOCK IN SHARE MODE",
+                "SELECT `a'b` FROM t FOR UPDATE",
+                "SELECT 'a\\'b' FROM t FOR UPDATE",
+                "SELECT a FROM (SELECT b FROM u FOR UPDATE) x",
+                "SELECT a FROM t WHERE b=1.0FOR UPDATE",
+                "SELECT a FROM t WHERE b=1.FOR UPDATE",
+                "SELECT a FROM t WHERE b=.5FOR UPDATE",
+                "SELECT a FROM t WHERE b=1e0FOR UPDATE",
+                "SELECT a FROM t WHERE b=1.5E-3FOR SHARE",
+                "SELECT a FROM t /*!50000 FOR */ UPDATE",
+                "WITH x AS (SELECT 1 FROM t FOR UPDATE) SELECT * FROM x",
+                "EXPLAIN ANALYZE SELECT 1 FROM t FOR UPDATE",
+            ],
         ),
         (
-            "SELECT a FROM t LOCK IN SHARE MODE",
-            StatementClass::LockingRead,
+            Write,
+            &[
+                "SELECT a FROM t WHERE b=1.0INTO OUTFILE '/tmp/f'",
+                "SELECT * INTO OUTFILE '/tmp/x' FROM t",
+                "INSERT INTO t SELECT * FROM u",
+                "WITH x AS (SELECT 1) UPDATE t SET a=1",
+                "WITH x AS (SELECT 1) DELETE FROM t",
+                "REPLACE INTO t VALUES (1)",
+                "UPDATE t SET a=1",
+                "delete from t",
+                "EXPLAIN ANALYZE DELETE FROM t",
+                "ANALYZE UPDATE t SET a=1",
+            ],
         ),
         (
-            "SELECT `a'b` FROM t FOR UPDATE",
-            StatementClass::LockingRead,
+            Ddl,
+            &[
+                "CREATE TABLE t (a INT)",
+                "ANALYZE TABLE t",
+                "TRUNCATE t",
+                "FLUSH TABLES",
+                "CREATE PROCEDURE p() BEGIN SELECT 1; DELETE FROM t; END",
+            ],
         ),
         (
-            "SELECT 'a\\'b' FROM t FOR UPDATE",
-            StatementClass::LockingRead,
+            BEGIN,
+            &[
+                "BEGIN",
+                "begin work;",
+                "START TRANSACTION",
+                "START TRANSACTION WITH CONSISTENT SNAPSHOT",
+                "START TRANSACTION READ WRITE",
+            ],
         ),
         (
-            "SELECT a FROM (SELECT b FROM u FOR UPDATE) x",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b=1.0FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b=1.FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b=.5FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b=1e0FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b=1.5E-3FOR SHARE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b=1.0INTO OUTFILE '/tmp/f'",
-            StatementClass::Write,
-        ),
-        (
-            "SELECT a AS 1FOR, 0x1FOR, 1e, 1eFOR FROM t",
-            StatementClass::Read,
-        ),
-        (
-            "SELECT a FROM t /*!50000 FOR */ UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "WITH x AS (SELECT 1 FROM t FOR UPDATE) SELECT * FROM x",
-            StatementClass::LockingRead,
-        ),
-        (
-            "EXPLAIN ANALYZE SELECT 1 FROM t FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT * INTO OUTFILE '/tmp/x' FROM t",
-            StatementClass::Write,
-        ),
-        ("INSERT INTO t SELECT * FROM u", StatementClass::Write),
-        (
-            "WITH x AS (SELECT 1) UPDATE t SET a=1",
-            StatementClass::Write,
-        ),
-        ("WITH x AS (SELECT 1) DELETE FROM t", StatementClass::Write),
-        ("REPLACE INTO t VALUES (1)", StatementClass::Write),
-        ("UPDATE t SET a=1", StatementClass::Write),
-        ("delete from t", StatementClass::Write),
-        ("EXPLAIN ANALYZE DELETE FROM t", StatementClass::Write),
-        ("ANALYZE UPDATE t SET a=1", StatementClass::Write),
-        ("ANALYZE FORMAT=JSON SELECT 1", StatementClass::Read),
-        ("CREATE TABLE t (a INT)", StatementClass::Ddl),
-        ("ANALYZE TABLE t", StatementClass::Ddl),
-        ("TRUNCATE t", StatementClass::Ddl),
-        ("FLUSH TABLES", StatementClass::Ddl),
-        (
-            "CREATE PROCEDURE p() BEGIN SELECT 1; DELETE FROM t; END",
-            StatementClass::Ddl,
-        ),
-        ("BEGIN", BEGIN),
-        ("begin work;", BEGIN),
-        ("START TRANSACTION", BEGIN),
-        ("START TRANSACTION WITH CONSISTENT SNAPSHOT", BEGIN),
-        (
-            "START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY",
             BEGIN_READ_ONLY,
+            &["START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"],
         ),
-        ("START TRANSACTION READ WRITE", BEGIN),
-        ("START SLAVE", StatementClass::Other),
-        ("COMMIT", COMMIT),
-        ("COMMIT AND CHAIN", COMMIT),
-        ("ROLLBACK", ROLLBACK),
-        ("ROLLBACK WORK TO SAVEPOINT a", SAVEPOINT),
-        ("SAVEPOINT a", SAVEPOINT),
-        ("RELEASE SAVEPOINT a", SAVEPOINT),
-        ("SET autocommit=0", StatementClass::Set),
-        ("/*!40101 SET NAMES utf8 */", StatementClass::Set),
-        ("SHOW TABLES", StatementClass::Neutral),
-        ("HELP 'x'", StatementClass::Neutral),
-        ("USE db", StatementClass::Use),
-        ("DO SLEEP(1)", StatementClass::Other),
-        ("?", StatementClass::Other),
-        ("1", StatementClass::Other),
-        ("nonsense", StatementClass::Other),
-        ("(", StatementClass::Other),
-        ("SELECT 1; SELECT 2", StatementClass::Read),
-        ("SELECT 1; DELETE FROM t", StatementClass::Other),
-        ("SELECT ';'; ", StatementClass::Read),
+        (
+            Other,
+            &[
+                "START SLAVE",
+                "DO SLEEP(1)",
+                "?",
+                "1",
+                "nonsense",
+                "(",
+                "SELECT 1; DELETE FROM t",
+            ],
+        ),
+        (COMMIT, &["COMMIT", "COMMIT AND CHAIN"]),
+        (ROLLBACK, &["ROLLBACK"]),
+        (
+            SAVEPOINT,
+            &[
+                "ROLLBACK WORK TO SAVEPOINT a",
+                "SAVEPOINT a",
+                "RELEASE SAVEPOINT a",
+            ],
+        ),
+        (Set, &["SET autocommit=0", "/*!40101 SET NAMES utf8 */"]),
+        (Neutral, &["SHOW TABLES", "HELP 'x'"]),
+        (Use, &["USE db"]),
     ];
-    for (sql, want) in table {
-        let scan = scan(sql);
-        assert_eq!(scan.class, want, "{sql}");
-        let multi = if scan.statements > 1 {
-            Effects::MULTI
-        } else {
-            Effects::NONE
-        };
-        assert_eq!(scan.effects, multi, "{sql}");
+    for &(want, texts) in table {
+        for sql in texts {
+            let scan = scan(sql);
+            assert_eq!(scan.class, want, "{sql}");
+            let multi = if scan.statements > 1 {
+                Effects::MULTI
+            } else {
+                Effects::NONE
+            };
+            assert_eq!(scan.effects, multi, "{sql}");
+        }
     }
 }
 
 #[test]
 fn statements_with_effects() {
     let table = [
-        ("SELECT @a", StatementClass::Read, Effects::USER_VARIABLE),
+        ("SELECT @a", Read, Effects::USER_VARIABLE),
         (
             "SET STATEMENT max_statement_time=1 FOR SELECT 1",
-            StatementClass::Read,
+            Read,
             Effects::SETS_FOR_ITSELF,
         ),
         (
             "SET STATEMENT max_statement_time=1 FOR DELETE FROM t",
-            StatementClass::Write,
+            Write,
             Effects::SETS_FOR_ITSELF,
         ),
         (
             "SELECT /*+ MAX_EXECUTION_TIME(5) set_var (a=1)*/ 1",
-            StatementClass::Read,
+            Read,
             Effects::SETS_FOR_ITSELF,
         ),
         (
             "SELECT /*+ MAX_EXECUTION_TIME(5) */ /* SET_VAR */ 1",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
-        ("KILL 5", StatementClass::Kill, Effects::KILLS),
-        (
-            "SELECT 1; KILL 5",
-            StatementClass::Other,
-            Effects::KILLS | Effects::MULTI,
-        ),
-        ("SELECT@a", StatementClass::Read, Effects::USER_VARIABLE),
-        (
-            "SELECT @`a b` := 1",
-            StatementClass::Read,
-            Effects::USER_VARIABLE,
-        ),
-        (
-            "SELECT '@a', \"@b\", a@`c`",
-            StatementClass::Read,
-            Effects::USER_VARIABLE,
-        ),
-        ("SELECT '@a', \"@b\"", StatementClass::Read, Effects::NONE),
-        (
-            "SELECT @@version, @@session.sql_mode",
-            StatementClass::Read,
-            Effects::NONE,
-        ),
-        ("SET @a=1", StatementClass::Set, Effects::USER_VARIABLE),
-        (
-            "GRANT ALL ON x.* TO 'u'@'%'",
-            StatementClass::Ddl,
-            Effects::NONE,
-        ),
-        (
-            "GRANT ALL ON x.* TO u@localhost",
-            StatementClass::Ddl,
-            Effects::NONE,
-        ),
+        ("KILL 5", Kill, Effects::KILLS),
+        ("SELECT 1; KILL 5", Other, Effects::KILLS | Effects::MULTI),
+        ("SELECT@a", Read, Effects::USER_VARIABLE),
+        ("SELECT @`a b` := 1", Read, Effects::USER_VARIABLE),
+        ("SELECT '@a', \"@b\", a@`c`", Read, Effects::USER_VARIABLE),
+        ("SELECT '@a', \"@b\"", Read, Effects::NONE),
+        ("SELECT @@version, @@session.sql_mode", Read, Effects::NONE),
+        ("SET @a=1", Set, Effects::USER_VARIABLE),
+        ("GRANT ALL ON x.* TO 'u'@'%'", Ddl, Effects::NONE),
+        ("GRANT ALL ON x.* TO u@localhost", Ddl, Effects::NONE),
         (
             "REVOKE ALL ON x.* FROM u@a.b, `v`@localhost",
-            StatementClass::Ddl,
+            Ddl,
             Effects::NONE,
         ),
-        (
-            "DROP USER u@localhost, v@localhost",
-            StatementClass::Ddl,
-            Effects::NONE,
-        ),
-        (
-            "SHOW GRANTS FOR u@localhost",
-            StatementClass::Neutral,
-            Effects::NONE,
-        ),
-        (
-            "SET PASSWORD FOR u@localhost = 'p'",
-            StatementClass::Set,
-            Effects::NONE,
-        ),
+        ("DROP USER u@localhost, v@localhost", Ddl, Effects::NONE),
+        ("SHOW GRANTS FOR u@localhost", Neutral, Effects::NONE),
+        ("SET PASSWORD FOR u@localhost = 'p'", Set, Effects::NONE),
         (
             "CREATE OR REPLACE DEFINER=u@'%' VIEW v AS SELECT 1",
-            StatementClass::Ddl,
+            Ddl,
             Effects::NONE,
         ),
         (
             "CREATE DEFINER = u@'%' PROCEDURE p() SET @a = 1",
-            StatementClass::Ddl,
+            Ddl,
             Effects::NONE,
         ),
         (
             "CREATE TABLE t AS SELECT @user AS user",
-            StatementClass::Ddl,
+            Ddl,
             Effects::USER_VARIABLE,
         ),
-        (
-            "CREATE TEMPORARY TABLE t (a INT)",
-            StatementClass::Ddl,
-            Effects::TEMP_TABLE,
-        ),
+        ("CREATE TEMPORARY TABLE t (a INT)", Ddl, Effects::TEMP_TABLE),
         (
             "CREATE OR REPLACE TEMPORARY TABLE t (a INT)",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE,
         ),
-        (
-            "SELECT GET_LOCK('a',1)",
-            StatementClass::Read,
-            Effects::LOCK,
-        ),
+        ("SELECT GET_LOCK('a',1)", Read, Effects::LOCK),
         (
             "SELECT `get_lock` ('a',1)",
-            StatementClass::Read,
+            Read,
             Effects::LOCK | Effects::CALLS_UNKNOWN,
         ),
-        (
-            "SELECT `get_lock`, `row_count` FROM t",
-            StatementClass::Read,
-            Effects::NONE,
-        ),
+        ("SELECT `get_lock`, `row_count` FROM t", Read, Effects::NONE),
         (
             "SELECT `Last_Insert_Id`(), `found_rows`()",
-            StatementClass::Read,
+            Read,
             Effects::LAST_INSERT_ID | Effects::FOUND_ROWS | Effects::CALLS_UNKNOWN,
         ),
         (
             "SELECT `last_insert_id`(5)",
-            StatementClass::Read,
+            Read,
             Effects::LAST_INSERT_ID | Effects::HIDDEN | Effects::CALLS_UNKNOWN,
         ),
-        (
-            "SELECT NEXT VALUE FOR s",
-            StatementClass::Write,
-            Effects::NEXTVAL,
-        ),
-        ("SELECT NEXTVAL(s)", StatementClass::Write, Effects::NEXTVAL),
+        ("SELECT NEXT VALUE FOR s", Write, Effects::NEXTVAL),
+        ("SELECT NEXTVAL(s)", Write, Effects::NEXTVAL),
         (
             "SELECT `nextval`(s)",
-            StatementClass::Write,
+            Write,
             Effects::NEXTVAL | Effects::CALLS_UNKNOWN,
         ),
         (
             "INSERT INTO t VALUES (NEXT VALUE FOR s)",
-            StatementClass::Write,
+            Write,
             Effects::NEXTVAL,
         ),
-        (
-            "SELECT PREVIOUS VALUE FOR s",
-            StatementClass::Read,
-            Effects::NEXTVAL,
-        ),
-        ("SELECT LASTVAL(s)", StatementClass::Write, Effects::NEXTVAL),
-        (
-            "DO RELEASE_ALL_LOCKS()",
-            StatementClass::Other,
-            Effects::RELEASE_LOCKS,
-        ),
+        ("SELECT PREVIOUS VALUE FOR s", Read, Effects::NEXTVAL),
+        ("SELECT LASTVAL(s)", Write, Effects::NEXTVAL),
+        ("DO RELEASE_ALL_LOCKS()", Other, Effects::RELEASE_LOCKS),
         (
             "select release_all_locks ( );",
-            StatementClass::Read,
+            Read,
             Effects::RELEASE_LOCKS | Effects::ASKS_STATE,
         ),
         (
             "SELECT RELEASE_ALL_LOCKS() FROM DUAL WHERE 1=0",
-            StatementClass::Read,
+            Read,
             Effects::ASKS_STATE,
         ),
         (
             "SELECT IF(0, RELEASE_ALL_LOCKS(), 5)",
-            StatementClass::Read,
+            Read,
             Effects::ASKS_STATE,
         ),
-        (
-            "LOCK TABLES t READ",
-            StatementClass::Ddl,
-            Effects::LOCK_TABLES,
-        ),
-        (
-            "FLUSH TABLES WITH READ LOCK",
-            StatementClass::Ddl,
-            Effects::LOCK_TABLES,
-        ),
-        (
-            "LOCK INSTANCE FOR BACKUP",
-            StatementClass::Ddl,
-            Effects::INSTANCE_LOCK,
-        ),
-        (
-            "BACKUP STAGE START",
-            StatementClass::Other,
-            Effects::INSTANCE_LOCK,
-        ),
-        ("UNLOCK INSTANCE", StatementClass::Neutral, Effects::NONE),
-        (
-            "SELECT CONNECTION_ID()",
-            StatementClass::Read,
-            Effects::CONNECTION_ID,
-        ),
+        ("LOCK TABLES t READ", Ddl, Effects::LOCK_TABLES),
+        ("FLUSH TABLES WITH READ LOCK", Ddl, Effects::LOCK_TABLES),
+        ("LOCK INSTANCE FOR BACKUP", Ddl, Effects::INSTANCE_LOCK),
+        ("BACKUP STAGE START", Other, Effects::INSTANCE_LOCK),
+        ("UNLOCK INSTANCE", Neutral, Effects::NONE),
+        ("SELECT CONNECTION_ID()", Read, Effects::CONNECTION_ID),
         (
             "DELETE FROM t WHERE a = connection_id ( )",
-            StatementClass::Write,
+            Write,
             Effects::CONNECTION_ID,
         ),
         (
             "SELECT `connection_id`()",
-            StatementClass::Read,
+            Read,
             Effects::CONNECTION_ID | Effects::CALLS_UNKNOWN,
         ),
         (
             "SELECT connection_id FROM t WHERE a IN (1)",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
-        (
-            "SELECT @@pseudo_thread_id",
-            StatementClass::Read,
-            Effects::CONNECTION_ID,
-        ),
+        ("SELECT @@pseudo_thread_id", Read, Effects::CONNECTION_ID),
         (
             "SET NAMES utf8; SET autocommit=1",
-            StatementClass::Set,
+            Set,
             Effects::MULTI | Effects::SESSION_SETTING,
         ),
-        (
-            "SELECT @@session_track_gtids",
-            StatementClass::Read,
-            Effects::NONE,
-        ),
-        (
-            "FLUSH LOCAL TABLES t FOR EXPORT",
-            StatementClass::Ddl,
-            Effects::LOCK_TABLES,
-        ),
+        ("SELECT @@session_track_gtids", Read, Effects::NONE),
+        ("FLUSH LOCAL TABLES t FOR EXPORT", Ddl, Effects::LOCK_TABLES),
         ("COMMIT WORK RELEASE", COMMIT, Effects::HIDDEN),
         ("ROLLBACK AND NO CHAIN RELEASE", ROLLBACK, Effects::HIDDEN),
         ("COMMIT NO RELEASE", COMMIT, Effects::NONE),
         ("RELEASE SAVEPOINT a", SAVEPOINT, Effects::NONE),
-        (
-            "UNLOCK TABLES",
-            StatementClass::Neutral,
-            Effects::UNLOCK_TABLES,
-        ),
-        (
-            "SELECT LAST_INSERT_ID()",
-            StatementClass::Read,
-            Effects::LAST_INSERT_ID,
-        ),
+        ("UNLOCK TABLES", Neutral, Effects::UNLOCK_TABLES),
+        ("SELECT LAST_INSERT_ID()", Read, Effects::LAST_INSERT_ID),
         (
             "INSERT INTO t VALUES (last_insert_id())",
-            StatementClass::Write,
+            Write,
             Effects::LAST_INSERT_ID,
         ),
-        (
-            "SELECT @@IDENTITY",
-            StatementClass::Read,
-            Effects::LAST_INSERT_ID,
-        ),
+        ("SELECT @@IDENTITY", Read, Effects::LAST_INSERT_ID),
         (
             "SELECT SQL_CALC_FOUND_ROWS a FROM t LIMIT 1",
-            StatementClass::Read,
+            Read,
             Effects::CALC_FOUND_ROWS,
         ),
-        (
-            "SELECT FOUND_ROWS()",
-            StatementClass::Read,
-            Effects::FOUND_ROWS,
-        ),
-        (
-            "PREPARE s FROM 'SELECT 1'",
-            StatementClass::Other,
-            Effects::PREPARE_TEXT,
-        ),
-        ("EXECUTE s", StatementClass::Other, Effects::EXECUTE_TEXT),
-        (
-            "SHOW WARNINGS LIMIT 1",
-            StatementClass::Neutral,
-            Effects::SHOW_WARNINGS,
-        ),
-        (
-            "SHOW COUNT(*) WARNINGS",
-            StatementClass::Neutral,
-            Effects::SHOW_WARNINGS,
-        ),
-        (
-            "SHOW ERRORS",
-            StatementClass::Neutral,
-            Effects::SHOW_WARNINGS,
-        ),
+        ("SELECT FOUND_ROWS()", Read, Effects::FOUND_ROWS),
+        ("PREPARE s FROM 'SELECT 1'", Other, Effects::PREPARE_TEXT),
+        ("EXECUTE s", Other, Effects::EXECUTE_TEXT),
+        ("SHOW WARNINGS LIMIT 1", Neutral, Effects::SHOW_WARNINGS),
+        ("SHOW COUNT(*) WARNINGS", Neutral, Effects::SHOW_WARNINGS),
+        ("SHOW ERRORS", Neutral, Effects::SHOW_WARNINGS),
         (
             "GET CURRENT DIAGNOSTICS @a = NUMBER",
-            StatementClass::Other,
+            Other,
             Effects::SHOW_WARNINGS | Effects::USER_VARIABLE,
         ),
-        (
-            "SELECT @@warning_count",
-            StatementClass::Read,
-            Effects::SHOW_WARNINGS,
-        ),
-        ("SET ROLE admin", StatementClass::Set, Effects::ROLE),
+        ("SELECT @@warning_count", Read, Effects::SHOW_WARNINGS),
+        ("SET ROLE admin", Set, Effects::ROLE),
         (
             "SET TRANSACTION READ ONLY",
-            StatementClass::Set,
+            Set,
             Effects::TRANSACTION_SETTING,
         ),
-        ("HANDLER t OPEN", StatementClass::Other, Effects::HANDLER),
+        ("HANDLER t OPEN", Other, Effects::HANDLER),
         ("XA START 'a'", TWO_PHASE, Effects::XA),
         (
             "LOAD DATA INFILE 'x' INTO TABLE t",
-            StatementClass::Write,
+            Write,
             Effects::LAST_INSERT_ID,
         ),
         (
             "LOAD DATA LOCAL INFILE 'x' INTO TABLE t",
-            StatementClass::Write,
+            Write,
             Effects::READS_CLIENT | Effects::LAST_INSERT_ID,
         ),
         (
             "LOAD DATA LOW_PRIORITY LOCAL INFILE 'x' INTO TABLE t",
-            StatementClass::Write,
+            Write,
             Effects::READS_CLIENT | Effects::LAST_INSERT_ID,
         ),
     ];
@@ -534,24 +379,21 @@ fn ambiguous_texts_are_no_reads() {
     ] {
         let scan = scan(sql);
         assert!(
-            scan.class == StatementClass::Other && scan.effects.contains(Effects::AMBIGUOUS),
+            scan.class == Other && scan.effects.contains(Effects::AMBIGUOUS),
             "{sql}: {scan:?}"
         );
         assert!(!scan.effects.contains(Effects::UNLOCK_TABLES), "{sql}");
     }
     assert_eq!(
         scan(&format!("SELECT {}1{}", "(".repeat(2000), ")".repeat(2000))).class,
-        StatementClass::Other
+        Other
     );
 }
 
 #[test]
 fn the_first_statement_and_their_number_are_known() {
     let scan = scan("START TRANSACTION; SELECT 1;; COMMIT;");
-    assert_eq!(
-        (scan.first, scan.class, scan.statements),
-        (BEGIN, StatementClass::Other, 3)
-    );
+    assert_eq!((scan.first, scan.class, scan.statements), (BEGIN, Other, 3));
     assert!(scan.effects.contains(Effects::MULTI));
 }
 
@@ -563,7 +405,7 @@ fn backslashes_can_be_plain() {
         ..ScanOptions::MYSQL
     };
     scan_mysql(b"SELECT 'a\\' FROM t FOR UPDATE -- '", &options, &mut scan);
-    assert_eq!(scan.class, StatementClass::LockingRead);
+    assert_eq!(scan.class, LockingRead);
 }
 
 #[test]
@@ -578,7 +420,7 @@ fn double_quotes_can_hold_names() {
         &options,
         &mut scan,
     );
-    assert_eq!(scan.class, StatementClass::LockingRead);
+    assert_eq!(scan.class, LockingRead);
 }
 
 /// A stored function may do what its caller's text does not show; tables, columns and types before a parenthesis are none.

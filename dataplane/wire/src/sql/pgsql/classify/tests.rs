@@ -1,3 +1,4 @@
+use crate::sql::StatementClass::{Call, Ddl, Empty, LockingRead, Neutral, Other, Read, Set, Write};
 use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, Transaction, scan_pgsql};
 
 fn scan(sql: &str) -> StatementFacts {
@@ -13,219 +14,139 @@ const TWO_PHASE: StatementClass = StatementClass::Transaction(Transaction::TwoPh
 
 #[test]
 fn each_kind_of_statement_has_its_class() {
-    let table = [
-        ("", StatementClass::Empty),
-        (";; -- x", StatementClass::Empty),
-        ("SELECT 1", StatementClass::Read),
-        ("(select 1) union select 2", StatementClass::Read),
-        ("VALUES (1)", StatementClass::Read),
-        ("TABLE t", StatementClass::Read),
-        ("WITH x AS (SELECT 1) SELECT * FROM x", StatementClass::Read),
+    let table: &[(StatementClass, &[&str])] = &[
+        (Empty, &["", ";; -- x"]),
         (
-            "SELECT 'for update', $$insert into$$, \"update\" FROM t",
-            StatementClass::Read,
+            Read,
+            &[
+                "SELECT 1",
+                "(select 1) union select 2",
+                "VALUES (1)",
+                "TABLE t",
+                "WITH x AS (SELECT 1) SELECT * FROM x",
+                "SELECT 'for update', $$insert into$$, \"update\" FROM t",
+                "SELECT a /* FOR UPDATE /* nested */ */ FROM t",
+                "SELECT lower(a), count(*) FROM t",
+                "EXPLAIN DELETE FROM t",
+                "EXPLAIN (FORMAT JSON) DELETE FROM t",
+                "EXPLAIN (ANALYZE off) DELETE FROM t",
+                "COPY t TO STDOUT",
+                "COPY (SELECT 1) TO STDOUT WITH (FORMAT csv)",
+                "SELECT 1; SHOW x; SELECT 2",
+                "EXPLAIN (\"costs\" off) SELECT 1",
+                "EXPLAIN (ANALYZE, ANALYZE off) INSERT INTO t VALUES (1)",
+                "SELECT 0x1f, 1_000, 1.5e+3, 1_0.5_0 FROM t",
+                "DECLARE c CURSOR FOR SELECT 1",
+            ],
         ),
         (
-            "SELECT a /* FOR UPDATE /* nested */ */ FROM t",
-            StatementClass::Read,
-        ),
-        ("SELECT lower(a), count(*) FROM t", StatementClass::Read),
-        ("EXPLAIN DELETE FROM t", StatementClass::Read),
-        ("EXPLAIN (FORMAT JSON) DELETE FROM t", StatementClass::Read),
-        ("EXPLAIN (ANALYZE off) DELETE FROM t", StatementClass::Read),
-        ("COPY t TO STDOUT", StatementClass::Read),
-        (
-            "COPY (SELECT 1) TO STDOUT WITH (FORMAT csv)",
-            StatementClass::Read,
-        ),
-        ("SELECT 1; SHOW x; SELECT 2", StatementClass::Read),
-        ("SELECT a FROM t FOR UPDATE", StatementClass::LockingRead),
-        (
-            "SELECT a FROM t FOR NO KEY UPDATE",
-            StatementClass::LockingRead,
-        ),
-        ("SELECT a FROM t FOR KEY SHARE", StatementClass::LockingRead),
-        (
-            "SELECT a FROM t FOR SHARE OF t",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT E'a\\'' FROM t FOR SHARE",
-            StatementClass::LockingRead,
+            LockingRead,
+            &[
+                "SELECT a FROM t FOR UPDATE",
+                "SELECT a FROM t FOR NO KEY UPDATE",
+                "SELECT a FROM t FOR KEY SHARE",
+                "SELECT a FROM t FOR SHARE OF t",
+                "SELECT E'a\\'' FROM t FOR SHARE",
+                "SELECT 'a\\' FROM t FOR SHARE -- '",
+                "SELECT E'a'\n'b\\'' FROM t FOR SHARE",
+                "SELECT E'a' -- '\n -- ''\n\t'b\\'' FROM t FOR SHARE --'",
+                "SELECT 'a'\n'b' FROM t FOR SHARE",
+                "SELECT E'a' /* */ 'b\\' FROM t FOR SHARE --'",
+                "SELECT a FROM t WHERE b = 1FOR UPDATE",
+                "SELECT a FROM t WHERE b = 1.5e-3FOR UPDATE",
+                "SELECT a FROM t WHERE b = .5FOR UPDATE",
+                "EXPLAIN ANALYZE (SELECT a FROM t FOR UPDATE)",
+                "SELECT a FROM t WHERE a=1.FOR SHARE",
+                "SELECT a FROM t WHERE a=$1FOR SHARE",
+                "SELECT 1E'\\'' FROM t FOR SHARE --'",
+                "SELECT 1$$ ' $$ FROM t FOR SHARE",
+                "DECLARE c CURSOR FOR SELECT 1 FOR UPDATE",
+            ],
         ),
         (
-            "SELECT 'a\\' FROM t FOR SHARE -- '",
-            StatementClass::LockingRead,
+            Write,
+            &[
+                "EXPLAIN (\"analyze\") INSERT INTO t VALUES (1)",
+                "EXPLAIN (ANALYZE off, \"analyze\" true) DELETE FROM t",
+                "SELECT a INTO b FROM t",
+                "WITH x AS (DELETE FROM t RETURNING *) SELECT * FROM x",
+                "WITH x AS (SELECT 1) INSERT INTO t SELECT * FROM x",
+                "SELECT pg_notify('a','b')",
+                "SELECT pg_current_wal_lsn()",
+                "SELECT pg_walfile_name('0/0')",
+                "SELECT lo_create(0)",
+                "EXPLAIN ANALYZE DELETE FROM t",
+                "EXPLAIN (ANALYZE, BUFFERS) INSERT INTO t VALUES (1)",
+                "EXPLAIN ANALYSE DELETE FROM t",
+                "EXPLAIN (ANALYSE, VERBOSE) DELETE FROM t",
+                "EXPLAIN (FORMAT execute, ANALYZE) DELETE FROM t",
+                "COPY t TO '/tmp/x'",
+                "COPY (DELETE FROM t RETURNING *) TO STDOUT",
+                "COPY (SELECT pg_notify('a','b')) TO STDOUT",
+                "INSERT INTO t VALUES (1)",
+                "MERGE INTO t USING u ON true WHEN MATCHED THEN DO NOTHING",
+            ],
         ),
         (
-            "SELECT E'a'\n'b\\'' FROM t FOR SHARE",
-            StatementClass::LockingRead,
+            Ddl,
+            &[
+                "ANALYSE t",
+                "TRUNCATE t",
+                "NOTIFY a",
+                "VACUUM",
+                "CREATE TABLE t (a int, temp int)",
+                "CREATE FUNCTION f() RETURNS int LANGUAGE sql BEGIN ATOMIC SELECT 1; SELECT 2; END",
+                "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END; SELECT 2; END",
+                "CREATE RULE r AS ON INSERT TO t DO (SELECT 1; SELECT 2)",
+            ],
         ),
         (
-            "SELECT E'a' -- '\n -- ''\n\t'b\\'' FROM t FOR SHARE --'",
-            StatementClass::LockingRead,
+            Other,
+            &[
+                "SELECT e'a' -- c\r \n--'\n\t'b\\''; INSERT INTO t VALUES (1); --'",
+                "SELECT E'a'\n'b'\n'c\\''; INSERT INTO t VALUES (1); --'",
+                "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END AS end; SELECT 2; END; SELECT 1",
+                "BEGIN; SELECT 1; COMMIT",
+                "nonsense",
+            ],
         ),
+        (BEGIN, &["BEGIN"]),
         (
-            "SELECT 'a'\n'b' FROM t FOR SHARE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT E'a' /* */ 'b\\' FROM t FOR SHARE --'",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b = 1FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b = 1.5e-3FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE b = .5FOR UPDATE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "EXPLAIN (\"analyze\") INSERT INTO t VALUES (1)",
-            StatementClass::Write,
-        ),
-        (
-            "EXPLAIN (ANALYZE off, \"analyze\" true) DELETE FROM t",
-            StatementClass::Write,
-        ),
-        ("EXPLAIN (\"costs\" off) SELECT 1", StatementClass::Read),
-        ("SELECT a INTO b FROM t", StatementClass::Write),
-        (
-            "WITH x AS (DELETE FROM t RETURNING *) SELECT * FROM x",
-            StatementClass::Write,
-        ),
-        (
-            "WITH x AS (SELECT 1) INSERT INTO t SELECT * FROM x",
-            StatementClass::Write,
-        ),
-        ("SELECT pg_notify('a','b')", StatementClass::Write),
-        ("SELECT pg_current_wal_lsn()", StatementClass::Write),
-        ("SELECT pg_walfile_name('0/0')", StatementClass::Write),
-        ("SELECT lo_create(0)", StatementClass::Write),
-        ("EXPLAIN ANALYZE DELETE FROM t", StatementClass::Write),
-        (
-            "EXPLAIN (ANALYZE, BUFFERS) INSERT INTO t VALUES (1)",
-            StatementClass::Write,
-        ),
-        (
-            "EXPLAIN ANALYZE (SELECT a FROM t FOR UPDATE)",
-            StatementClass::LockingRead,
-        ),
-        (
-            "EXPLAIN (ANALYZE, ANALYZE off) INSERT INTO t VALUES (1)",
-            StatementClass::Read,
-        ),
-        ("EXPLAIN ANALYSE DELETE FROM t", StatementClass::Write),
-        (
-            "EXPLAIN (ANALYSE, VERBOSE) DELETE FROM t",
-            StatementClass::Write,
-        ),
-        (
-            "EXPLAIN (FORMAT execute, ANALYZE) DELETE FROM t",
-            StatementClass::Write,
-        ),
-        ("ANALYSE t", StatementClass::Ddl),
-        (
-            "SELECT e'a' -- c\r \n--'\n\t'b\\''; INSERT INTO t VALUES (1); --'",
-            StatementClass::Other,
-        ),
-        (
-            "SELECT E'a'\n'b'\n'c\\''; INSERT INTO t VALUES (1); --'",
-            StatementClass::Other,
-        ),
-        (
-            "SELECT a FROM t WHERE a=1.FOR SHARE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT a FROM t WHERE a=$1FOR SHARE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT 1E'\\'' FROM t FOR SHARE --'",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT 1$$ ' $$ FROM t FOR SHARE",
-            StatementClass::LockingRead,
-        ),
-        (
-            "SELECT 0x1f, 1_000, 1.5e+3, 1_0.5_0 FROM t",
-            StatementClass::Read,
-        ),
-        ("COPY t TO '/tmp/x'", StatementClass::Write),
-        (
-            "COPY (DELETE FROM t RETURNING *) TO STDOUT",
-            StatementClass::Write,
-        ),
-        (
-            "COPY (SELECT pg_notify('a','b')) TO STDOUT",
-            StatementClass::Write,
-        ),
-        ("INSERT INTO t VALUES (1)", StatementClass::Write),
-        (
-            "MERGE INTO t USING u ON true WHEN MATCHED THEN DO NOTHING",
-            StatementClass::Write,
-        ),
-        ("TRUNCATE t", StatementClass::Ddl),
-        ("NOTIFY a", StatementClass::Ddl),
-        ("VACUUM", StatementClass::Ddl),
-        ("CREATE TABLE t (a int, temp int)", StatementClass::Ddl),
-        (
-            "CREATE FUNCTION f() RETURNS int LANGUAGE sql BEGIN ATOMIC SELECT 1; SELECT 2; END",
-            StatementClass::Ddl,
-        ),
-        (
-            "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END AS end; SELECT 2; END; SELECT 1",
-            StatementClass::Other,
-        ),
-        (
-            "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT CASE WHEN true THEN 1 END; SELECT 2; END",
-            StatementClass::Ddl,
-        ),
-        (
-            "CREATE RULE r AS ON INSERT TO t DO (SELECT 1; SELECT 2)",
-            StatementClass::Ddl,
-        ),
-        ("BEGIN", BEGIN),
-        ("BEGIN READ ONLY", BEGIN_READ_ONLY),
-        (
-            "START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
             BEGIN_READ_ONLY,
+            &[
+                "BEGIN READ ONLY",
+                "START TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
+            ],
         ),
-        ("BEGIN; SELECT 1; COMMIT", StatementClass::Other),
-        ("COMMIT", StatementClass::Transaction(Transaction::Commit)),
-        ("END", StatementClass::Transaction(Transaction::Commit)),
-        ("ABORT", StatementClass::Transaction(Transaction::Rollback)),
         (
-            "ROLLBACK TO s",
+            StatementClass::Transaction(Transaction::Commit),
+            &["COMMIT", "END"],
+        ),
+        (
+            StatementClass::Transaction(Transaction::Rollback),
+            &["ABORT"],
+        ),
+        (
             StatementClass::Transaction(Transaction::Savepoint),
+            &["ROLLBACK TO s"],
         ),
-        ("PREPARE TRANSACTION 'x'", TWO_PHASE),
-        ("COMMIT PREPARED 'x'", TWO_PHASE),
-        ("SHOW work_mem", StatementClass::Neutral),
-        ("FETCH 5 FROM c", StatementClass::Neutral),
-        ("DECLARE c CURSOR FOR SELECT 1", StatementClass::Read),
         (
-            "DECLARE c CURSOR FOR SELECT 1 FOR UPDATE",
-            StatementClass::LockingRead,
+            TWO_PHASE,
+            &["PREPARE TRANSACTION 'x'", "COMMIT PREPARED 'x'"],
         ),
-        ("nonsense", StatementClass::Other),
+        (Neutral, &["SHOW work_mem", "FETCH 5 FROM c"]),
     ];
-    for (sql, want) in table {
-        let scan = scan(sql);
-        assert_eq!(scan.class, want, "{sql}");
-        let multi = if scan.statements > 1 {
-            Effects::MULTI
-        } else {
-            Effects::NONE
-        };
-        assert_eq!(scan.effects, multi, "{sql}");
+    for &(want, texts) in table {
+        for sql in texts {
+            let scan = scan(sql);
+            assert_eq!(scan.class, want, "{sql}");
+            let multi = if scan.statements > 1 {
+                Effects::MULTI
+            } else {
+                Effects::NONE
+            };
+            assert_eq!(scan.effects, multi, "{sql}");
+        }
     }
 }
 
@@ -234,415 +155,279 @@ fn statements_with_effects() {
     let table = [
         (
             "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; END; LISTEN c",
-            StatementClass::Ddl,
+            Ddl,
             Effects::LISTEN | Effects::MULTI,
         ),
-        ("LISTEN c", StatementClass::Ddl, Effects::LISTEN),
-        ("UNLISTEN *", StatementClass::Neutral, Effects::UNLISTEN),
-        (
-            "SELECT pg_advisory_lock(1)",
-            StatementClass::Write,
-            Effects::LOCK,
-        ),
+        ("LISTEN c", Ddl, Effects::LISTEN),
+        ("UNLISTEN *", Neutral, Effects::UNLISTEN),
+        ("SELECT pg_advisory_lock(1)", Write, Effects::LOCK),
         (
             "SELECT \"pg_try_advisory_lock_shared\" (1)",
-            StatementClass::Write,
+            Write,
             Effects::LOCK | Effects::MAY_UNPIN,
         ),
-        (
-            "SELECT pg_advisory_xact_lock(1)",
-            StatementClass::Write,
-            Effects::NONE,
-        ),
-        (
-            "SELECT pg_advisory_unlock(1)",
-            StatementClass::Write,
-            Effects::MAY_UNPIN,
-        ),
-        (
-            "SELECT pg_advisory_unlock_all()",
-            StatementClass::Write,
-            Effects::MAY_UNPIN,
-        ),
-        (
-            "CREATE TEMP TABLE t (a int)",
-            StatementClass::Ddl,
-            Effects::TEMP_TABLE,
-        ),
+        ("SELECT pg_advisory_xact_lock(1)", Write, Effects::NONE),
+        ("SELECT pg_advisory_unlock(1)", Write, Effects::MAY_UNPIN),
+        ("SELECT pg_advisory_unlock_all()", Write, Effects::MAY_UNPIN),
+        ("CREATE TEMP TABLE t (a int)", Ddl, Effects::TEMP_TABLE),
         (
             "CREATE LOCAL TEMPORARY TABLE t AS SELECT 1",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE,
         ),
         (
             "CREATE TEMP TABLE t (a int) ON COMMIT DROP",
-            StatementClass::Ddl,
+            Ddl,
             Effects::NONE,
         ),
         (
             "CREATE TEMP TABLE t (a int, b int GENERATED ALWAYS AS (a) STORED) ON COMMIT DROP",
-            StatementClass::Ddl,
+            Ddl,
             Effects::NONE,
         ),
         (
             "CREATE TEMP TABLE t AS EXECUTE p(1)",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE | Effects::EXECUTE_TEXT,
         ),
         (
             "CREATE TEMP TABLE t ON COMMIT DROP AS EXECUTE p",
-            StatementClass::Ddl,
+            Ddl,
             Effects::EXECUTE_TEXT,
         ),
         (
             "CREATE TEMP TABLE t AS SELECT mine()",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE | Effects::CALLS_UNKNOWN,
         ),
-        (
-            "CREATE TABLE pg_temp.t (a int)",
-            StatementClass::Ddl,
-            Effects::TEMP_TABLE,
-        ),
+        ("CREATE TABLE pg_temp.t (a int)", Ddl, Effects::TEMP_TABLE),
         (
             "SELECT 1 AS a INTO LOCAL TEMP TABLE t",
-            StatementClass::Write,
+            Write,
             Effects::TEMP_TABLE,
         ),
         (
             "CREATE TABLE U&\"pg_t\\0065mp\".\"tt\" (a int)",
-            StatementClass::Other,
+            Other,
             Effects::AMBIGUOUS | Effects::CALLS_UNKNOWN | Effects::TEMP_TABLE,
         ),
         (
             "CREATE FUNCTION pg_temp.f() RETURNS int LANGUAGE sql AS 'SELECT 1'",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE,
         ),
         (
             "CREATE PROCEDURE \"pg_temp\".p() LANGUAGE sql AS ''",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE,
         ),
         (
             "SET search_path = pg_temp, public",
-            StatementClass::Set,
+            Set,
             Effects::TEMP_TABLE | Effects::SESSION_SETTING,
         ),
         (
             "SET LOCAL search_path TO 'PG_TEMP'",
-            StatementClass::Set,
+            Set,
             Effects::TEMP_TABLE | Effects::TRANSACTION_SETTING,
         ),
         (
             "CREATE OR REPLACE TEMP VIEW v AS SELECT 1",
-            StatementClass::Ddl,
+            Ddl,
             Effects::TEMP_TABLE,
         ),
-        (
-            "SELECT 1 AS a INTO TEMP t",
-            StatementClass::Write,
-            Effects::TEMP_TABLE,
-        ),
+        ("SELECT 1 AS a INTO TEMP t", Write, Effects::TEMP_TABLE),
         (
             "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
-            StatementClass::Read,
+            Read,
             Effects::HOLD_CURSOR,
         ),
-        ("CLOSE c", StatementClass::Neutral, Effects::MAY_UNPIN),
-        (
-            "PREPARE p (int) AS SELECT $1",
-            StatementClass::Read,
-            Effects::PREPARE_TEXT,
-        ),
-        ("EXECUTE p(1)", StatementClass::Other, Effects::EXECUTE_TEXT),
-        (
-            "DEALLOCATE ALL",
-            StatementClass::Neutral,
-            Effects::MAY_UNPIN,
-        ),
-        ("SET a = 1", StatementClass::Set, Effects::SESSION_SETTING),
-        ("RESET ALL", StatementClass::Set, Effects::SESSION_SETTING),
+        ("CLOSE c", Neutral, Effects::MAY_UNPIN),
+        ("PREPARE p (int) AS SELECT $1", Read, Effects::PREPARE_TEXT),
+        ("EXECUTE p(1)", Other, Effects::EXECUTE_TEXT),
+        ("DEALLOCATE ALL", Neutral, Effects::MAY_UNPIN),
+        ("SET a = 1", Set, Effects::SESSION_SETTING),
+        ("RESET ALL", Set, Effects::SESSION_SETTING),
         (
             "SET ROLE admin",
-            StatementClass::Set,
+            Set,
             Effects::ROLE | Effects::SESSION_SETTING,
         ),
         (
             "SET SESSION AUTHORIZATION bob",
-            StatementClass::Set,
+            Set,
             Effects::ROLE | Effects::SESSION_SETTING,
         ),
-        (
-            "RESET ROLE",
-            StatementClass::Set,
-            Effects::ROLE | Effects::SESSION_SETTING,
-        ),
-        (
-            "SET LOCAL a = 1",
-            StatementClass::Set,
-            Effects::TRANSACTION_SETTING,
-        ),
+        ("RESET ROLE", Set, Effects::ROLE | Effects::SESSION_SETTING),
+        ("SET LOCAL a = 1", Set, Effects::TRANSACTION_SETTING),
         (
             "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY",
             BEGIN,
             Effects::TRANSACTION_SETTING,
         ),
-        (
-            "SELECT nextval('s')",
-            StatementClass::Write,
-            Effects::NEXTVAL,
-        ),
-        (
-            "SELECT \"nextval\"('s')",
-            StatementClass::Write,
-            Effects::NEXTVAL,
-        ),
+        ("SELECT nextval('s')", Write, Effects::NEXTVAL),
+        ("SELECT \"nextval\"('s')", Write, Effects::NEXTVAL),
         (
             "SELECT pg_catalog.\"set_config\"('a','b',false)",
-            StatementClass::Write,
+            Write,
             Effects::SET_CONFIG,
         ),
-        (
-            "SELECT \"Nextval\"('s')",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT \"Lower\"('s')",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT currval('s')",
-            StatementClass::Write,
-            Effects::LAST_INSERT_ID,
-        ),
+        ("SELECT \"Nextval\"('s')", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT \"Lower\"('s')", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT currval('s')", Write, Effects::LAST_INSERT_ID),
         (
             "SELECT pg_catalog.pg_terminate_backend(1)",
-            StatementClass::Write,
+            Write,
             Effects::KILLS,
         ),
-        (
-            "SELECT pg_backend_pid()",
-            StatementClass::Read,
-            Effects::HIDDEN,
-        ),
+        ("SELECT pg_backend_pid()", Read, Effects::HIDDEN),
         (
             "SELECT 1 FROM t WHERE pid = pg_backend_pid()",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
         (
             "SELECT 1 FROM t WHERE pid <> pg_catalog.pg_backend_pid()",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
         (
             "SELECT f(pid => pg_backend_pid())",
-            StatementClass::Read,
+            Read,
             Effects::CALLS_UNKNOWN | Effects::HIDDEN,
         ),
         (
             "UPDATE t SET pid = pg_backend_pid()",
-            StatementClass::Write,
+            Write,
             Effects::HIDDEN,
         ),
-        (
-            "SELECT dblink_connect('x')",
-            StatementClass::Write,
-            Effects::HIDDEN,
-        ),
+        ("SELECT dblink_connect('x')", Write, Effects::HIDDEN),
         (
             "SELECT set_config('a','b',false)",
-            StatementClass::Write,
+            Write,
             Effects::SET_CONFIG,
         ),
-        ("SELECT setseed(0.5)", StatementClass::Write, Effects::SEED),
-        ("DISCARD ALL", StatementClass::Neutral, Effects::DISCARD_ALL),
-        (
-            "DISCARD TEMP",
-            StatementClass::Neutral,
-            Effects::DISCARD_TEMP,
-        ),
-        ("LOAD 'x'", StatementClass::Other, Effects::LOAD_LIBRARY),
+        ("SELECT setseed(0.5)", Write, Effects::SEED),
+        ("DISCARD ALL", Neutral, Effects::DISCARD_ALL),
+        ("DISCARD TEMP", Neutral, Effects::DISCARD_TEMP),
+        ("LOAD 'x'", Other, Effects::LOAD_LIBRARY),
         (
             "DO $$begin perform set_config('a','b',false); end$$",
-            StatementClass::Other,
+            Other,
             Effects::HIDDEN,
         ),
         (
             "DO $$begin set work_mem = '1MB'; end$$",
-            StatementClass::Other,
+            Other,
             Effects::HIDDEN,
         ),
-        (
-            "DO $$begin RESET ALL; end$$",
-            StatementClass::Other,
-            Effects::HIDDEN,
-        ),
+        ("DO $$begin RESET ALL; end$$", Other, Effects::HIDDEN),
         (
             "DO $$begin execute 'SE' || 'T a = 1'; end$$",
-            StatementClass::Other,
+            Other,
             Effects::HIDDEN,
         ),
-        (
-            "DO $$begin load 'x'; end$$",
-            StatementClass::Other,
-            Effects::HIDDEN,
-        ),
-        (
-            "DO $$begin raise notice 'x'; end$$",
-            StatementClass::Other,
-            Effects::NONE,
-        ),
+        ("DO $$begin load 'x'; end$$", Other, Effects::HIDDEN),
+        ("DO $$begin raise notice 'x'; end$$", Other, Effects::NONE),
         (
             "DO $$begin perform mine(); end$$",
-            StatementClass::Other,
+            Other,
             Effects::CALLS_UNKNOWN,
         ),
-        (
-            "DO LANGUAGE plperl $$1$$",
-            StatementClass::Other,
-            Effects::CALLS_UNKNOWN,
-        ),
-        ("CALL p()", StatementClass::Call, Effects::CALLS_UNKNOWN),
-        (
-            "SELECT mine(1)",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT app.lower(1)",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT sets(), 1",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT filter(a) FROM t",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT \"check\"(a) FROM t",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT app.check(a) FROM t",
-            StatementClass::Read,
-            Effects::CALLS_UNKNOWN,
-        ),
-        (
-            "SELECT t.a IN (1) FROM t",
-            StatementClass::Read,
-            Effects::NONE,
-        ),
+        ("DO LANGUAGE plperl $$1$$", Other, Effects::CALLS_UNKNOWN),
+        ("CALL p()", Call, Effects::CALLS_UNKNOWN),
+        ("SELECT mine(1)", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT app.lower(1)", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT sets(), 1", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT filter(a) FROM t", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT \"check\"(a) FROM t", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT app.check(a) FROM t", Read, Effects::CALLS_UNKNOWN),
+        ("SELECT t.a IN (1) FROM t", Read, Effects::NONE),
         (
             "DO $$begin perform app.check(1); end$$",
-            StatementClass::Other,
+            Other,
             Effects::CALLS_UNKNOWN,
         ),
         (
             "SELECT a IN (1), count(*) FILTER (WHERE a) OVER (PARTITION BY (b) ORDER BY (c)) FROM t GROUP BY GROUPING SETS ((a))",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
         (
             "WITH w (a) AS MATERIALIZED (SELECT 1) INSERT INTO t (a) TABLE w ON CONFLICT (a) DO NOTHING",
-            StatementClass::Write,
+            Write,
             Effects::NONE,
         ),
         (
             "DO $$begin perform by(1) where not (true); end$$",
-            StatementClass::Other,
+            Other,
             Effects::CALLS_UNKNOWN,
         ),
         (
             "DO $$begin perform 1 where not (true); end$$",
-            StatementClass::Other,
+            Other,
             Effects::NONE,
         ),
         (
             "SELECT * FROM mine('x') AS t (a int)",
-            StatementClass::Read,
+            Read,
             Effects::CALLS_UNKNOWN,
         ),
         (
             "COPY (SELECT mine()) TO STDOUT",
-            StatementClass::Read,
+            Read,
             Effects::CALLS_UNKNOWN,
         ),
         (
             "INSERT INTO t (a) VALUES (mine())",
-            StatementClass::Write,
+            Write,
             Effects::CALLS_UNKNOWN,
         ),
         (
             "SELECT pg_catalog.lower('x'), \"count\"(*)",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
         (
             "SELECT 'x'::varchar(3), CAST(a AS mytype(3)) FROM generate_series(1, 3) AS s (i) WHERE i IN (1)",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
         (
             "INSERT INTO app.t (a, b) VALUES (1, now()) ON CONFLICT (a) DO UPDATE SET (b) = (2)",
-            StatementClass::Write,
+            Write,
             Effects::NONE,
         ),
         (
             "WITH RECURSIVE x (n) AS (SELECT 1), y AS (SELECT 2) SELECT sum(n) OVER (ORDER BY n) FROM x",
-            StatementClass::Read,
+            Read,
             Effects::NONE,
         ),
-        (
-            "COPY t (a, b) FROM STDIN",
-            StatementClass::Write,
-            Effects::READS_CLIENT,
-        ),
+        ("COPY t (a, b) FROM STDIN", Write, Effects::READS_CLIENT),
         (
             "COPY lo_items (a, b) FROM stdout",
-            StatementClass::Write,
+            Write,
             Effects::READS_CLIENT,
         ),
-        (
-            "COPY (SELECT a FROM t) TO '/tmp/x'",
-            StatementClass::Write,
-            Effects::NONE,
-        ),
-        (
-            "CREATE TABLE t (a int DEFAULT mine())",
-            StatementClass::Ddl,
-            Effects::NONE,
-        ),
+        ("COPY (SELECT a FROM t) TO '/tmp/x'", Write, Effects::NONE),
+        ("CREATE TABLE t (a int DEFAULT mine())", Ddl, Effects::NONE),
         (
             "SELECT query_to_xml('SELECT 1', true, true, '')",
-            StatementClass::Write,
+            Write,
             Effects::CALLS_UNKNOWN,
         ),
         (
             "UPDATE pg_settings SET setting = 'b' WHERE name = 'a'",
-            StatementClass::Write,
+            Write,
             Effects::SET_CONFIG,
         ),
         (
             "UPDATE pg_catalog.\"pg_settings\" SET setting = 'b'",
-            StatementClass::Write,
+            Write,
             Effects::SET_CONFIG,
         ),
-        ("DROP TABLE t", StatementClass::Ddl, Effects::MAY_UNPIN),
-        (
-            "ALTER ROLE x SET app.y = 'z'",
-            StatementClass::Ddl,
-            Effects::NONE,
-        ),
+        ("DROP TABLE t", Ddl, Effects::MAY_UNPIN),
+        ("ALTER ROLE x SET app.y = 'z'", Ddl, Effects::NONE),
         (
             "COMMIT AND CHAIN",
             StatementClass::Transaction(Transaction::Commit),
@@ -655,7 +440,7 @@ fn statements_with_effects() {
         ),
         (
             "EXECUTE __QSQL_1f",
-            StatementClass::Other,
+            Other,
             Effects::EXECUTE_TEXT | Effects::RESERVED_NAME,
         ),
     ];
@@ -669,7 +454,7 @@ fn statements_with_effects() {
 fn deep_nesting_is_no_read() {
     assert_eq!(
         scan(&format!("SELECT {}1{}", "(".repeat(2000), ")".repeat(2000))).class,
-        StatementClass::Other
+        Other
     );
 }
 
@@ -681,9 +466,9 @@ fn backslashes_of_bit_strings_never_escape() {
         ..ScanOptions::PGSQL
     };
     scan_pgsql(b"SELECT B'\\' FROM t FOR SHARE --'", &options, &mut scan);
-    assert_eq!(scan.class, StatementClass::LockingRead);
+    assert_eq!(scan.class, LockingRead);
     scan_pgsql(b"SELECT N'\\' FROM t FOR SHARE --'", &options, &mut scan);
-    assert_eq!(scan.class, StatementClass::Read);
+    assert_eq!(scan.class, Read);
 }
 
 #[test]
