@@ -24,6 +24,14 @@ pub const PATIENT: [(&str, &str); 4] = [
     ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
 ];
 
+/// Timings for debug builds on a busy machine, which miss the default heartbeat. Elections begin
+/// earlier than with [`PATIENT`], and the storage timeout is the default.
+pub const SLOW_TIMINGS: [(&str, &str); 3] = [
+    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
+    ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
+    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
+];
+
 /// The binary under test: `QUORUMSQL_BIN`, which `deploy/test` sets; without it, the one beside this program.
 ///
 /// # Panics
@@ -424,6 +432,37 @@ impl Demo {
             "--token",
             token.trim(),
         ]);
+    }
+
+    /// Writes a backup of the cluster into the directory of node `i`, through that node.
+    ///
+    /// # Panics
+    /// When it is refused.
+    pub fn create_backup(&self, node: usize) {
+        let [binary, backup] =
+            [binary(), self.node_dir(node).join("backup")].map(|path| path.display().to_string());
+        let grpc = format!("{}:6034", self.host(node));
+        let _created = run(&[
+            &binary,
+            "ctl",
+            "--endpoint",
+            &grpc,
+            "backup",
+            "create",
+            &backup,
+        ]);
+    }
+
+    /// Makes node `i`, which has no data, a new cluster from [`Self::create_backup`], and starts it.
+    ///
+    /// # Panics
+    /// When it is refused.
+    pub fn restore_backup(&mut self, node: usize) {
+        let dir = self.node_dir(node);
+        let [binary, backup, config] = [binary(), dir.join("backup"), dir.join("quorumsql.toml")]
+            .map(|path| path.display().to_string());
+        let _restored = run(&[&binary, "restore", &backup, "--config", &config]);
+        self.restart(node);
     }
 
     /// Ends the demo as Ctrl-C does and returns its exit code; `None` = it did not end in time.

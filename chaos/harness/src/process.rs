@@ -257,15 +257,18 @@ pub fn run(argv: &[&str]) -> String {
 
 /// As [`run`], for a command that may fail: the error is what it printed on stderr.
 pub(crate) fn try_run(argv: &[&str]) -> Result<String, String> {
-    let output = Command::new(argv[0])
-        .args(&argv[1..])
-        .stdin(Stdio::null())
-        .output();
+    try_output(Command::new(argv[0]).args(&argv[1..]))
+}
+
+/// Runs a command to its end, without input. Returns its stdout, or its stderr if it fails.
+///
+/// # Panics
+/// When it cannot be started.
+pub fn try_output(command: &mut Command) -> Result<String, String> {
+    let output = command.stdin(Stdio::null()).output();
     let output = output.unwrap_or_else(|error| {
-        panic!(
-            "cannot start {}: {error}; deploy/test --full installs it",
-            argv[0]
-        )
+        let program = command.get_program().display();
+        panic!("cannot start {program}: {error}; deploy/test --full installs it")
     });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() {
@@ -273,6 +276,12 @@ pub(crate) fn try_run(argv: &[&str]) -> Result<String, String> {
     } else {
         Err(text(&output.stderr))
     }
+}
+
+/// As [`try_output`], without white space around the text.
+pub fn try_output_trimmed(command: &mut Command) -> Result<String, String> {
+    let trim = |text: String| text.trim().to_owned();
+    try_output(command).map(trim).map_err(trim)
 }
 
 fn tail(text: &str) -> &str {

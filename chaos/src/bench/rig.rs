@@ -52,6 +52,20 @@ pub(crate) struct Way {
     pub(crate) tls: Option<PathBuf>,
 }
 
+impl Way {
+    /// A way without TLS that carries prepared statements. No process on it is measured.
+    pub(crate) fn plain(name: &'static str, host: String, port: u16) -> Self {
+        Self {
+            name,
+            host,
+            port,
+            pid: None,
+            prepared: true,
+            tls: None,
+        }
+    }
+}
+
 /// Names of the ways, as the tables show them.
 pub(crate) const DIRECT: &str = "direct";
 pub(crate) const HAPROXY: &str = "HAProxy";

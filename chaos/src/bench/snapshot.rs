@@ -1,12 +1,11 @@
 //! A large configuration on three nodes: written, loaded, listed, put into snapshots while writes go on, and handed to a node that joins.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::cluster::Demo;
 use tokio::task::JoinSet;
 
 use super::clients::{admin, execute};
@@ -199,21 +198,7 @@ fn newest_snapshot(demo: &Demo, node: usize) -> Option<u64> {
 
 /// Milliseconds from the start of a learner until it has applied what the leader has, and how it got there.
 async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
-    let config = demo.configure(LEARNER)?.display().to_string();
-    let (grpc, peer) = (
-        format!("{}:6034", demo.host(1)),
-        format!("{}:6035", demo.host(1)),
-    );
-    let token = command(&["token", "create", "--endpoint", &grpc, "--role", "learner"])?;
-    command(&[
-        "join",
-        "--config",
-        &config,
-        "--peer",
-        &peer,
-        "--token",
-        token.trim(),
-    ])?;
+    demo.join_member(LEARNER, "learner", 1);
     let mut conn = admin(&demo.host(1)).await?;
     let applied = "SELECT applied_index FROM stats_cluster_nodes WHERE contact_ms IS NULL";
     let goal: u64 = conn
@@ -258,17 +243,6 @@ fn installed(log: &str) -> Option<f64> {
         .take_while(char::is_ascii_digit)
         .collect();
     digits.parse().ok()
-}
-
-fn command(arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(binary()).args(arguments).output()?;
-    ensure!(
-        output.status.success(),
-        "quorumsql {}: {}",
-        arguments[0],
-        String::from_utf8_lossy(&output.stderr)
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
-use super::support::{MYSQL, PGSQL, mysql, pgsql, run};
+use super::support::{MYSQL, PGSQL, mysql, pgsql, python, run};
 
 #[test]
 fn mysql_clients_work_on_mariadb() {
@@ -141,23 +141,6 @@ fn feed(argv: &[&str], sql: &str) -> (String, String) {
         String::from_utf8_lossy(&output.stdout).into_owned(),
         String::from_utf8_lossy(&output.stderr).into_owned(),
     )
-}
-
-fn python(script: &str, arguments: &[&str]) -> String {
-    let python = std::env::var("QUORUMSQL_PYTHON")
-        .expect("QUORUMSQL_PYTHON names a Python with the client libraries; deploy/test sets it");
-    let output = Command::new(python)
-        .arg("-c")
-        .arg(script)
-        .args(arguments)
-        .output()
-        .expect("Python runs");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn sysbench_works(host: &str, mode: &str) {

@@ -1,6 +1,5 @@
 //! The version in MySQL's greeting is that of the servers, as the monitor finds them.
 
-use std::process::Command;
 use std::time::Duration;
 
 use quorumsql_harness::cluster::Demo;
@@ -10,7 +9,7 @@ use quorumsql_wire::mysql::handshake::Greeting;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::support::{MYSQL, admin, eventually, execute, mysql, one, run, text};
+use super::support::{MYSQL, admin, eventually, execute, mysql, one, python, run, text};
 
 /// Version, collation, and whether extended metadata are offered.
 async fn greeting(address: &str) -> (String, u8, bool) {
@@ -35,16 +34,7 @@ fn a_driver_escapes_as_the_servers_read(host: &str) {
         "import pymysql; k = pymysql.connect(host='{host}', port={MYSQL}, user='demo', password='demo').cursor(); \
          value = chr(39) + ', 4711 -- '; k.execute('SELECT %s', [value]); assert k.fetchone() == (value,)"
     );
-    let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
-    let output = Command::new(python)
-        .args(["-c", &script])
-        .output()
-        .expect("python runs");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    python(&script, &[]);
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! KILL, `pg_terminate_backend` and cancel requests that reach another node than their session, as they do behind a load balancer.
 
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::lock_holders;
 use super::support::{
-    MYSQL, PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, try_mysql, try_pgsql,
+    MYSQL, PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, python, run, try_mysql,
+    try_pgsql,
 };
 
 /// More than any test waits for.
@@ -118,19 +118,10 @@ fn a_kill_finds_its_session_on_every_node() {
 
 /// Sends COM_PROCESS_KILL, which our Rust client does not have.
 fn command_kill(host: &str, id: u32) {
-    let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
     let text = format!(
         "import pymysql; pymysql.connect(host='{host}', port={MYSQL}, user='demo', password='demo').kill({id})"
     );
-    let output = Command::new(python)
-        .args(["-c", &text])
-        .output()
-        .expect("python runs");
-    assert!(
-        output.status.success(),
-        "{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
+    python(&text, &[]);
 }
 
 #[test]

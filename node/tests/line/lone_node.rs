@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
 
 use super::support::{
-    ADMIN_PGSQL, admin, eventually, execute, mysql, one, pgsql, run, text, try_pgsql,
+    ADMIN_PGSQL, admin, eventually, execute, mysql, one, pgsql, refusal_of, run, text, try_pgsql,
 };
 
 #[test]
@@ -115,7 +115,7 @@ async fn read_levels(conn: &mut mysql_async::Conn) {
     );
     execute(conn, &["SET CONNECTION read_level='linearizable'"]).await;
     for sql in [READ, &prefixed] {
-        let refusal = conn.query_drop(sql).await.expect_err("refused").to_string();
+        let refusal = refusal_of(conn, sql).await;
         assert!(
             refusal.contains("1290") && refusal.contains("no quorum"),
             "{sql}: {refusal}"
@@ -140,11 +140,7 @@ async fn read_levels(conn: &mut mysql_async::Conn) {
         &[&format!("SET CONNECTION read_after={}", applied + 1_000)],
     )
     .await;
-    let refusal = conn
-        .query_drop(READ)
-        .await
-        .expect_err("not applied")
-        .to_string();
+    let refusal = refusal_of(conn, READ).await;
     assert!(
         refusal.contains(&format!(
             "this node has not applied index {} within",

@@ -13,7 +13,9 @@ use quorumsql_harness::cluster::{Demo, binary, gone};
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::{Process, Signal, connects};
 
-use super::support::{admin, eventually, execute, leader, mysql, one, pg_one, pgsql, run};
+use super::support::{
+    admin, eventually, execute, leader, mysql, one, pg_one, pgsql, refusal_of, run,
+};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 /// The old process keeps its sessions to the end of the test.
@@ -149,11 +151,7 @@ fn a_new_binary_that_fails_costs_no_session() {
             ),
         ] {
             install(&program, script);
-            let refusal = operator
-                .query_drop("PROXYSQL RESTART")
-                .await
-                .expect_err(script)
-                .to_string();
+            let refusal = refusal_of(&mut operator, "PROXYSQL RESTART").await;
             assert!(refusal.contains(why), "{refusal}");
         }
         install(&program, r#"echo '{"build":"broken","level":99}' >&0"#);

@@ -11,8 +11,8 @@ use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
 
 use super::support::{
-    ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, run, text,
-    try_mysql,
+    ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, refusal_of,
+    run, text, try_mysql,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -134,11 +134,7 @@ async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
         .await;
     }
     let mut conn = admin(&demo.host(node)).await;
-    let refused = conn
-        .query_drop("DELETE FROM mysql_servers")
-        .await
-        .expect_err("a stopped node accepts nothing")
-        .to_string();
+    let refused = refusal_of(&mut conn, "DELETE FROM mysql_servers").await;
     assert!(
         refused.contains("configuration is read-only: consensus stopped on node"),
         "{refused}"

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_harness::cluster::Demo;
-use quorumsql_harness::process::Deadline;
+use quorumsql_harness::process::{self, Deadline};
 pub(crate) use quorumsql_harness::random::SeededRandom;
 
 pub(crate) const MYSQL: u16 = 6033;
@@ -120,6 +120,17 @@ pub(crate) async fn execute(conn: &mut Conn, statements: &[&str]) {
             .await
             .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
+}
+
+/// The text of the error that a statement must get.
+pub(crate) async fn refusal_of(conn: &mut Conn, sql: &str) -> String {
+    conn.query_drop(sql).await.expect_err(sql).to_string()
+}
+
+/// Runs a script in the Python of `deploy/test`, which has the client libraries; returns its output.
+pub(crate) fn python(script: &str, arguments: &[&str]) -> String {
+    let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
+    process::run(&[&[&*python, "-c", script], arguments].concat())
 }
 
 /// First column of the first row of a simple query.

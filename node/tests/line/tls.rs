@@ -9,12 +9,13 @@ use mysql_async::prelude::Queryable;
 use quorumsql_harness::certificates::{Authority, Files, Validity};
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
-use quorumsql_harness::process::free_port;
+use quorumsql_harness::process::{free_port, try_output_trimmed};
 use quorumsql_harness::servers::Mysql9;
 use rustix::process::Signal;
 
 use super::support::{
-    ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, PGSQL, admin, eventually, execute, mysql, pgsql, run, text,
+    ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, PGSQL, admin, eventually, execute, mysql, pgsql, refusal_of,
+    run, text,
 };
 
 const PYMYSQL: &str = "
@@ -35,22 +36,7 @@ print(psycopg.connect(sys.argv[1]).execute('SELECT 42').fetchone()[0])
 
 /// What a client that asks for 42 prints, or its error.
 fn ask(argv: &[&str]) -> Result<String, String> {
-    let output = Command::new(argv[0])
-        .args(&argv[1..])
-        .env("PGPASSWORD", "")
-        .output();
-    let output = output.unwrap_or_else(|error| {
-        panic!(
-            "cannot start {}: {error}; deploy/test --full installs it",
-            argv[0]
-        )
-    });
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        Ok(text(&output.stdout))
-    } else {
-        Err(text(&output.stderr))
-    }
+    try_output_trimmed(Command::new(argv[0]).args(&argv[1..]).env("PGPASSWORD", ""))
 }
 
 /// A port with an account for it.
@@ -337,11 +323,7 @@ fn a_certificate_is_exchanged_while_the_node_runs() {
         );
         // Files that cannot be used change nothing.
         shown.files.write("key.pem", "no key");
-        let error = admin
-            .query_drop("PROXYSQL RELOAD TLS")
-            .await
-            .expect_err("refused")
-            .to_string();
+        let error = refusal_of(&mut admin, "PROXYSQL RELOAD TLS").await;
         assert!(
             error.contains("RELOAD TLS failed") && error.contains("key.pem"),
             "{error}"
@@ -591,11 +573,7 @@ fn a_server_without_tls_is_an_error_with_its_cause() {
             },
         )
         .await;
-        let error = client
-            .query_drop("SELECT 42")
-            .await
-            .expect_err("no server")
-            .to_string();
+        let error = refusal_of(&mut client, "SELECT 42").await;
         assert!(
             error.contains("9001")
                 && error.contains("no server of the hostgroup is ONLINE")

@@ -71,9 +71,7 @@ impl Lab {
 
     /// Runs statements that are separated by `; ` on node 1, and returns the rows of the last.
     pub(crate) async fn admin(&self, statements: &str) -> Rows {
-        let address = (&*self.demo.host(1), 6032);
-        let admin = Client::mysql(address, ("admin", "admin"), None).await;
-        let (mut admin, mut rows) = (admin.unwrap(), Rows::new());
+        let (mut admin, mut rows) = (Client::admin(&self.demo.host(1)).await, Rows::new());
         for sql in statements.split("; ") {
             rows = admin.query(sql).await.expect(sql);
         }

@@ -4,13 +4,14 @@
 
 use std::fs;
 
+use quorumsql_harness::cluster::SLOW_TIMINGS;
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::{Process, wait_for};
 use serde_json::Value;
 
+use crate::LIMIT;
 use crate::machine::{Workspace, install, quote};
 use crate::pages::repository;
-use crate::{LIMIT, SLOW_TIMINGS};
 
 /// Where the volumes are.
 pub(crate) const VOLUMES: &str = "/run/volumes";

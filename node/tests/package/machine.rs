@@ -4,14 +4,14 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use quorumsql_harness::cluster::binary;
+use quorumsql_harness::cluster::{SLOW_TIMINGS, binary};
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::Process;
 use tempfile::TempDir;
 
+use crate::LIMIT;
 use crate::pages::repository;
 use crate::sandbox::sandboxed;
-use crate::{LIMIT, SLOW_TIMINGS};
 
 /// Matches the package on a machine of [`on_own_machine`].
 pub(crate) const PACKAGE: &str = "/var/cache/packages/quorumsql_*.deb";

@@ -20,10 +20,3 @@ use std::time::Duration;
 use self::machine::Workspace;
 
 const LIMIT: Duration = Duration::from_secs(200);
-
-/// Debug builds on a busy machine miss the default heartbeat.
-const SLOW_TIMINGS: [(&str, &str); 3] = [
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-];

@@ -1,10 +1,10 @@
 //! One server behind three nodes, and a file to load.
 
 use std::cell::Cell;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::run;
+use quorumsql_harness::process::{run, try_output};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use tempfile::NamedTempFile;
 
@@ -152,21 +152,14 @@ impl Lab {
 impl Target {
     /// Runs a program that takes the usual options. An error is what it has printed as one.
     pub(crate) fn run(&self, program: &[&str], options: &[&str]) -> Result<String, String> {
-        let output = Command::new(program[0])
+        let mut command = Command::new(program[0]);
+        command
             .args(&program[1..])
             .args(["--no-defaults", "-h", &self.host, "-u", self.user])
             .arg(format!("--port={}", self.port))
             .args(options)
-            .env("MYSQL_PWD", self.password)
-            .stdin(Stdio::null())
-            .output()
-            .unwrap();
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        if output.status.success() {
-            Ok(text(&output.stdout))
-        } else {
-            Err(text(&output.stderr))
-        }
+            .env("MYSQL_PWD", self.password);
+        try_output(&mut command)
     }
 
     pub(crate) fn mariadb(&self, options: &[&str]) -> Result<String, String> {

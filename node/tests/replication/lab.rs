@@ -78,8 +78,7 @@ impl Lab {
 
     pub(crate) async fn admin(&self, node: usize, sql: &str) -> Rows {
         let (host, sql) = (self.demo.host(node), sql.replace("{p}", self.protocol));
-        let admin = Client::mysql((&host, 6032), ("admin", "admin"), None).await;
-        admin.unwrap().query(&sql).await.expect(&sql)
+        Client::admin(&host).await.query(&sql).await.expect(&sql)
     }
 
     /// Makes a change, and puts its module in force on all nodes.

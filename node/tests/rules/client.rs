@@ -75,6 +75,12 @@ impl Client {
         Ok(Self::Mysql(Conn::new(options).await?))
     }
 
+    /// The account `admin` on a node's MySQL admin port.
+    pub(crate) async fn admin(host: &str) -> Self {
+        let client = Self::mysql((host, 6032), ("admin", "admin"), None).await;
+        client.expect("a login on the admin port")
+    }
+
     pub(crate) async fn pgsql(
         (host, port): (&str, u16),
         (user, password): (&str, &str),

@@ -87,18 +87,13 @@ impl Lab {
         }
     }
 
-    async fn admin_client(&self, node: usize) -> Client {
-        let address = (&*self.demo.host(node), 6032);
-        let client = Client::mysql(address, ("admin", "admin"), None);
-        client.await.unwrap()
-    }
-
     fn expand(&self, sql: &str) -> String {
         sql.replace("{p}", self.pick("mysql", "pgsql"))
     }
 
     pub(crate) async fn try_admin(&self, node: usize, sql: &str) -> Result<Rows, Error> {
-        self.admin_client(node).await.query(&self.expand(sql)).await
+        let mut admin = Client::admin(&self.demo.host(node)).await;
+        admin.query(&self.expand(sql)).await
     }
 
     pub(crate) async fn admin(&self, node: usize, sql: &str) -> Rows {
@@ -109,7 +104,7 @@ impl Lab {
     /// Runs `changes`, and puts `module` (`SERVERS`, `USERS` …) in force on all nodes. Returns the
     /// warnings of the LOAD.
     pub(crate) async fn try_load(&self, module: &str, changes: &[&str]) -> Result<String, Error> {
-        let mut admin = self.admin_client(1).await;
+        let mut admin = Client::admin(&self.demo.host(1)).await;
         for sql in changes {
             admin.query(&self.expand(sql)).await.expect(sql);
         }

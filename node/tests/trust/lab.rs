@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use quorumsql_harness::cluster::{Demo, PATIENT};
-use quorumsql_harness::process::wait_for;
+use quorumsql_harness::process::{try_output_trimmed, wait_for};
 use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 /// What a client printed, or its error.
@@ -94,7 +94,7 @@ impl Lab {
     }
 
     pub(crate) fn query(&self, login: &Login, sql: &str) -> Answer {
-        answer(self.client(login).args([self.pick("-e", "-c"), sql]))
+        try_output_trimmed(self.client(login).args([self.pick("-e", "-c"), sql]))
     }
 
     /// Asserts that a statement reaches the server.
@@ -125,7 +125,7 @@ impl Lab {
             ..self.login("admin", "admin")
         };
         let sql = sql.replace("{p}", self.pick("mysql", "pgsql"));
-        answer(mariadb(&login).args(["-e", &sql]))
+        try_output_trimmed(mariadb(&login).args(["-e", &sql]))
     }
 
     pub(crate) fn admin(&self, node: usize, sql: &str) -> String {
@@ -243,14 +243,4 @@ fn psql(login: &Login) -> Command {
         command.env("PGSSLKEY", format!("{path}.key"));
     }
     command
-}
-
-fn answer(command: &mut Command) -> Answer {
-    let output = command.output().unwrap();
-    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        Ok(text(&output.stdout))
-    } else {
-        Err(text(&output.stderr))
-    }
 }

@@ -185,31 +185,26 @@ impl Lab<'_> {
         client.unwrap()
     }
 
-    async fn admin_client(&self, node: usize) -> Client {
-        let address = (&*self.demo.host(node), 6032);
-        let client = Client::mysql(address, ("admin", "admin"), None);
-        client.await.unwrap()
-    }
-
     pub(crate) fn expand(&self, text: &str) -> String {
         text.replace("{p}", self.protocol())
     }
 
     pub(crate) async fn admin(&self, node: usize, sql: &str) -> Rows {
-        let rows = self.admin_client(node).await.query(&self.expand(sql)).await;
+        let mut admin = Client::admin(&self.demo.host(node)).await;
+        let rows = admin.query(&self.expand(sql)).await;
         rows.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
     }
 
     /// Waits until an admin statement gives `expected`: all its values, separated by commas.
     pub(crate) async fn await_admin(&self, node: usize, sql: &str, expected: &str) {
-        let mut admin = self.admin_client(node).await;
+        let mut admin = Client::admin(&self.demo.host(node)).await;
         await_values(&mut admin, &self.expand(sql), expected).await;
     }
 
     /// Runs `changes`, and puts `module` (`WORKLOAD`, `{p} SERVERS` …) in force on all nodes.
     /// Returns the warnings of the LOAD.
     pub(crate) async fn try_load(&self, module: &str, changes: &[&str]) -> Result<String, Error> {
-        let mut admin = self.admin_client(1).await;
+        let mut admin = Client::admin(&self.demo.host(1)).await;
         for sql in ["BEGIN"].iter().chain(changes).chain(&["COMMIT"]) {
             admin.query(&self.expand(sql)).await.expect(sql);
         }

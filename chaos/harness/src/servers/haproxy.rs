@@ -1,12 +1,11 @@
 //! HAProxy in TCP mode, as a load balancer in front of nodes or as a peer to compare with.
 
 use std::fs;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{directory, words};
-use crate::process::{Process, connects, free_port};
+use super::{directory, start_listener};
+use crate::process::{Process, free_port};
 
 /// A running HAProxy.
 #[derive(Debug)]
@@ -40,11 +39,8 @@ impl HaProxy {
         }
         let file = dir.path().join("haproxy.cfg");
         fs::write(&file, config).expect("the directory is ours");
-        let argv = words(&["haproxy", "-db", "-f", &file.display().to_string()]);
-        let mut process = Process::start("haproxy", None, &argv, &dir.path().join("log"));
-        process.wait_ready(Duration::from_secs(20), || {
-            connects(&format!("127.0.0.1:{port}"))
-        });
+        let argv = ["haproxy", "-db", "-f", &file.display().to_string()];
+        let process = start_listener(&argv, None, &dir, port);
         Self {
             port,
             process,

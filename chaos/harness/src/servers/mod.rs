@@ -39,6 +39,8 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::process::{Process, connects};
+
 /// Accounts and databases of the MySQL family.
 const MYSQL_ACCOUNTS: &str = "CREATE DATABASE demo; CREATE DATABASE sbtest; \
     CREATE USER demo@'%' IDENTIFIED BY 'demo'; GRANT ALL ON *.* TO demo@'%' WITH GRANT OPTION; \
@@ -60,6 +62,14 @@ fn greets(port: u16) -> bool {
         .set_read_timeout(Some(Duration::from_secs(5)))
         .and_then(|()| socket.read_exact(&mut [0]))
         .is_ok()
+}
+
+/// Starts a proxy with its log in `dir`, and waits until it listens at `port`.
+fn start_listener(argv: &[&str], user: Option<&str>, dir: &TempDir, port: u16) -> Process {
+    let mut process = Process::start(argv[0], user, &words(argv), &dir.path().join("log"));
+    let address = format!("127.0.0.1:{port}");
+    process.wait_ready(Duration::from_secs(20), || connects(&address));
+    process
 }
 
 fn words(argv: &[&str]) -> Vec<String> {

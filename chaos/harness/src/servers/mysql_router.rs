@@ -1,12 +1,11 @@
 //! MySQL Router with one static route, as a peer to compare with.
 
 use std::fs;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{PeerOptions, directory, words};
-use crate::process::{Process, connects, free_port};
+use super::{PeerOptions, directory, start_listener};
+use crate::process::{Process, free_port};
 
 /// A running MySQL Router.
 #[derive(Debug)]
@@ -50,11 +49,8 @@ impl MysqlRouter {
         );
         let file = dir.path().join("mysqlrouter.conf");
         fs::write(&file, config).expect("the directory is ours");
-        let argv = words(&["mysqlrouter", "-c", &file.display().to_string()]);
-        let mut process = Process::start("mysqlrouter", None, &argv, &dir.path().join("log"));
-        process.wait_ready(Duration::from_secs(20), || {
-            connects(&format!("127.0.0.1:{port}"))
-        });
+        let argv = ["mysqlrouter", "-c", &file.display().to_string()];
+        let process = start_listener(&argv, None, &dir, port);
         Self {
             port,
             process,

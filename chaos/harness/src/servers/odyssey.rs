@@ -1,12 +1,11 @@
 //! Odyssey with transaction pooling, as a peer to compare with.
 
 use std::fs;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{PeerOptions, directory, words};
-use crate::process::{Process, connects, free_port};
+use super::{PeerOptions, directory, start_listener};
+use crate::process::{Process, free_port};
 
 /// A running Odyssey.
 #[derive(Debug)]
@@ -74,11 +73,8 @@ database "demo" {{
         );
         let file = dir.path().join("odyssey.conf");
         fs::write(&file, config).expect("the directory is ours");
-        let argv = words(&["odyssey", &file.display().to_string()]);
-        let mut process = Process::start("odyssey", None, &argv, &dir.path().join("log"));
-        process.wait_ready(Duration::from_secs(20), || {
-            connects(&format!("127.0.0.1:{port}"))
-        });
+        let argv = ["odyssey", &file.display().to_string()];
+        let process = start_listener(&argv, None, &dir, port);
         Self {
             port,
             process,

@@ -1,12 +1,11 @@
 //! PgBouncer with transaction pooling, as a peer to compare with.
 
 use std::fs;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::{PeerOptions, directory, words};
-use crate::process::{Process, connects, free_port, run};
+use super::{PeerOptions, directory, start_listener};
+use crate::process::{Process, free_port, run};
 
 /// A running PgBouncer.
 #[derive(Debug)]
@@ -60,16 +59,8 @@ impl PgBouncer {
         let file = dir.path().join("pgbouncer.ini");
         fs::write(&file, config).expect("the directory is ours");
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
-        let argv = words(&["pgbouncer", "-q", &file.display().to_string()]);
-        let mut process = Process::start(
-            "pgbouncer",
-            Some("postgres"),
-            &argv,
-            &dir.path().join("log"),
-        );
-        process.wait_ready(Duration::from_secs(20), || {
-            connects(&format!("127.0.0.1:{port}"))
-        });
+        let argv = ["pgbouncer", "-q", &file.display().to_string()];
+        let process = start_listener(&argv, Some("postgres"), &dir, port);
         Self {
             port,
             process,

@@ -56,19 +56,11 @@ pub(crate) fn run(runtime: &Runtime, chinook: &Path, seconds: u64) -> anyhow::Re
     println!("{}", tokens(&servers, directory.path())?);
     println!("{}", latencies(&servers, seconds)?);
     servers.truncate(1);
-    let way = |name, host, port| Way {
-        name,
-        host,
-        port,
-        pid: None,
-        prepared: true,
-        tls: None,
-    };
     load::prepare(
         Protocol::Pgsql,
-        &way(DIRECT, "127.0.0.1".into(), postgres.port),
+        &Way::plain(DIRECT, "127.0.0.1".into(), postgres.port),
     )?;
-    let through_node = way(NODE, demo.host(1), 6133);
+    let through_node = Way::plain(NODE, demo.host(1), 6133);
     println!("{}", floods(&through_node, &servers[0], &limited, seconds)?);
     Ok(())
 }

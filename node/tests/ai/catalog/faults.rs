@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use quorumsql_harness::cluster::binary;
-use quorumsql_harness::process::{run, wait_for};
+use quorumsql_harness::process::wait_for;
 use serde_json::json;
 
 use super::{Agent, each};
@@ -78,29 +77,12 @@ pub(crate) fn restore(lab: &mut Lab) {
     let summary = json!({"object_key": "demo.customers", "summary": {"grain": "zymoglyphic"}});
     ann.call(1, "llm.summary_upsert", summary);
 
-    let directory = lab.demo.node_dir(1);
-    let [binary, backup, config] = [
-        binary(),
-        directory.join("backup"),
-        directory.join("quorumsql.toml"),
-    ]
-    .map(|path| path.display().to_string());
-    let endpoint = format!("{}:6034", lab.demo.host(1));
-    let _created = run(&[
-        &binary,
-        "ctl",
-        "--endpoint",
-        &endpoint,
-        "backup",
-        "create",
-        &backup,
-    ]);
+    lab.demo.create_backup(1);
     for node in NODES {
         lab.demo.kill(node);
         fs::rename(lab.data_dir(node), lab.data_dir(node).with_extension("old")).expect("moved");
     }
-    let _restored = run(&[&binary, "restore", &backup, "--config", &config]);
-    lab.demo.restart(1);
+    lab.demo.restore_backup(1);
     lab.await_service(1);
     lab.ann = lab.token("ann");
 

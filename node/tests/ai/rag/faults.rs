@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use quorumsql_harness::cluster::{SmallDisk, binary};
-use quorumsql_harness::process::{Signal, run, signal_pid, wait_for};
+use quorumsql_harness::process::{Signal, signal_pid, wait_for};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
 
@@ -276,26 +276,10 @@ fn deny_one_of_two_sources(lab: &Lab) {
 fn a_restored_cluster_indexes_anew(lab: &mut Lab, node: usize) {
     let expected = hits(lab, node);
     let directory = lab.demo.node_dir(node);
-    let [binary, backup, config] = [
-        binary(),
-        directory.join("backup"),
-        directory.join("quorumsql.toml"),
-    ]
-    .map(|path| path.display().to_string());
-    let endpoint = format!("{}:6034", lab.demo.host(node));
-    let _created = run(&[
-        &binary,
-        "ctl",
-        "--endpoint",
-        &endpoint,
-        "backup",
-        "create",
-        &backup,
-    ]);
+    lab.demo.create_backup(node);
     (1..=4).for_each(|member| lab.demo.kill(member));
     fs::rename(lab.data_dir(node), directory.join("old")).unwrap();
-    let _restored = run(&[&binary, "restore", &backup, "--config", &config]);
-    lab.demo.restart(node);
+    lab.demo.restore_backup(node);
     await_docs(lab, node, "sheets", 5);
     assert_eq!(hits(lab, node), expected);
 }

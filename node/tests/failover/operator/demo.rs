@@ -2,7 +2,6 @@
 
 use std::process::Command;
 
-use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_proto::admin::{
     ChangeRequest, DomainFilter, ListDecisionsRequest, WatchDecisionsRequest,
@@ -11,8 +10,8 @@ use tonic::Code;
 
 use super::{assert_has, by, ctl, grpc};
 use crate::support::{
-    ADMIN_MYSQL, ADMIN_PGSQL, Cluster, LIMIT, eventually, execute, mysql, one, pgsql, run,
-    try_mysql, try_pgsql,
+    ADMIN_MYSQL, ADMIN_PGSQL, Cluster, LIMIT, eventually, execute, mysql, one, pgsql, refusal_of,
+    run, try_mysql, try_pgsql,
 };
 
 #[test]
@@ -233,7 +232,7 @@ async fn a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
     {
         let sql = format!("FAILOVER {command} HOSTGROUP 10");
         assert_has(
-            &by_mysql.query_drop(&sql).await.expect_err(&sql).to_string(),
+            &refusal_of(&mut by_mysql, &sql).await,
             "1227 (42000): Access denied",
         );
         assert_eq!(

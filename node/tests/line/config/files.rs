@@ -2,11 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::own_file;
 
 use super::{Cluster, assert_has};
-use crate::support::{admin, execute, one};
+use crate::support::{admin, execute, one, refusal_of};
 
 pub(super) async fn an_export_can_be_loaded_again(cluster: &Cluster) {
     let mut conn = admin(&cluster.demo.host(2)).await;
@@ -23,10 +22,7 @@ pub(super) async fn an_export_can_be_loaded_again(cluster: &Cluster) {
         ("SELECT CONFIG INTO OUTFILE /tmp/exported.cnf", "import_dir"),
         ("IMPORT PGBOUNCER CONFIG FROM '/etc/passwd'", "import_dir"),
     ] {
-        assert_has(
-            &conn.query_drop(sql).await.expect_err(sql).to_string(),
-            reason,
-        );
+        assert_has(&refusal_of(&mut conn, sql).await, reason);
     }
     let inactive = r#"INSERT INTO mysql_query_rules (rule_id, active, match_pattern) VALUES (9, 0, '\d"' || char(10))"#;
     execute(
@@ -97,7 +93,7 @@ pub(super) async fn an_export_can_be_loaded_again(cluster: &Cluster) {
         "IMPORT PGBOUNCER CONFIG FROM 'users.ini'",
     ] {
         assert_has(
-            &conn.query_drop(sql).await.expect_err(sql).to_string(),
+            &refusal_of(&mut conn, sql).await,
             "not a file below [node] import_dir",
         );
     }

@@ -8,7 +8,7 @@ mod services;
 
 use std::process::Command;
 
-use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::cluster::{Demo, SLOW_TIMINGS, binary};
 use quorumsql_harness::servers::Postgres;
 use serde_json::Value;
 
@@ -21,13 +21,8 @@ const SECRET: &str = "hunter2";
 fn configuration_is_applied_imported_and_exported() {
     run(async {
         let server = Postgres::start(&[]);
-        let no_elections = [
-            ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-            ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
-            ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-        ];
         let mut cluster = Cluster {
-            demo: Demo::start_with(3, &[], &no_elections),
+            demo: Demo::start_with(3, &[], &SLOW_TIMINGS),
             files: tempfile::tempdir().expect("a directory"),
         };
         // On a loaded machine, reads would otherwise give up on the leader and answer with old rows.

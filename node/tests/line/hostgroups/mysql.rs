@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use super::{Node, on};
-use crate::support::{execute, mysql, one, run, text};
+use crate::support::{execute, mysql, one, refusal_of, run, text};
 
 const VALUE: &str = "SELECT @@lock_wait_timeout";
 /// Tells the server's id of the connection without keeping it.
@@ -48,7 +48,7 @@ async fn clients(node: &Node) -> (Conn, Conn) {
 }
 
 async fn fails(client: &mut Conn, sql: &str, part: &str) {
-    let error = client.query_drop(sql).await.expect_err(sql).to_string();
+    let error = refusal_of(client, sql).await;
     assert!(error.contains(part), "{sql}: {error}");
 }
 

@@ -15,7 +15,7 @@ use rusqlite::Connection;
 use tempfile::TempDir;
 
 use crate::first_node::configure;
-use crate::support::{admin, eventually, one, run, text};
+use crate::support::{admin, eventually, one, refusal_of, run, text};
 use crate::upgrade::{NEXT, PATIENCE, ctl, done, said};
 
 const LEVEL_4: &str = include_str!("level-4.txt");
@@ -271,7 +271,7 @@ fn start_and_upgrade(level: u32) {
             (4, "LOAD SCHEDULER TO RUNTIME"),
         ];
         for (_, sql) in news.into_iter().filter(|(since, _)| level < *since) {
-            let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
+            let refusal = refusal_of(&mut conn, sql).await;
             assert!(refusal.contains("upgrade finalize"), "{refusal}");
         }
         for verb in [&["demote", "1"][..], &["rotate-peer-key"]] {

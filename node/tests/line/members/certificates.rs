@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::Demo;
 use quorumsql_harness::own_file;
 use quorumsql_harness::process::Signal;
@@ -14,7 +13,7 @@ use super::{
     LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, ctl, grpc, logged, printed, ready, refused,
     voters,
 };
-use crate::support::{admin, eventually, execute, one, run};
+use crate::support::{admin, eventually, execute, one, refusal_of, run};
 
 fn read(tls: &Path, name: &str) -> String {
     own_file::read_to_string(tls.join(format!("{name}.pem"))).expect(name)
@@ -121,11 +120,7 @@ async fn unusable_files_are_not_loaded(demo: &Demo, tls: &Path) {
     ] {
         let good = read(tls, &format!("{port}-cert"));
         certify(tls, port, authority, year);
-        let refusal = conn
-            .query_drop("PROXYSQL RELOAD TLS")
-            .await
-            .expect_err(reason)
-            .to_string();
+        let refusal = refusal_of(&mut conn, "PROXYSQL RELOAD TLS").await;
         assert!(refusal.contains(reason), "{refusal}");
         voters(demo, 3, &[1, 2, 3]).await;
         write(tls, &format!("{port}-cert"), &good);

@@ -17,16 +17,12 @@ use quorumsql_harness::process::wait_for;
 use quorumsql_proto::admin::RemoveRequest;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 
-use super::support::{admin, eventually, execute, leader, mysql, one, run, text};
+use super::support::{admin, eventually, execute, leader, mysql, one, refusal_of, run, text};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// For tests in which many debug builds share two cores, and no statement may fail.
-const SLOW_TIMINGS: &[(&str, &str)] = &[
-    ("QUORUMSQL_RAFT__HEARTBEAT", "1s"),
-    ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
-    ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
-];
+const SLOW_TIMINGS: &[(&str, &str)] = &quorumsql_harness::cluster::SLOW_TIMINGS;
 
 /// For the same tests: few probes, and no deadline that the speed of the machine decides.
 async fn allow_for_a_busy_machine(demo: &Demo) {
@@ -306,11 +302,11 @@ fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
             "42"
         );
         let mut conn = admin(&demo.host(2)).await;
-        let refusal = conn
-            .query_drop("UPDATE mysql_servers SET comment = 'by a stranger'")
-            .await
-            .expect_err("refused")
-            .to_string();
+        let refusal = refusal_of(
+            &mut conn,
+            "UPDATE mysql_servers SET comment = 'by a stranger'",
+        )
+        .await;
         assert!(
             refusal.contains("1290") && refusal.contains("was removed from cluster"),
             "{refusal}"

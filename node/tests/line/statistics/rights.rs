@@ -5,7 +5,8 @@ use quorumsql_harness::cluster::Demo;
 
 use super::PATIENCE;
 use crate::support::{
-    ADMIN_MYSQL, ADMIN_PGSQL, admin, eventually, execute, mysql, text, try_mysql, try_pgsql,
+    ADMIN_MYSQL, ADMIN_PGSQL, admin, eventually, execute, mysql, refusal_of, text, try_mysql,
+    try_pgsql,
 };
 
 const SECRET: &str = "hunter2";
@@ -28,13 +29,7 @@ pub(super) async fn changed_accounts_hold_on_all_nodes(demo: &Demo) {
         "UPDATE pgsql_users SET password = 'hunter2",
         "UPDATE pgsql_users SET password = hunter2",
     ] {
-        shown.push(
-            operator
-                .query_drop(mistake)
-                .await
-                .expect_err(mistake)
-                .to_string(),
-        );
+        shown.push(refusal_of(operator, mistake).await);
     }
     let mut client = mysql(&demo.host(2)).await;
     client

@@ -30,20 +30,12 @@ pub(crate) fn run(runtime: &Runtime, rows: usize, seconds: u64) -> anyhow::Resul
               FROM generate_series(1, {WORDS}) WHERE id > 0) \
          FROM generate_series(1, {rows}) id"
     )))?;
-    let way = |name, host, port| Way {
-        name,
-        host,
-        port,
-        pid: None,
-        prepared: true,
-        tls: None,
-    };
     load::prepare(
         Protocol::Pgsql,
-        &way(DIRECT, "127.0.0.1".into(), postgres.port),
+        &Way::plain(DIRECT, "127.0.0.1".into(), postgres.port),
     )?;
     let mut stand = Stand::start(runtime, &postgres)?;
-    let through_node = way(NODE, stand.demo.host(1), 6133);
+    let through_node = Way::plain(NODE, stand.demo.host(1), 6133);
     println!("{}", speeds(&mut stand, &through_node, rows)?);
     println!(
         "{}",
