@@ -7,6 +7,8 @@ mod client;
 mod connects;
 mod database;
 mod fences;
+#[path = "../fixtures/mod.rs"]
+mod fixtures;
 mod moves;
 mod proxy;
 

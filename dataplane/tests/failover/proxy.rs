@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{
-    Demotion, HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig,
-    RuntimeState, Server, ServerAddress, User, Variables,
+    Demotion, HostgroupId, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
+    Server, User, Variables,
 };
 use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
@@ -14,6 +14,7 @@ use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 
 use crate::client::{Client, LIMIT, until};
 use crate::database::Database;
+use crate::fixtures::{listen, local_address, placement, plain_user};
 
 const WRITER: HostgroupId = HostgroupId(10);
 const READER: HostgroupId = HostgroupId(20);
@@ -31,20 +32,8 @@ impl Proxy {
     /// Statements that contain the word `hurried` have a `timeout`.
     pub(crate) fn start(writer: &Database) -> Self {
         let user = User {
-            name: "demo".into(),
-            password: "demo".into(),
-            additional_password: None,
-            sharing: Default::default(),
-            require_tls: false,
-            access: Default::default(),
-            default_hostgroup: WRITER,
-            default_schema: None,
-            options: Default::default(),
-            transaction_persistent: true,
-            hints: true,
-            read_consistency: None,
-            workload_class: None,
             max_connections: 5000,
+            ..plain_user("demo", "demo", WRITER)
         };
         let rule = RuleRow {
             rule_id: 1,
@@ -86,14 +75,7 @@ impl Proxy {
         };
         let plane =
             DataPlane::start(DataPlaneOptions::of_environment(1, 1), state).expect("workers start");
-        let address = plane
-            .listen(writer.protocol(), "127.0.0.1:0")
-            .expect("a port is free");
-        let port = address
-            .rsplit(':')
-            .next()
-            .and_then(|port| port.parse().ok())
-            .expect("an address ends with its port");
+        let port = listen(&plane, writer.protocol());
         let proxy = Self {
             plane,
             port,
@@ -114,23 +96,15 @@ impl Proxy {
     }
 
     fn place_in(&self, hostgroup: HostgroupId, ports: &[u16], demoted: Option<(u16, Duration)>) {
-        let address = |port| ServerAddress {
-            host: "127.0.0.1".into(),
-            port,
-        };
         let servers = ports
             .iter()
-            .map(|port| Server::new(hostgroup, address(*port), 200))
+            .map(|port| Server::new(hostgroup, local_address(*port), 200))
             .collect();
-        let placement = if self.protocol == Protocol::Mysql {
-            Placement::new(servers, Vec::new())
-        } else {
-            Placement::new(Vec::new(), servers)
-        };
+        let placement = placement(self.protocol, servers);
         let demotion = demoted.map(|(port, drain)| Demotion {
             protocol: self.protocol,
             hostgroup: WRITER,
-            address: address(port),
+            address: local_address(port),
             drain,
         });
         self.plane.swap(RuntimeState {

@@ -38,6 +38,34 @@ impl Author<'_> {
         });
     }
 
+    /// Sends the start of a query; the rest comes with what the client does next. `verb` is the
+    /// protocol's name for a query in a script.
+    pub(crate) fn half(&mut self, verb: &str) {
+        let (text, count) = (self.text(), self.dice.below(30));
+        self.step(format!("half {count} {verb} {text}"));
+    }
+
+    /// Writes the episode behind its login: up to 24 acts, and one of four ways to leave.
+    pub(crate) fn finish(mut self, act: fn(&mut Author<'_>), verb: &str) -> Vec<Step> {
+        for _ in 0..self.dice.below(25) {
+            act(&mut self);
+        }
+        match self.dice.below(4) {
+            0 => self.step("drop"),
+            1 => {
+                self.half(verb);
+                self.step("drop");
+            }
+            2 => {
+                let text = self.text();
+                self.hasty(format!("{verb} {text}"));
+                self.step("drop");
+            }
+            _ => self.step("quit"),
+        }
+        self.steps
+    }
+
     /// A statement with its row and value.
     pub(crate) fn text(&mut self) -> String {
         let statement = self.choose(|_| true);

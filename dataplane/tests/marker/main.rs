@@ -15,6 +15,8 @@
 mod author;
 mod checks;
 mod client;
+#[path = "../fixtures/mod.rs"]
+mod fixtures;
 mod ledger;
 mod mysql;
 #[path = "../mysql/support.rs"]

@@ -7,10 +7,11 @@ use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;
 
+use crate::fixtures::block_on;
 use crate::isolation::{close, direct};
 use crate::raw::{PLAIN, Raw};
 use crate::sets;
-use crate::support::{Proxy, Setup, block_on, error, own_id, run, text};
+use crate::support::{Proxy, Setup, error, own_id, run, text};
 
 const OPTIONS: [&str; 3] = [
     "--max-allowed-packet=80M",
@@ -89,8 +90,7 @@ fn character_sets_are_those_of_a_direct_login(server: u16) {
                 client.ok();
             }
             for others in ["DO 1", "SET NAMES ascii", "SET lock_wait_timeout = 9"] {
-                other.query(others);
-                other.ok();
+                other.run(others);
                 assert_eq!(
                     one.row(SHOWN),
                     directly.row(SHOWN),
@@ -108,8 +108,7 @@ fn an_interactive_client_has_its_timeout(server: u16) {
     let proxy = Setup::sharing(server).start();
     let capabilities = PLAIN.with(Capabilities::INTERACTIVE);
     let [mut one, mut other] = [(); 2].map(|()| Raw::log_in(proxy.port, capabilities));
-    other.query("SET lock_wait_timeout = 9");
-    other.ok();
+    other.run("SET lock_wait_timeout = 9");
     assert_eq!(one.row("SELECT @@wait_timeout"), "\x03777");
 }
 
@@ -275,11 +274,7 @@ async fn a_killed_read_does_not_run_again(server: u16) {
 }
 
 async fn retired_connections_serve_no_further_client(server: u16) {
-    let proxy = Setup {
-        connections: 2,
-        ..Setup::sharing(server)
-    }
-    .start();
+    let proxy = Setup::pool(server, 2).start();
     let (mut busy, mut other) = (proxy.client().await, proxy.client().await);
     run(&mut busy, &["BEGIN"]).await;
     let before = [own_id(&mut busy).await, own_id(&mut other).await];

@@ -4,6 +4,8 @@
 mod accounts;
 mod failures;
 mod firewall;
+#[path = "../fixtures/mod.rs"]
+mod fixtures;
 mod isolation;
 mod protocol;
 mod raw;

@@ -54,7 +54,12 @@ impl Raw {
         Self::log_in_with(port, capabilities, 45)
     }
 
-    /// The same with this collation id in its handshake.
+    /// Clients with [`PLAIN`] capabilities that log in as `demo`, one after the other.
+    pub(crate) fn clients<const N: usize>(port: u16) -> [Self; N] {
+        std::array::from_fn(|_| Self::log_in(port, PLAIN))
+    }
+
+    /// As [`Self::log_in`], with this collation id in its handshake.
     pub(crate) fn log_in_with(port: u16, capabilities: Capabilities, charset: u8) -> Self {
         let (mut raw, greeting) = Self::connect(port);
         let proof = Proof::Clear(Zeroizing::new(b"demo".to_vec()));
@@ -150,6 +155,36 @@ impl Raw {
     /// Sends COM_QUERY.
     pub(crate) fn query(&mut self, sql: &str) {
         self.command(byte::QUERY, sql.as_bytes());
+    }
+
+    /// Runs a statement whose answer is a plain OK.
+    pub(crate) fn run(&mut self, sql: &str) {
+        self.query(sql);
+        self.ok();
+    }
+
+    /// The number of the error that a statement gets.
+    pub(crate) fn refusal(&mut self, sql: &str) -> u16 {
+        self.query(sql);
+        self.error()
+    }
+
+    /// Sends COM_STMT_EXECUTE. Flag 1 opens a cursor; `values` is the NULL bitmap and all behind it.
+    pub(crate) fn execute(&mut self, statement: u32, flags: u8, values: &[u8]) {
+        let body = [&statement.to_le_bytes()[..], &[flags, 1, 0, 0, 0], values];
+        self.command(byte::STMT_EXECUTE, &body.concat());
+    }
+
+    /// Sends COM_STMT_FETCH.
+    pub(crate) fn fetch(&mut self, statement: u32, rows: u32) {
+        let body = [statement.to_le_bytes(), rows.to_le_bytes()];
+        self.command(byte::STMT_FETCH, &body.concat());
+    }
+
+    /// Sends COM_STMT_SEND_LONG_DATA.
+    pub(crate) fn long_data(&mut self, statement: u32, parameter: u8, data: &[u8]) {
+        let body = [&statement.to_le_bytes()[..], &[parameter, 0], data];
+        self.command(byte::STMT_SEND_LONG_DATA, &body.concat());
     }
 
     /// The one row of a statement, as its packet has it.

@@ -6,36 +6,28 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
-use crate::support::{Proxy, Setup, block_on, error, run, text};
+use crate::fixtures::block_on;
+use crate::support::{Proxy, Setup, error, run, text};
 
 #[test]
 fn clients_of_mariadb_share_a_connection_and_nothing_else() {
     let server = MariaDb::start(1, &[]);
     let _none = server.root(HERE);
-    let proxy = Setup::sharing(server.port).start();
-    block_on(everything(&proxy));
-    drop(proxy);
-    let mut two = Setup {
-        connections: 2,
-        ..Setup::sharing(server.port)
-    };
-    // Idle connections stay: upkeep would close one of two.
-    two.variables.free_connections_pct = 100;
-    let proxy = two.start();
-    block_on(each_gets_the_connection_that_suits(&proxy));
+    share_one_connection_then_two(server.port);
 }
 
 #[test]
 fn clients_of_mysql_9_share_a_connection_and_nothing_else() {
     let server = Mysql9::start(1, &[]);
     let _none = server.root(HERE);
-    let proxy = Setup::sharing(server.port).start();
+    share_one_connection_then_two(server.port);
+}
+
+fn share_one_connection_then_two(server: u16) {
+    let proxy = Setup::sharing(server).start();
     block_on(everything(&proxy));
     drop(proxy);
-    let mut two = Setup {
-        connections: 2,
-        ..Setup::sharing(server.port)
-    };
+    let mut two = Setup::pool(server, 2);
     // Idle connections stay: upkeep would close one of two.
     two.variables.free_connections_pct = 100;
     let proxy = two.start();
@@ -110,9 +102,8 @@ async fn each_gets_the_connection_that_suits(proxy: &Proxy) {
 fn many_clients_on_two_workers_share_two_connections() {
     let server = MariaDb::start(1, &[]);
     let mut setup = Setup {
-        connections: 2,
         threads: 2,
-        ..Setup::sharing(server.port)
+        ..Setup::pool(server.port, 2)
     };
     setup.variables.connect_timeout_server_max = Duration::from_secs(60);
     let proxy = setup.start();
@@ -307,11 +298,7 @@ async fn tracked_state_follows_its_client(proxy: &Proxy) {
 
 /// A login does not ask a server, so that a schema that does not exist shows later; USE must get out of it.
 async fn a_schema_that_is_missing_at_login_can_be_left(proxy: &Proxy) {
-    let options = proxy
-        .login_options("demo", "demo")
-        .db_name(Some("missing"))
-        .max_allowed_packet(Some(1 << 24))
-        .wait_timeout(Some(28_800));
+    let options = proxy.quiet_options("demo").db_name(Some("missing"));
     let mut client = Conn::new(options).await.unwrap();
     assert_eq!(error(&mut client, "SELECT 1").await, 1049);
     run(&mut client, &["USE other"]).await;

@@ -14,10 +14,10 @@ use quorumsql_dataplane::rules::{RuleActions, RuleRow};
 use quorumsql_dataplane::stats::SessionStats;
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::Status;
-use quorumsql_wire::mysql::command::byte;
 
+use crate::fixtures::block_on;
 use crate::raw::{PLAIN, Raw};
-use crate::support::{Proxy, READER, Setup, WRITER, block_on, error, rule, run, text};
+use crate::support::{Proxy, READER, Setup, WRITER, error, rule, run, text};
 
 const SCHEMA: &str =
     "USE demo; CREATE TABLE t (id INT PRIMARY KEY, v INT); CREATE TABLE log (a INT);
@@ -188,15 +188,13 @@ async fn an_implicit_begin_ties_nobody_to_a_replica(proxy: &Proxy) {
 
 fn a_cursor_ties_nobody_to_a_replica(proxy: &Proxy) {
     let mut raw = Raw::log_in(proxy.port, PLAIN);
-    let id = raw.prepare("SELECT id FROM t").statement.to_le_bytes();
-    let (with_cursor, one_row) = ([1, 1, 0, 0, 0], 1_u32.to_le_bytes());
-    raw.command(byte::STMT_EXECUTE, &[&id[..], &with_cursor].concat());
+    let id = raw.prepare("SELECT id FROM t").statement;
+    raw.execute(id, 1, &[]);
     assert!(raw.columns().contains(Status::CURSOR_EXISTS));
     for _ in 0..2 {
-        raw.command(byte::STMT_FETCH, &[id, one_row].concat());
+        raw.fetch(id, 1);
         assert_eq!(raw.until_eof().0, 1);
-        raw.query("UPDATE t SET v = v - 1");
-        raw.ok();
+        raw.run("UPDATE t SET v = v - 1");
     }
 }
 

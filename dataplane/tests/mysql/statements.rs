@@ -9,17 +9,14 @@ use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
 
+use crate::fixtures::block_on;
 use crate::raw::{PLAIN, Raw};
-use crate::support::{READER, Setup, WRITER, block_on, error, rule, run, text};
+use crate::support::{READER, Setup, WRITER, error, rule, run, text};
 
 #[test]
 fn results_of_any_size_and_number_stream_through() {
     let server = MariaDb::start(1, &["--max-allowed-packet=128M"]);
-    let proxy = Setup {
-        connections: 5,
-        ..Setup::sharing(server.port)
-    }
-    .start();
+    let proxy = Setup::pool(server.port, 5).start();
     block_on(async {
         let mut client = proxy.client().await;
         assert_eq!(
@@ -322,11 +319,7 @@ fn stored_password_forms_and_both_plugins() {
 #[test]
 fn a_server_that_goes_away_costs_one_statement_at_most() {
     let mut server = MariaDb::start(1, &[]);
-    let proxy = Setup {
-        connections: 3,
-        ..Setup::sharing(server.port)
-    }
-    .start();
+    let proxy = Setup::pool(server.port, 3).start();
     block_on(async {
         let (mut idle, mut busy) = (proxy.client().await, proxy.client().await);
         assert_eq!(text(&mut idle, "SELECT 1").await, "1");
@@ -364,11 +357,7 @@ fn a_server_that_goes_away_costs_one_statement_at_most() {
 #[test]
 fn a_client_that_goes_away_stops_its_statement() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup {
-        connections: 3,
-        ..Setup::sharing(server.port)
-    }
-    .start();
+    let proxy = Setup::pool(server.port, 3).start();
     block_on(async {
         let mut other = proxy.client().await;
         // A runtime of its own: mysql_async would wait for the answer before it closes.
@@ -445,9 +434,8 @@ async fn counted(proxy: &crate::support::Proxy, take: bool) -> Vec<(String, u64,
 fn digests_are_exact_under_sixteen_clients() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup {
-        connections: 8,
         threads: 2,
-        ..Setup::sharing(server.port)
+        ..Setup::pool(server.port, 8)
     }
     .start();
     block_on(async {

@@ -9,8 +9,9 @@ use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::sharing::SharingRow;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
+use crate::fixtures::block_on;
 use crate::isolation::{close, direct, outcome};
-use crate::support::{Proxy, Setup, block_on, run, text};
+use crate::support::{Proxy, Setup, run, text};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -8,13 +8,16 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
-    Server, ServerAddress, User, UserSharing, Variables,
+    HostgroupId, Protocol, ProtocolConfig, ReplicationPair, RuntimeState, Server, User,
+    UserSharing, Variables,
 };
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
+use quorumsql_harness::servers::MariaDb;
+
+use crate::fixtures::{first_state, local_address, mysql_login, plain_user};
 
 /// Writer hostgroup.
 pub(crate) const WRITER: u32 = 10;
@@ -44,6 +47,11 @@ pub(crate) struct Setup {
 impl Setup {
     /// One server, one connection, so that all clients share it.
     pub(crate) fn sharing(writer: u16) -> Self {
+        Self::pool(writer, 1)
+    }
+
+    /// One server with at most so many connections.
+    pub(crate) fn pool(writer: u16, connections: u32) -> Self {
         let variables = Variables {
             connect_timeout_server_max: Duration::from_secs(5),
             auto_increment_delay_multiplex: 0,
@@ -54,7 +62,7 @@ impl Setup {
         Self {
             writer,
             reader: None,
-            connections: 1,
+            connections,
             threads: 1,
             rules: Vec::new(),
             users: Vec::new(),
@@ -108,16 +116,7 @@ impl Setup {
 
             ..ProtocolConfig::default()
         };
-        let config = RuntimeConfig {
-            index: 1,
-            revision: 1,
-            mysql: Arc::new(side),
-            ..RuntimeConfig::default()
-        };
-        RuntimeState {
-            config: Arc::new(config),
-            placement: Arc::new(Placement::new(servers, Vec::new())),
-        }
+        first_state(Protocol::Mysql, side, servers)
     }
 }
 
@@ -134,32 +133,13 @@ pub(crate) fn rule(rule_id: i64, match_digest: &str, destination: u32) -> RuleRo
 }
 
 fn server(hostgroup: u32, port: u16, max_connections: u32) -> Server {
-    Server::new(
-        HostgroupId(hostgroup),
-        ServerAddress {
-            host: "127.0.0.1".into(),
-            port,
-        },
-        max_connections,
-    )
+    Server::new(HostgroupId(hostgroup), local_address(port), max_connections)
 }
 
 fn user(name: &str, password: &str, sharing: UserSharing) -> (String, Arc<User>) {
     let user = User {
-        name: name.into(),
-        password: password.into(),
-        additional_password: None,
         sharing,
-        require_tls: false,
-        access: Default::default(),
-        default_hostgroup: HostgroupId(WRITER),
-        default_schema: None,
-        options: Default::default(),
-        transaction_persistent: true,
-        hints: true,
-        read_consistency: None,
-        workload_class: None,
-        max_connections: 1000,
+        ..plain_user(name, password, HostgroupId(WRITER))
     };
     (name.into(), Arc::new(user))
 }
@@ -187,13 +167,14 @@ impl Proxy {
 
     /// How to log in.
     pub(crate) fn login_options(&self, name: &str, password: &str) -> OptsBuilder {
-        OptsBuilder::default()
-            .ip_or_hostname("127.0.0.1")
-            .tcp_port(self.port)
-            .user(Some(name))
-            .pass(Some(password))
-            .db_name(Some("demo"))
-            .prefer_socket(false)
+        mysql_login(self.port, name, password).db_name(Some("demo"))
+    }
+
+    /// How a user whose name is its password logs in, so that the driver sends no statement of its own.
+    pub(crate) fn quiet_options(&self, name: &str) -> OptsBuilder {
+        self.login_options(name, name)
+            .max_allowed_packet(Some(1 << 24))
+            .wait_timeout(Some(28_800))
     }
 }
 
@@ -245,15 +226,14 @@ pub(crate) async fn run(client: &mut Conn, statements: &[&str]) {
     }
 }
 
-/// Runs a test's dialogue, with a limit.
-pub(crate) fn block_on<F: Future<Output = ()>>(test: F) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    runtime.block_on(async {
-        tokio::time::timeout(Duration::from_secs(120), test)
-            .await
-            .expect("the dialogue ends in time")
-    });
+/// Kills the server's connections of `demo`, and waits until they are gone.
+pub(crate) fn end_connections(server: &MariaDb) {
+    let _printed = server.root("KILL USER demo");
+    while server.root("SHOW PROCESSLIST").contains("demo") {}
+}
+
+/// Whether the server waits for the reader of a `SELECT REPEAT`.
+pub(crate) fn is_blocked_writing(server: &MariaDb) -> bool {
+    let sql = "SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'";
+    server.root(sql).contains("Writing to net")
 }

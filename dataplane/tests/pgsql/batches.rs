@@ -1,33 +1,21 @@
 //! Batches that are not, or not yet, ended by Sync, and what becomes of what a client has sent when it leaves.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::fence::{Fence, FenceScope};
 use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;
 
-use crate::bytes::Raw;
-use crate::support::{Setup, WRITER, in_front_of_server, one};
-
-/// Parse, Bind and Execute of a statement without parameters.
-fn run(out: &mut Vec<u8>, sql: &str) {
-    frontend::parse(out, b"", sql.as_bytes(), b"");
-    frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-    frontend::execute(out, b"", 0);
-}
+use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
+use crate::support::{Setup, WRITER, in_front_of_server, one, run};
 
 /// An INSERT of `value` in a batch without Sync, all of which is answered.
 async fn insert_and_flush(raw: &mut Raw, value: u8) {
     let sql = format!("INSERT INTO flushed VALUES ({value})");
     raw.send(|out| {
-        run(out, &sql);
-        frame::encode(out, b'H', |_| {});
+        run_unnamed(out, &sql);
+        frontend::flush(out);
     })
     .await;
     assert_eq!(raw.tags_until(b'C').await, "12C");
@@ -37,10 +25,7 @@ async fn insert_and_flush(raw: &mut Raw, value: u8) {
 async fn a_flushed_batch_is_one_transaction_until_its_sync() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE flushed (i int PRIMARY KEY)")
-        .await
-        .unwrap();
+    run(&other, "CREATE TABLE flushed (i int PRIMARY KEY)").await;
     let count = || one(&other, "SELECT count(*) FROM flushed");
     let mut raw = Raw::login(&plane).await;
     insert_and_flush(&mut raw, 1).await;
@@ -79,18 +64,14 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
 async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     let (server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE flushed (i int PRIMARY KEY)")
-        .await
-        .unwrap();
+    run(&other, "CREATE TABLE flushed (i int PRIMARY KEY)").await;
     let mut seen = Vec::new();
     for port in [server.port, plane.port] {
-        other.simple_query("TRUNCATE flushed").await.unwrap();
+        run(&other, "TRUNCATE flushed").await;
         let (mut raw, mut steps) = (Raw::login_at(port).await, Vec::new());
         for (value, sql) in (1..).zip(["SELECT 1", "SELECT 1/0", "BEGIN", "COMMIT"]) {
             insert_and_flush(&mut raw, value).await;
-            raw.send(|out| frontend::query(out, sql.as_bytes())).await;
-            let answer = raw.tags().await;
+            let answer = raw.ask(sql).await;
             let count = one(&other, "SELECT count(*) FROM flushed").await;
             steps.push(format!("{answer} {count}"));
         }
@@ -114,10 +95,7 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     .await;
     assert!(raw.tags().await.starts_with("TDCZ"));
     assert_eq!(raw.tags().await, "3ZI");
-    other
-        .simple_query("SET lock_timeout = '20s'; TRUNCATE flushed")
-        .await
-        .unwrap();
+    run(&other, "SET lock_timeout = '20s'; TRUNCATE flushed").await;
 }
 
 /// What a client leaves behind that has not sent the Sync of its last batch.
@@ -125,41 +103,35 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
 async fn what_was_not_synced_is_undone_however_its_client_leaves() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE unsynced (i int PRIMARY KEY)")
-        .await
-        .unwrap();
+    run(&other, "CREATE TABLE unsynced (i int PRIMARY KEY)").await;
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
-        run(out, "INSERT INTO unsynced VALUES (1)");
+        run_unnamed(out, "INSERT INTO unsynced VALUES (1)");
         frontend::sync(out);
-        run(out, "INSERT INTO unsynced VALUES (2)");
-        run(out, "INSERT INTO unsynced SELECT 3 FROM pg_sleep(0.2)");
+        run_unnamed(out, "INSERT INTO unsynced VALUES (2)");
+        run_unnamed(out, "INSERT INTO unsynced SELECT 3 FROM pg_sleep(0.2)");
         frontend::terminate(out);
     })
     .await;
     while raw.next().await.is_some() {}
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
-        run(out, "INSERT INTO unsynced VALUES (4)");
-        run(out, "SELECT nothing");
-        run(out, "INSERT INTO unsynced VALUES (5)");
+        run_unnamed(out, "INSERT INTO unsynced VALUES (4)");
+        run_unnamed(out, "SELECT nothing");
+        run_unnamed(out, "INSERT INTO unsynced VALUES (5)");
         frontend::terminate(out);
     })
     .await;
     while raw.next().await.is_some() {}
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| run(out, "INSERT INTO unsynced VALUES (6)"))
+    raw.send(|out| run_unnamed(out, "INSERT INTO unsynced VALUES (6)"))
         .await;
-    raw.send(|out| run(out, "INSERT INTO unsynced SELECT 7 FROM pg_sleep(0.2)"))
+    raw.send(|out| run_unnamed(out, "INSERT INTO unsynced SELECT 7 FROM pg_sleep(0.2)"))
         .await;
     raw.socket.shutdown().await.unwrap();
     while raw.next().await.is_some() {}
     // Its lock is free once each of the three is gone from the server.
-    other
-        .simple_query("BEGIN; LOCK TABLE unsynced; COMMIT")
-        .await
-        .unwrap();
+    run(&other, "BEGIN; LOCK TABLE unsynced; COMMIT").await;
     assert_eq!(
         one(&other, "SELECT string_agg(i::text, ',') FROM unsynced").await,
         "1"
@@ -179,10 +151,7 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
     };
     let plane = Setup::writer(&server, 2).rule(accept).start();
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE flushed (i int)")
-        .await
-        .unwrap();
+    run(&other, "CREATE TABLE flushed (i int)").await;
     let mut raw = Raw::login(&plane).await;
     // However long its values are.
     let value = [&b"\0\0\0\x01\0\x03\0\0"[..], &vec![b'x'; 3 << 16], b"\0\0"].concat();
@@ -201,7 +170,7 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
             if is_flushed {
                 frontend::flush(out);
             }
-            run(out, "INSERT INTO flushed VALUES (8)");
+            run_unnamed(out, "INSERT INTO flushed VALUES (8)");
             frontend::sync(out);
         })
         .await;
@@ -218,10 +187,7 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
 async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wait() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE done (i int)")
-        .await
-        .unwrap();
+    run(&other, "CREATE TABLE done (i int)").await;
     let opened = plane.opened();
     for (number, rows) in [
         (1, "SELECT 1"),
@@ -237,7 +203,7 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
                 out,
                 format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.1)").as_bytes(),
             );
-            run(out, &format!("INSERT INTO done VALUES ({number})"));
+            run_unnamed(out, &format!("INSERT INTO done VALUES ({number})"));
             frontend::sync(out);
             frontend::terminate(out);
         })
@@ -262,15 +228,6 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
 #[tokio::test]
 async fn only_what_has_run_ties_a_session_to_its_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let used = || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-    };
     let mut raw = Raw::login(&plane).await;
     for (hidden, makes) in [
         ("DO $$BEGIN SET work_mem = '8MB'; END$$", true),
@@ -284,58 +241,60 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         ("SELECT 1", false),
     ] {
         raw.send(|out| {
-            run(out, "SELECT 1/0");
-            run(out, hidden);
+            run_unnamed(out, "SELECT 1/0");
+            run_unnamed(out, hidden);
             frontend::sync(out);
         })
         .await;
         assert_eq!(
-            (raw.tags().await, used()),
+            (raw.tags().await, plane.used()),
             ("1EZI".into(), 0),
             "{hidden}: skipped"
         );
         raw.send(|out| {
-            run(out, "SELECT 1/0");
+            run_unnamed(out, "SELECT 1/0");
             frontend::query(out, hidden.as_bytes());
             frontend::sync(out);
         })
         .await;
         assert_eq!(
-            (raw.tags().await, used()),
+            (raw.tags().await, plane.used()),
             ("1EZI".into(), 0),
             "{hidden}: skipped as a Query"
         );
         raw.send(|out| {
             frontend::parse(out, b"", hidden.as_bytes(), b"");
             frontend::describe(out, Target::Statement, b"");
-            frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
+            frontend::bind(out, b"", b"", NO_VALUES);
             frontend::sync(out);
         })
         .await;
         assert!(raw.tags().await.ends_with("2ZI"), "{hidden}");
-        assert_eq!(used(), 0, "{hidden}: bound, but not executed");
+        assert_eq!(plane.used(), 0, "{hidden}: bound, but not executed");
         raw.send(|out| {
-            run(out, "SELECT 1");
-            run(out, hidden);
+            run_unnamed(out, "SELECT 1");
+            run_unnamed(out, hidden);
             frontend::sync(out);
         })
         .await;
         assert!(raw.tags().await.ends_with("ZI"), "{hidden}");
         // What the node asks the server behind that answer is answered before this is.
-        raw.send(|out| frontend::query(out, b"SELECT 1")).await;
-        assert_eq!(raw.tags().await, "TDCZI", "{hidden}");
-        assert_eq!(used(), u64::from(makes), "{hidden}: run");
-        raw.send(|out| frontend::query(out, b"DISCARD ALL")).await;
-        assert_eq!((raw.tags().await, used()), ("CZI".into(), 0), "{hidden}");
+        assert_eq!(raw.ask("SELECT 1").await, "TDCZI", "{hidden}");
+        assert_eq!(plane.used(), u64::from(makes), "{hidden}: run");
+        assert_eq!(
+            (raw.ask("DISCARD ALL").await, plane.used()),
+            ("CZI".into(), 0),
+            "{hidden}"
+        );
     }
     // What comes behind DISCARD ALL, and in a second batch that is sent before the first is answered.
     raw.send(|out| {
-        run(out, "DISCARD ALL");
-        run(out, "LISTEN news");
+        run_unnamed(out, "DISCARD ALL");
+        run_unnamed(out, "LISTEN news");
         frontend::sync(out);
         frontend::parse(out, b"", b"DO $$BEGIN SET work_mem = '8MB'; END$$", b"");
-        frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-        frame::encode(out, b'H', |_| {});
+        frontend::bind(out, b"", b"", NO_VALUES);
+        frontend::flush(out);
     })
     .await;
     assert_eq!(
@@ -347,10 +306,9 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         frontend::sync(out);
     })
     .await;
-    assert_eq!((raw.tags().await, used()), ("CZI".into(), 1));
-    raw.send(|out| frontend::query(out, b"UNLISTEN *")).await;
+    assert_eq!((raw.tags().await, plane.used()), ("CZI".into(), 1));
     assert_eq!(
-        (raw.tags().await, used()),
+        (raw.ask("UNLISTEN *").await, plane.used()),
         ("CZI".into(), 1),
         "DO still ties it"
     );
@@ -385,13 +343,11 @@ async fn statements_outlive_what_was_skipped() {
                 frontend::parse(out, b"bad", b"SELECT 1/0 FROM generate_series(1, 1)", b"");
                 frontend::parse(out, b"", b"SELECT 'unnamed'::text", b"");
                 frontend::sync(out);
-                frontend::bind(out, b"", b"bad", b"\0\0\0\0\0\0");
-                frontend::execute(out, b"", 0);
+                run_prepared(out, b"bad");
                 skipped(out);
                 frontend::sync(out);
                 for name in [&b"s"[..], b""] {
-                    frontend::bind(out, b"", name, b"\0\0\0\0\0\0");
-                    frontend::execute(out, b"", 0);
+                    run_prepared(out, name);
                 }
                 frontend::sync(out);
             })
@@ -411,9 +367,10 @@ async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
     let (server, plane) = in_front_of_server(1);
     let _created = server.root("demo", "CREATE TABLE t (i int)");
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"PREPARE w AS INSERT INTO t VALUES (1)"))
-        .await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(
+        raw.ask("PREPARE w AS INSERT INTO t VALUES (1)").await,
+        "CZI"
+    );
     let (protocol, scope, lease) = (
         Protocol::Pgsql,
         FenceScope::Writes,
@@ -428,9 +385,8 @@ async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
         lease,
     }]);
     raw.send(|out| {
-        run(out, "SELECT 1");
-        frontend::bind(out, b"", b"w", b"\0\0\0\0\0\0");
-        frontend::execute(out, b"", 0);
+        run_unnamed(out, "SELECT 1");
+        run_prepared(out, b"w");
         frontend::sync(out);
     })
     .await;

@@ -1,16 +1,35 @@
 //! A client that sends and reads single messages.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth, ClientStep};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::{frame, startup};
+use quorumsql_wire::pgsql::{frame, frontend, startup};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::support::Plane;
+
+/// The end of a Bind without parameters.
+pub(crate) const NO_VALUES: &[u8] = &[0; 6];
+
+/// Parse, Bind and Execute of the unnamed statement, without parameters and without Sync.
+pub(crate) fn run_unnamed(out: &mut Vec<u8>, sql: &str) {
+    frontend::parse(out, b"", sql.as_bytes(), b"");
+    run_prepared(out, b"");
+}
+
+/// Bind and Execute of a prepared statement, without parameters and without Sync.
+pub(crate) fn run_prepared(out: &mut Vec<u8>, name: &[u8]) {
+    frontend::bind(out, b"", name, NO_VALUES);
+    frontend::execute(out, b"", 0);
+}
+
+pub(crate) fn copy_data(out: &mut Vec<u8>, data: &[u8]) {
+    frame::encode(out, b'd', |out| out.extend_from_slice(data));
+}
+
+pub(crate) fn copy_done(out: &mut Vec<u8>) {
+    frame::encode(out, b'c', |_| {});
+}
 
 /// A client made of bytes.
 pub(crate) struct Raw {
@@ -21,9 +40,9 @@ pub(crate) struct Raw {
 }
 
 impl Raw {
-    pub(crate) async fn open(plane: &Plane) -> Self {
+    pub(crate) async fn open(port: u16) -> Self {
         Self {
-            socket: TcpStream::connect(("127.0.0.1", plane.port)).await.unwrap(),
+            socket: TcpStream::connect(("127.0.0.1", port)).await.unwrap(),
             buffer: Vec::new(),
             key: Vec::new(),
         }
@@ -41,24 +60,15 @@ impl Raw {
 
     /// With more parameters at start-up.
     pub(crate) async fn login_with(port: u16, more: &[(&str, &str)]) -> Self {
-        let mut raw = Self {
-            socket: TcpStream::connect(("127.0.0.1", port)).await.unwrap(),
-            buffer: Vec::new(),
-            key: Vec::new(),
-        };
-        raw.send(|out| {
-            startup::startup_message(
-                out,
-                [
-                    ("user", "demo"),
-                    ("database", "demo"),
-                    ("client_encoding", "UTF8"),
-                ]
-                .into_iter()
-                .chain(more.iter().copied()),
-            )
-        })
-        .await;
+        let mut raw = Self::open(port).await;
+        let demo = [
+            ("user", "demo"),
+            ("database", "demo"),
+            ("client_encoding", "UTF8"),
+        ];
+        let parameters = demo.into_iter().chain(more.iter().copied());
+        raw.send(|out| startup::startup_message(out, parameters))
+            .await;
         let mut auth = ClientAuth::new("demo", "demo", CleartextPolicy::Refuse);
         loop {
             let (tag, body) = raw.next().await.unwrap();
@@ -82,7 +92,7 @@ impl Raw {
 
     /// Sends a cancel request for what this client runs, and waits for its end.
     pub(crate) async fn cancel(&self, plane: &Plane) {
-        let mut other = Self::open(plane).await;
+        let mut other = Self::open(plane.port).await;
         let (pid, secret) = self.key.split_at(4);
         other
             .send(|out| {
@@ -101,6 +111,17 @@ impl Raw {
         self.socket.write_all(&out).await.unwrap();
     }
 
+    /// Sends a Query without waiting for its answer.
+    pub(crate) async fn query(&mut self, sql: &str) {
+        self.send(|out| frontend::query(out, sql.as_bytes())).await;
+    }
+
+    /// Sends a Query and returns the tags of its answer.
+    pub(crate) async fn ask(&mut self, sql: &str) -> String {
+        self.query(sql).await;
+        self.tags().await
+    }
+
     /// The next message; `None` = closed.
     pub(crate) async fn next(&mut self) -> Option<(u8, Vec<u8>)> {
         loop {
@@ -116,6 +137,22 @@ impl Raw {
         }
     }
 
+    /// The messages up to and with ReadyForQuery, or up to the end of the connection.
+    pub(crate) async fn messages(&mut self) -> Vec<(u8, Vec<u8>)> {
+        self.messages_until(b'Z').await
+    }
+
+    async fn messages_until(&mut self, last: u8) -> Vec<(u8, Vec<u8>)> {
+        let mut messages = Vec::new();
+        while let Some((tag, body)) = self.next().await {
+            messages.push((tag, body));
+            if tag == last {
+                break;
+            }
+        }
+        messages
+    }
+
     /// Tags up to ReadyForQuery, whose status follows its tag; parameters and notices are left out.
     pub(crate) async fn tags(&mut self) -> String {
         self.tags_until(b'Z').await
@@ -123,15 +160,12 @@ impl Raw {
 
     pub(crate) async fn tags_until(&mut self, last: u8) -> String {
         let mut tags = String::new();
-        while let Some((tag, body)) = self.next().await {
+        for (tag, body) in self.messages_until(last).await {
             if !matches!(tag, b'S' | b'N') {
                 tags.push(tag as char);
             }
             if tag == b'Z' {
                 tags.push(body[0] as char);
-            }
-            if tag == last {
-                break;
             }
         }
         tags

@@ -1,13 +1,8 @@
 //! COPY from the client, and whatever else it sends with it: each client reads the answers to its own messages, as many as a server gives directly.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
-use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
-use crate::bytes::Raw;
+use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::support::{in_front_of_server, one};
 
 const OBJECTS: &str = "CREATE TABLE copied (i int); CREATE VIEW seen AS SELECT 1 AS i; CREATE TABLE slow (i int); \
@@ -17,26 +12,12 @@ const OBJECTS: &str = "CREATE TABLE copied (i int); CREATE VIEW seen AS SELECT 1
 /// What is sent at once, and the tags that are read up to each ReadyForQuery or the end.
 type Case = (&'static str, fn(&mut Vec<u8>), &'static [&'static str]);
 
-fn data(out: &mut Vec<u8>, text: &str) {
-    frame::encode(out, b'd', |out| out.extend_from_slice(text.as_bytes()));
-}
-
-fn done(out: &mut Vec<u8>) {
-    frame::encode(out, b'c', |_| {});
-}
-
-fn run(out: &mut Vec<u8>, sql: &str) {
-    frontend::parse(out, b"", sql.as_bytes(), b"");
-    frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-    frontend::execute(out, b"", 0);
-}
-
 const CASES: &[Case] = &[
     (
         "a Query behind data that fail",
         |out| {
             frontend::query(out, b"COPY copied FROM STDIN");
-            data(out, "bad\n");
+            copy_data(out, b"bad\n");
             frontend::query(out, b"SELECT 'secret'");
         },
         &["GEZI", "TDCZI"],
@@ -45,8 +26,8 @@ const CASES: &[Case] = &[
         "a batch behind data that fail",
         |out| {
             frontend::query(out, b"COPY copied FROM STDIN");
-            data(out, "bad\n");
-            run(out, "SELECT 'secret'");
+            copy_data(out, b"bad\n");
+            run_unnamed(out, "SELECT 'secret'");
             frontend::sync(out);
         },
         &["GEZI", "12DCZI"],
@@ -54,7 +35,7 @@ const CASES: &[Case] = &[
     (
         "a COPY that fails once it has begun",
         |out| {
-            run(out, "COPY seen FROM STDIN");
+            run_unnamed(out, "COPY seen FROM STDIN");
             frontend::sync(out);
             frontend::query(out, b"SELECT 'secret'");
         },
@@ -68,7 +49,7 @@ const CASES: &[Case] = &[
                 "SELECT 'secret'",
                 "COPY slow FROM STDIN",
             ] {
-                run(out, sql);
+                run_unnamed(out, sql);
                 frontend::sync(out);
             }
             frontend::query(out, b"SELECT 'secret'");
@@ -78,11 +59,11 @@ const CASES: &[Case] = &[
     (
         "a COPY behind a statement that fails",
         |out| {
-            run(out, "SELECT 1/0");
-            run(out, "COPY copied FROM STDIN");
+            run_unnamed(out, "SELECT 1/0");
+            run_unnamed(out, "COPY copied FROM STDIN");
             frontend::sync(out);
-            data(out, "1\n");
-            done(out);
+            copy_data(out, b"1\n");
+            copy_done(out);
             frontend::sync(out);
             frontend::query(out, b"SELECT 'secret'");
         },
@@ -92,10 +73,10 @@ const CASES: &[Case] = &[
         "two COPYs in one text",
         |out| {
             frontend::query(out, b"COPY copied FROM STDIN; COPY copied (i) FROM STDIN");
-            data(out, "1\n");
-            done(out);
-            data(out, "2\n");
-            done(out);
+            copy_data(out, b"1\n");
+            copy_done(out);
+            copy_data(out, b"2\n");
+            copy_done(out);
             frontend::query(out, b"SELECT 'secret'");
         },
         &["GCGCZI", "TDCZI"],
@@ -103,7 +84,7 @@ const CASES: &[Case] = &[
     (
         "a COPY from a file of the server",
         |out| {
-            run(out, "COPY copied FROM '/dev/null'");
+            run_unnamed(out, "COPY copied FROM '/dev/null'");
             frontend::sync(out);
             frontend::query(out, b"SELECT 'secret'");
         },
@@ -112,12 +93,9 @@ const CASES: &[Case] = &[
     (
         "data without a COPY",
         |out| {
-            (
-                data(out, "1\n"),
-                done(out),
-                frontend::query(out, b"SELECT 'secret'"),
-            )
-                .2
+            copy_data(out, b"1\n");
+            copy_done(out);
+            frontend::query(out, b"SELECT 'secret'");
         },
         &["TDCZI"],
     ),
@@ -159,7 +137,7 @@ async fn anything_but_data_ends_a_copy() {
     for sql in ["SELECT 1", "SELECT 2"] {
         raw.send(|out| {
             frontend::query(out, b"COPY copied FROM STDIN");
-            data(out, "1\n");
+            copy_data(out, b"1\n");
             frontend::query(out, sql.as_bytes());
         })
         .await;
@@ -169,7 +147,7 @@ async fn anything_but_data_ends_a_copy() {
         );
     }
     raw.send(|out| {
-        run(out, "COPY copied FROM STDIN");
+        run_unnamed(out, "COPY copied FROM STDIN");
         frontend::close(out, Target::Portal, b"");
         frontend::sync(out);
     })
@@ -191,7 +169,7 @@ async fn a_connection_that_waits_for_the_rest_of_a_message_is_nobody_else_s() {
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
         frontend::query(out, b"COPY copied FROM STDIN");
-        data(out, "bad\n");
+        copy_data(out, b"bad\n");
         out.extend_from_slice(b"d\0\0\x01\0half");
     })
     .await;

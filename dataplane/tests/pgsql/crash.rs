@@ -6,13 +6,12 @@ use std::time::Duration;
 use quorumsql_dataplane::config::Variables;
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 
-use crate::bytes::Raw;
-use crate::phases::{ABORTED, LOST, ROLLED_BACK, UNKNOWN, ask, batch, read};
-use crate::support::{Plane, Setup, quick, until};
+use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
+use crate::phases::{ABORTED, LOST, ROLLED_BACK, UNKNOWN, outcome, read};
+use crate::support::{Plane, SLEEPERS, Setup, directly, quick, until};
 
 const SETUP: &str = "CREATE TABLE crash (i int); CREATE TABLE slow (i int); \
     CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(600); RETURN NULL; END'; \
@@ -112,10 +111,10 @@ const PHASES: &[Phase] = &[
     Phase {
         name: "a pipeline half answered",
         reach: |out| {
-            batch(out, "INSERT INTO crash VALUES (4)");
-            frame::encode(out, b'H', |_| {});
-            batch(out, "INSERT INTO crash SELECT 5 FROM pg_sleep(600)");
-            batch(out, "INSERT INTO crash VALUES (6)");
+            run_unnamed(out, "INSERT INTO crash VALUES (4)");
+            frontend::flush(out);
+            run_unnamed(out, "INSERT INTO crash SELECT 5 FROM pg_sleep(600)");
+            run_unnamed(out, "INSERT INTO crash VALUES (6)");
             frontend::sync(out);
         },
         at: "INSERT INTO crash SELECT",
@@ -128,9 +127,9 @@ const PHASES: &[Phase] = &[
         name: "a pipeline of several batches",
         before: &["BEGIN"],
         reach: |out| {
-            batch(out, "INSERT INTO crash SELECT 7 FROM pg_sleep(600)");
+            run_unnamed(out, "INSERT INTO crash SELECT 7 FROM pg_sleep(600)");
             frontend::sync(out);
-            batch(out, "INSERT INTO crash VALUES (8)");
+            run_unnamed(out, "INSERT INTO crash VALUES (8)");
             frontend::sync(out);
             frontend::query(out, b"INSERT INTO crash VALUES (9)");
         },
@@ -158,7 +157,7 @@ const PHASES: &[Phase] = &[
         name: "COPY IN",
         reach: |out| {
             frontend::query(out, b"COPY crash FROM STDIN");
-            frame::encode(out, b'd', |out| out.extend_from_slice(b"10\n"));
+            copy_data(out, b"10\n");
         },
         at: "COPY crash FROM STDIN",
         wait: "ClientRead",
@@ -183,11 +182,7 @@ fn start(variables: Variables) -> (Postgres, Plane) {
         connect_timeout_server_max: Duration::from_secs(30),
         ..variables
     };
-    let plane = Setup {
-        variables: Some(variables),
-        ..Setup::writer(&server, 20)
-    }
-    .start();
+    let plane = Setup::writer(&server, 20).variables(variables).start();
     (server, plane)
 }
 
@@ -208,9 +203,8 @@ fn backends(server: &Postgres, phase: &Phase) -> Vec<u32> {
 async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -> (Raw, u32) {
     let mut raw = Raw::login(plane).await;
     for sql in phase.before {
-        ask(&mut raw, sql).await;
         assert!(
-            read(&mut raw, 1).await.0.starts_with("CZ"),
+            outcome(&mut raw, sql).await.0.starts_with("CZ"),
             "{}: {sql}",
             phase.name
         );
@@ -244,6 +238,18 @@ fn begun(server: &Postgres, phase: &Phase) -> usize {
     log.lines().filter(is_begin).count()
 }
 
+#[track_caller]
+fn assert_begun(server: &Postgres, phase: &Phase, times: usize) {
+    let name = phase.name;
+    assert_eq!(begun(server, phase), times, "{name}: nothing is run again");
+}
+
+#[track_caller]
+fn assert_no_rows(server: &Postgres) {
+    let rows = directly(server, "SELECT count(*) FROM crash");
+    assert_eq!(rows, "0", "nothing was left half done");
+}
+
 /// Tags without repetitions that depend on how much a socket held.
 fn collapse(tags: &str) -> String {
     let mut collapsed = String::new();
@@ -258,15 +264,8 @@ fn collapse(tags: &str) -> String {
 /// What the client reads after the loss, and how its session goes on.
 async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]) {
     let (tags, told) = read(raw, phase.ready).await;
-    assert_eq!(
-        (
-            collapse(&tags).as_str(),
-            &told.iter().map(String::as_str).collect::<Vec<_>>()[..]
-        ),
-        (phase.tags, errors),
-        "{}",
-        phase.name
-    );
+    assert_eq!(collapse(&tags), phase.tags, "{}", phase.name);
+    assert_eq!(told, errors, "{}", phase.name);
     match phase.then {
         Then::Closed => {
             assert!(
@@ -277,31 +276,28 @@ async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]
             *raw = Raw::login(plane).await;
         }
         Then::Failed => {
-            ask(raw, "SELECT 1").await;
             assert_eq!(
-                read(raw, 1).await,
+                outcome(raw, "SELECT 1").await,
                 ("EZE".into(), vec![ABORTED.into()]),
                 "{}",
                 phase.name
             );
-            ask(raw, "ROLLBACK").await;
-            assert_eq!(read(raw, 1).await.0, "CZI", "{}", phase.name);
+            assert_eq!(outcome(raw, "ROLLBACK").await.0, "CZI", "{}", phase.name);
         }
         Then::Idle => {}
     }
     if phase.name == "COPY IN" {
         // Data that was on its way is ignored.
         raw.send(|out| {
-            frame::encode(out, b'd', |out| out.extend_from_slice(b"11\n"));
-            frame::encode(out, b'c', |_| {});
+            copy_data(out, b"11\n");
+            copy_done(out);
         })
         .await;
     }
     // A server that has lost a backend ends the others, too, and the pool's connections with them: one that was about to end says so.
     let mut again = (String::new(), vec![LOST.to_owned()]);
     while again.1 == [LOST] {
-        ask(raw, "SELECT count(*) FROM crash").await;
-        again = read(raw, 1).await;
+        again = outcome(raw, "SELECT count(*) FROM crash").await;
     }
     assert_eq!(
         again,
@@ -319,18 +315,9 @@ async fn a_backend_killed_in_every_phase() {
         let (mut raw, backend) = reach(&server, &plane, phase, &[]).await;
         signal_pid(backend, Signal::KILL);
         afterwards(&plane, &mut raw, phase, phase.errors).await;
-        assert_eq!(
-            begun(&server, phase) - before,
-            1,
-            "{}: nothing is run again",
-            phase.name
-        );
+        assert_begun(&server, phase, before + 1);
     }
-    assert_eq!(
-        server.root("demo", "SELECT count(*) FROM crash").trim(),
-        "0",
-        "nothing was left half done"
-    );
+    assert_no_rows(&server);
 }
 
 #[tokio::test]
@@ -348,52 +335,32 @@ async fn a_whole_server_killed_in_every_phase() {
             afterwards(&plane, &mut raw, phase, phase.errors)
         );
         server = restarted.expect("it starts again");
-        assert_eq!(
-            begun(&server, phase) - before,
-            1,
-            "{}: nothing is run again",
-            phase.name
-        );
+        assert_begun(&server, phase, before + 1);
     }
-    assert_eq!(
-        server.root("demo", "SELECT count(*) FROM crash").trim(),
-        "0",
-        "nothing was left half done"
-    );
+    assert_no_rows(&server);
 }
 
 #[tokio::test]
 async fn a_server_killed_between_statements() {
     let (mut server, plane) = start(quick());
     let (mut idle, mut busy) = (Raw::login(&plane).await, Raw::login(&plane).await);
-    ask(&mut idle, "SELECT count(*) FROM crash").await;
-    assert_eq!(read(&mut idle, 1).await.0, "TDCZI");
+    assert_eq!(
+        outcome(&mut idle, "SELECT count(*) FROM crash").await.0,
+        "TDCZI"
+    );
     for sql in ["BEGIN", "INSERT INTO crash VALUES (1)"] {
-        ask(&mut busy, sql).await;
-        assert_eq!(read(&mut busy, 1).await.0, "CZT");
+        assert_eq!(outcome(&mut busy, sql).await.0, "CZT");
     }
     server.kill_all();
-    until("the loss is noticed", || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-            == 0
-    })
-    .await;
+    until("the loss is noticed", || plane.used() == 0).await;
     // The one waits for the server; the other has lost a transaction, which needs no server.
-    ask(&mut idle, "SELECT count(*) FROM crash").await;
-    ask(&mut busy, "INSERT INTO crash VALUES (2)").await;
+    idle.query("SELECT count(*) FROM crash").await;
     assert_eq!(
-        read(&mut busy, 1).await,
+        outcome(&mut busy, "INSERT INTO crash VALUES (2)").await,
         ("EZE".into(), vec![ROLLED_BACK.into()])
     );
-    ask(&mut busy, "COMMIT").await;
     assert_eq!(
-        read(&mut busy, 1).await,
+        outcome(&mut busy, "COMMIT").await,
         ("EZI".into(), vec![ROLLED_BACK.into()])
     );
     server.restart();
@@ -402,10 +369,7 @@ async fn a_server_killed_between_statements() {
         "TDCZI",
         "served when the server is back"
     );
-    assert_eq!(
-        server.root("demo", "SELECT count(*) FROM crash").trim(),
-        "0"
-    );
+    assert_no_rows(&server);
 }
 
 /// The phases in which a paused backend keeps a client waiting, on one server, side by side. The cancel request is served by the postmaster, which
@@ -438,33 +402,15 @@ async fn a_backend_paused_in_every_phase() {
     for (_, _, backend) in &paused {
         signal_pid(*backend, Signal::CONT);
     }
-    until("they have ended", || {
-        server
-            .root(
-                "demo",
-                "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
-            )
-            .trim()
-            == "0"
-    })
-    .await;
+    until("they have ended", || directly(server, SLEEPERS) == "0").await;
     for (phase, ..) in &paused {
         let same = PHASES
             .iter()
             .filter(|other| other.at == phase.at && other.name != "half a long row")
             .count();
-        assert_eq!(
-            begun(server, phase),
-            same,
-            "{}: nothing is run again",
-            phase.name
-        );
+        assert_begun(server, phase, same);
     }
-    assert_eq!(
-        server.root("demo", "SELECT count(*) FROM crash").trim(),
-        "0",
-        "nothing was left half done"
-    );
+    assert_no_rows(server);
 }
 
 #[tokio::test]
@@ -475,19 +421,13 @@ async fn a_server_that_is_paused_at_login() {
         connect_timeout_server_max: Duration::from_secs(1),
         ..quick()
     };
-    let plane = Setup {
-        variables: Some(variables),
-        ..Setup::writer(&server, 2)
-    }
-    .start();
+    let plane = Setup::writer(&server, 2).variables(variables).start();
     let mut raw = Raw::login(&plane).await;
     server.process.signal(Signal::STOP);
     // The connection of the login's probe serves the first; the second needs a new one.
     let mut pinned = Raw::login(&plane).await;
-    ask(&mut pinned, "LISTEN x").await;
-    assert_eq!(read(&mut pinned, 1).await.0, "CZI");
-    ask(&mut raw, "SELECT 1").await;
-    let (tags, errors) = read(&mut raw, 1).await;
+    assert_eq!(outcome(&mut pinned, "LISTEN x").await.0, "CZI");
+    let (tags, errors) = outcome(&mut raw, "SELECT 1").await;
     assert_eq!(tags, "EZI");
     assert!(
         errors[0]
@@ -495,6 +435,9 @@ async fn a_server_that_is_paused_at_login() {
         "{errors:?}"
     );
     server.process.signal(Signal::CONT);
-    ask(&mut raw, "SELECT 1").await;
-    assert_eq!(read(&mut raw, 1).await.0, "TDCZI", "the session goes on");
+    assert_eq!(
+        outcome(&mut raw, "SELECT 1").await.0,
+        "TDCZI",
+        "the session goes on"
+    );
 }

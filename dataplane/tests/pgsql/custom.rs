@@ -1,16 +1,12 @@
 //! Parameters of an application's own (`app.user`), which a server remembers to its end: each client reads its own value, whichever connection serves
 //! it, and nobody another's. One that it has never named is unset.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
-use crate::bytes::Raw;
-use crate::support::{Setup, config_at, connect, in_front_of_server, one};
+use crate::bytes::{Raw, run_unnamed};
+use crate::support::{Setup, config_at, connect, in_front_of_server, one, run};
 
 const LOOK: &str = "SELECT coalesce(nullif(current_setting('app.x', true), ''), 'none')";
 
@@ -89,7 +85,7 @@ const WAYS: &[(&[&str], bool)] = &[
     ),
 ];
 
-async fn run(client: &Client, statements: &[&str]) {
+async fn attempt(client: &Client, statements: &[&str]) {
     for sql in statements {
         let _some_fail = client.simple_query(sql).await;
     }
@@ -103,12 +99,12 @@ async fn a_value_is_its_makers_alone() {
     let other = plane.client().await;
     for (statements, in_sight) in WAYS {
         let alone = connect(&config_at(server.port)).await.unwrap();
-        run(&alone, statements).await;
+        attempt(&alone, statements).await;
         let expected = one(&alone, LOOK).await;
         drop(alone);
         let maker = plane.client().await;
         assert_eq!(one(&other, LOOK).await, "none", "{statements:?}: before");
-        run(&maker, statements).await;
+        attempt(&maker, statements).await;
         if *in_sight {
             assert_eq!(
                 one(&maker, LOOK).await,
@@ -177,11 +173,8 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
     // What is not run leaves nothing.
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
-        for sql in [&b"SELECT 1/0"[..], b"SET app.x = 'v'"] {
-            frontend::parse(out, b"", sql, b"");
-            frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-            frontend::execute(out, b"", 0);
-        }
+        run_unnamed(out, "SELECT 1/0");
+        run_unnamed(out, "SET app.x = 'v'");
         frontend::sync(out);
     })
     .await;
@@ -204,12 +197,12 @@ async fn connections_are_shared_all_the_same() {
     );
     for round in 0..10 {
         for client in [&first, &second] {
-            client.simple_query("BEGIN").await.unwrap();
+            run(client, "BEGIN").await;
             client
                 .query(claims, &[&"{}", &"request.path"])
                 .await
                 .unwrap();
-            client.simple_query("COMMIT").await.unwrap();
+            run(client, "COMMIT").await;
             assert_eq!(one(client, LOOK).await, "none", "round {round}");
         }
         assert_eq!(
@@ -241,7 +234,7 @@ async fn newcomers_that_name_the_same_share_their_connections() {
             ("SELECT set_config('app.x', 'v', false)", "v"),
         ] {
             let newcomer = plane.client().await;
-            newcomer.simple_query(sql).await.unwrap();
+            run(&newcomer, sql).await;
             assert_eq!(one(&newcomer, LOOK).await, value, "{sql} {round}");
             let newcomer = plane.client().await;
             newcomer.execute(sql, &[]).await.unwrap();
@@ -267,18 +260,12 @@ async fn parameters_of_modules_go_back_to_their_defaults() {
     let plane = Setup::writer(&server, 1).start();
     let (maker, other) = (plane.client().await, plane.client().await);
     let look = "SHOW plpgsql.print_strict_params";
-    maker
-        .simple_query("SET plpgsql.print_strict_params = on")
-        .await
-        .unwrap();
+    run(&maker, "SET plpgsql.print_strict_params = on").await;
     assert_eq!(
         (one(&other, look).await, one(&maker, look).await),
         ("off".into(), "on".into())
     );
-    maker
-        .simple_query("RESET plpgsql.print_strict_params")
-        .await
-        .unwrap();
+    run(&maker, "RESET plpgsql.print_strict_params").await;
     assert_eq!(
         (one(&other, look).await, one(&maker, look).await),
         ("off".into(), "off".into())

@@ -5,19 +5,13 @@ use futures::SinkExt as _;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_wire::pgsql::frontend;
 
-use crate::bytes::Raw;
-use crate::phases::{ask, batch};
-use crate::support::{in_front_of_server, one, told};
+use crate::bytes::{Raw, run_unnamed};
+use crate::support::{in_front_of_server, one, run, told};
 
 #[tokio::test]
 async fn queries_and_executions_are_counted_with_their_rows() {
     let (_server, plane) = in_front_of_server(4);
-    plane
-        .client()
-        .await
-        .simple_query("CREATE TABLE counted (v int)")
-        .await
-        .unwrap();
+    run(&plane.client().await, "CREATE TABLE counted (v int)").await;
     let work = |client: i32| {
         let plane = &plane;
         async move {
@@ -87,11 +81,8 @@ async fn queries_and_executions_are_counted_with_their_rows() {
 async fn what_follows_a_copy_is_counted() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE copied (v int)")
-        .await
-        .unwrap();
-    client.simple_query("BEGIN").await.unwrap();
+    run(&client, "CREATE TABLE copied (v int)").await;
+    run(&client, "BEGIN").await;
     for _ in 0..3 {
         let mut sink = Box::pin(
             client
@@ -108,7 +99,7 @@ async fn what_follows_a_copy_is_counted() {
             1
         );
     }
-    client.simple_query("COMMIT").await.unwrap();
+    run(&client, "COMMIT").await;
     let rows = plane.plane.digests(Protocol::Pgsql, true).await;
     let count = |text: &str| {
         rows.iter()
@@ -127,11 +118,14 @@ async fn what_follows_a_copy_is_counted() {
 async fn a_portal_that_was_not_bound_counts_for_no_other_statement() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "BEGIN; DECLARE c CURSOR FOR VALUES (1), (2), (3)").await;
-    assert_eq!(raw.tags().await, "CCZT");
+    assert_eq!(
+        raw.ask("BEGIN; DECLARE c CURSOR FOR VALUES (1), (2), (3)")
+            .await,
+        "CCZT"
+    );
     raw.send(|out| {
         frontend::execute(out, b"c", 0);
-        batch(out, "SELECT 1");
+        run_unnamed(out, "SELECT 1");
         frontend::sync(out);
     })
     .await;

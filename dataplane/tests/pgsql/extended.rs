@@ -2,9 +2,9 @@
 
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
-use crate::bytes::Raw;
-use crate::phases::{ask, read};
-use crate::support::{in_front_of_server, one, told};
+use crate::bytes::{Raw, run_prepared};
+use crate::phases::outcome;
+use crate::support::{in_front_of_server, one, run, told, value};
 
 #[tokio::test]
 async fn statements_of_two_clients_share_one_connection() {
@@ -14,26 +14,9 @@ async fn statements_of_two_clients_share_one_connection() {
     let twice = second.prepare("SELECT $1::int * 2").await.unwrap();
     let again = second.prepare("SELECT $1::int + 1").await.unwrap();
     for i in 0..20 {
-        assert_eq!(
-            first.query_one(&add, &[&i]).await.unwrap().get::<_, i32>(0),
-            i + 1
-        );
-        assert_eq!(
-            second
-                .query_one(&twice, &[&i])
-                .await
-                .unwrap()
-                .get::<_, i32>(0),
-            i * 2
-        );
-        assert_eq!(
-            second
-                .query_one(&again, &[&i])
-                .await
-                .unwrap()
-                .get::<_, i32>(0),
-            i + 1
-        );
+        assert_eq!(value::<i32>(&first, &add, &[&i]).await, i + 1);
+        assert_eq!(value::<i32>(&second, &twice, &[&i]).await, i * 2);
+        assert_eq!(value::<i32>(&second, &again, &[&i]).await, i + 1);
     }
     assert_eq!(plane.opened(), 1);
 }
@@ -42,8 +25,12 @@ async fn statements_of_two_clients_share_one_connection() {
 async fn one_text_is_another_statement_in_another_encoding() {
     let (_server, plane) = in_front_of_server(1);
     let (mut latin, mut utf8) = (Raw::login(&plane).await, Raw::login(&plane).await);
-    ask(&mut latin, "SET client_encoding TO 'LATIN1'").await;
-    assert_eq!(read(&mut latin, 1).await.0, "CSZI");
+    assert_eq!(
+        outcome(&mut latin, "SET client_encoding TO 'LATIN1'")
+            .await
+            .0,
+        "CSZI"
+    );
     for (is_latin, length) in [(false, b'1'), (true, b'2'), (false, b'1')] {
         let raw = if is_latin { &mut latin } else { &mut utf8 };
         raw.send(|out| {
@@ -53,19 +40,15 @@ async fn one_text_is_another_statement_in_another_encoding() {
                 "SELECT length('\u{e9}')::text".as_bytes(),
                 b"",
             );
-            frontend::bind(out, b"", b"named", b"\0\0\0\0\0\0");
-            frontend::execute(out, b"", 0);
+            run_prepared(out, b"named");
             frontend::close(out, Target::Statement, b"named");
             frontend::sync(out);
         })
         .await;
         let mut row = None;
-        while let Some((tag, body)) = raw.next().await {
+        for (tag, body) in raw.messages().await {
             if tag == b'D' {
                 row = body.last().copied();
-            }
-            if tag == b'Z' {
-                break;
             }
         }
         assert_eq!(row, Some(length));
@@ -79,24 +62,10 @@ async fn statements_are_prepared_again_on_another_connection() {
     let (first, second) = (plane.client().await, plane.client().await);
     let statement = first.prepare("SELECT $1::int + 1").await.unwrap();
     // The connection that holds it is taken away.
-    second.simple_query("BEGIN").await.unwrap();
-    assert_eq!(
-        first
-            .query_one(&statement, &[&1])
-            .await
-            .unwrap()
-            .get::<_, i32>(0),
-        2
-    );
-    second.simple_query("ROLLBACK").await.unwrap();
-    assert_eq!(
-        first
-            .query_one(&statement, &[&2])
-            .await
-            .unwrap()
-            .get::<_, i32>(0),
-        3
-    );
+    run(&second, "BEGIN").await;
+    assert_eq!(value::<i32>(&first, &statement, &[&1]).await, 2);
+    run(&second, "ROLLBACK").await;
+    assert_eq!(value::<i32>(&first, &statement, &[&2]).await, 3);
 }
 
 #[tokio::test]
@@ -111,12 +80,7 @@ async fn pipelined_batches_are_answered_in_order() {
             if i % 10 == 9 {
                 told(&client.query_one(bad, &[&0]).await.unwrap_err()).0
             } else {
-                client
-                    .query_one(statement, &[&i])
-                    .await
-                    .unwrap()
-                    .get::<_, i32>(0)
-                    .to_string()
+                value::<i32>(client, statement, &[&i]).await.to_string()
             }
         }
     }))
@@ -137,10 +101,7 @@ async fn pipelined_batches_are_answered_in_order() {
 async fn errors_in_transactions_and_unknown_statements() {
     let (_server, plane) = in_front_of_server(1);
     let mut client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE e (i int PRIMARY KEY)")
-        .await
-        .unwrap();
+    run(&client, "CREATE TABLE e (i int PRIMARY KEY)").await;
     let insert = client.prepare("INSERT INTO e VALUES ($1)").await.unwrap();
     let transaction = client.transaction().await.unwrap();
     transaction.execute(&insert, &[&1]).await.unwrap();
@@ -154,11 +115,7 @@ async fn errors_in_transactions_and_unknown_statements() {
     );
     transaction.rollback().await.unwrap();
     assert_eq!(
-        client
-            .query_one("SELECT count(*) FROM e", &[])
-            .await
-            .unwrap()
-            .get::<_, i64>(0),
+        value::<i64>(&client, "SELECT count(*) FROM e", &[]).await,
         0
     );
     assert_eq!(
@@ -166,7 +123,7 @@ async fn errors_in_transactions_and_unknown_statements() {
         "42703"
     );
     assert_eq!(one(&client, "SELECT 1").await, "1");
-    client.simple_query("DEALLOCATE ALL").await.unwrap();
+    run(&client, "DEALLOCATE ALL").await;
     let (code, text) = told(&client.execute(&insert, &[&3]).await.unwrap_err());
     assert!(
         code == "26000"
@@ -180,16 +137,10 @@ async fn errors_in_transactions_and_unknown_statements() {
 async fn plans_are_made_anew_when_tables_change() {
     let (server, plane) = in_front_of_server(1);
     let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE s (a int); INSERT INTO s VALUES (1)")
-        .await
-        .unwrap();
+    run(&client, "CREATE TABLE s (a int); INSERT INTO s VALUES (1)").await;
     let old = client.prepare("SELECT * FROM s").await.unwrap();
     assert_eq!(client.query_one(&old, &[]).await.unwrap().len(), 1);
-    client
-        .simple_query("ALTER TABLE s ADD b int")
-        .await
-        .unwrap();
+    run(&client, "ALTER TABLE s ADD b int").await;
     let newcomer = plane.client().await;
     assert_eq!(
         newcomer
@@ -233,10 +184,7 @@ async fn plans_are_made_anew_when_tables_change() {
 async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let (first, second) = (plane.client().await, plane.client().await);
-    first
-        .simple_query("CREATE TABLE s (a int); INSERT INTO s VALUES (1)")
-        .await
-        .unwrap();
+    run(&first, "CREATE TABLE s (a int); INSERT INTO s VALUES (1)").await;
     let (all, a) = (
         first.prepare("SELECT * FROM s").await.unwrap(),
         first.prepare("SELECT a FROM s").await.unwrap(),
@@ -245,12 +193,9 @@ async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
         .prepare("INSERT INTO s (a) VALUES (2) RETURNING *")
         .await
         .unwrap();
-    second
-        .simple_query("ALTER TABLE s ADD b int")
-        .await
-        .unwrap();
+    run(&second, "ALTER TABLE s ADD b int").await;
     // The connection that holds them is taken away.
-    second.simple_query("BEGIN").await.unwrap();
+    run(&second, "BEGIN").await;
     for _ in 0..2 {
         for changed in [&all, &insert] {
             let (code, text) = told(&first.query_one(changed, &[]).await.unwrap_err());
@@ -259,7 +204,7 @@ async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
                 ("0A000", "cached plan must not change result type")
             );
         }
-        assert_eq!(first.query_one(&a, &[]).await.unwrap().get::<_, i32>(0), 1);
+        assert_eq!(value::<i32>(&first, &a, &[]).await, 1);
     }
     assert_eq!(
         one(&first, "SELECT count(*) FROM s").await,
@@ -268,7 +213,7 @@ async fn nobody_gets_other_rows_than_he_was_told_of_on_another_connection() {
     );
     let anew = first.prepare("SELECT * FROM s").await.unwrap();
     assert_eq!(first.query_one(&anew, &[]).await.unwrap().len(), 2);
-    second.simple_query("ROLLBACK").await.unwrap();
+    run(&second, "ROLLBACK").await;
     assert_eq!(plane.opened(), 2);
 }
 
@@ -299,16 +244,9 @@ async fn a_long_parameter_is_streamed() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
     let length = client.prepare("SELECT length($1::bytea)").await.unwrap();
-    let value = vec![7_u8; 5_000_000];
+    let long = vec![7_u8; 5_000_000];
     for _ in 0..3 {
-        assert_eq!(
-            client
-                .query_one(&length, &[&value])
-                .await
-                .unwrap()
-                .get::<_, i32>(0),
-            5_000_000
-        );
+        assert_eq!(value::<i32>(&client, &length, &[&long]).await, 5_000_000);
     }
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }

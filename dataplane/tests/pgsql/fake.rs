@@ -12,6 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use crate::bytes::copy_data;
 use crate::support::until;
 
 /// The server. Texts of statements: `begin`, `commit`, `rollback` do as they say; `… hang` is never answered; `select half` answers with one of two rows,
@@ -234,7 +235,7 @@ impl Session {
             "copy t from stdin" => out.extend_from_slice(b"G\0\0\0\x07\0\0\0"),
             "copy t to stdout" => {
                 out.extend_from_slice(b"H\0\0\0\x07\0\0\0");
-                frame::encode(&mut out, b'd', |out| out.extend_from_slice(b"1\n"));
+                copy_data(&mut out, b"1\n");
             }
             "alien" => backend::bind_complete(&mut out),
             "select bye" => ErrorFields::fatal(

@@ -8,18 +8,8 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::{frame, frontend};
 use quorumsql_wire::sql::spooky_hash64;
 
-use crate::bytes::Raw;
+use crate::bytes::{Raw, run_prepared, run_unnamed};
 use crate::support::Setup;
-
-fn bind_and_execute(out: &mut Vec<u8>, name: &[u8]) {
-    frontend::bind(out, b"", name, &[0; 6]);
-    frontend::execute(out, b"", 0);
-}
-
-fn run(out: &mut Vec<u8>, sql: &[u8]) {
-    frontend::parse(out, b"", sql, b"");
-    bind_and_execute(out, b"");
-}
 
 /// A call of the function with this number, with the arguments 1 and 2.
 fn call(out: &mut Vec<u8>, number: u32) {
@@ -57,7 +47,7 @@ async fn no_message_runs_what_is_not_listed() {
             "what is prepared without a server",
             |out| {
                 frontend::parse(out, b"b", b"BEGIN", b"");
-                bind_and_execute(out, b"b");
+                run_prepared(out, b"b");
                 frontend::sync(out);
             },
             "1EZI",
@@ -65,8 +55,8 @@ async fn no_message_runs_what_is_not_listed() {
         (
             "the second statement of a batch",
             |out| {
-                run(out, b"INSERT INTO t VALUES (1)");
-                run(out, b"DROP TABLE t");
+                run_unnamed(out, "INSERT INTO t VALUES (1)");
+                run_unnamed(out, "DROP TABLE t");
                 frontend::sync(out);
             },
             "12CEZI",
@@ -74,7 +64,7 @@ async fn no_message_runs_what_is_not_listed() {
         (
             "a Query that ends a batch",
             |out| {
-                run(out, b"INSERT INTO t VALUES (2)");
+                run_unnamed(out, "INSERT INTO t VALUES (2)");
                 frontend::query(out, b"DROP TABLE t");
             },
             "12CEZI",

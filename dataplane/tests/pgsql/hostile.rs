@@ -15,8 +15,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{frame, frontend, startup};
 
 use crate::bytes::Raw;
-use crate::phases::ask;
-use crate::support::{Setup, WRITER, quick};
+use crate::support::{in_front_of_script, quick};
 
 const ROW: &[u8] = b"D\0\0\0\x0b\0\x01\0\0\0\x01";
 const READY: &[u8] = b"Z\0\0\0\x05I";
@@ -168,8 +167,7 @@ fn serve(
 
 /// Tags that a client reads until it is ready, or closed (`.`).
 async fn answer(client: &mut Raw) -> String {
-    ask(client, "SELECT 1").await;
-    let tags = client.tags().await;
+    let tags = client.ask("SELECT 1").await;
     if tags.ends_with("ZI") {
         tags
     } else {
@@ -186,13 +184,7 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
             default_query_timeout: Duration::from_millis(500),
             ..quick()
         };
-        let plane = Setup {
-            servers: vec![(WRITER, server.port, 1)],
-            variables: Some(variables),
-            ..Setup::default()
-        }
-        .without_catalog()
-        .start();
+        let plane = in_front_of_script(server.port, 1, variables);
         let (mut victim, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
         let _seen = answer(&mut victim).await;
         assert_eq!(answer(&mut other).await, "CZI", "{name}");
@@ -208,13 +200,7 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
 #[tokio::test]
 async fn an_error_without_sqlstate_is_an_error() {
     let server = Hostile::start(&[], &[b"E\0\0\0\x09Mno\0\0", READY]);
-    let plane = Setup {
-        servers: vec![(WRITER, server.port, 1)],
-        variables: Some(quick()),
-        ..Setup::default()
-    }
-    .without_catalog()
-    .start();
+    let plane = in_front_of_script(server.port, 1, quick());
     let mut client = Raw::login(&plane).await;
     assert_eq!(
         (answer(&mut client).await, answer(&mut client).await),
@@ -231,13 +217,7 @@ async fn a_login_at_a_hostile_server_is_given_up() {
             connect_retries_on_failure: 3,
             ..quick()
         };
-        let plane = Setup {
-            servers: vec![(WRITER, server.port, 1)],
-            variables: Some(variables),
-            ..Setup::default()
-        }
-        .without_catalog()
-        .start();
+        let plane = in_front_of_script(server.port, 1, variables);
         let mut client = Raw::login(&plane).await;
         assert_eq!(
             answer(&mut client).await,
@@ -251,13 +231,7 @@ async fn a_login_at_a_hostile_server_is_given_up() {
 #[tokio::test]
 async fn published_attacks_of_clients_find_nothing() {
     let server = Hostile::start(&[], &[b"C\0\0\0\x0dSELECT 1\0", READY]);
-    let plane = Setup {
-        servers: vec![(WRITER, server.port, 1)],
-        variables: Some(quick()),
-        ..Setup::default()
-    }
-    .without_catalog()
-    .start();
+    let plane = in_front_of_script(server.port, 1, quick());
     let start = |parameters: &[(&str, &str)]| {
         let mut out = Vec::new();
         startup::startup_message(
@@ -293,7 +267,7 @@ async fn published_attacks_of_clients_find_nothing() {
         ),
     ];
     for (name, bytes) in attacks {
-        let mut raw = Raw::open(&plane).await;
+        let mut raw = Raw::open(plane.port).await;
         raw.send(|out| out.extend_from_slice(&bytes)).await;
         // A client that waits for nothing more: the node answers or closes, and holds nothing of it.
         drop(raw);
@@ -304,7 +278,7 @@ async fn published_attacks_of_clients_find_nothing() {
 
 /// CVE-2026-107350: the second packet's user was logged in with the first one's password.
 async fn second_start_up_packet(plane: &crate::support::Plane) {
-    let mut raw = Raw::open(plane).await;
+    let mut raw = Raw::open(plane.port).await;
     raw.send(|out| startup::startup_message(out, [("user", "demo"), ("database", "nowhere")]))
         .await;
     let (_, challenge) = raw.next().await.expect("a request for a password");

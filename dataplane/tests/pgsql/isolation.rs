@@ -3,7 +3,7 @@
 use quorumsql_wire::pgsql::frame;
 
 use crate::bytes::Raw;
-use crate::support::{in_front_of_server, one, told};
+use crate::support::{in_front_of_server, one, run, sqlstate, told};
 
 #[tokio::test]
 async fn a_plain_set_follows_its_client_without_a_pin() {
@@ -15,10 +15,7 @@ async fn a_plain_set_follows_its_client_without_a_pin() {
         "SHOW DateStyle",
         "SHOW app.tenant",
     ];
-    second
-        .simple_query("SET app.tenant = 'other'")
-        .await
-        .unwrap();
+    run(&second, "SET app.tenant = 'other'").await;
     let mut theirs = Vec::new();
     for look in looks {
         theirs.push(one(&second, look).await);
@@ -29,18 +26,9 @@ async fn a_plain_set_follows_its_client_without_a_pin() {
         "SET datestyle = ISO, DMY",
         "SET app.tenant = 'it''s'",
     ] {
-        first.simple_query(set).await.unwrap();
+        run(&first, set).await;
     }
-    assert_eq!(
-        told(
-            &first
-                .simple_query("SET work_mem = nonsense")
-                .await
-                .unwrap_err()
-        )
-        .0,
-        "22023"
-    );
+    assert_eq!(sqlstate(&first, "SET work_mem = nonsense").await, "22023");
     for _ in 0..3 {
         for ((look, mine), theirs) in looks
             .iter()
@@ -56,7 +44,7 @@ async fn a_plain_set_follows_its_client_without_a_pin() {
         2,
         "one for each client before it has named app.tenant"
     );
-    first.simple_query("DISCARD ALL").await.unwrap();
+    run(&first, "DISCARD ALL").await;
     assert_eq!(one(&first, "SHOW work_mem").await, "4MB");
 }
 
@@ -66,11 +54,8 @@ async fn discard_all_unpins() {
     let mut config = plane.config();
     config.application_name("keeper");
     let first = crate::support::connect(&config).await.unwrap();
-    first
-        .simple_query("SET work_mem = '8MB'; CREATE TEMP TABLE t (i int)")
-        .await
-        .unwrap();
-    first.simple_query("DISCARD ALL").await.unwrap();
+    run(&first, "SET work_mem = '8MB'; CREATE TEMP TABLE t (i int)").await;
+    run(&first, "DISCARD ALL").await;
     let second = plane.client().await;
     assert_eq!(one(&second, "SHOW work_mem").await, "4MB");
     assert_eq!(one(&first, "SHOW application_name").await, "keeper");
@@ -80,14 +65,8 @@ async fn discard_all_unpins() {
 async fn a_transaction_that_its_client_leaves_is_rolled_back() {
     let (_server, plane) = in_front_of_server(1);
     let first = plane.client().await;
-    first
-        .simple_query("CREATE TABLE left_open (i int)")
-        .await
-        .unwrap();
-    first
-        .simple_query("BEGIN; INSERT INTO left_open VALUES (1)")
-        .await
-        .unwrap();
+    run(&first, "CREATE TABLE left_open (i int)").await;
+    run(&first, "BEGIN; INSERT INTO left_open VALUES (1)").await;
     drop(first);
     let second = plane.client().await;
     assert_eq!(one(&second, "SELECT count(*) FROM left_open").await, "0");
@@ -106,9 +85,9 @@ async fn notifications_reach_an_idle_listener() {
             }
         }
     });
-    client.simple_query("LISTEN news").await.unwrap();
+    run(&client, "LISTEN news").await;
     let other = plane.client().await;
-    other.simple_query("NOTIFY news, 'hello'").await.unwrap();
+    run(&other, "NOTIFY news, 'hello'").await;
     assert_eq!(notifications.recv().await.unwrap(), "hello");
 }
 
@@ -116,13 +95,13 @@ async fn notifications_reach_an_idle_listener() {
 async fn a_waiter_gets_the_connection_when_a_transaction_ends() {
     let (_server, plane) = in_front_of_server(1);
     let (first, second) = (plane.client().await, plane.client().await);
-    first.simple_query("BEGIN").await.unwrap();
+    run(&first, "BEGIN").await;
     let waiting = one(&second, "SELECT 5");
     let ending = first.simple_query("COMMIT");
     let (value, ended) = tokio::join!(waiting, ending);
     ended.unwrap();
     assert_eq!(value, "5");
-    first.simple_query("BEGIN").await.unwrap();
+    run(&first, "BEGIN").await;
     let (code, text) = told(&second.simple_query("SELECT 6").await.unwrap_err());
     assert_eq!(code, "08001");
     assert!(
@@ -135,34 +114,17 @@ async fn a_waiter_gets_the_connection_when_a_transaction_ends() {
 #[tokio::test]
 async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
     let (_server, plane) = in_front_of_server(1);
-    let used = || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-    };
     let other = plane.client().await;
     let make = "CREATE FUNCTION hide() RETURNS text LANGUAGE sql AS $$SELECT set_config('work_mem', '8MB', false)$$";
-    other.simple_query(make).await.unwrap();
-    let hide: u32 = one(&other, "SELECT 'hide'::regproc::oid")
-        .await
-        .parse()
-        .unwrap();
-    let set_config: u32 = one(&other, "SELECT 'set_config'::regproc::oid")
-        .await
-        .parse()
-        .unwrap();
-    let lo_creat: u32 = one(&other, "SELECT 'lo_creat'::regproc::oid")
-        .await
-        .parse()
-        .unwrap();
+    run(&other, make).await;
+    let oid = async |function: &str| -> u32 {
+        let sql = format!("SELECT '{function}'::regproc::oid");
+        one(&other, &sql).await.parse().unwrap()
+    };
     for (number, arguments, keeps) in [
-        (hide, &[][..], 1),
-        (set_config, &["work_mem", "8MB", "f"], 1),
-        (lo_creat, &["-1"], 0),
+        (oid("hide").await, &[][..], 1),
+        (oid("set_config").await, &["work_mem", "8MB", "f"], 1),
+        (oid("lo_creat").await, &["-1"], 0),
     ] {
         let mut raw = Raw::login(&plane).await;
         raw.send(|out| {
@@ -178,7 +140,7 @@ async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
         })
         .await;
         assert_eq!(
-            (raw.tags().await, used()),
+            (raw.tags().await, plane.used()),
             ("VZI".into(), keeps),
             "{arguments:?}"
         );
@@ -192,16 +154,14 @@ async fn what_a_function_call_leaves_is_seen_by_nobody_else() {
 async fn a_function_is_called_first_in_a_failed_transaction() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
-    client
-        .simple_query("CREATE FUNCTION five() RETURNS int LANGUAGE sql AS 'SELECT 5'")
-        .await
-        .unwrap();
-    client.simple_query("BEGIN").await.unwrap();
+    run(
+        &client,
+        "CREATE FUNCTION five() RETURNS int LANGUAGE sql AS 'SELECT 5'",
+    )
+    .await;
+    run(&client, "BEGIN").await;
     client.simple_query("SELECT 1/0").await.unwrap_err();
-    assert_eq!(
-        told(&client.simple_query("SELECT five()").await.unwrap_err()).0,
-        "25P02"
-    );
-    client.simple_query("ROLLBACK").await.unwrap();
+    assert_eq!(sqlstate(&client, "SELECT five()").await, "25P02");
+    run(&client, "ROLLBACK").await;
     assert_eq!(one(&client, "SELECT five()").await, "5");
 }

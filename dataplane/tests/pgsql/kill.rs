@@ -1,15 +1,13 @@
 //! `pg_terminate_backend` and `pg_cancel_backend` of the ids that drivers show.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend;
 
-use crate::bytes::Raw;
-use crate::support::{Plane, Setup, config_at, connect, one, told, until};
+use crate::bytes::{Raw, run_unnamed};
+use crate::support::{
+    Plane, SLEEPERS, Setup, config_at, connect, directly, one, run, sqlstate, until, value,
+};
 
 #[tokio::test]
 async fn a_session_is_ended_by_the_id_that_its_driver_shows() {
@@ -33,25 +31,10 @@ async fn login(plane: &Plane) -> (Raw, i32) {
     (raw, id)
 }
 
-async fn run(raw: &mut Raw, sql: &str) -> String {
-    raw.send(|out| frontend::query(out, sql.as_bytes())).await;
-    raw.tags().await
-}
-
 async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgres, plane: &Plane) {
     let ((mut victim, id), killer) = (login(plane).await, plane.client().await);
-    let sleeping = || {
-        server
-            .root(
-                "demo",
-                "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
-            )
-            .trim()
-            == "1"
-    };
-    victim
-        .send(|out| frontend::query(out, b"SELECT pg_sleep(60)"))
-        .await;
+    let sleeping = || directly(server, SLEEPERS) == "1";
+    victim.query("SELECT pg_sleep(60)").await;
     until("it runs", sleeping).await;
     assert_eq!(
         one(&killer, &format!("SELECT pg_cancel_backend({id})")).await,
@@ -59,22 +42,11 @@ async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgre
     );
     assert_eq!(victim.tags().await, "TEZI");
 
-    assert_eq!(
-        run(&mut victim, "BEGIN; INSERT INTO t VALUES (1)").await,
-        "CCZT"
-    );
-    victim
-        .send(|out| frontend::query(out, b"SELECT pg_sleep(60)"))
-        .await;
+    assert_eq!(victim.ask("BEGIN; INSERT INTO t VALUES (1)").await, "CCZT");
+    victim.query("SELECT pg_sleep(60)").await;
     until("it runs", sleeping).await;
-    killer.batch_execute("BEGIN").await.unwrap();
-    assert!(
-        killer
-            .query_one("SELECT pg_terminate_backend($1)", &[&id])
-            .await
-            .unwrap()
-            .get::<_, bool>(0)
-    );
+    run(&killer, "BEGIN").await;
+    assert!(value::<bool>(&killer, "SELECT pg_terminate_backend($1)", &[&id]).await);
     assert_eq!(victim.last_words().await.0, "57P01");
     until("the server has stopped it", || !sleeping()).await;
     assert_eq!(one(&killer, "SELECT count(*) FROM t").await, "0");
@@ -116,7 +88,7 @@ async fn each_row_tells_of_its_own_session(plane: &Plane) {
         [first.last_words().await.0, second.last_words().await.0],
         ["57P01", "57P01"]
     );
-    assert_eq!(run(&mut spared, "SELECT 1").await, "TDCZI");
+    assert_eq!(spared.ask("SELECT 1").await, "TDCZI");
 }
 
 /// The first statement of the batch makes the call, and has no row.
@@ -125,9 +97,7 @@ async fn no_row_of_another_statement_is_changed(plane: &Plane) {
     let call = format!("SELECT pg_cancel_backend(n) FROM unnest(ARRAY[{id}]) n OFFSET 1");
     let batch = |out: &mut Vec<u8>| {
         for sql in [&call, "SELECT false"] {
-            frontend::parse(out, b"", sql.as_bytes(), b"");
-            frontend::bind(out, b"", b"", &[0; 6]);
-            frontend::execute(out, b"", 0);
+            run_unnamed(out, sql);
         }
         frontend::sync(out);
     };
@@ -156,20 +126,15 @@ async fn who_may_not_ends_nobody(server: &Postgres, plane: &Plane) {
         "REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC",
     );
     let killer = plane.client().await;
-    killer.batch_execute("SET ROLE guest").await.unwrap();
+    run(&killer, "SET ROLE guest").await;
     assert_eq!(
-        told(&killer.simple_query(&call).await.unwrap_err()).0,
+        sqlstate(&killer, &call).await,
         "42501",
         "the server forbids the call"
     );
 
     victim
-        .send(|out| {
-            frontend::query(
-                out,
-                format!("SELECT pg_terminate_backend({})", id ^ 1 << 23).as_bytes(),
-            )
-        })
+        .query(&format!("SELECT pg_terminate_backend({})", id ^ 1 << 23))
         .await;
     let (_columns, (tag, warning)) = (victim.next().await, victim.next().await.unwrap());
     assert_eq!(tag, b'N');
@@ -183,7 +148,7 @@ async fn who_may_not_ends_nobody(server: &Postgres, plane: &Plane) {
 async fn a_session_ends_itself(plane: &Plane) {
     let (mut raw, id) = login(plane).await;
     assert_eq!(
-        run(&mut raw, &format!("SELECT pg_terminate_backend({id})")).await,
+        raw.ask(&format!("SELECT pg_terminate_backend({id})")).await,
         "TE"
     );
 }

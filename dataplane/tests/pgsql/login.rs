@@ -5,7 +5,7 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::scram::Verifier;
 use tokio_postgres::NoTls;
 
-use crate::support::{Setup, connect, in_front_of_server, one, told};
+use crate::support::{Setup, connect, in_front_of_server, one, run, told};
 
 #[tokio::test]
 async fn clear_scram_and_md5_passwords_log_in() {
@@ -144,7 +144,7 @@ async fn clients_are_let_in_while_no_server_answers() {
 
     // A full pool after a LOAD.
     let holder = plane.client().await;
-    holder.batch_execute("BEGIN; SELECT 1").await.unwrap();
+    run(&holder, "BEGIN; SELECT 1").await;
     let mut config = (*plane.plane.config()).clone();
     config.index += 1;
     plane.plane.swap(RuntimeState {

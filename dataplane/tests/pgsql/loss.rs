@@ -4,12 +4,11 @@ use quorumsql_dataplane::config::ServerStatus;
 use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 use tokio_postgres::Client;
 
 use crate::bytes::Raw;
-use crate::support::{Plane, Setup, in_front_of_server, one, told, until};
+use crate::support::{Plane, Setup, directly, in_front_of_server, one, run, sqlstate, told, until};
 
 const KILL: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo' AND pid <> pg_backend_pid()";
 
@@ -20,13 +19,10 @@ async fn an_idle_connection_that_died_is_replaced() {
     for _ in 0..3 {
         assert_eq!(one(&client, "SELECT 1").await, "1");
         let _killed = server.root("demo", KILL);
-        while server
-            .root(
-                "demo",
-                "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'",
-            )
-            .trim()
-            != "0"
+        while directly(
+            &server,
+            "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'",
+        ) != "0"
         {}
     }
     assert_eq!(one(&client, "SELECT 1").await, "1");
@@ -40,7 +36,7 @@ async fn a_running_statement_fails_and_the_session_goes_on() {
     let kill = tokio::task::spawn_blocking({
         let sql = format!("{KILL} AND query LIKE 'SELECT pg_sleep%' AND state = 'active'");
         move || {
-            while server.root("demo", &sql).trim() != "t" {}
+            while directly(&server, &sql) != "t" {}
             server
         }
     });
@@ -58,28 +54,25 @@ async fn a_running_statement_fails_and_the_session_goes_on() {
 
 const ROLLED_BACK: &str = "40001";
 
+/// A server with the empty table `lost`, a plane and the client that has created the table.
+async fn start_with_table() -> (Postgres, Plane, Client) {
+    let (server, plane) = in_front_of_server(2);
+    let client = plane.client().await;
+    run(&client, "CREATE TABLE lost (i int)").await;
+    (server, plane, client)
+}
+
 /// Begins a transaction that writes, and has its server taken away.
 async fn lose_a_transaction(server: &Postgres, plane: &Plane, client: &Client) {
-    client
-        .simple_query("BEGIN")
-        .await
-        .expect("a transaction begins");
-    client
-        .simple_query("INSERT INTO lost VALUES (1)")
-        .await
-        .expect("a row is written");
+    run(client, "BEGIN").await;
+    run(client, "INSERT INTO lost VALUES (1)").await;
     let _killed = server.root("demo", KILL);
     until("the loss is noticed", || plane.used() == 0).await;
 }
 
 #[tokio::test]
 async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
-    let (server, plane) = in_front_of_server(2);
-    let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE lost (i int)")
-        .await
-        .unwrap();
+    let (server, plane, client) = start_with_table().await;
     lose_a_transaction(&server, &plane, &client).await;
     let (code, text) = told(&client.simple_query("SELECT 2").await.unwrap_err());
     assert_eq!(
@@ -93,22 +86,14 @@ async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
         told(&client.query("SELECT 2", &[]).await.unwrap_err()).0,
         "25P02"
     );
-    assert_eq!(
-        told(&client.simple_query("SAVEPOINT s").await.unwrap_err()).0,
-        "25P02"
-    );
-    client.simple_query("ROLLBACK").await.unwrap();
+    assert_eq!(sqlstate(&client, "SAVEPOINT s").await, "25P02");
+    run(&client, "ROLLBACK").await;
     assert_eq!(one(&client, "SELECT 3").await, "3");
 }
 
 #[tokio::test]
 async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
-    let (server, plane) = in_front_of_server(2);
-    let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE lost (i int)")
-        .await
-        .unwrap();
+    let (server, plane, client) = start_with_table().await;
     for commit in [
         "COMMIT",
         "END",
@@ -117,11 +102,7 @@ async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
         "PREPARE TRANSACTION 'x'",
     ] {
         lose_a_transaction(&server, &plane, &client).await;
-        assert_eq!(
-            told(&client.simple_query(commit).await.unwrap_err()).0,
-            ROLLED_BACK,
-            "{commit}"
-        );
+        assert_eq!(sqlstate(&client, commit).await, ROLLED_BACK, "{commit}");
         assert_eq!(
             one(&client, "SELECT count(*) FROM lost").await,
             "0",
@@ -147,42 +128,28 @@ async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
         "prepared before"
     );
     lose_a_transaction(&server, &plane, &client).await;
+    assert_eq!(sqlstate(&client, "SELECT 1").await, ROLLED_BACK);
     assert_eq!(
-        told(&client.simple_query("SELECT 1").await.unwrap_err()).0,
-        ROLLED_BACK
-    );
-    assert_eq!(
-        told(&client.simple_query("COMMIT").await.unwrap_err()).0,
+        sqlstate(&client, "COMMIT").await,
         ROLLED_BACK,
         "also for who has not listened"
     );
     lose_a_transaction(&server, &plane, &client).await;
-    client.simple_query("ROLLBACK").await.unwrap();
+    run(&client, "ROLLBACK").await;
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
 }
 
 #[tokio::test]
 async fn a_commit_behind_offline_hard_is_an_error() {
-    let (_server, plane) = in_front_of_server(2);
-    let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE lost (i int)")
-        .await
-        .unwrap();
+    let (_server, plane, client) = start_with_table().await;
     for is_told in [true, false] {
-        client.simple_query("BEGIN").await.unwrap();
-        client
-            .simple_query("INSERT INTO lost VALUES (1)")
-            .await
-            .unwrap();
+        run(&client, "BEGIN").await;
+        run(&client, "INSERT INTO lost VALUES (1)").await;
         plane.set_status(ServerStatus::OfflineHard);
         if is_told {
             until("the connection is cut", || plane.used() == 0).await;
         }
-        assert_eq!(
-            told(&client.simple_query("COMMIT").await.unwrap_err()).0,
-            ROLLED_BACK
-        );
+        assert_eq!(sqlstate(&client, "COMMIT").await, ROLLED_BACK);
         plane.set_status(ServerStatus::Online);
     }
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
@@ -192,10 +159,7 @@ async fn a_commit_behind_offline_hard_is_an_error() {
 async fn a_pinned_session_ends_with_its_connection() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client
-        .simple_query("CREATE TEMP TABLE t (i int)")
-        .await
-        .unwrap();
+    run(&client, "CREATE TEMP TABLE t (i int)").await;
     let _killed = server.root("demo", KILL);
     let error = client.simple_query("SELECT * FROM t").await.unwrap_err();
     if let Some(told) = error.as_db_error() {
@@ -224,8 +188,7 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
         })
         .start();
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"SELECT 1")).await;
-    assert_eq!(raw.tags().await, "TDCZI");
+    assert_eq!(raw.ask("SELECT 1").await, "TDCZI");
     let _killed = server.root("demo", KILL);
     until("the loss is noticed", || plane.used() == 0).await;
     raw.send(|out| out.extend_from_slice(b"X\0\0\0\x04")).await;
@@ -235,19 +198,11 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
 /// JDBC names its ROLLBACK and uses it for the rest of the session.
 #[tokio::test]
 async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
-    let (server, plane) = in_front_of_server(2);
-    let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE lost (i int)")
-        .await
-        .unwrap();
+    let (server, plane, client) = start_with_table().await;
     lose_a_transaction(&server, &plane, &client).await;
     let rollback = client.prepare("ROLLBACK").await.unwrap();
     client.execute(&rollback, &[]).await.unwrap();
-    client
-        .simple_query("BEGIN; INSERT INTO lost VALUES (2)")
-        .await
-        .unwrap();
+    run(&client, "BEGIN; INSERT INTO lost VALUES (2)").await;
     client.execute(&rollback, &[]).await.unwrap();
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
 }
@@ -257,19 +212,15 @@ async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
 async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     let (server, plane) = in_front_of_server(2);
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"BEGIN")).await;
-    assert_eq!(raw.tags().await, "CZT");
-    let backend = server
-        .root(
-            "demo",
-            "SELECT pid FROM pg_stat_activity WHERE query = 'BEGIN'",
-        )
-        .trim()
-        .parse()
-        .unwrap();
+    assert_eq!(raw.ask("BEGIN").await, "CZT");
+    let backend = directly(
+        &server,
+        "SELECT pid FROM pg_stat_activity WHERE query = 'BEGIN'",
+    )
+    .parse()
+    .unwrap();
     signal_pid(backend, Signal::STOP);
-    raw.send(|out| frontend::query(out, b"ROLLBACK AND CHAIN"))
-        .await;
+    raw.query("ROLLBACK AND CHAIN").await;
     until("it is sent", || plane.queries() == 2).await;
     signal_pid(backend, Signal::KILL);
     assert_eq!(raw.tags().await, "EZE");
@@ -279,18 +230,15 @@ async fn a_rollback_and_chain_whose_server_is_lost_fails() {
 async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
     let (server, plane) = in_front_of_server(2);
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"SELECT 42")).await;
-    assert_eq!(raw.tags().await, "TDCZI");
-    let backend = server
-        .root(
-            "demo",
-            "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT 42'",
-        )
-        .trim()
-        .parse()
-        .unwrap();
+    assert_eq!(raw.ask("SELECT 42").await, "TDCZI");
+    let backend = directly(
+        &server,
+        "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT 42'",
+    )
+    .parse()
+    .unwrap();
     signal_pid(backend, Signal::STOP);
-    raw.send(|out| frontend::query(out, b"BEGIN")).await;
+    raw.query("BEGIN").await;
     until("it is sent", || plane.queries() == 2).await;
     [Signal::TERM, Signal::CONT]
         .into_iter()

@@ -1,4 +1,5 @@
 //! PostgreSQL clients through the data plane, in front of a real PostgreSQL 15.
+#![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod batches;
 mod bytes;
@@ -9,6 +10,8 @@ mod digests;
 mod extended;
 mod fake;
 mod firewall;
+#[path = "../fixtures/mod.rs"]
+mod fixtures;
 mod full_pool;
 mod hostile;
 mod isolation;

@@ -4,14 +4,13 @@ use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
-use crate::bytes::Raw;
-use crate::phases::ask;
+use crate::bytes::{NO_VALUES, Raw, run_prepared};
 use crate::support::{Plane, in_front_of_server};
 
 /// Everything up to ReadyForQuery: tags, errors, rows and the status.
 async fn answer(raw: &mut Raw) -> Vec<String> {
     let mut seen = Vec::new();
-    while let Some((tag, body)) = raw.next().await {
+    for (tag, body) in raw.messages().await {
         match tag {
             b'S' | b'N' => {}
             b'E' => {
@@ -24,9 +23,6 @@ async fn answer(raw: &mut Raw) -> Vec<String> {
                 String::from_utf8_lossy(&body)
             )),
             _ => seen.push((tag as char).to_string()),
-        }
-        if tag == b'Z' {
-            break;
         }
     }
     seen
@@ -46,7 +42,7 @@ fn encode(step: &Step, out: &mut Vec<u8>) {
         Step::Query(sql) => return frontend::query(out, sql.as_bytes()),
         Step::Parse(name, sql) => frontend::parse(out, name.as_bytes(), sql.as_bytes(), b""),
         Step::Run(name) => {
-            frontend::bind(out, b"", name.as_bytes(), b"\0\0\0\0\0\0");
+            frontend::bind(out, b"", name.as_bytes(), NO_VALUES);
             frontend::describe(out, Target::Statement, name.as_bytes());
             frontend::execute(out, b"", 0);
         }
@@ -156,8 +152,7 @@ async fn what_is_parsed_behind_a_discard_stays() {
                     if !sql.is_empty() {
                         frontend::parse(out, name.as_bytes(), sql.as_bytes(), b"");
                     }
-                    frontend::bind(out, b"", name.as_bytes(), b"\0\0\0\0\0\0");
-                    frontend::execute(out, b"", 0);
+                    run_prepared(out, name.as_bytes());
                     if synced {
                         frontend::sync(out);
                     }
@@ -200,7 +195,7 @@ async fn nobody_reaches_the_statement_of_another_session() {
         .send(|out| encode(&Step::Parse("mine", "SELECT 'secret'::text"), out))
         .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
-    ask(&mut other, "SELECT name FROM pg_prepared_statements").await;
+    other.query("SELECT name FROM pg_prepared_statements").await;
     let listed = answer(&mut other).await;
     let name = listed[1]
         .split_once("__qsql_")
@@ -216,7 +211,7 @@ async fn nobody_reaches_the_statement_of_another_session() {
         format!("EXPLAIN EXECUTE \"{name}\""),
         format!("PREPARE {name} AS SELECT 1"),
     ] {
-        ask(&mut other, &sql).await;
+        other.query(&sql).await;
         assert_eq!(
             answer(&mut other).await,
             [reserved.clone(), "Z I".into()],
@@ -224,11 +219,11 @@ async fn nobody_reaches_the_statement_of_another_session() {
         );
     }
     // The session has statements as text, so that names that the proxy does not know are the server's.
-    ask(&mut other, "PREPARE t AS SELECT 1").await;
+    other.query("PREPARE t AS SELECT 1").await;
     assert_eq!(answer(&mut other).await, ["C PREPARE\0", "Z I"]);
     other
         .send(|out| {
-            frontend::bind(out, b"", name.as_bytes(), b"\0\0\0\0\0\0");
+            frontend::bind(out, b"", name.as_bytes(), NO_VALUES);
             frontend::sync(out);
         })
         .await;
@@ -240,7 +235,7 @@ async fn nobody_reaches_the_statement_of_another_session() {
         })
         .await;
     assert_eq!(answer(&mut other).await, ["3", "Z I"]);
-    ask(&mut other, "DEALLOCATE ALL").await;
+    other.query("DEALLOCATE ALL").await;
     assert_eq!(answer(&mut other).await, ["C DEALLOCATE ALL\0", "Z I"]);
     owner.send(|out| encode(&Step::Run("mine"), out)).await;
     let ran = answer(&mut owner).await;

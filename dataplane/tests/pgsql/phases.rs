@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::Variables;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::bytes::Raw;
+use crate::bytes::{Raw, copy_data, copy_done, run_unnamed};
 use crate::fake::Fake;
-use crate::support::{Plane, Setup, WRITER, quick, until};
+use crate::support::{in_front_of_script, quick, until};
 
 pub(crate) const LOST: &str = "08006 Lost connection to PostgreSQL server during query";
 pub(crate) const ROLLED_BACK: &str =
@@ -20,16 +19,6 @@ pub(crate) const ABORTED: &str =
     "25P02 current transaction is aborted, commands ignored until end of transaction block";
 pub(crate) const UNKNOWN: &str =
     "08007 outcome of this transaction is unknown: the writer was lost before it answered";
-
-fn in_front_of(fake: &Fake, variables: Variables) -> Plane {
-    Setup {
-        servers: vec![(WRITER, fake.port, 2)],
-        variables: Some(variables),
-        ..Setup::default()
-    }
-    .without_catalog()
-    .start()
-}
 
 /// Tags and errors up to the `ready`-th ReadyForQuery, whose status follows its tag, or the end (`.`).
 pub(crate) async fn read(raw: &mut Raw, mut ready: usize) -> (String, Vec<String>) {
@@ -55,14 +44,10 @@ pub(crate) async fn read(raw: &mut Raw, mut ready: usize) -> (String, Vec<String
     (tags, errors)
 }
 
-pub(crate) async fn ask(raw: &mut Raw, sql: &str) {
-    raw.send(|out| frontend::query(out, sql.as_bytes())).await;
-}
-
-pub(crate) fn batch(out: &mut Vec<u8>, sql: &str) {
-    frontend::parse(out, b"", sql.as_bytes(), b"");
-    frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-    frontend::execute(out, b"", 0);
+/// Sends a Query and reads its answer as [`read`] does.
+pub(crate) async fn outcome(raw: &mut Raw, sql: &str) -> (String, Vec<String>) {
+    raw.query(sql).await;
+    read(raw, 1).await
 }
 
 /// How a phase is reached, how many ReadyForQuery are due, and what the client reads: tags and errors.
@@ -85,136 +70,123 @@ enum Then {
     Failed,
 }
 
+/// The session gets an error and goes on.
+const READ: Phase = Phase {
+    name: "a locking read waits for its first answer",
+    before: &[],
+    reach: |out| frontend::query(out, b"select for share hang"),
+    at: "select for share hang",
+    ready: 1,
+    tags: "EZI",
+    errors: &[LOST],
+    then: Some(Then::Idle),
+};
+
+/// The outcome is unknown, so the session ends.
+const WRITE: Phase = Phase {
+    name: "a write is running",
+    before: &[],
+    reach: |out| frontend::query(out, b"insert hang"),
+    at: "insert hang",
+    ready: 1,
+    tags: "E.",
+    errors: &[UNKNOWN],
+    then: None,
+};
+
 const PHASES: &[Phase] = &[
-    Phase {
-        name: "a locking read waits for its first answer",
-        before: &[],
-        reach: |out| frontend::query(out, b"select for share hang"),
-        at: "select for share hang",
-        ready: 1,
-        tags: "EZI",
-        errors: &[LOST],
-        then: Some(Then::Idle),
-    },
-    Phase {
-        name: "a write is running",
-        before: &[],
-        reach: |out| frontend::query(out, b"insert hang"),
-        at: "insert hang",
-        ready: 1,
-        tags: "E.",
-        errors: &[UNKNOWN],
-        then: None,
-    },
+    READ,
+    WRITE,
     Phase {
         name: "half a result",
-        before: &[],
         reach: |out| frontend::query(out, b"select half"),
         at: "select half",
-        ready: 1,
         tags: "TDEZI",
-        errors: &[LOST],
-        then: Some(Then::Idle),
+        ..READ
     },
     Phase {
         name: "half a row",
-        before: &[],
         reach: |out| frontend::query(out, b"select torn"),
         at: "select torn",
-        ready: 1,
         tags: "",
         errors: &[],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "a statement of a transaction",
         before: &["begin"],
         reach: |out| frontend::query(out, b"insert hang"),
         at: "insert hang",
-        ready: 1,
         tags: "EZE",
         errors: &[ROLLED_BACK],
         then: Some(Then::Failed),
+        ..READ
     },
     Phase {
         name: "COMMIT",
         before: &["begin"],
         reach: |out| frontend::query(out, b"commit /* */ hang"),
         at: "commit /* */ hang",
-        ready: 1,
-        tags: "E.",
-        errors: &[UNKNOWN],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "COMMIT by protocol",
         before: &["begin"],
         reach: |out| {
-            batch(out, "commit and no chain hang");
+            run_unnamed(out, "commit and no chain hang");
             frontend::sync(out);
         },
         at: "commit and no chain hang",
-        ready: 1,
         tags: "12E.",
-        errors: &[UNKNOWN],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "COMMIT behind a write in one batch",
         before: &["begin"],
         reach: |out| {
-            batch(out, "insert one");
-            batch(out, "commit /* of a batch */ hang");
+            run_unnamed(out, "insert one");
+            run_unnamed(out, "commit /* of a batch */ hang");
             frontend::sync(out);
         },
         at: "commit /* of a batch */ hang",
-        ready: 1,
         tags: "12C12E.",
-        errors: &[UNKNOWN],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "COMMIT among other statements",
         before: &["begin"],
         reach: |out| frontend::query(out, b"insert one; commit; select hang"),
         at: "insert one; commit; select hang",
-        ready: 1,
-        tags: "E.",
-        errors: &[UNKNOWN],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "ROLLBACK",
         before: &["begin"],
         reach: |out| frontend::query(out, b"rollback /* */ hang"),
         at: "rollback /* */ hang",
-        ready: 1,
         tags: "CZI",
         errors: &[],
-        then: Some(Then::Idle),
+        ..READ
     },
     Phase {
         name: "a pipeline half answered",
-        before: &[],
         reach: |out| {
-            batch(out, "insert one");
-            batch(out, "insert hang");
-            batch(out, "insert never");
+            run_unnamed(out, "insert one");
+            run_unnamed(out, "insert hang");
+            run_unnamed(out, "insert never");
             frontend::sync(out);
         },
         at: "insert hang",
-        ready: 1,
         tags: "12C12E.",
-        errors: &[UNKNOWN],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "a pipeline of several batches",
         before: &["begin"],
         reach: |out| {
-            batch(out, "insert hang");
+            run_unnamed(out, "insert hang");
             frontend::sync(out);
-            batch(out, "insert two");
+            run_unnamed(out, "insert two");
             frontend::sync(out);
             frontend::query(out, b"insert three");
         },
@@ -226,33 +198,24 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "COPY OUT",
-        before: &[],
         reach: |out| frontend::query(out, b"copy t to stdout"),
         at: "copy t to stdout",
-        ready: 1,
         tags: "HdEZI",
-        errors: &[LOST],
-        then: Some(Then::Idle),
+        ..READ
     },
     Phase {
         name: "a protocol error of the server",
-        before: &[],
         reach: |out| frontend::query(out, b"alien"),
         at: "alien",
-        ready: 1,
-        tags: "E.",
-        errors: &[UNKNOWN],
-        then: None,
+        ..WRITE
     },
     Phase {
         name: "a pinned session",
         before: &["listen x"],
         reach: |out| frontend::query(out, b"select hang"),
         at: "select hang",
-        ready: 1,
-        tags: "E.",
         errors: &["57P01 connection to server lost together with connection state (LISTEN)"],
-        then: None,
+        ..WRITE
     },
 ];
 
@@ -260,12 +223,11 @@ const PHASES: &[Phase] = &[
 async fn a_server_killed_in_every_phase() {
     for phase in PHASES {
         let fake = Fake::start().await;
-        let plane = in_front_of(&fake, quick());
+        let plane = in_front_of_script(fake.port, 2, quick());
         let mut raw = Raw::login(&plane).await;
         for sql in phase.before {
-            ask(&mut raw, sql).await;
             assert!(
-                read(&mut raw, 1).await.0.starts_with("CZ"),
+                outcome(&mut raw, sql).await.0.starts_with("CZ"),
                 "{}: {sql}",
                 phase.name
             );
@@ -281,36 +243,27 @@ async fn a_server_killed_in_every_phase() {
                 phase.name
             );
         } else {
-            assert_eq!(
-                (tags.as_str(), &errors[..]),
-                (
-                    phase.tags,
-                    &phase
-                        .errors
-                        .iter()
-                        .map(ToString::to_string)
-                        .collect::<Vec<_>>()[..]
-                ),
-                "{}",
-                phase.name
-            );
+            assert_eq!(tags, phase.tags, "{}", phase.name);
+            assert_eq!(errors, phase.errors, "{}", phase.name);
         }
         match &phase.then {
             Some(then) => {
                 if *then == Then::Failed {
-                    ask(&mut raw, "select 1").await;
                     assert_eq!(
-                        read(&mut raw, 1).await,
+                        outcome(&mut raw, "select 1").await,
                         ("EZE".into(), vec![ABORTED.into()]),
                         "{}",
                         phase.name
                     );
-                    ask(&mut raw, "rollback").await;
-                    assert_eq!(read(&mut raw, 1).await.0, "CZI", "{}", phase.name);
+                    assert_eq!(
+                        outcome(&mut raw, "rollback").await.0,
+                        "CZI",
+                        "{}",
+                        phase.name
+                    );
                 }
-                ask(&mut raw, "select after").await;
                 assert_eq!(
-                    read(&mut raw, 1).await.0,
+                    outcome(&mut raw, "select after").await.0,
                     "CZI",
                     "{}: a new connection",
                     phase.name
@@ -334,10 +287,10 @@ async fn a_server_killed_in_every_phase() {
 #[tokio::test]
 async fn a_server_killed_during_copy_in() {
     let fake = Fake::start().await;
-    let plane = in_front_of(&fake, quick());
-    let data = |out: &mut Vec<u8>| frame::encode(out, b'd', |out| out.extend_from_slice(b"1\n"));
+    let plane = in_front_of_script(fake.port, 2, quick());
+    let data = |out: &mut Vec<u8>| copy_data(out, b"1\n");
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "copy t from stdin").await;
+    raw.query("copy t from stdin").await;
     raw.send(data).await;
     fake.copied().await;
     fake.kill().await;
@@ -345,7 +298,7 @@ async fn a_server_killed_during_copy_in() {
     // Data that was on its way is ignored.
     raw.send(|out| {
         data(out);
-        frame::encode(out, b'c', |_| {});
+        copy_done(out);
         frontend::query(out, b"select after");
     })
     .await;
@@ -356,44 +309,28 @@ async fn a_server_killed_during_copy_in() {
 #[tokio::test]
 async fn a_server_killed_between_statements() {
     let fake = Fake::start().await;
-    let plane = in_front_of(&fake, quick());
+    let plane = in_front_of_script(fake.port, 2, quick());
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "select before").await;
-    assert_eq!(read(&mut raw, 1).await.0, "CZI");
+    assert_eq!(outcome(&mut raw, "select before").await.0, "CZI");
     // Idle in the pool: nobody notices.
     fake.kill().await;
-    ask(&mut raw, "select after").await;
-    assert_eq!(read(&mut raw, 1).await.0, "CZI");
+    assert_eq!(outcome(&mut raw, "select after").await.0, "CZI");
     // Idle in a transaction: the next statement tells.
-    ask(&mut raw, "begin").await;
-    assert_eq!(read(&mut raw, 1).await.0, "CZT");
+    assert_eq!(outcome(&mut raw, "begin").await.0, "CZT");
     fake.kill().await;
-    until("the loss is noticed", || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-            == 0
-    })
-    .await;
-    ask(&mut raw, "insert lost").await;
+    until("the loss is noticed", || plane.used() == 0).await;
     assert_eq!(
-        read(&mut raw, 1).await,
+        outcome(&mut raw, "insert lost").await,
         ("EZE".into(), vec![ROLLED_BACK.into()])
     );
-    ask(&mut raw, "commit").await;
     assert_eq!(
-        read(&mut raw, 1).await,
+        outcome(&mut raw, "commit").await,
         ("EZI".into(), vec![ROLLED_BACK.into()])
     );
     assert_eq!(fake.runs("insert lost"), 0);
     // With its last words.
-    ask(&mut raw, "select bye").await;
     assert_eq!(
-        read(&mut raw, 1).await,
+        outcome(&mut raw, "select bye").await,
         ("EZI".into(), vec![LOST.into()]),
         "never the server's FATAL"
     );
@@ -407,19 +344,18 @@ async fn a_server_killed_between_statements() {
 #[tokio::test]
 async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
     let fake = Fake::start().await;
-    let plane = in_front_of(&fake, quick());
+    let plane = in_front_of_script(fake.port, 2, quick());
     let mut raw = Raw::login(&plane).await;
     for (statements, tags, runs) in [
         (["rollback", "insert behind"], "12C12CZI", 1),
         // Which is not rolled back before it.
         (["insert before", "rollback"], "EZE", 0),
     ] {
-        ask(&mut raw, "begin").await;
-        assert_eq!(read(&mut raw, 1).await.0, "CZT");
+        assert_eq!(outcome(&mut raw, "begin").await.0, "CZT");
         fake.kill().await;
         until("the loss is noticed", || plane.used() == 0).await;
         raw.send(|out| {
-            statements.iter().for_each(|sql| batch(out, sql));
+            statements.iter().for_each(|sql| run_unnamed(out, sql));
             frontend::sync(out);
         })
         .await;
@@ -430,8 +366,7 @@ async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
             runs,
             "{statements:?}"
         );
-        ask(&mut raw, "rollback").await;
-        assert_eq!(read(&mut raw, 1).await.0, "CZI");
+        assert_eq!(outcome(&mut raw, "rollback").await.0, "CZI");
     }
 }
 
@@ -442,39 +377,33 @@ async fn a_server_that_stands_still() {
         default_query_timeout: Duration::from_millis(300),
         ..quick()
     };
-    let plane = in_front_of(&fake, variables);
+    let plane = in_front_of_script(fake.port, 2, variables);
     let mut raw = Raw::login(&plane).await;
     let timeout =
         || vec!["57014 Query execution was interrupted, query_timeout exceeded".to_owned()];
-    ask(&mut raw, "insert hang").await;
     assert_eq!(
-        read(&mut raw, 1).await,
+        outcome(&mut raw, "insert hang").await,
         ("EZI".into(), timeout()),
         "it obeys a cancel request"
     );
     fake.obey(false);
-    ask(&mut raw, "update hang").await;
     assert_eq!(
-        read(&mut raw, 1).await,
+        outcome(&mut raw, "update hang").await,
         ("E.".into(), vec![UNKNOWN.into()]),
         "nobody knows whether it was done"
     );
     let mut raw = Raw::login(&plane).await;
     for sql in ["select half", "copy t to stdout"] {
-        ask(&mut raw, sql).await;
-        let (tags, errors) = read(&mut raw, 1).await;
+        let (tags, errors) = outcome(&mut raw, sql).await;
         assert!(tags.ends_with("EZI"), "{sql}: {tags}");
         assert_eq!(errors, timeout(), "{sql}: it does not");
     }
-    ask(&mut raw, "begin").await;
-    assert_eq!(read(&mut raw, 1).await.0, "CZT");
-    ask(&mut raw, "delete hang").await;
+    assert_eq!(outcome(&mut raw, "begin").await.0, "CZT");
     assert_eq!(
-        read(&mut raw, 1).await,
+        outcome(&mut raw, "delete hang").await,
         ("EZE".into(), vec![ROLLED_BACK.into()])
     );
-    ask(&mut raw, "rollback").await;
-    assert_eq!(read(&mut raw, 1).await.0, "CZI");
+    assert_eq!(outcome(&mut raw, "rollback").await.0, "CZI");
     // One request for each of the five statements, and ignored ones are repeated.
     fake.cancelled(6).await;
     for sql in [
@@ -491,7 +420,7 @@ async fn a_server_that_stands_still() {
 #[tokio::test]
 async fn a_cancel_request_in_flight() {
     let fake = Fake::start().await;
-    let plane = in_front_of(&fake, quick());
+    let plane = in_front_of_script(fake.port, 2, quick());
     let mut raw = Raw::login(&plane).await;
     let cancelled = || {
         (
@@ -499,13 +428,13 @@ async fn a_cancel_request_in_flight() {
             vec!["57014 canceling statement due to user request".to_owned()],
         )
     };
-    ask(&mut raw, "insert hang").await;
+    raw.query("insert hang").await;
     fake.reached("insert hang").await;
     raw.cancel(&plane).await;
     assert_eq!(read(&mut raw, 1).await, cancelled());
     // The server dies before it obeys.
     fake.obey(false);
-    ask(&mut raw, "update hang").await;
+    raw.query("update hang").await;
     fake.reached("update hang").await;
     raw.cancel(&plane).await;
     fake.cancelled(2).await;
@@ -516,8 +445,7 @@ async fn a_cancel_request_in_flight() {
         "it may have been committed"
     );
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "select after").await;
-    assert_eq!(read(&mut raw, 1).await.0, "CZI");
+    assert_eq!(outcome(&mut raw, "select after").await.0, "CZI");
     assert_eq!((fake.runs("insert hang"), fake.runs("update hang")), (1, 1));
 }
 
@@ -545,7 +473,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
             connect_retries_on_failure: 2,
             ..quick()
         };
-        let plane = in_front_of(&fake, variables);
+        let plane = in_front_of_script(fake.port, 2, variables);
         let mut raw = Raw::login(&plane).await;
         // The connection of the login's probe goes.
         fake.logins(login);
@@ -555,15 +483,12 @@ async fn a_server_that_dies_or_stands_still_at_login() {
             plane.plane.stats().pool.iter().all(|row| row.free == 0)
         })
         .await;
-        ask(&mut raw, "insert one").await;
+        raw.query("insert one").await;
         let (mut tags, mut told) = (String::new(), None);
-        while let Some((tag, body)) = raw.next().await {
+        for (tag, body) in raw.messages().await {
             tags.push(tag as char);
             if tag == b'E' {
                 told = Some(ErrorFields::decode(&body).unwrap());
-            }
-            if tag == b'Z' {
-                break;
             }
         }
         let told = told.expect("an error");
@@ -586,8 +511,7 @@ async fn a_server_that_dies_or_stands_still_at_login() {
         // A login may still take longer than its limit on a busy machine, and then nothing has run.
         let limit = tokio::time::Instant::now() + Duration::from_secs(30);
         loop {
-            ask(&mut raw, "insert one").await;
-            if read(&mut raw, 1).await.0 == "CZI" {
+            if outcome(&mut raw, "insert one").await.0 == "CZI" {
                 break;
             }
             assert!(
@@ -602,13 +526,11 @@ async fn a_server_that_dies_or_stands_still_at_login() {
 #[tokio::test]
 async fn a_notification_among_our_own_answers_reaches_its_listener() {
     let fake = Fake::start().await;
-    let plane = in_front_of(&fake, quick());
+    let plane = in_front_of_script(fake.port, 2, quick());
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "listen news").await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(raw.ask("listen news").await, "CZI");
     // Whether it listens to anything yet is asked of the server.
-    ask(&mut raw, "unlisten weather").await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(raw.ask("unlisten weather").await, "CZI");
     assert_eq!(
         raw.next().await,
         Some((b'A', b"\0\0\0\x09news\0late\0".to_vec()))
@@ -618,9 +540,9 @@ async fn a_notification_among_our_own_answers_reaches_its_listener() {
 #[tokio::test]
 async fn no_error_is_told_within_a_row() {
     let fake = Fake::start().await;
-    let plane = in_front_of(&fake, quick());
+    let plane = in_front_of_script(fake.port, 2, quick());
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "select torn").await;
+    raw.query("select torn").await;
     let mut row = Vec::new();
     while row.len() < 100_000 {
         assert!(raw.socket.read_buf(&mut row).await.unwrap() > 0);

@@ -1,18 +1,11 @@
 //! Clients that send on without waiting for answers, by the thousand or past an error, and what their statements leave meanwhile.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
-use crate::bytes::Raw;
-use crate::phases::{ask, batch};
-use crate::support::{Plane, Setup, in_front_of_server, one, until};
-
-const NO_VALUES: &[u8] = b"\0\0\0\0\0\0";
+use crate::bytes::{NO_VALUES, Raw, run_prepared, run_unnamed};
+use crate::support::{Plane, SLEEPERS, Setup, directly, in_front_of_server, one, run, until};
 
 /// What a stranger reads of `app.user`.
 async fn strangers_user(plane: &Plane) -> String {
@@ -43,8 +36,7 @@ async fn a_setting_is_its_client_s_though_only_one_row_was_asked_for() {
 async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "LISTEN news").await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(raw.ask("LISTEN news").await, "CZI");
     raw.send(|out| {
         frontend::query(out, b"SELECT set_config('app.user', 'alice', false)");
         frontend::query(out, b"ROLLBACK");
@@ -67,22 +59,20 @@ async fn a_temporary_table_behind_a_lost_transaction_is_its_client_s() {
         "CREATE FUNCTION mine() RETURNS int LANGUAGE sql AS 'SELECT 1'",
     );
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"BEGIN")).await;
-    assert_eq!(raw.tags().await, "CZT");
+    assert_eq!(raw.ask("BEGIN").await, "CZT");
     raw.send(|out| {
         frontend::query(out, b"SELECT pg_sleep(60)");
         frontend::query(out, b"SELECT mine()");
     })
     .await;
     let kill = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep%'";
-    while server.root("demo", kill).trim() != "t" {}
+    while directly(&server, kill) != "t" {}
     assert_eq!(
         (raw.tags().await, raw.tags().await),
         ("TEZE".into(), "EZE".into())
     );
     for sql in ["ROLLBACK", "CREATE TEMPORARY TABLE secret (a int)"] {
-        ask(&mut raw, sql).await;
-        assert_eq!(raw.tags().await, "CZI", "{sql}");
+        assert_eq!(raw.ask(sql).await, "CZI", "{sql}");
     }
     assert_eq!(plane.used(), 1);
 }
@@ -112,8 +102,8 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
     ] {
         let mut raw = Raw::login(&plane).await;
         raw.send(|out| {
-            batch(out, first);
-            batch(out, second);
+            run_unnamed(out, first);
+            run_unnamed(out, second);
             frontend::sync(out);
             frontend::query(out, b"COMMIT");
         })
@@ -155,18 +145,14 @@ async fn cursors_that_were_closed_do_not_keep_the_connection() {
 async fn nothing_runs_behind_an_error_that_was_flushed() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE skipped (i int)")
-        .await
-        .unwrap();
+    run(&other, "CREATE TABLE skipped (i int)").await;
     for (begin, status) in [("LISTEN news", "I"), ("BEGIN", "E")] {
         let mut raw = Raw::login(&plane).await;
-        ask(&mut raw, begin).await;
-        let _begun = raw.tags().await;
+        let _begun = raw.ask(begin).await;
         raw.send(|out| {
             frontend::parse(out, b"a", b"SELECT nonsense", b"");
             frontend::flush(out);
-            batch(out, "INSERT INTO skipped VALUES (1)");
+            run_unnamed(out, "INSERT INTO skipped VALUES (1)");
             frontend::sync(out);
         })
         .await;
@@ -185,8 +171,7 @@ async fn a_statement_is_executed_thousands_of_times_in_the_batch_that_prepares_i
         raw.send(|out| {
             frontend::parse(out, name, b"SELECT 1", b"");
             for _ in 0..COUNT {
-                frontend::bind(out, b"", name, NO_VALUES);
-                frontend::execute(out, b"", 0);
+                run_prepared(out, name);
             }
             frontend::sync(out);
         })
@@ -235,8 +220,7 @@ async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
 async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
     let (_server, plane) = in_front_of_server(1);
     let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
-    ask(&mut other, "CREATE TABLE written (i int)").await;
-    assert_eq!(other.tags().await, "CZI");
+    assert_eq!(other.ask("CREATE TABLE written (i int)").await, "CZI");
     other
         .send(|out| {
             frontend::parse(out, b"write", b"INSERT INTO written VALUES (1)", b"");
@@ -259,8 +243,7 @@ async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
         assert_eq!(raw.tags().await, "1tTZI");
         other
             .send(|out| {
-                frontend::bind(out, b"", b"write", NO_VALUES);
-                frontend::execute(out, b"", 0);
+                run_prepared(out, b"write");
                 frontend::sync(out);
             })
             .await;
@@ -305,15 +288,8 @@ async fn a_very_long_error_of_a_cancelled_statement_is_whole() {
         "DO $a$ BEGIN EXECUTE $b$SELECT pg_sleep(60) /* {} */$b$; END $a$",
         "x".repeat(100_000)
     );
-    ask(&mut raw, &sql).await;
-    while server
-        .root(
-            "demo",
-            "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
-        )
-        .trim()
-        != "1"
-    {}
+    raw.query(&sql).await;
+    while directly(&server, SLEEPERS) != "1" {}
     raw.cancel(&plane).await;
     assert_eq!(raw.tags().await, "EZI");
 }

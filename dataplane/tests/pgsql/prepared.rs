@@ -1,13 +1,10 @@
 //! What a prepared statement means is settled when its client has it parsed: clients that take turns on one server connection, or use several, get
 //! what a direct connection would give them.
 
-use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};
-use tokio_postgres::Client;
 
 use crate::bytes::Raw;
-use crate::phases::ask;
-use crate::support::{in_front_of_server, one};
+use crate::support::{in_front_of_server, one, run};
 
 /// Bind and Execute with values as text.
 fn execute(out: &mut Vec<u8>, name: &str, values: &[&str]) {
@@ -41,7 +38,7 @@ async fn prepare_in(raw: &mut Raw, name: &str, sql: &str, status: char) {
 }
 
 /// Executes it in another.
-async fn run(raw: &mut Raw, name: &str, values: &[&str]) -> String {
+async fn run_with(raw: &mut Raw, name: &str, values: &[&str]) -> String {
     raw.send(|out| {
         execute(out, name, values);
         frontend::sync(out);
@@ -53,8 +50,7 @@ async fn run(raw: &mut Raw, name: &str, values: &[&str]) -> String {
 /// A client in a state of its own.
 async fn client(plane: &crate::support::Plane, setting: &str) -> Raw {
     let mut raw = Raw::login(plane).await;
-    ask(&mut raw, setting).await;
-    assert_eq!(raw.tags().await, "CZI", "{setting}");
+    assert_eq!(raw.ask(setting).await, "CZI", "{setting}");
     raw
 }
 
@@ -63,7 +59,7 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
     let (server, plane) = in_front_of_server(1);
     let admin = plane.client().await;
     let tables = "CREATE SCHEMA t1; CREATE TABLE t1.ev (at date); CREATE SCHEMA t2; CREATE TABLE t2.ev (at timestamp)";
-    admin.simple_query(tables).await.unwrap();
+    run(&admin, tables).await;
     let insert = "INSERT INTO ev VALUES ($1)";
     let (mut first, mut second) = (
         client(&plane, "SET search_path = t1").await,
@@ -73,7 +69,7 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
         prepare(raw, "s", insert).await;
     }
     for raw in [&mut first, &mut second] {
-        assert_eq!(run(raw, "s", &["2024-01-02 03:04:05"]).await, "2CZI");
+        assert_eq!(run_with(raw, "s", &["2024-01-02 03:04:05"]).await, "2CZI");
     }
     assert_eq!(
         one(&admin, "SELECT at::text FROM t2.ev").await,
@@ -83,7 +79,10 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
     let _changed = server.root("demo", "ALTER TABLE t1.ev ALTER at TYPE timestamp");
     let mut third = client(&plane, "SET search_path = t1").await;
     prepare(&mut third, "s", insert).await;
-    assert_eq!(run(&mut third, "s", &["2024-05-06 07:08:09"]).await, "2CZI");
+    assert_eq!(
+        run_with(&mut third, "s", &["2024-05-06 07:08:09"]).await,
+        "2CZI"
+    );
     assert_eq!(
         one(&admin, "SELECT max(at)::text FROM t1.ev").await,
         "2024-05-06 07:08:09"
@@ -96,10 +95,11 @@ async fn a_type_that_is_made_anew_is_another_one() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
     for end in ["ROLLBACK", "ROLLBACK", "COMMIT"] {
-        client
-            .simple_query("BEGIN; CREATE TYPE mood AS ENUM ('fine'); CREATE TABLE moods (m mood)")
-            .await
-            .unwrap();
+        run(
+            &client,
+            "BEGIN; CREATE TYPE mood AS ENUM ('fine'); CREATE TABLE moods (m mood)",
+        )
+        .await;
         for sql in [
             "SELECT 'fine'::mood::text",
             "SELECT count(*)::text FROM moods WHERE m = 'fine'",
@@ -110,7 +110,7 @@ async fn a_type_that_is_made_anew_is_another_one() {
                 client.query_one(&statement, &[]).await.unwrap();
             }
         }
-        client.simple_query(end).await.unwrap();
+        run(&client, end).await;
     }
     assert_eq!(plane.opened(), 1);
 }
@@ -119,10 +119,7 @@ async fn a_type_that_is_made_anew_is_another_one() {
 async fn a_literal_means_what_its_client_has_set() {
     let (_server, plane) = in_front_of_server(1);
     let admin = plane.client().await;
-    admin
-        .simple_query("CREATE TABLE seen (number int, at timestamptz)")
-        .await
-        .unwrap();
+    run(&admin, "CREATE TABLE seen (number int, at timestamptz)").await;
     for (number, settings, literal, expected) in [
         (
             1,
@@ -141,7 +138,7 @@ async fn a_literal_means_what_its_client_has_set() {
         for setting in settings {
             let mut raw = client(&plane, setting).await;
             prepare(&mut raw, "s", &insert).await;
-            assert_eq!(run(&mut raw, "s", &[]).await, "2CZI");
+            assert_eq!(run_with(&mut raw, "s", &[]).await, "2CZI");
         }
         let look = format!(
             "SELECT string_agg(to_char(at AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI'), ', ' ORDER BY ctid) FROM seen WHERE number = {number}"
@@ -155,8 +152,7 @@ async fn a_literal_means_what_its_client_has_set() {
         "SELECT 1",
     ] {
         let mut raw = Raw::login(&plane).await;
-        ask(&mut raw, &format!("BEGIN; {setting}")).await;
-        assert!(raw.tags().await.ends_with("ZT"));
+        assert!(raw.ask(&format!("BEGIN; {setting}")).await.ends_with("ZT"));
         prepare_in(
             &mut raw,
             "s",
@@ -164,9 +160,8 @@ async fn a_literal_means_what_its_client_has_set() {
             'T',
         )
         .await;
-        assert_eq!(run(&mut raw, "s", &[]).await, "2CZT");
-        ask(&mut raw, "COMMIT").await;
-        assert_eq!(raw.tags().await, "CZI");
+        assert_eq!(run_with(&mut raw, "s", &[]).await, "2CZT");
+        assert_eq!(raw.ask("COMMIT").await, "CZI");
     }
     let hours = "SELECT string_agg(to_char(at AT TIME ZONE 'UTC', 'HH24'), ',' ORDER BY ctid) FROM seen WHERE number = 4";
     assert_eq!(one(&admin, hours).await, "03,03,12");
@@ -174,7 +169,7 @@ async fn a_literal_means_what_its_client_has_set() {
     for _ in 0..2 {
         let mut raw = Raw::login(&plane).await;
         prepare(&mut raw, "s", "INSERT INTO seen VALUES (3, 'now')").await;
-        assert_eq!(run(&mut raw, "s", &[]).await, "2CZI");
+        assert_eq!(run_with(&mut raw, "s", &[]).await, "2CZI");
     }
     assert_eq!(
         one(
@@ -187,22 +182,15 @@ async fn a_literal_means_what_its_client_has_set() {
     assert_eq!(plane.opened(), 1);
 }
 
-/// Takes the only connection that there is so far away from everybody else.
-async fn occupy(client: &Client) {
-    client
-        .simple_query("BEGIN")
-        .await
-        .expect("a connection is free");
-}
-
 #[tokio::test]
 async fn a_statement_means_the_same_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE seen (at timestamptz); CREATE TABLE typed (at date)")
-        .await
-        .unwrap();
+    run(
+        &other,
+        "CREATE TABLE seen (at timestamptz); CREATE TABLE typed (at date)",
+    )
+    .await;
     let mut raw = client(&plane, "SET TimeZone = 'Asia/Tokyo'").await;
     prepare(
         &mut raw,
@@ -211,24 +199,21 @@ async fn a_statement_means_the_same_on_another_connection() {
     )
     .await;
     prepare(&mut raw, "typed", "INSERT INTO typed VALUES ($1)").await;
-    ask(&mut raw, "SET TimeZone = 'UTC'").await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(raw.ask("SET TimeZone = 'UTC'").await, "CZI");
     prepare(&mut raw, "", "SELECT $1::int + 1").await;
-    other
-        .simple_query("ALTER TABLE typed ALTER at TYPE timestamp")
-        .await
-        .unwrap();
-    occupy(&other).await;
+    run(&other, "ALTER TABLE typed ALTER at TYPE timestamp").await;
+    // Takes the only connection that there is so far away from everybody else.
+    run(&other, "BEGIN").await;
     for (name, values, answer) in [
         ("", &["1"][..], "2DCZI"),
         ("literal", &[], "2CZI"),
         ("typed", &["2024-01-02 03:04"], "2CZI"),
     ] {
-        assert_eq!(run(&mut raw, name, values).await, answer, "{name}");
+        assert_eq!(run_with(&mut raw, name, values).await, answer, "{name}");
     }
     // In one batch, of which the server has a part when it turns out that it has to parse the next.
     let mut late = client(&plane, "SET TimeZone = 'Asia/Tokyo'").await;
-    other.simple_query("ROLLBACK").await.unwrap();
+    run(&other, "ROLLBACK").await;
     prepare(&mut late, "a", "SELECT 'a'::text").await;
     prepare(
         &mut late,
@@ -236,9 +221,8 @@ async fn a_statement_means_the_same_on_another_connection() {
         "INSERT INTO seen VALUES ('2024-01-01 15:00')",
     )
     .await;
-    ask(&mut late, "SET TimeZone = 'UTC'").await;
-    assert_eq!(late.tags().await, "CZI");
-    other.simple_query("DEALLOCATE ALL").await.unwrap();
+    assert_eq!(late.ask("SET TimeZone = 'UTC'").await, "CZI");
+    run(&other, "DEALLOCATE ALL").await;
     late.send(|out| {
         execute(out, "a", &[]);
         execute(out, "b", &[]);
@@ -247,7 +231,7 @@ async fn a_statement_means_the_same_on_another_connection() {
     })
     .await;
     assert_eq!(late.tags().await, "2DC2C2DCZI");
-    ask(&mut late, "SHOW TimeZone").await;
+    late.query("SHOW TimeZone").await;
     let zone = loop {
         match late.next().await.unwrap() {
             (b'D', body) => break String::from_utf8_lossy(&body[6..]).into_owned(),
@@ -270,8 +254,10 @@ async fn a_statement_means_the_same_on_another_connection() {
 async fn a_long_parameter_reaches_a_statement_that_was_prepared_as_text() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "PREPARE mine (text) AS SELECT length($1)").await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(
+        raw.ask("PREPARE mine (text) AS SELECT length($1)").await,
+        "CZI"
+    );
     let long = "x".repeat(100_000);
     raw.send(|out| {
         frontend::parse(out, b"", b"SELECT 'not me', $1::text", b"");
@@ -315,7 +301,7 @@ async fn a_statement_that_is_parsed_behind_discard_all_stays() {
         frontend::parse(out, b"", b"DISCARD ALL", b"");
         execute(out, "", &[]);
         frontend::parse(out, b"s", b"SELECT 's'::text", b"");
-        frame::encode(out, b'H', |_| {});
+        frontend::flush(out);
     })
     .await;
     assert_eq!(
@@ -324,7 +310,7 @@ async fn a_statement_that_is_parsed_behind_discard_all_stays() {
     );
     raw.send(frontend::sync).await;
     assert_eq!(raw.tags().await, "ZI");
-    assert_eq!(run(&mut raw, "s", &[]).await, "2DCZI");
+    assert_eq!(run_with(&mut raw, "s", &[]).await, "2DCZI");
 }
 
 #[tokio::test]
@@ -332,15 +318,17 @@ async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
     // asyncpg executes a text that is too long for its cache so, after it has asked for a type.
     let (_server, plane) = in_front_of_server(1);
     let mut other = Raw::login(&plane).await;
-    ask(&mut other, "SELECT set_config('jit', 'off', false)").await;
-    assert_eq!(other.tags().await, "TDCZI");
+    assert_eq!(
+        other.ask("SELECT set_config('jit', 'off', false)").await,
+        "TDCZI"
+    );
     let mut raw = Raw::login(&plane).await;
     prepare(&mut raw, "", "SELECT $1::int4").await;
     prepare(&mut raw, "s", "SELECT set_config('jit', 'off', false)").await;
     assert_eq!(
-        run(&mut raw, "s", &[]).await,
+        run_with(&mut raw, "s", &[]).await,
         "2DCZI",
         "the other client's sequence state is thrown away before"
     );
-    assert_eq!(run(&mut raw, "", &["5"]).await, "2DCZI");
+    assert_eq!(run_with(&mut raw, "", &["5"]).await, "2DCZI");
 }

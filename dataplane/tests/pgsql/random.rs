@@ -1,9 +1,5 @@
 //! Dialogues at random, of messages in any order that a driver may send, and in parts of any length: a client reads through the plane what it reads of
 //! a server directly, and the data are the same.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use std::time::Duration;
 
@@ -16,7 +12,7 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-use crate::bytes::Raw;
+use crate::bytes::{NO_VALUES, Raw, copy_data, copy_done, run_prepared};
 use crate::support::Setup;
 
 /// Seeds of the dialogues of one run; `QUORUMSQL_DIALOGUES=FIRST..LAST` runs others.
@@ -104,8 +100,8 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
             // Only data come behind a COPY until it has ended.
             for _ in sql.matches("FROM STDIN") {
                 let data: &[u8] = if dice.below(4) == 0 { b"x\n" } else { b"8\n" };
-                frame::encode(&mut out, b'd', |out| out.extend_from_slice(data));
-                frame::encode(&mut out, b'c', |_| {});
+                copy_data(&mut out, data);
+                copy_done(&mut out);
             }
             format!("Q {sql:?}")
         }
@@ -118,12 +114,7 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
             format!("P {name:?} {sql:?}")
         }
         9..13 => {
-            frontend::bind(
-                &mut out,
-                portal.as_bytes(),
-                name.as_bytes(),
-                b"\0\0\0\0\0\0",
-            );
+            frontend::bind(&mut out, portal.as_bytes(), name.as_bytes(), NO_VALUES);
             format!("B {portal:?} {name:?}")
         }
         13 => {
@@ -148,7 +139,7 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
             format!("C portal {portal:?}")
         }
         21 => {
-            frame::encode(&mut out, b'H', |_| {});
+            frontend::flush(&mut out);
             "H".into()
         }
         22..26 => {
@@ -156,15 +147,15 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
             "S".into()
         }
         26 => {
-            frame::encode(&mut out, b'd', |out| out.extend_from_slice(b"9\n"));
+            copy_data(&mut out, b"9\n");
             "d".into()
         }
         27 => {
-            frame::encode(&mut out, b'd', |out| out.extend_from_slice(b"x\n"));
+            copy_data(&mut out, b"x\n");
             "d that is no number".into()
         }
         28 => {
-            frame::encode(&mut out, b'c', |_| {});
+            copy_done(&mut out);
             "c".into()
         }
         29 => {
@@ -201,8 +192,7 @@ fn dialogue(seed: u64) -> Vec<Step> {
         steps.push(Step::Send(text, bytes));
         if follows {
             let (name, mut out) = (dice.of(NAMES), Vec::new());
-            frontend::bind(&mut out, b"", name.as_bytes(), b"\0\0\0\0\0\0");
-            frontend::execute(&mut out, b"", 0);
+            run_prepared(&mut out, name.as_bytes());
             steps.push(Step::Send(format!("B {name:?} E"), out));
         }
         // A server says without being asked what a client need not read yet: errors. The plane may wait for the rest of the batch.
@@ -338,14 +328,10 @@ async fn a_client_reads_what_it_would_read_directly() {
         drop(through);
         let mut rows = Vec::new();
         for look in &mut looks {
-            look.send(|out| frontend::query(out, format!("{LOOK}; DELETE FROM r").as_bytes()))
-                .await;
+            look.query(&format!("{LOOK}; DELETE FROM r")).await;
             let mut all = Vec::new();
-            while let Some((tag, body)) = look.next().await {
+            for (tag, body) in look.messages().await {
                 all.extend(shown(tag, &body));
-                if tag == b'Z' {
-                    break;
-                }
             }
             rows.push(all);
         }

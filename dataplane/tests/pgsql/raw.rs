@@ -1,8 +1,4 @@
 //! Messages that no driver sends, byte by byte.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use std::time::Duration;
 
@@ -13,8 +9,8 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::{frame, startup};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::bytes::Raw;
-use crate::support::{Setup, connect, in_front_of_server, quick, told, until};
+use crate::bytes::{NO_VALUES, Raw, copy_data, copy_done, run_prepared, run_unnamed};
+use crate::support::{Setup, connect, directly, in_front_of_server, quick, run, told, until};
 
 #[tokio::test]
 async fn noise_and_limits_before_login_are_handled() {
@@ -24,27 +20,23 @@ async fn noise_and_limits_before_login_are_handled() {
         max_connections: 1,
         ..quick()
     };
-    let plane = Setup {
-        variables: Some(variables),
-        ..Setup::writer(&server, 2)
-    }
-    .start();
+    let plane = Setup::writer(&server, 2).variables(variables).start();
     for noise in [
         &b"GET / HTTP/1.1\r\n\r\n"[..],
         b"\x16\x03\x01\x02",
         b"\0\0\0\x07\0\x03\0",
         b"\0\0\xff\xff\0\x03\0\0",
     ] {
-        let mut raw = Raw::open(&plane).await;
+        let mut raw = Raw::open(plane.port).await;
         raw.socket.write_all(noise).await.unwrap();
         assert!(
             raw.next().await.is_none(),
             "{noise:?} is closed without a word"
         );
     }
-    let mut silent = Raw::open(&plane).await;
+    let mut silent = Raw::open(plane.port).await;
     assert!(silent.next().await.is_none(), "the login deadline");
-    let mut raw = Raw::open(&plane).await;
+    let mut raw = Raw::open(plane.port).await;
     for request in [b"\0\0\0\x08\x04\xd2\x16\x30", b"\0\0\0\x08\x04\xd2\x16\x2f"] {
         raw.socket.write_all(request).await.unwrap();
         assert_eq!(raw.socket.read_u8().await.unwrap(), b'N');
@@ -60,7 +52,7 @@ async fn noise_and_limits_before_login_are_handled() {
             "unsupported frontend protocol 2.0: server supports 3.0 to 3.2".into()
         )
     );
-    let mut raw = Raw::open(&plane).await;
+    let mut raw = Raw::open(plane.port).await;
     raw.socket
         .write_all(b"\0\0\0\x1c\0\x03\x27\x0fuser\0demo\0_pq_.x\x001\0\0")
         .await
@@ -76,7 +68,7 @@ async fn noise_and_limits_before_login_are_handled() {
     })
     .await;
     let first = Raw::login(&plane).await;
-    let mut second = Raw::open(&plane).await;
+    let mut second = Raw::open(plane.port).await;
     second
         .send(|out| startup::startup_message(out, [("user", "demo")]))
         .await;
@@ -100,7 +92,7 @@ async fn partial_batches_errors_and_unknown_messages() {
     raw.send(|out| {
         frontend::parse(out, b"a", b"SELECT $1::int", b"");
         frontend::describe(out, Target::Statement, b"a");
-        frame::encode(out, b'H', |_| {});
+        frontend::flush(out);
     })
     .await;
     assert_eq!(
@@ -119,8 +111,8 @@ async fn partial_batches_errors_and_unknown_messages() {
     assert_eq!(raw.tags().await, "2DC33ZI");
     raw.send(|out| {
         frontend::parse(out, b"", b"SELECT nonsense", b"");
-        frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-        frame::encode(out, b'H', |_| {});
+        frontend::bind(out, b"", b"", NO_VALUES);
+        frontend::flush(out);
     })
     .await;
     assert_eq!(raw.tags_until(b'E').await, "E");
@@ -136,8 +128,7 @@ async fn partial_batches_errors_and_unknown_messages() {
         ("ZI".into(), "ZI".into(), "IZI".into())
     );
     raw.send(|out| {
-        frontend::bind(out, b"", b"missing", b"\0\0\0\0\0\0");
-        frontend::execute(out, b"", 0);
+        run_prepared(out, b"missing");
         frontend::sync(out);
     })
     .await;
@@ -165,16 +156,12 @@ async fn partial_batches_errors_and_unknown_messages() {
 async fn copy_data_that_is_sent_without_waiting() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"CREATE TABLE blind (i int)"))
-        .await;
-    assert_eq!(raw.tags().await, "CZI");
+    assert_eq!(raw.ask("CREATE TABLE blind (i int)").await, "CZI");
     raw.send(|out| {
-        frontend::parse(out, b"", b"COPY blind FROM STDIN", b"");
-        frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-        frontend::execute(out, b"", 0);
+        run_unnamed(out, "COPY blind FROM STDIN");
         frontend::sync(out);
-        frame::encode(out, b'd', |out| out.extend_from_slice(b"1\n2\n"));
-        frame::encode(out, b'c', |_| {});
+        copy_data(out, b"1\n2\n");
+        copy_done(out);
         frontend::sync(out);
         frontend::query(out, b"SELECT count(*) FROM blind");
     })
@@ -190,10 +177,7 @@ async fn copy_data_that_is_sent_without_waiting() {
     })
     .await;
     while raw.next().await.is_some() {}
-    assert_eq!(
-        server.root("demo", "SELECT count(*) FROM blind").trim(),
-        "3"
-    );
+    assert_eq!(directly(&server, "SELECT count(*) FROM blind"), "3");
 }
 
 #[tokio::test]
@@ -206,7 +190,7 @@ async fn a_copy_ends_without_its_data_or_its_client() {
     let mut raw = Raw::login(&plane).await;
     let begin = |out: &mut Vec<u8>| {
         frontend::query(out, b"COPY copied FROM STDIN");
-        frame::encode(out, b'd', |out| out.extend_from_slice(b"1\n"));
+        copy_data(out, b"1\n");
     };
     raw.send(|out| (begin(out), frontend::copy_fail(out, b"no")).1)
         .await;
@@ -216,9 +200,7 @@ async fn a_copy_ends_without_its_data_or_its_client() {
     raw.send(frontend::terminate).await;
     assert!(raw.next().await.is_none());
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"SELECT 1 FROM copied"))
-        .await;
-    assert_eq!(raw.tags().await, "TCZI");
+    assert_eq!(raw.ask("SELECT 1 FROM copied").await, "TCZI");
 }
 
 #[tokio::test]
@@ -281,24 +263,19 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         max_allowed_packet: 100_000,
         ..quick()
     };
-    let plane = Setup {
-        variables: Some(variables),
-        ..Setup::writer(&server, 3)
-    }
-    .start();
+    let plane = Setup::writer(&server, 3).variables(variables).start();
     let mut raw = Raw::login(&plane).await;
     let long = vec![b' '; 300_000];
     raw.send(|out| frontend::query(out, &long)).await;
     assert_eq!(raw.tags().await, "EZI");
     raw.send(|out| {
         frontend::parse(out, b"", &long, b"");
-        frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
+        frontend::bind(out, b"", b"", NO_VALUES);
         frontend::sync(out);
     })
     .await;
     assert_eq!(raw.tags().await, "EZI");
-    raw.send(|out| frontend::query(out, b"BEGIN")).await;
-    assert_eq!(raw.tags().await, "CZT");
+    assert_eq!(raw.ask("BEGIN").await, "CZT");
     raw.send(|out| {
         frontend::parse(out, b"", &long, b"");
         frontend::sync(out);
@@ -311,10 +288,7 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
     );
 
     let (mut idle, mut pinned) = (Raw::login(&plane).await, Raw::login(&plane).await);
-    pinned
-        .send(|out| frontend::query(out, b"LISTEN news"))
-        .await;
-    assert_eq!(pinned.tags().await, "CZI");
+    assert_eq!(pinned.ask("LISTEN news").await, "CZI");
     plane.plane.begin_drain();
     let goodbye = || {
         (
@@ -326,8 +300,11 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         (idle.last_words().await, pinned.last_words().await),
         (goodbye(), goodbye())
     );
-    raw.send(|out| frontend::query(out, b"ROLLBACK")).await;
-    assert_eq!(raw.tags().await, "CZI", "a transaction is finished first");
+    assert_eq!(
+        raw.ask("ROLLBACK").await,
+        "CZI",
+        "a transaction is finished first"
+    );
     assert_eq!(raw.last_words().await, goodbye());
     assert_eq!(plane.plane.drained(Duration::from_secs(10)).await, 0);
 }
@@ -337,9 +314,7 @@ async fn a_session_knows_its_own_notifications() {
     let (_server, plane) = in_front_of_server(2);
     let (mut listener, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
     for sql in ["LISTEN news", "NOTIFY news, 'mine'"] {
-        listener
-            .send(|out| frontend::query(out, sql.as_bytes()))
-            .await;
+        listener.query(sql).await;
         if sql.starts_with('L') {
             assert_eq!(listener.tags().await, "CZI");
         }
@@ -348,9 +323,7 @@ async fn a_session_knows_its_own_notifications() {
     assert_eq!(tags, "CA", "with the answer of its statement");
     let pid = listener.key[..4].to_vec();
     assert_eq!(listener.tags().await, "ZI");
-    listener
-        .send(|out| frontend::query(out, b"NOTIFY news, 'mine'"))
-        .await;
+    listener.query("NOTIFY news, 'mine'").await;
     let sender = loop {
         if let (b'A', body) = listener.next().await.unwrap() {
             break body[..4].to_vec();
@@ -361,9 +334,7 @@ async fn a_session_knows_its_own_notifications() {
         "the process id that the client knows as its own"
     );
     assert_eq!(listener.tags().await, "ZI");
-    other
-        .send(|out| frontend::query(out, b"NOTIFY news, 'from elsewhere'"))
-        .await;
+    other.query("NOTIFY news, 'from elsewhere'").await;
     let (tag, body) = listener.next().await.unwrap();
     assert_eq!(tag, b'A');
     assert_ne!(body[..4], pid, "another's is another's");
@@ -418,10 +389,11 @@ async fn messages_that_a_session_ends_with() {
 async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)")
-        .await
-        .unwrap();
+    run(
+        &other,
+        "CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)",
+    )
+    .await;
     let mut raw = Raw::login(&plane).await;
     for (sql, change, answer) in [
         ("SELECT a FROM kept", "ALTER TABLE kept ADD b int", "2DCZI"),
@@ -434,16 +406,15 @@ async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
         })
         .await;
         assert_eq!(raw.tags().await, "1tTZI");
-        other.simple_query(change).await.unwrap();
-        other.simple_query("BEGIN").await.unwrap();
+        run(&other, change).await;
+        run(&other, "BEGIN").await;
         raw.send(|out| {
-            frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-            frontend::execute(out, b"", 0);
+            run_prepared(out, b"");
             frontend::sync(out);
         })
         .await;
         assert_eq!(raw.tags().await, answer, "{sql}");
-        other.simple_query("ROLLBACK").await.unwrap();
+        run(&other, "ROLLBACK").await;
     }
 }
 
@@ -451,33 +422,32 @@ async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
 async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other
-        .simple_query("CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)")
-        .await
-        .unwrap();
+    run(
+        &other,
+        "CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)",
+    )
+    .await;
     let mut raw = Raw::login(&plane).await;
     for portal in [&b""[..], b"portal"] {
         raw.send(|out| {
             frontend::parse(out, portal, b"SELECT * FROM kept", b"");
             frontend::parse(out, b"mine", b"SELECT * FROM kept", b"");
-            frontend::bind(out, portal, b"mine", b"\0\0\0\0\0\0");
+            frontend::bind(out, portal, b"mine", NO_VALUES);
             frontend::describe(out, Target::Portal, portal);
             frontend::execute(out, portal, 0);
             frontend::sync(out);
         })
         .await;
         assert_eq!(raw.tags().await, "112TDCZI");
-        other
-            .simple_query(
-                "ALTER TABLE kept ADD COLUMN b int; ALTER TABLE kept RENAME COLUMN b TO c",
-            )
-            .await
-            .unwrap();
+        run(
+            &other,
+            "ALTER TABLE kept ADD COLUMN b int; ALTER TABLE kept RENAME COLUMN b TO c",
+        )
+        .await;
         // The only connection that knows the statement is taken.
-        other.simple_query("BEGIN").await.unwrap();
+        run(&other, "BEGIN").await;
         raw.send(|out| {
-            frontend::bind(out, b"", b"mine", b"\0\0\0\0\0\0");
-            frontend::execute(out, b"", 0);
+            run_prepared(out, b"mine");
             frontend::sync(out);
         })
         .await;
@@ -494,10 +464,7 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
         })
         .await;
         assert_eq!(raw.tags().await, "33ZI");
-        other
-            .simple_query("ROLLBACK; ALTER TABLE kept DROP COLUMN c")
-            .await
-            .unwrap();
+        run(&other, "ROLLBACK; ALTER TABLE kept DROP COLUMN c").await;
     }
 }
 
@@ -509,18 +476,17 @@ async fn a_notification_names_its_sender_and_never_another_client() {
         Raw::login(&plane).await,
         Raw::login(&plane).await,
     );
-    let run = async |raw: &mut Raw, sql: &str| {
-        raw.send(|out| frontend::query(out, sql.as_bytes())).await;
-        assert!(raw.tags().await.starts_with("CZ"), "{sql}");
+    let complete = async |raw: &mut Raw, sql: &str| {
+        assert!(raw.ask(sql).await.starts_with("CZ"), "{sql}");
     };
-    run(&mut listener, "LISTEN news").await;
-    run(&mut first, "NOTIFY news").await;
+    complete(&mut listener, "LISTEN news").await;
+    complete(&mut first, "NOTIFY news").await;
     assert_eq!(listener.next().await.unwrap().1[..4], first.key[..4]);
     // It arrives when its connection serves another client already.
-    run(&mut listener, "BEGIN").await;
-    run(&mut first, "NOTIFY news").await;
-    run(&mut second, "NOTIFY weather").await;
-    listener.send(|out| frontend::query(out, b"COMMIT")).await;
+    complete(&mut listener, "BEGIN").await;
+    complete(&mut first, "NOTIFY news").await;
+    complete(&mut second, "NOTIFY weather").await;
+    listener.query("COMMIT").await;
     let notification = loop {
         if let (b'A', body) = listener.next().await.unwrap() {
             break body;
@@ -533,18 +499,10 @@ async fn a_notification_names_its_sender_and_never_another_client() {
 async fn a_session_whose_client_does_not_read_can_be_killed() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| {
-        frontend::query(
-            out,
-            b"SELECT repeat('x', 10000) FROM generate_series(1, 100000)",
-        )
-    })
-    .await;
+    raw.query("SELECT repeat('x', 10000) FROM generate_series(1, 100000)")
+        .await;
     let blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
-    until("all buffers are full", || {
-        server.root("demo", blocked).trim() == "1"
-    })
-    .await;
+    until("all buffers are full", || directly(&server, blocked) == "1").await;
     plane.plane.kill_sessions().await;
     until("its connection is closed", || plane.used() == 0).await;
 }

@@ -2,50 +2,37 @@
 
 use quorumsql_harness::servers::Postgres;
 
-use crate::support::{Plane, Setup, config_at, connect, in_front_of_server, one, told, until};
+use crate::support::{
+    Plane, Setup, config_at, connect, directly, in_front_of_server, one, run, sqlstate, told,
+    try_run, until,
+};
 
 #[tokio::test]
 async fn a_sequence_is_read_where_it_was_used_last() {
     let (_server, plane) = in_front_of_server(2);
     let (client, other) = (plane.client().await, plane.client().await);
-    client
-        .simple_query("CREATE TABLE numbered (id serial, t text); CREATE TABLE plain (t text)")
-        .await
-        .unwrap();
-    client
-        .simple_query("INSERT INTO numbered (t) VALUES ('on one')")
-        .await
-        .unwrap();
-    other.simple_query("BEGIN").await.unwrap();
-    client
-        .simple_query("INSERT INTO numbered (t) VALUES ('on the other')")
-        .await
-        .unwrap();
-    other.simple_query("COMMIT").await.unwrap();
+    run(
+        &client,
+        "CREATE TABLE numbered (id serial, t text); CREATE TABLE plain (t text)",
+    )
+    .await;
+    run(&client, "INSERT INTO numbered (t) VALUES ('on one')").await;
+    run(&other, "BEGIN").await;
+    run(&client, "INSERT INTO numbered (t) VALUES ('on the other')").await;
+    run(&other, "COMMIT").await;
     assert_eq!(plane.opened(), 2);
     assert_eq!(one(&client, "SELECT lastval()").await, "2");
     assert_eq!(one(&client, "SELECT currval('numbered_id_seq')").await, "2");
     // The first has asked: from now on its connection stays with it behind a write.
-    client
-        .simple_query("INSERT INTO numbered (t) VALUES ('kept')")
-        .await
-        .unwrap();
-    other
-        .simple_query("INSERT INTO numbered (t) VALUES ('a stranger''s')")
-        .await
-        .unwrap();
+    run(&client, "INSERT INTO numbered (t) VALUES ('kept')").await;
+    run(&other, "INSERT INTO numbered (t) VALUES ('a stranger''s')").await;
     assert_eq!(one(&client, "SELECT lastval()").await, "3");
 }
 
 #[tokio::test]
 async fn no_text_takes_a_number_that_the_next_client_can_read() {
     let (_server, plane) = in_front_of_server(1);
-    plane
-        .client()
-        .await
-        .batch_execute("CREATE TABLE t (id serial)")
-        .await
-        .unwrap();
+    run(&plane.client().await, "CREATE TABLE t (id serial)").await;
     for texts in [
         &["INSERT INTO t DEFAULT VALUES; SELECT lastval()"][..],
         &[
@@ -62,19 +49,12 @@ async fn no_text_takes_a_number_that_the_next_client_can_read() {
                 "{sql}"
             );
         }
-        let last = client
-            .batch_execute("SELECT lastval()")
-            .await
-            .map_err(|error| told(&error).0);
+        let last = try_run(&client, "SELECT lastval()").await;
         assert_eq!(last, Err("55000".into()), "{texts:?}");
     }
     transactions_do_not_notice_the_numbers_of_others(&plane).await;
 }
 
-#[allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
     for (sql, expected) in [
         ("SELECT nextval('t_id_seq')", Err("25P02")),
@@ -86,24 +66,18 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
         ),
     ] {
         let (client, other) = (plane.client().await, plane.client().await);
-        other
-            .batch_execute("INSERT INTO t DEFAULT VALUES")
-            .await
-            .unwrap();
+        run(&other, "INSERT INTO t DEFAULT VALUES").await;
         for step in [
             "BEGIN",
             "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
             "SAVEPOINT a",
         ] {
-            client.batch_execute(step).await.unwrap();
+            run(&client, step).await;
         }
         client.batch_execute("SELECT 1/0").await.unwrap_err();
-        let outcome = client
-            .batch_execute(sql)
-            .await
-            .map_err(|error| told(&error).0);
+        let outcome = try_run(&client, sql).await;
         assert_eq!(outcome, expected.map_err(String::from), "{sql}");
-        client.batch_execute("ROLLBACK TO a; COMMIT").await.unwrap();
+        run(&client, "ROLLBACK TO a; COMMIT").await;
     }
     let isolation = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE";
     for (steps, last, expected) in [
@@ -125,19 +99,13 @@ async fn transactions_do_not_notice_the_numbers_of_others(plane: &Plane) {
         ),
     ] {
         let (client, other) = (plane.client().await, plane.client().await);
-        other
-            .batch_execute("INSERT INTO t DEFAULT VALUES")
-            .await
-            .unwrap();
+        run(&other, "INSERT INTO t DEFAULT VALUES").await;
         for step in steps {
             let _may_fail = client.batch_execute(step).await;
         }
-        let outcome = client
-            .batch_execute(last)
-            .await
-            .map_err(|error| told(&error).0);
+        let outcome = try_run(&client, last).await;
         assert_eq!(outcome, expected.map_err(String::from), "{steps:?}");
-        client.batch_execute("ROLLBACK").await.unwrap();
+        run(&client, "ROLLBACK").await;
     }
 }
 
@@ -158,21 +126,15 @@ async fn ids_of_others_are_stored_by_nobody() {
         "BEGIN; INSERT INTO items (t) VALUES ('x'); COMMIT",
     ] {
         let (client, other) = (plane.client().await, plane.client().await);
-        other
-            .simple_query("INSERT INTO orders (t) VALUES ('a stranger''s')")
-            .await
-            .unwrap();
+        run(&other, "INSERT INTO orders (t) VALUES ('a stranger''s')").await;
         assert_eq!(
-            told(&client.simple_query(write).await.unwrap_err()).0,
+            sqlstate(&client, write).await,
             "55000",
             "{write}: it has none, as directly"
         );
-        client.simple_query("ROLLBACK").await.unwrap();
-        other
-            .simple_query("INSERT INTO orders (t) VALUES ('a stranger''s')")
-            .await
-            .unwrap();
-        client.simple_query("BEGIN").await.unwrap();
+        run(&client, "ROLLBACK").await;
+        run(&other, "INSERT INTO orders (t) VALUES ('a stranger''s')").await;
+        run(&client, "BEGIN").await;
         let (code, _) = told(
             &client
                 .execute(
@@ -185,7 +147,7 @@ async fn ids_of_others_are_stored_by_nobody() {
                 .unwrap_err(),
         );
         assert_eq!(code, "55000", "{write} by protocol, in a transaction");
-        client.simple_query("ROLLBACK").await.unwrap();
+        run(&client, "ROLLBACK").await;
     }
 }
 
@@ -210,22 +172,18 @@ async fn a_dblink_connection_is_its_maker_s() {
         )
     };
     let (first, second) = (plane.client().await, plane.client().await);
-    first
-        .simple_query(&format!("SELECT dblink_connect({})", to("demo")))
-        .await
-        .unwrap();
-    second
-        .simple_query(&format!("SELECT dblink_connect({})", to("sbtest")))
-        .await
-        .unwrap();
-    first
-        .simple_query("SELECT dblink_exec('INSERT INTO marks VALUES (''first'')')")
-        .await
-        .unwrap();
-    second
-        .simple_query("SELECT dblink_exec('INSERT INTO marks VALUES (''second'')')")
-        .await
-        .unwrap();
+    run(&first, &format!("SELECT dblink_connect({})", to("demo"))).await;
+    run(&second, &format!("SELECT dblink_connect({})", to("sbtest"))).await;
+    run(
+        &first,
+        "SELECT dblink_exec('INSERT INTO marks VALUES (''first'')')",
+    )
+    .await;
+    run(
+        &second,
+        "SELECT dblink_exec('INSERT INTO marks VALUES (''second'')')",
+    )
+    .await;
     for (database, mark) in [("demo", "first"), ("sbtest", "second")] {
         assert_eq!(server.root(database, "SELECT t FROM marks").trim(), mark);
     }
@@ -233,35 +191,19 @@ async fn a_dblink_connection_is_its_maker_s() {
     until("both have left", || plane.used() == 0).await;
     // Out of sight.
     let (maker, other) = (plane.client().await, plane.client().await);
-    maker
-        .simple_query(&format!("SELECT link({})", to("demo")))
-        .await
-        .unwrap();
+    run(&maker, &format!("SELECT link({})", to("demo"))).await;
     let insert = "SELECT dblink_exec('INSERT INTO marks VALUES (''a stranger''''s'')')";
-    assert_eq!(
-        told(&other.simple_query(insert).await.unwrap_err()).0,
-        "08003",
-        "no connection"
-    );
-    assert_eq!(
-        server.root("demo", "SELECT count(*) FROM marks").trim(),
-        "1"
-    );
+    assert_eq!(sqlstate(&other, insert).await, "08003", "no connection");
+    assert_eq!(directly(&server, "SELECT count(*) FROM marks"), "1");
 }
 
 #[tokio::test]
 async fn an_idle_session_timeout_ends_the_session_that_has_set_it() {
     let (_server, plane) = in_front_of_server(2);
     let (client, other) = (plane.client().await, plane.client().await);
-    client
-        .simple_query("SET idle_session_timeout = 0")
-        .await
-        .unwrap();
+    run(&client, "SET idle_session_timeout = 0").await;
     assert_eq!(plane.used(), 0, "none");
-    client
-        .simple_query("SET idle_session_timeout = '100ms'")
-        .await
-        .unwrap();
+    run(&client, "SET idle_session_timeout = '100ms'").await;
     assert_eq!(plane.used(), 1, "its connection stays with it");
     while !client.is_closed() {
         assert_eq!(one(&other, "SHOW idle_session_timeout").await, "0");
@@ -277,13 +219,10 @@ async fn a_process_id_is_that_of_one_client() {
     assert_eq!(one(&client, "SELECT pg_backend_pid()").await, pid);
     drop(client);
     until("it has left", || plane.used() == 1).await;
-    while server
-        .root(
-            "demo",
-            &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"),
-        )
-        .trim()
-        != "0"
+    while directly(
+        &server,
+        &format!("SELECT count(*) FROM pg_stat_activity WHERE pid = {pid}"),
+    ) != "0"
     {}
     drop(other);
     until("it has left", || plane.used() == 0).await;
@@ -310,26 +249,26 @@ async fn a_role_that_its_server_refuses_stays_outside() {
         connect(&config).await.unwrap(),
         connect(&config).await.unwrap(),
     );
-    first.simple_query("BEGIN").await.unwrap();
+    run(&first, "BEGIN").await;
     assert_eq!(one(&second, "SELECT 1").await, "1");
     let _over = server.root("demo", "ALTER ROLE guest VALID UNTIL '2020-01-01'");
-    second.simple_query("BEGIN").await.unwrap();
+    run(&second, "BEGIN").await;
     let third = connect(&config).await.unwrap();
     assert_eq!(
-        told(&third.simple_query("SELECT 1").await.unwrap_err()).0,
+        sqlstate(&third, "SELECT 1").await,
         "28P01",
         "a server has refused it"
     );
-    first.simple_query("COMMIT").await.unwrap();
-    second.simple_query("COMMIT").await.unwrap();
+    run(&first, "COMMIT").await;
+    run(&second, "COMMIT").await;
     assert_eq!(
-        told(&first.simple_query("SELECT 1").await.unwrap_err()).0,
+        sqlstate(&first, "SELECT 1").await,
         "28P01",
         "no connection from before is left"
     );
     let fourth = connect(&config).await.unwrap();
     assert_eq!(
-        told(&fourth.simple_query("SELECT 1").await.unwrap_err()).0,
+        sqlstate(&fourth, "SELECT 1").await,
         "28P01",
         "nor does a new one help"
     );

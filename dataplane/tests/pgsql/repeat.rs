@@ -1,8 +1,4 @@
 //! What runs once more on another connection: a plain read whose connection is lost, a single write that was refused as read-only.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
@@ -10,15 +6,17 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::bytes::Raw;
-use crate::phases::{LOST, ask, batch, read};
-use crate::support::{Setup, WRITER, config_at, connect, in_front_of_server, one, until};
+use crate::bytes::{NO_VALUES, Raw, run_unnamed};
+use crate::phases::{LOST, outcome, read};
+use crate::support::{
+    Setup, WRITER, config_at, connect, directly, in_front_of_server, one, run, until,
+};
 
 /// Ways to send a statement. The last executes what the one before it has prepared.
 const FORMS: [fn(&mut Vec<u8>, &str); 4] = [
     |out, sql| frontend::query(out, sql.as_bytes()),
     |out, sql| {
-        batch(out, sql);
+        run_unnamed(out, sql);
         frontend::sync(out);
     },
     |out, sql| {
@@ -29,7 +27,7 @@ const FORMS: [fn(&mut Vec<u8>, &str); 4] = [
 ];
 
 fn execute_named(out: &mut Vec<u8>) {
-    frontend::bind(out, b"", b"named", b"\0\0\0\0\0\0");
+    frontend::bind(out, b"", b"named", NO_VALUES);
     frontend::describe(out, Target::Portal, b"");
     frontend::execute(out, b"", 0);
     frontend::sync(out);
@@ -38,10 +36,7 @@ fn execute_named(out: &mut Vec<u8>) {
 /// Ends the server process that waits for a lock, once there is one.
 async fn terminate_waiter(server: &Postgres) {
     let sql = "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-    until("a statement waits", || {
-        server.root("demo", sql).trim() == "t"
-    })
-    .await;
+    until("a statement waits", || directly(server, sql) == "t").await;
 }
 
 /// A way to the server on which its last words are lost, as if the network had cut the connection.
@@ -75,10 +70,7 @@ async fn without_last_words(server: u16) -> u16 {
 async fn a_read_that_somebody_has_ended_does_not_run_again() {
     let (server, plane) = in_front_of_server(2);
     let direct = connect(&config_at(server.port)).await.unwrap();
-    direct
-        .batch_execute("CREATE TABLE t (i int); COMMIT; BEGIN; LOCK t")
-        .await
-        .unwrap();
+    run(&direct, "CREATE TABLE t (i int); COMMIT; BEGIN; LOCK t").await;
     let mut raw = Raw::login(&plane).await;
     for form in &FORMS[..3] {
         raw.send(|out| form(out, "SELECT * FROM t")).await;
@@ -99,25 +91,25 @@ async fn a_plain_read_runs_again_once() {
     .start();
     let direct = connect(&config_at(server.port)).await.unwrap();
     let gate = "CREATE TABLE t (i int); CREATE VIEW gate AS SELECT 1 FROM pg_advisory_xact_lock(1)";
-    direct.batch_execute(gate).await.unwrap();
+    run(&direct, gate).await;
     let close_gate = "BEGIN; LOCK t; SELECT * FROM gate";
     let mut raw = Raw::login(&plane).await;
     for (form, tags) in FORMS.into_iter().zip(["TDC", "12DC", "12TDC", "2TDC"]) {
-        direct.batch_execute(close_gate).await.unwrap();
+        run(&direct, close_gate).await;
         raw.send(|out| form(out, "SELECT * FROM gate")).await;
-        ask(&mut raw, "INSERT INTO t VALUES (1)").await;
+        raw.query("INSERT INTO t VALUES (1)").await;
         terminate_waiter(&server).await;
-        direct.batch_execute("COMMIT").await.unwrap();
+        run(&direct, "COMMIT").await;
         assert_eq!(read(&mut raw, 2).await, (format!("{tags}ZICZI"), vec![]));
     }
     assert_eq!(
-        server.root("demo", "SELECT count(*) FROM t").trim(),
+        directly(&server, "SELECT count(*) FROM t"),
         "4",
         "what was sent behind it ran once"
     );
 
-    direct.batch_execute(close_gate).await.unwrap();
-    ask(&mut raw, "SELECT * FROM gate").await;
+    run(&direct, close_gate).await;
+    raw.query("SELECT * FROM gate").await;
     terminate_waiter(&server).await;
     terminate_waiter(&server).await;
     assert_eq!(read(&mut raw, 1).await.1, [LOST], "not a third time");
@@ -128,7 +120,7 @@ async fn a_plain_read_runs_again_once() {
     })
     .await;
     terminate_waiter(&server).await;
-    direct.batch_execute("COMMIT").await.unwrap();
+    run(&direct, "COMMIT").await;
     assert_eq!(
         raw.tags().await,
         "1ZI",
@@ -140,22 +132,16 @@ async fn a_plain_read_runs_again_once() {
 async fn a_plain_read_outlives_the_crash_of_its_server() {
     let (server, plane) = in_front_of_server(2);
     let direct = connect(&config_at(server.port)).await.unwrap();
-    direct
-        .batch_execute("CREATE TABLE t (i int)")
-        .await
-        .unwrap();
-    direct.batch_execute("BEGIN; LOCK t").await.unwrap();
+    run(&direct, "CREATE TABLE t (i int)").await;
+    run(&direct, "BEGIN; LOCK t").await;
     let holder = one(&direct, "SELECT pg_backend_pid()")
         .await
         .parse()
         .unwrap();
     let mut raw = Raw::login(&plane).await;
-    ask(&mut raw, "SELECT * FROM t").await;
+    raw.query("SELECT * FROM t").await;
     until("the read waits", || {
-        server
-            .root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted")
-            .trim()
-            == "1"
+        directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted") == "1"
     })
     .await;
     // The server ends its other processes with a warning, not with an error.
@@ -186,10 +172,9 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
         ("SET default_transaction_read_only = on", "CZI"),
         ("INSERT INTO t VALUES (3)", "EZI"),
     ] {
-        ask(&mut raw, sql).await;
-        assert_eq!(raw.tags().await, tags, "{sql}");
+        assert_eq!(raw.ask(sql).await, tags, "{sql}");
     }
-    assert_eq!(server.root("demo", "SELECT sum(i) FROM t").trim(), "4");
+    assert_eq!(directly(&server, "SELECT sum(i) FROM t"), "4");
 }
 
 /// Before the first call of a function the proxy asks the server about it. This lock holds that question up, and the statement behind it.
@@ -202,10 +187,10 @@ async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_i
         connect(&config_at(server.port)).await.unwrap(),
         Raw::login(&plane).await,
     );
-    direct.batch_execute(HOLD_QUESTION).await.unwrap();
-    ask(&mut raw, "INSERT INTO t VALUES (f())").await;
+    run(&direct, HOLD_QUESTION).await;
+    raw.query("INSERT INTO t VALUES (f())").await;
     terminate_waiter(&server).await;
-    direct.batch_execute("COMMIT").await.unwrap();
+    run(&direct, "COMMIT").await;
     assert_eq!(read(&mut raw, 1).await, ("CZI".into(), vec![]));
     assert_eq!(one(&direct, "SELECT count(*) FROM t").await, "1");
 }
@@ -217,13 +202,10 @@ async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
         connect(&config_at(server.port)).await.unwrap(),
         Raw::login(&plane).await,
     );
-    direct.batch_execute(HOLD_QUESTION).await.unwrap();
-    ask(&mut raw, "INSERT INTO t VALUES (f())").await;
+    run(&direct, HOLD_QUESTION).await;
+    raw.query("INSERT INTO t VALUES (f())").await;
     until("the question waits", || {
-        server
-            .root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted")
-            .trim()
-            == "1"
+        directly(&server, "SELECT count(*) FROM pg_locks WHERE NOT granted") == "1"
     })
     .await;
     raw.cancel(&plane).await;
@@ -234,7 +216,9 @@ async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
             vec!["57014 canceling statement due to user request".into()]
         )
     );
-    direct.batch_execute("COMMIT").await.unwrap();
-    ask(&mut raw, "SELECT * FROM t").await;
-    assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));
+    run(&direct, "COMMIT").await;
+    assert_eq!(
+        outcome(&mut raw, "SELECT * FROM t").await,
+        ("TCZI".into(), vec![])
+    );
 }

@@ -3,11 +3,10 @@
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend::Target;
-use quorumsql_wire::pgsql::{frame, frontend};
+use quorumsql_wire::pgsql::frontend::{self, Target};
 
-use crate::bytes::Raw;
-use crate::support::{READER, Setup, one, told};
+use crate::bytes::{Raw, run_prepared, run_unnamed};
+use crate::support::{READER, Setup, directly, one, run, sqlstate, told, value};
 
 pub(crate) fn to_reader() -> RuleRow {
     RuleRow {
@@ -29,50 +28,23 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
         .rule(to_reader())
         .start();
     let mut client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE r (i int); INSERT INTO r VALUES (1)")
-        .await
-        .unwrap();
+    run(&client, "CREATE TABLE r (i int); INSERT INTO r VALUES (1)").await;
     let place = &format!(
         "SELECT CASE inet_server_port() WHEN {} THEN 'reader' ELSE 'writer' END AS place",
         standby.port
     );
     assert_eq!(one(&client, place).await, "reader");
     let prepared = client.prepare(place).await.unwrap();
-    assert_eq!(
-        client
-            .query_one(&prepared, &[])
-            .await
-            .unwrap()
-            .get::<_, String>(0),
-        "reader"
-    );
-    client
-        .simple_query("SELECT 1 FROM r FOR UPDATE")
-        .await
-        .unwrap();
+    assert_eq!(value::<String>(&client, &prepared, &[]).await, "reader");
+    run(&client, "SELECT 1 FROM r FOR UPDATE").await;
     let transaction = client.transaction().await.unwrap();
+    assert_eq!(value::<String>(&transaction, place, &[]).await, "writer");
     assert_eq!(
-        transaction
-            .query_one(place, &[])
-            .await
-            .unwrap()
-            .get::<_, String>(0),
-        "writer"
-    );
-    assert_eq!(
-        transaction
-            .query_one(&prepared, &[])
-            .await
-            .unwrap()
-            .get::<_, String>(0),
+        value::<String>(&transaction, &prepared, &[]).await,
         "writer"
     );
     transaction.commit().await.unwrap();
-    client
-        .simple_query("SELECT pg_advisory_lock(1)")
-        .await
-        .unwrap();
+    run(&client, "SELECT pg_advisory_lock(1)").await;
     assert_eq!(
         one(&client, place).await,
         "writer",
@@ -94,7 +66,7 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
             "CREATE FUNCTION {name}() RETURNS bool LANGUAGE plpgsql AS $$BEGIN {body}; RETURN inet_server_port() = {}; END$$",
             standby.port
         );
-        client.simple_query(&definition).await.unwrap();
+        run(&client, &definition).await;
         standby.catch_up(&server);
         let call = format!("SELECT {name}()");
         assert_eq!(
@@ -117,13 +89,12 @@ async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     raw.send(|out| {
         frontend::parse(out, b"a", b"SELECT current_setting('port')", b"");
         frontend::describe(out, Target::Statement, b"a");
-        frame::encode(out, b'H', |_| {});
+        frontend::flush(out);
     })
     .await;
     assert_eq!(raw.tags_until(b'T').await, "1tT");
     raw.send(|out| {
-        frontend::bind(out, b"", b"a", b"\0\0\0\0\0\0");
-        frontend::execute(out, b"", 0);
+        run_prepared(out, b"a");
         frontend::sync(out);
     })
     .await;
@@ -131,7 +102,7 @@ async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     let (_, row) = raw.next().await.unwrap();
     assert_eq!(
         String::from_utf8_lossy(&row[6..]),
-        reader.root("demo", "SHOW port").trim()
+        directly(&reader, "SHOW port")
     );
     assert_eq!(raw.tags().await, "CZI");
 }
@@ -157,8 +128,8 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
         "SET LOCAL transaction_read_only = off",
         "SELECT set_config('app.x', '1', true)",
     ] {
-        client.simple_query("BEGIN READ ONLY").await.unwrap();
-        client.simple_query(turn).await.unwrap();
+        run(&client, "BEGIN READ ONLY").await;
+        run(&client, turn).await;
         let expected = (
             "25006".to_owned(),
             "cannot execute INSERT in a read-only transaction".to_owned(),
@@ -175,9 +146,9 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
         );
         let failed = client.simple_query("SELECT 1").await.unwrap_err();
         assert_eq!(told(&failed).0, "25P02", "{turn}");
-        client.simple_query("ROLLBACK").await.unwrap();
-        client.simple_query("BEGIN READ ONLY").await.unwrap();
-        client.simple_query(turn).await.unwrap();
+        run(&client, "ROLLBACK").await;
+        run(&client, "BEGIN READ ONLY").await;
+        run(&client, turn).await;
         assert_eq!(
             told(
                 &client
@@ -188,7 +159,7 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
             expected,
             "{turn}, by the extended protocol"
         );
-        client.simple_query("ROLLBACK").await.unwrap();
+        run(&client, "ROLLBACK").await;
     }
     // Behind a backslash that escapes, a quote is no end.
     for sql in [
@@ -196,24 +167,18 @@ async fn a_transaction_on_a_reader_does_not_begin_to_write() {
         "SET LOCAL standard_conforming_strings = off",
         "SET TRANSACTION READ WRITE",
     ] {
-        client.simple_query(sql).await.unwrap();
+        run(&client, sql).await;
     }
     let hidden = client
         .simple_query(r"SELECT '\''; INSERT INTO w VALUES (1); --'")
         .await
         .unwrap_err();
     assert_eq!(told(&hidden).0, "25006");
-    client.simple_query("ROLLBACK").await.unwrap();
-    client
-        .simple_query("INSERT INTO w VALUES (1)")
-        .await
-        .unwrap();
+    run(&client, "ROLLBACK").await;
+    run(&client, "INSERT INTO w VALUES (1)").await;
     assert_eq!(
-        (
-            server.root("demo", "SELECT count(*) FROM w").trim(),
-            reader.root("demo", "SELECT count(*) FROM w").trim()
-        ),
-        ("1", "0")
+        [&server, &reader].map(|database| directly(database, "SELECT count(*) FROM w")),
+        ["1", "0"]
     );
 }
 
@@ -234,22 +199,17 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     for database in [&server, &reader] {
         let _made = database.root("demo", "CREATE TABLE w (i int)");
     }
-    let run = |out: &mut Vec<u8>, sql: &str| {
-        frontend::parse(out, b"", sql.as_bytes(), b"");
-        frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-        frontend::execute(out, b"", 0);
-    };
     for first in ["SELECT 1", "BEGIN READ ONLY"] {
         let mut raw = Raw::login(&plane).await;
         raw.send(|out| {
-            run(out, first);
-            frame::encode(out, b'H', |_| {});
+            run_unnamed(out, first);
+            frontend::flush(out);
         })
         .await;
         let _answers = raw.tags_until(b'C').await;
         raw.send(|out| {
-            run(out, "SET TRANSACTION READ WRITE");
-            run(out, "INSERT INTO w VALUES (1)");
+            run_unnamed(out, "SET TRANSACTION READ WRITE");
+            run_unnamed(out, "INSERT INTO w VALUES (1)");
             frontend::sync(out);
         })
         .await;
@@ -265,17 +225,10 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
         "COMMIT; INSERT INTO w VALUES (1)",
         "CREATE TABLE x (i int)",
     ] {
-        client.simple_query("BEGIN READ ONLY").await.unwrap();
-        client
-            .simple_query("SET TRANSACTION READ WRITE")
-            .await
-            .unwrap();
-        assert_eq!(
-            told(&client.simple_query(text).await.unwrap_err()).0,
-            "25006",
-            "{text}"
-        );
-        client.simple_query("ROLLBACK").await.unwrap();
+        run(&client, "BEGIN READ ONLY").await;
+        run(&client, "SET TRANSACTION READ WRITE").await;
+        assert_eq!(sqlstate(&client, text).await, "25006", "{text}");
+        run(&client, "ROLLBACK").await;
     }
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
@@ -291,7 +244,7 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     );
     raw.send(|out| {
         for sql in ["SELECT 1", "INSERT INTO w VALUES (1)"] {
-            run(out, sql);
+            run_unnamed(out, sql);
             frontend::sync(out);
         }
     })
@@ -299,11 +252,8 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     assert_eq!(raw.tags_until(b'Z').await, "12DCZI");
     assert_eq!(raw.tags_until(b'Z').await, "12CZI", "and so does a batch");
     assert_eq!(
-        (
-            server.root("demo", "SELECT count(*) FROM w").trim(),
-            reader.root("demo", "SELECT count(*) FROM w").trim()
-        ),
-        ("3", "0")
+        [&server, &reader].map(|database| directly(database, "SELECT count(*) FROM w")),
+        ["3", "0"]
     );
 }
 
@@ -346,13 +296,9 @@ async fn error_and_ok_rules() {
         ),
         refused()
     );
-    let queries = || plane.plane.stats().sessions(Protocol::Pgsql).queries;
-    let before = queries();
-    client
-        .simple_query("UPDATE harmless SET i = 1")
-        .await
-        .unwrap();
-    let counted = queries() - before;
+    let before = plane.queries();
+    run(&client, "UPDATE harmless SET i = 1").await;
+    let counted = plane.queries() - before;
     assert_eq!(
         client
             .execute("UPDATE harmless SET i = 1", &[])
@@ -366,7 +312,7 @@ async fn error_and_ok_rules() {
         .find(|row| row.text.starts_with(b"UPDATE"))
         .unwrap();
     assert_eq!((counted, updates.count), (1, 2), "each is counted once");
-    client.simple_query("BEGIN").await.unwrap();
+    run(&client, "BEGIN").await;
     assert_eq!(
         told(
             &client
@@ -377,10 +323,10 @@ async fn error_and_ok_rules() {
         refused()
     );
     assert_eq!(
-        told(&client.simple_query("SELECT 1").await.unwrap_err()).0,
+        sqlstate(&client, "SELECT 1").await,
         "25P02",
         "the batch failed, and with it the transaction"
     );
-    client.simple_query("ROLLBACK").await.unwrap();
+    run(&client, "ROLLBACK").await;
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }

@@ -2,29 +2,19 @@
 
 use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_harness::servers::Postgres;
-use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
 use crate::bytes::Raw;
-use crate::phases::{ask, read};
+use crate::phases::outcome;
 use crate::routing::to_reader;
-use crate::support::{Plane, Setup, connect, in_front_of_server, one, told, until};
+use crate::support::{
+    Plane, Setup, connect, directly, in_front_of_server, one, run, sqlstate, told, until,
+};
 
 async fn client_with(plane: &Plane, options: &str) -> Client {
     let mut config = plane.config();
     config.options(options);
     connect(&config).await.expect("the options are right")
-}
-
-async fn run(client: &Client, sql: &str) {
-    client
-        .simple_query(sql)
-        .await
-        .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
-}
-
-fn used(plane: &Plane) -> u64 {
-    plane.plane.stats().pool.iter().map(|row| row.used).sum()
 }
 
 #[tokio::test]
@@ -65,7 +55,7 @@ async fn each_client_has_the_role_that_it_began_with() {
         };
         for _ in 0..2 {
             assert_eq!(one(maker, look).await, expected, "{sql}");
-            if used(&plane) == 0 {
+            if plane.used() == 0 {
                 assert_eq!(one(other, look).await, theirs, "{sql}");
             }
         }
@@ -90,7 +80,7 @@ async fn a_role_that_the_server_gives_is_there_behind_discard_all() {
         "SET ROLE NONE",
     ] {
         run(&first, sql).await;
-        if used(&plane) == 0 {
+        if plane.used() == 0 {
             assert_eq!(one(&second, "SELECT current_user").await, "owner", "{sql}");
         }
     }
@@ -176,7 +166,7 @@ async fn the_name_of_an_application_is_told_as_it_is() {
         ),
         ("DISCARD ALL", Some("mine")),
     ] {
-        raw.send(|out| frontend::query(out, sql.as_bytes())).await;
+        raw.query(sql).await;
         let mut heard = None;
         while let Some((tag, body)) = raw.next().await.filter(|(tag, _)| *tag != b'Z') {
             if tag == b'S' {
@@ -211,10 +201,7 @@ async fn a_setting_that_a_server_refuses_fails_each_statement_there() {
     run(&other, "SHOW port").await;
     run(&client, "SET default_text_search_config = 'public.mine'").await;
     for _ in 0..3 {
-        assert_eq!(
-            told(&client.simple_query("SHOW port").await.unwrap_err()).0,
-            "22023"
-        );
+        assert_eq!(sqlstate(&client, "SHOW port").await, "22023");
         assert_eq!(
             one(
                 &client,
@@ -256,8 +243,7 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
             "SELECT 1",
             "COMMIT",
         ] {
-            ask(&mut hostile, sql).await;
-            let (_, errors) = read(&mut hostile, 1).await;
+            let (_, errors) = outcome(&mut hostile, sql).await;
             assert_eq!(errors, Vec::<String>::new(), "{sql}");
         }
         // It may have to keep its connection.
@@ -265,12 +251,10 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
         assert_eq!(one(&plane.client().await, "SELECT 1").await, "1");
     }
     assert_eq!(
-        server
-            .root(
-                "demo",
-                "SELECT coalesce(to_regclass('injected')::text, 'none')"
-            )
-            .trim(),
+        directly(
+            &server,
+            "SELECT coalesce(to_regclass('injected')::text, 'none')"
+        ),
         "none"
     );
 }
@@ -351,7 +335,7 @@ async fn what_savepoints_leave_of_settings_stays() {
             run(&client, statement).await;
         }
         assert_eq!(
-            (one(&client, "SHOW work_mem").await, used(&plane)),
+            (one(&client, "SHOW work_mem").await, plane.used()),
             (expected.into(), 0),
             "{sql}"
         );
@@ -365,7 +349,7 @@ async fn what_savepoints_leave_of_settings_stays() {
             "{sql}"
         );
         drop(client);
-        until("the connection is given back", || used(&plane) == 0).await;
+        until("the connection is given back", || plane.used() == 0).await;
         assert_eq!(one(&other, "SHOW work_mem").await, "4MB", "{sql}");
     }
 }
@@ -411,7 +395,7 @@ async fn what_a_function_sets_is_its_clients() {
             }
             if keeps == 0 {
                 until("the server has said that nothing is there", || {
-                    used(&plane) == 0
+                    plane.used() == 0
                 })
                 .await;
             }
@@ -421,10 +405,10 @@ async fn what_a_function_sets_is_its_clients() {
                     (mine.into(), "NULL4MB".into()),
                     "{sql}"
                 );
-                assert_eq!(used(&plane), keeps, "{sql}");
+                assert_eq!(plane.used(), keeps, "{sql}");
             }
             drop(client);
-            until("the connection is given up", || used(&plane) == 0).await;
+            until("the connection is given up", || plane.used() == 0).await;
         }
     }
 }
@@ -453,7 +437,7 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
     }
     let client = plane.client().await;
     let _first = one(&client, "SELECT harmless()").await;
-    until("it is known to be harmless", || used(&plane) == 0).await;
+    until("it is known to be harmless", || plane.used() == 0).await;
     assert_eq!(
         one(&client, "SELECT harmless()").await,
         reader.port.to_string()
@@ -484,11 +468,11 @@ async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     run(&migration, &function("set_config('app.x', 'mine', false)")).await;
     assert_eq!(one(&client, "SELECT changing()").await, "harmless");
     run(&migration, "COMMIT").await;
-    until("nobody has a connection", || used(&plane) == 0).await;
+    until("nobody has a connection", || plane.used() == 0).await;
     assert_eq!(
         (
             one(&client, "SELECT changing()").await.as_str(),
-            used(&plane)
+            plane.used()
         ),
         ("mine", 1)
     );

@@ -4,54 +4,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
-use quorumsql_wire::pgsql::frontend;
-use tokio_postgres::{NoTls, SimpleQueryMessage};
+use tokio_postgres::NoTls;
 
 use crate::bytes::Raw;
-use crate::support::{in_front_of_server, one, told};
+use crate::support::{in_front_of_server, one, rows, run, sqlstate, told};
 
 #[tokio::test]
 async fn several_statements_errors_and_transactions() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    let messages = client
-        .simple_query("SELECT 1; SELECT 2; CREATE TABLE t (i int)")
-        .await
-        .unwrap();
-    assert_eq!(
-        messages
-            .iter()
-            .filter(|message| matches!(message, SimpleQueryMessage::Row(_)))
-            .count(),
-        2
-    );
-    assert_eq!(
-        told(&client.simple_query("SELECT nonsense").await.unwrap_err()).0,
-        "42703"
-    );
-    client.simple_query("BEGIN").await.unwrap();
-    client
-        .simple_query("INSERT INTO t VALUES (1)")
-        .await
-        .unwrap();
-    assert_eq!(
-        told(&client.simple_query("SELECT nonsense").await.unwrap_err()).0,
-        "42703"
-    );
-    assert_eq!(
-        told(&client.simple_query("SELECT 1").await.unwrap_err()).0,
-        "25P02"
-    );
-    client.simple_query("ROLLBACK").await.unwrap();
+    let sql = "SELECT 1; SELECT 2; CREATE TABLE t (i int)";
+    assert_eq!(rows(&run(&client, sql).await).len(), 2);
+    assert_eq!(sqlstate(&client, "SELECT nonsense").await, "42703");
+    run(&client, "BEGIN").await;
+    run(&client, "INSERT INTO t VALUES (1)").await;
+    assert_eq!(sqlstate(&client, "SELECT nonsense").await, "42703");
+    assert_eq!(sqlstate(&client, "SELECT 1").await, "25P02");
+    run(&client, "ROLLBACK").await;
     assert_eq!(one(&client, "SELECT count(*) FROM t").await, "0");
-    assert!(
-        client
-            .simple_query("-- nothing")
-            .await
-            .unwrap()
-            .iter()
-            .all(|message| !matches!(message, SimpleQueryMessage::Row(_)))
-    );
+    assert!(rows(&run(&client, "-- nothing").await).is_empty());
     assert_eq!(plane.opened(), 1);
 }
 
@@ -59,17 +30,8 @@ async fn several_statements_errors_and_transactions() {
 async fn a_large_answer_and_a_large_statement() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    let messages = client
-        .simple_query("SELECT i, repeat('x', i % 500) FROM generate_series(1, 50000) i")
-        .await
-        .unwrap();
-    assert_eq!(
-        messages
-            .iter()
-            .filter(|message| matches!(message, SimpleQueryMessage::Row(_)))
-            .count(),
-        50_000
-    );
+    let sql = "SELECT i, repeat('x', i % 500) FROM generate_series(1, 50000) i";
+    assert_eq!(rows(&run(&client, sql).await).len(), 50_000);
     assert_eq!(
         one(&client, "SELECT length(repeat('x', 3000000))").await,
         "3000000"
@@ -86,10 +48,7 @@ async fn a_large_answer_and_a_large_statement() {
 async fn copy_in_and_out() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client
-        .simple_query("CREATE TABLE c (i int, t text)")
-        .await
-        .unwrap();
+    run(&client, "CREATE TABLE c (i int, t text)").await;
     let sink = client
         .copy_in::<_, Bytes>("COPY c FROM STDIN")
         .await
@@ -150,8 +109,7 @@ async fn a_cancel_request_that_comes_late_stops_nothing() {
     let (_server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
     for turn in 0..60 {
-        raw.send(|out| frontend::query(out, b"SELECT pg_sleep(0.004)"))
-            .await;
+        raw.query("SELECT pg_sleep(0.004)").await;
         tokio::time::sleep(Duration::from_micros(100 * turn)).await;
         raw.cancel(&plane).await;
         let first = raw.tags().await;
@@ -160,8 +118,10 @@ async fn a_cancel_request_that_comes_late_stops_nothing() {
             ["EZI", "TEZI", "TDEZI", "TDCZI"].contains(&&*first),
             "{first}"
         );
-        raw.send(|out| frontend::query(out, b"SELECT pg_sleep(0.002)"))
-            .await;
-        assert_eq!(raw.tags().await, "TDCZI", "turn {turn}");
+        assert_eq!(
+            raw.ask("SELECT pg_sleep(0.002)").await,
+            "TDCZI",
+            "turn {turn}"
+        );
     }
 }

@@ -6,7 +6,7 @@ use quorumsql_dataplane::config::{
     Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Variables,
 };
 
-use crate::support::{Plane, in_front_of_server, one, quick, until};
+use crate::support::{Plane, in_front_of_server, one, quick, run, until};
 
 /// Puts a configuration in force in which `pgsql-query_digests` is off.
 fn turn_digests_off(plane: &Plane) {
@@ -40,12 +40,12 @@ async fn a_statement_that_waits_for_a_connection_keeps_its_configuration() {
         plane.client().await,
     );
     let prepared = extended.prepare("SELECT 1 AS executed").await.unwrap();
-    holder.simple_query("BEGIN").await.unwrap();
+    run(&holder, "BEGIN").await;
     let planned = plane.queries() + 2;
     let change = async {
         until("both are planned", || plane.queries() == planned).await;
         turn_digests_off(&plane);
-        holder.simple_query("COMMIT").await.unwrap();
+        run(&holder, "COMMIT").await;
     };
     let (_, executed, ()) = tokio::join!(
         one(&simple, "SELECT 1 AS queried"),
@@ -69,7 +69,7 @@ async fn a_statement_that_waits_for_a_connection_keeps_its_configuration() {
 async fn a_session_that_is_idle_in_a_transaction_keeps_no_old_configuration() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
-    client.simple_query("BEGIN").await.unwrap();
+    run(&client, "BEGIN").await;
     assert_eq!(one(&client, "SELECT 1").await, "1");
     let old = Arc::downgrade(&plane.plane.config());
     turn_digests_off(&plane);

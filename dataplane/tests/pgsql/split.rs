@@ -1,22 +1,17 @@
 //! The read/write split in front of a real standby: to its client the proxy is one server.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{HostgroupId, Protocol, ReadConsistency, User, Variables};
-use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_dataplane::stats::SessionStats;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 use tokio_postgres::Client;
 
-use crate::bytes::Raw;
+use crate::bytes::{Raw, run_unnamed};
 use crate::routing::to_reader;
-use crate::support::{Plane, READER, Setup, WRITER, connect, one, quick, told, user};
+use crate::support::{Plane, READER, Setup, WRITER, connect, one, quick, run, told, user};
 
 const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING brin (a);
     CREATE UNLOGGED TABLE cache AS SELECT 7 AS a; CREATE UNLOGGED TABLE bound AS SELECT 8 AS a;
@@ -47,22 +42,16 @@ impl Pair {
     }
 
     fn setup(&self, read_consistency: ReadConsistency) -> Setup {
-        let mut setup = Setup::writer(&self.primary, 5)
+        Setup::writer(&self.primary, 5)
             .reader(&self.standby, 5)
             .rule(RuleRow {
                 rule_id: 100,
                 ..to_reader()
-            });
-        setup.variables = Some(Variables {
-            read_consistency,
-            ..quick()
-        });
-        setup.monitor = Some(ProbeAccount {
-            user: "monitor".into(),
-            password: "monitor".into(),
-            database: "postgres".into(),
-        });
-        setup
+            })
+            .variables(Variables {
+                read_consistency,
+                ..quick()
+            })
     }
 
     async fn is_on_standby(&self, client: &Client, sql: &str) -> bool {
@@ -155,18 +144,12 @@ async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
     let client = plane.client().await;
     let pinned = format!("{PORT} AS pinned");
     assert!(!pair.is_on_standby(&client, &pinned).await);
-    client
-        .simple_query("INSERT INTO t VALUES (1)")
-        .await
-        .unwrap();
+    run(&client, "INSERT INTO t VALUES (1)").await;
 }
 
 async fn questions_go_to_the_primary(pair: &Pair, plane: &Plane) {
     let holder = plane.client().await;
-    holder
-        .simple_query("SELECT pg_advisory_lock(7)")
-        .await
-        .unwrap();
+    run(&holder, "SELECT pg_advisory_lock(7)").await;
     let client = plane.client().await;
     for (sql, expected) in [
         ("SELECT pg_is_in_recovery()", "f"),
@@ -225,12 +208,12 @@ async fn serializable_sessions_read(pair: &Pair, plane: &Plane) {
     let client = plane.client().await;
     for (level, expected) in [("SERIALIZABLE", false), ("REPEATABLE READ", true)] {
         let set = format!("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {level}");
-        client.simple_query(&set).await.unwrap();
+        run(&client, &set).await;
         assert_eq!(pair.is_on_standby(&client, PORT).await, expected, "{level}");
     }
     // With a setting to be made first, the standby refuses that instead of the read.
     let careful = login(plane, "careful").await;
-    careful.simple_query("SET work_mem = '5MB'").await.unwrap();
+    run(&careful, "SET work_mem = '5MB'").await;
     let before = counters(plane).refused_reads;
     for sql in [PORT, "SELECT inet_server_port() AS other"] {
         assert!(!pair.is_on_standby(&careful, sql).await);
@@ -259,9 +242,7 @@ async fn send_batch(plane: &Plane, batch: [&str; 2]) -> Raw {
     let mut raw = Raw::login(plane).await;
     raw.send(|out| {
         for sql in batch {
-            frontend::parse(out, b"", sql.as_bytes(), b"");
-            frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
-            frontend::execute(out, b"", 0);
+            run_unnamed(out, sql);
         }
         frontend::sync(out);
     })
@@ -309,7 +290,7 @@ async fn a_transaction_ties_nobody_to_the_standby(pair: &Pair, plane: &Plane) {
     ] {
         let client = plane.client().await;
         for sql in ["BEGIN READ ONLY", makes_state, "COMMIT", "DELETE FROM t"] {
-            client.simple_query(sql).await.expect(sql);
+            run(&client, sql).await;
         }
         assert_eq!(one(&client, reads_state).await, "5");
     }
@@ -318,7 +299,7 @@ async fn a_transaction_ties_nobody_to_the_standby(pair: &Pair, plane: &Plane) {
         (analyst, "BEGIN READ ONLY"),
         (client, "START TRANSACTION READ ONLY"),
     ] {
-        client.simple_query(begin).await.unwrap();
+        run(&client, begin).await;
         assert!(pair.is_on_standby(&client, PORT).await, "{begin}");
     }
 }
@@ -368,7 +349,7 @@ async fn reads_see_what_their_consistency_promises() {
 async fn hints_bound_the_lag(pair: &Pair, plane: &Plane) {
     let (reader, writer) = (login(plane, "loose").await, plane.client().await);
     pair.pause();
-    writer.simple_query("DELETE FROM notes").await.unwrap();
+    run(&writer, "DELETE FROM notes").await;
     for (hint, server) in [
         ("max_lag_ms=600000", &pair.standby),
         ("max_lag_ms=0", &pair.primary),
@@ -397,13 +378,13 @@ async fn a_session_reads_its_own_writes(pair: &Pair, plane: &Plane) {
             "SET work_mem = '5MB'",
             "SELECT set_config('work_mem', '6MB', false)",
         ] {
-            client.simple_query(sql).await.unwrap();
+            run(&client, sql).await;
             assert!(pair.is_on_standby(&client, PORT).await, "{sql} is no write");
         }
         for sql in statements {
-            client.simple_query(sql).await.unwrap();
+            run(&client, sql).await;
         }
-        loose.simple_query("DELETE FROM notes").await.unwrap();
+        run(&loose, "DELETE FROM notes").await;
         let counted = counters(plane).session_reads_on_writer;
         let (old, new) = (before.to_string(), (before + 1).to_string());
         assert_eq!(one(&client, COUNT).await, new);
@@ -425,7 +406,7 @@ async fn a_strong_read_sees_every_write(pair: &Pair, plane: &Plane, other_node: 
     let (reader, writer) = (login(plane, "strong").await, other_node.client().await);
     let sees = async |value: i32| {
         let insert = format!("INSERT INTO notes VALUES ({value})");
-        writer.simple_query(&insert).await.unwrap();
+        run(&writer, &insert).await;
         assert_eq!(
             one(&reader, "SELECT max(a) FROM notes").await,
             value.to_string()

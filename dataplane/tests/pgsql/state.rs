@@ -4,7 +4,7 @@
 use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 
-use crate::support::{Plane, Setup, in_front_of_server, one, told, until};
+use crate::support::{Plane, Setup, in_front_of_server, one, rows, run, told, until, value};
 
 /// What becomes of the connection while the state lives.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -34,7 +34,14 @@ const OBJECTS: &str = "
 ";
 
 /// Kind of state, how it is made, how it is seen, what its maker sees, what the other sees.
-const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
+type Kind = (Keeps, Make, &'static str, &'static str, &'static str);
+
+/// State that shows in `work_mem`: its maker sees `own`, and the other client the default.
+const fn work_mem(keeps: Keeps, make: Make, own: &'static str) -> Kind {
+    (keeps, make, "SHOW work_mem", own, "4MB")
+}
+
+const KINDS: &[Kind] = &[
     // The schema of temporary objects, by its name.
     (
         Pinned,
@@ -64,13 +71,7 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
         "0",
     ),
     // Settings, in every form.
-    (
-        Follows,
-        &["SET work_mem = '8MB'"],
-        "SHOW work_mem",
-        "8MB",
-        "4MB",
-    ),
+    work_mem(Follows, &["SET work_mem = '8MB'"], "8MB"),
     (
         Follows,
         &["SET standard_conforming_strings = on"],
@@ -78,42 +79,28 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
         "on",
         "on",
     ),
-    (
+    work_mem(
         Follows,
         &["SELECT 1; SET work_mem = '8MB'; SELECT 2"],
-        "SHOW work_mem",
         "8MB",
-        "4MB",
     ),
-    (
-        Follows,
-        &["BEGIN", "SET work_mem = '8MB'", "COMMIT"],
-        "SHOW work_mem",
-        "8MB",
-        "4MB",
-    ),
-    (
+    work_mem(Follows, &["BEGIN", "SET work_mem = '8MB'", "COMMIT"], "8MB"),
+    work_mem(
         Follows,
         &["BEGIN; SET work_mem = '8MB'; COMMIT; SET work_mem = '9MB'; SELECT 1/0"],
-        "SHOW work_mem",
         "8MB",
-        "4MB",
     ),
-    (
+    work_mem(
         Follows,
         &["BEGIN", "SET work_mem = '8MB'", "ROLLBACK"],
-        "SHOW work_mem",
-        "4MB",
         "4MB",
     ),
-    (
+    work_mem(
         Follows,
         &["SET work_mem = '7MB'", "SET work_mem = '8MB'; SELECT 1/0"],
-        "SHOW work_mem",
         "7MB",
-        "4MB",
     ),
-    (
+    work_mem(
         Follows,
         &[
             "BEGIN",
@@ -123,71 +110,31 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
             "ROLLBACK TO s",
             "COMMIT",
         ],
-        "SHOW work_mem",
         "8MB",
-        "4MB",
     ),
-    (
+    work_mem(
         Follows,
         &["BEGIN", "SET LOCAL work_mem = '8MB'", "COMMIT"],
-        "SHOW work_mem",
-        "4MB",
         "4MB",
     ),
-    (
-        Follows,
-        &["SET LOCAL work_mem = '8MB'"],
-        "SHOW work_mem",
-        "4MB",
-        "4MB",
-    ),
-    (
-        Follows,
-        &["SET work_mem = '8MB'", "RESET work_mem"],
-        "SHOW work_mem",
-        "4MB",
-        "4MB",
-    ),
-    (
+    work_mem(Follows, &["SET LOCAL work_mem = '8MB'"], "4MB"),
+    work_mem(Follows, &["SET work_mem = '8MB'", "RESET work_mem"], "4MB"),
+    work_mem(
         Follows,
         &["SET work_mem = '8MB'", "SET work_mem TO DEFAULT"],
-        "SHOW work_mem",
-        "4MB",
         "4MB",
     ),
-    (
-        Follows,
-        &["SET work_mem = '8MB'", "RESET ALL"],
-        "SHOW work_mem",
-        "4MB",
-        "4MB",
-    ),
-    (
-        Follows,
-        &["SET work_mem = '8MB'", "DISCARD ALL"],
-        "SHOW work_mem",
-        "4MB",
-        "4MB",
-    ),
-    (
-        Follows,
-        &["SET work_mem = 'nonsense'"],
-        "SHOW work_mem",
-        "4MB",
-        "4MB",
-    ),
-    (
+    work_mem(Follows, &["SET work_mem = '8MB'", "RESET ALL"], "4MB"),
+    work_mem(Follows, &["SET work_mem = '8MB'", "DISCARD ALL"], "4MB"),
+    work_mem(Follows, &["SET work_mem = 'nonsense'"], "4MB"),
+    work_mem(
         Follows,
         &["SELECT set_config('work_mem', '8MB', false)"],
-        "SHOW work_mem",
         "8MB",
-        "4MB",
     ),
-    (
+    work_mem(
         Follows,
         &["SELECT set_config('work_mem', '8MB', true)"],
-        "SHOW work_mem",
-        "4MB",
         "4MB",
     ),
     (
@@ -325,20 +272,12 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
         "off",
         "on",
     ),
-    (
+    work_mem(
         Pinned,
         &["UPDATE pg_settings SET setting = 8192 WHERE name = 'work_mem'"],
-        "SHOW work_mem",
         "8MB",
-        "4MB",
     ),
-    (
-        Pinned,
-        &["DO $$BEGIN SET work_mem = '8MB'; END$$"],
-        "SHOW work_mem",
-        "8MB",
-        "4MB",
-    ),
+    work_mem(Pinned, &["DO $$BEGIN SET work_mem = '8MB'; END$$"], "8MB"),
     (
         Follows,
         &["SET ROLE other"],
@@ -447,13 +386,7 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
         "ERROR 34000",
     ),
     // What a function leaves behind unseen.
-    (
-        Pinned,
-        &["SELECT hide_set()"],
-        "SHOW work_mem",
-        "8MB",
-        "4MB",
-    ),
+    work_mem(Pinned, &["SELECT hide_set()"], "8MB"),
     (
         Pinned,
         &["SELECT hide_lock()"],
@@ -487,25 +420,15 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
 /// The first value that `sql` yields, or the error's code.
 async fn see(client: &Client, sql: &str) -> String {
     match client.simple_query(sql).await {
-        Ok(messages) => {
-            let row = messages.iter().find_map(|message| match message {
-                tokio_postgres::SimpleQueryMessage::Row(row) => {
-                    Some(row.get(0).unwrap_or("NULL").to_owned())
-                }
-                _ => None,
-            });
-            row.unwrap_or_else(|| "no row".into())
-        }
+        Ok(messages) => rows(&messages)
+            .first()
+            .map_or("no row", |row| row[0].unwrap_or("NULL"))
+            .to_owned(),
         Err(error) => format!("ERROR {}", told(&error).0),
     }
 }
 
-async fn check(
-    plane: &Plane,
-    maker: Client,
-    other: &Client,
-    kind: &(Keeps, Make, &str, &str, &str),
-) {
+async fn check(plane: &Plane, maker: Client, other: &Client, kind: &Kind) {
     let (keeps, make, look, own, others) = *kind;
     for (index, sql) in make.iter().enumerate() {
         if let Err(error) = maker.simple_query(sql).await {
@@ -514,17 +437,8 @@ async fn check(
         }
     }
     assert_eq!(see(&maker, look).await, own, "{make:?}: its maker");
-    let used = || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-    };
     assert_eq!(
-        used(),
+        plane.used(),
         u64::from(keeps == Pinned),
         "{make:?}: whether the connection is kept"
     );
@@ -541,7 +455,7 @@ async fn check(
         }
     }
     drop(maker);
-    until("the connection is given back", || used() == 0).await;
+    until("the connection is given back", || plane.used() == 0).await;
     assert_eq!(
         see(other, look).await,
         others,
@@ -586,10 +500,10 @@ async fn what_discard_leaves_behind_ends_with_its_connection() {
     let plane = Setup::writer(&server, 1).start();
     for end in ["", "DISCARD ALL"] {
         let (maker, other) = (plane.client().await, plane.client().await);
-        maker.simple_query("SELECT setseed(0.5)").await.unwrap();
+        run(&maker, "SELECT setseed(0.5)").await;
         let first = one(&maker, "SELECT random()").await;
         assert!(foreseen.contains(&first), "{first} is none of {foreseen}");
-        maker.simple_query(end).await.unwrap();
+        run(&maker, end).await;
         if end.is_empty() {
             drop(maker);
         }
@@ -623,14 +537,7 @@ async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
     }
     // As asyncpg reads types: the value comes with Bind.
     let both = "SELECT current_setting('jit') AS cur, set_config('jit', 'off', false) AS new";
-    assert_eq!(
-        first
-            .query_one(both, &[])
-            .await
-            .unwrap()
-            .get::<_, String>(0),
-        "on"
-    );
+    assert_eq!(value::<String>(&first, both, &[]).await, "on");
     assert_eq!(
         (
             one(&second, "SHOW jit").await,
@@ -652,10 +559,10 @@ async fn statements_prepared_by_protocol_and_sets_by_protocol_follow() {
     // Sync ends the implicit transaction of the batch in which SET ran; an error undoes it.
     first.execute("RESET work_mem", &[]).await.unwrap();
     assert_eq!(one(&first, show).await, "4MB");
-    first.simple_query("BEGIN").await.unwrap();
+    run(&first, "BEGIN").await;
     first.execute("SET work_mem = '9MB'", &[]).await.unwrap();
     first.execute("SELECT 1/0", &[]).await.unwrap_err();
-    first.simple_query("ROLLBACK").await.unwrap();
+    run(&first, "ROLLBACK").await;
     assert_eq!(
         (one(&first, show).await, one(&second, show).await),
         ("4MB".into(), "4MB".into())
@@ -680,21 +587,21 @@ async fn a_reset_leads_back_to_what_was_asked_for_at_start_up() {
         "SET work_mem TO DEFAULT",
         "DISCARD ALL",
     ] {
-        first.simple_query("SET work_mem = '8MB'").await.unwrap();
-        first.simple_query(reset).await.unwrap();
+        run(&first, "SET work_mem = '8MB'").await;
+        run(&first, reset).await;
         assert_eq!(one(&first, "SHOW work_mem").await, "5MB", "{reset}");
         assert_eq!(one(&second, "SHOW work_mem").await, "4MB", "{reset}");
     }
-    first.simple_query("BEGIN").await.unwrap();
-    first.simple_query("SET work_mem = '8MB'").await.unwrap();
-    first.simple_query("RESET ALL").await.unwrap();
+    run(&first, "BEGIN").await;
+    run(&first, "SET work_mem = '8MB'").await;
+    run(&first, "RESET ALL").await;
     assert_eq!(
         one(&first, "SHOW work_mem").await,
         "5MB",
         "also inside the transaction"
     );
     assert_eq!(one(&first, "SHOW application_name").await, "keeper");
-    first.simple_query("COMMIT").await.unwrap();
+    run(&first, "COMMIT").await;
     assert_eq!(
         (
             one(&first, "SHOW work_mem").await,
@@ -710,15 +617,6 @@ async fn pins_end_with_what_made_them() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", OBJECTS);
     let plane = Setup::writer(&server, 1).start();
-    let used = || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-    };
     let client = plane.client().await;
     // The last: whether a transaction that is rolled back undoes the end.
     for (make, keep, end, is_undone) in [
@@ -760,35 +658,29 @@ async fn pins_end_with_what_made_them() {
             true,
         ),
     ] {
-        client.simple_query(make).await.unwrap();
-        client.simple_query(keep).await.unwrap();
-        assert_eq!(used(), 1, "{make}");
+        run(&client, make).await;
+        run(&client, keep).await;
+        assert_eq!(plane.used(), 1, "{make}");
         if !end.starts_with("DISCARD") {
-            client.simple_query("BEGIN").await.unwrap();
-            client.simple_query(end).await.unwrap();
-            client.simple_query("ROLLBACK").await.unwrap();
+            run(&client, "BEGIN").await;
+            run(&client, end).await;
+            run(&client, "ROLLBACK").await;
             if is_undone {
-                client.simple_query("SELECT 1").await.unwrap();
-                assert_eq!(used(), 1, "{end} was rolled back");
+                run(&client, "SELECT 1").await;
+                assert_eq!(plane.used(), 1, "{end} was rolled back");
             } else {
-                until(end, || used() == 0).await;
+                until(end, || plane.used() == 0).await;
             }
         }
-        client.simple_query(end).await.unwrap();
-        until(end, || used() == 0).await;
+        run(&client, end).await;
+        until(end, || plane.used() == 0).await;
     }
-    client
-        .simple_query("SELECT nextval('numbers')")
-        .await
-        .unwrap();
+    run(&client, "SELECT nextval('numbers')").await;
     for left in (0..5).rev() {
-        assert_eq!(used(), 1);
-        client
-            .simple_query("SELECT currval('numbers')")
-            .await
-            .unwrap();
+        assert_eq!(plane.used(), 1);
+        run(&client, "SELECT currval('numbers')").await;
         assert_eq!(
-            used(),
+            plane.used(),
             u64::from(left > 0),
             "a sequence's state is kept for five statements"
         );
@@ -798,15 +690,6 @@ async fn pins_end_with_what_made_them() {
 #[tokio::test]
 async fn a_server_is_asked_whether_pins_are_over() {
     let (_server, plane) = in_front_of_server(1);
-    let used = || {
-        plane
-            .plane
-            .stats()
-            .pool
-            .iter()
-            .map(|row| row.used)
-            .sum::<u64>()
-    };
     let client = plane.client().await;
     for (make, keep, end) in [
         (
@@ -847,12 +730,12 @@ async fn a_server_is_asked_whether_pins_are_over() {
             "SELECT pg_advisory_unlock(1)",
         ),
     ] {
-        client.simple_query(make).await.unwrap();
+        run(&client, make).await;
         let _some_fail = client.simple_query(keep).await;
-        client.simple_query("SELECT 1").await.unwrap();
-        assert_eq!(used(), 1, "{make}: {keep} does not end it");
-        client.simple_query(end).await.unwrap();
-        until(end, || used() == 0).await;
+        run(&client, "SELECT 1").await;
+        assert_eq!(plane.used(), 1, "{make}: {keep} does not end it");
+        run(&client, end).await;
+        until(end, || plane.used() == 0).await;
     }
     assert_eq!(plane.opened(), 1);
 }

@@ -1,18 +1,14 @@
 //! Triggers, policies, views and functions, and what else a server does out of sight: two clients
 //! take turns, directly and through a data plane, and see the same.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a step that fails is the test's failure"
-)]
 
 use quorumsql_dataplane::config::{Protocol, User, UserSharing};
 use quorumsql_dataplane::explain::ExplainQuery;
 use quorumsql_dataplane::sharing::SharingRow;
 use quorumsql_harness::servers::Postgres;
-use tokio_postgres::{Client, Config, SimpleQueryMessage};
+use tokio_postgres::{Client, Config};
 
 use crate::support::{
-    Plane, READER, Setup, WRITER, config_at, connect, one, quick, told, until, user,
+    Plane, READER, Setup, WRITER, config_at, connect, one, quick, rows, run, told, until, user,
 };
 
 const ANEW: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT ALL ON SCHEMA public TO PUBLIC;
@@ -111,15 +107,7 @@ const CASES: &[(&str, &str, &[&str], u64)] = &[
 /// The rows, or the SQLSTATE.
 async fn outcome(client: &Client, sql: &str) -> String {
     match client.simple_query(sql).await {
-        Ok(messages) => {
-            let rows = messages.iter().filter_map(|message| match message {
-                SimpleQueryMessage::Row(row) => {
-                    Some((0..row.len()).map(|at| row.get(at)).collect::<Vec<_>>())
-                }
-                _ => None,
-            });
-            format!("{:?}", rows.collect::<Vec<_>>())
-        }
+        Ok(messages) => format!("{:?}", rows(&messages)),
         Err(error) => told(&error).0,
     }
 }
@@ -133,10 +121,7 @@ fn as_user(port: u16, name: &str) -> Config {
 /// Returns what the clients saw, and the clients.
 async fn play(port: u16, objects: &str, steps: &[&str]) -> (Vec<String>, [Client; 2]) {
     let owner = connect(&config_at(port)).await.unwrap();
-    owner
-        .batch_execute(&format!("{ANEW}{objects}"))
-        .await
-        .unwrap();
+    run(&owner, &format!("{ANEW}{objects}")).await;
     let login = as_user(port, "app");
     let clients = [
         connect(&login).await.unwrap(),
@@ -314,7 +299,7 @@ async fn the_verdict_follows_the_catalog_and_the_operator() {
     let plane = setup(UserSharing::Verified);
     let client = connect(&as_user(plane.port, "app")).await.unwrap();
     for sql in ["BEGIN", insert, "SELECT f()", "COMMIT"] {
-        client.batch_execute(sql).await.unwrap();
+        run(&client, sql).await;
     }
     assert_eq!((row(&plane).verdict, pinned(&plane)), ("not verified", 1));
     assert!(
@@ -374,9 +359,7 @@ async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
         connect(&login).await.unwrap(),
         connect(&login).await.unwrap(),
     );
-    a.batch_execute(r"SELECT 'it\'s'; SET app.last = 'a\\b'; SELECT 'it\'s'")
-        .await
-        .unwrap();
+    run(&a, r"SELECT 'it\'s'; SET app.last = 'a\\b'; SELECT 'it\'s'").await;
     assert_eq!(
         (one(&b, LAST).await, one(&a, LAST).await),
         ("NULL".into(), r"a\b".into())
@@ -392,17 +375,17 @@ async fn a_value_that_an_extension_refuses_later_is_dropped() {
     let server = start();
     let plane = Setup::writer(&server, 2).start();
     let (a, b) = (plane.client().await, plane.client().await);
-    a.batch_execute("SET plpgsql.print_strict_params = 'perhaps'")
-        .await
-        .unwrap();
-    b.batch_execute("SET plpgsql.print_strict_params = on; DO $$ BEGIN END $$; RESET ALL")
-        .await
-        .unwrap();
+    run(&a, "SET plpgsql.print_strict_params = 'perhaps'").await;
+    run(
+        &b,
+        "SET plpgsql.print_strict_params = on; DO $$ BEGIN END $$; RESET ALL",
+    )
+    .await;
     assert_eq!(one(&a, "SHOW plpgsql.print_strict_params").await, "off");
 
     // A text that begins with ROLLBACK ends a transaction that was lost with its connection.
     for sql in ["BEGIN", "SAVEPOINT s", "SET work_mem = '9MB'"] {
-        a.batch_execute(sql).await.unwrap();
+        run(&a, sql).await;
     }
     let _ended = server.root("demo", "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE state = 'idle in transaction'");
     until("the loss is noticed", || plane.used() == 0).await;

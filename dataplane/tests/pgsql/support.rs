@@ -4,19 +4,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
-    Server, ServerAddress, ServerStatus, User, UserSharing, Variables,
+    HostgroupId, Protocol, ProtocolConfig, ReplicationPair, RuntimeState, Server, ServerStatus,
+    User, UserSharing, Variables,
 };
 use quorumsql_dataplane::firewall::Whitelist;
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::servers::Postgres;
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::types::{FromSqlOwned, ToSql};
+use tokio_postgres::{Client, Config, GenericClient, NoTls, SimpleQueryMessage, ToStatement};
+
+use crate::fixtures::{change_servers, first_state, listen, local_address, plain_user};
 
 /// Writer and reader hostgroups.
 pub(crate) const WRITER: HostgroupId = HostgroupId(10);
 pub(crate) const READER: HostgroupId = HostgroupId(20);
+
+/// Counts the statements that are in `pg_sleep`.
+pub(crate) const SLEEPERS: &str =
+    "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
 
 /// What a test puts in front of its clients.
 #[derive(Default)]
@@ -26,7 +33,6 @@ pub(crate) struct Setup {
     pub(crate) firewall: Arc<Whitelist>,
     pub(crate) users: Vec<User>,
     pub(crate) variables: Option<Variables>,
-    pub(crate) monitor: Option<ProbeAccount>,
 }
 
 impl Setup {
@@ -36,15 +42,6 @@ impl Setup {
             servers: vec![(WRITER, server.port, connections)],
             ..Self::default()
         }
-    }
-
-    /// For a server that only plays its part: it is asked for no catalog.
-    pub(crate) fn without_catalog(mut self) -> Self {
-        self.users.push(User {
-            sharing: UserSharing::Always,
-            ..user("demo", "demo")
-        });
-        self
     }
 
     /// A second server, for reads.
@@ -58,22 +55,18 @@ impl Setup {
         self
     }
 
+    pub(crate) fn variables(mut self, variables: Variables) -> Self {
+        self.variables = Some(variables);
+        self
+    }
+
     pub(crate) fn user(mut self, name: &str, password: &str) -> Self {
         self.users.push(user(name, password));
         self
     }
 
     fn state(self) -> RuntimeState {
-        let server = |(hostgroup, port, max_connections)| {
-            Server::new(
-                hostgroup,
-                ServerAddress {
-                    host: "127.0.0.1".into(),
-                    port,
-                },
-                max_connections,
-            )
-        };
+        let server = |(hostgroup, port, limit)| Server::new(hostgroup, local_address(port), limit);
         let servers = self.servers.into_iter().map(server).collect();
         let (rules, warnings) = RuleSet::compile(self.rules, CompileOptions::default())
             .expect("the test's rules are valid");
@@ -93,23 +86,14 @@ impl Setup {
                 reader: READER,
             }],
             variables: Arc::new(variables),
-            monitor: Some(Arc::new(self.monitor.unwrap_or_else(|| ProbeAccount {
+            monitor: Some(Arc::new(ProbeAccount {
                 user: "monitor".into(),
                 password: "monitor".into(),
                 database: "postgres".into(),
-            }))),
+            })),
             ..ProtocolConfig::default()
         };
-        let config = RuntimeConfig {
-            index: 1,
-            revision: 1,
-            pgsql: Arc::new(pgsql),
-            ..RuntimeConfig::default()
-        };
-        RuntimeState {
-            config: Arc::new(config),
-            placement: Arc::new(Placement::new(Vec::new(), servers)),
-        }
+        first_state(Protocol::Pgsql, pgsql, servers)
     }
 
     /// Starts it.
@@ -121,14 +105,7 @@ impl Setup {
     pub(crate) fn start_on(self, threads: usize) -> Plane {
         let plane = DataPlane::start(DataPlaneOptions::of_environment(threads, 3), self.state())
             .expect("workers start");
-        let address = plane
-            .listen(Protocol::Pgsql, "127.0.0.1:0")
-            .expect("a port is free");
-        let port = address
-            .rsplit(':')
-            .next()
-            .and_then(|port| port.parse().ok())
-            .expect("an address ends with its port");
+        let port = listen(&plane, Protocol::Pgsql);
         Plane { plane, port }
     }
 }
@@ -138,6 +115,20 @@ pub(crate) fn in_front_of_server(connections: u32) -> (Postgres, Plane) {
     let server = Postgres::start(&[]);
     let plane = Setup::writer(&server, connections).start();
     (server, plane)
+}
+
+/// A plane in front of a scripted server, which is asked for no catalog.
+pub(crate) fn in_front_of_script(port: u16, connections: u32, variables: Variables) -> Plane {
+    let demo = User {
+        sharing: UserSharing::Always,
+        ..user("demo", "demo")
+    };
+    let setup = Setup {
+        servers: vec![(WRITER, port, connections)],
+        users: vec![demo],
+        ..Setup::default()
+    };
+    setup.variables(variables).start()
 }
 
 /// Variables with waits that are right for a test that expects one to end.
@@ -154,22 +145,7 @@ pub(crate) fn quick() -> Variables {
 
 /// A frontend user on the writer.
 pub(crate) fn user(name: &str, password: &str) -> User {
-    User {
-        name: name.into(),
-        password: password.into(),
-        additional_password: None,
-        sharing: Default::default(),
-        require_tls: false,
-        access: Default::default(),
-        default_hostgroup: WRITER,
-        default_schema: None,
-        options: Default::default(),
-        transaction_persistent: true,
-        hints: true,
-        read_consistency: None,
-        workload_class: None,
-        max_connections: 1000,
-    }
+    plain_user(name, password, WRITER)
 }
 
 /// A running data plane; stops when it is dropped.
@@ -201,16 +177,7 @@ impl Plane {
     }
 
     pub(crate) fn change_servers(&self, change: impl Fn(Server) -> Server) {
-        let placement = self.plane.placement();
-        let servers = placement
-            .servers(Protocol::Pgsql)
-            .iter()
-            .map(|server| change((**server).clone()))
-            .collect();
-        self.plane.swap(RuntimeState {
-            config: self.plane.config(),
-            placement: Arc::new(Placement::new(Vec::new(), servers)),
-        });
+        change_servers(&self.plane, Protocol::Pgsql, change);
     }
 
     /// Statements that have been routed so far.
@@ -251,19 +218,53 @@ pub(crate) async fn connect(config: &Config) -> Result<Client, tokio_postgres::E
     Ok(client)
 }
 
-/// The first column of the first row of a simple query.
-pub(crate) async fn one(client: &Client, sql: &str) -> String {
-    let messages = client
-        .simple_query(sql)
-        .await
-        .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
-    let row = messages.iter().find_map(|message| match message {
-        tokio_postgres::SimpleQueryMessage::Row(row) => {
-            Some(row.get(0).unwrap_or("NULL").to_owned())
-        }
+/// Runs a simple query that must succeed, and returns its messages.
+pub(crate) async fn run(client: &Client, sql: &str) -> Vec<SimpleQueryMessage> {
+    let outcome = client.simple_query(sql).await;
+    outcome.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
+}
+
+/// The rows among the messages of a simple query.
+pub(crate) fn rows(messages: &[SimpleQueryMessage]) -> Vec<Vec<Option<&str>>> {
+    let rows = messages.iter().filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => Some((0..row.len()).map(|at| row.get(at)).collect()),
         _ => None,
     });
-    row.unwrap_or_else(|| panic!("{sql}: no row"))
+    rows.collect()
+}
+
+/// The first column of the first row of a simple query.
+pub(crate) async fn one(client: &Client, sql: &str) -> String {
+    match rows(&run(client, sql).await).first() {
+        Some(row) => row[0].unwrap_or("NULL").to_owned(),
+        None => panic!("{sql}: no row"),
+    }
+}
+
+/// The first column of the only row of a statement, by the extended protocol.
+pub(crate) async fn value<T: FromSqlOwned>(
+    client: &impl GenericClient,
+    statement: &(impl ToStatement + Sync + Send + ?Sized),
+    parameters: &[&(dyn ToSql + Sync)],
+) -> T {
+    let row = client.query_one(statement, parameters).await;
+    row.expect("one row").get(0)
+}
+
+/// Runs a simple query that may fail; the error is the SQLSTATE.
+pub(crate) async fn try_run(client: &Client, sql: &str) -> Result<(), String> {
+    let outcome = client.batch_execute(sql).await;
+    outcome.map_err(|error| told(&error).0)
+}
+
+/// The SQLSTATE of a simple query that must fail.
+pub(crate) async fn sqlstate(client: &Client, sql: &str) -> String {
+    try_run(client, sql).await.expect_err(sql)
+}
+
+/// The answer to a query that the superuser sends to the server directly, in the database `demo`.
+pub(crate) fn directly(server: &Postgres, sql: &str) -> String {
+    server.root("demo", sql).trim().to_owned()
 }
 
 /// SQLSTATE and message of an error of the server or proxy.

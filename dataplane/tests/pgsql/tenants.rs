@@ -7,8 +7,8 @@ use quorumsql_dataplane::config::{HostgroupAttributes, Server, Variables};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 
-use crate::bytes::Raw;
-use crate::support::{Setup, in_front_of_server, one, quick, told, until};
+use crate::bytes::{NO_VALUES, Raw, run_prepared};
+use crate::support::{Setup, in_front_of_server, one, quick, run, try_run, until};
 
 /// Sends statements as one batch, where `prepared` is the statement of that name; the last value that comes back.
 async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
@@ -22,8 +22,7 @@ async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
             if name.is_empty() {
                 frontend::parse(out, b"", sql.as_bytes(), b"");
             }
-            frontend::bind(out, b"", name, &[0; 6]);
-            frontend::execute(out, b"", 0);
+            run_prepared(out, name);
         }
         frontend::sync(out);
     })
@@ -133,11 +132,7 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
         connect_timeout_server_max: Duration::from_secs(2),
         ..quick()
     };
-    let plane = Setup {
-        variables: Some(variables),
-        ..Setup::writer(&server, 1)
-    }
-    .start();
+    let plane = Setup::writer(&server, 1).variables(variables).start();
     let [mut holder, mut begins, mut sets] = [
         Raw::login(&plane).await,
         Raw::login(&plane).await,
@@ -165,7 +160,7 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
     let plane = Setup::writer(&server, 1).start();
     let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
     batch(&mut holder, &["BEGIN"]).await;
-    raw.send(|out| frontend::query(out, b"BEGIN")).await;
+    raw.query("BEGIN").await;
     until("the BEGIN waits", || plane.queries() == 2).await;
     raw.cancel(&plane).await;
     assert_eq!(raw.tags().await, "E", "the session ends");
@@ -213,7 +208,7 @@ async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
     batch(&mut other, &["SELEC"]).await;
     for (client, expected) in [(&mut raw, "2ZI"), (&mut other, "EZI")] {
         client
-            .send(|out| frontend::bind(out, b"", b"", &[0; 6]))
+            .send(|out| frontend::bind(out, b"", b"", NO_VALUES))
             .await;
         client.send(frontend::sync).await;
         assert_eq!(client.tags().await, expected);
@@ -227,14 +222,11 @@ async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
     let plane = Setup::writer(&server, 4).reader(&server, 4).start();
     let client = plane.client().await;
     let schema = "CREATE TABLE t (i serial); CREATE VIEW sets AS SELECT set_config('app.tenant', 'mine', false)";
-    plane.client().await.batch_execute(schema).await.unwrap();
+    run(&plane.client().await, schema).await;
     for sql in ["INSERT INTO t DEFAULT VALUES", "DISCARD ALL"] {
-        client.batch_execute(sql).await.unwrap();
+        run(&client, sql).await;
     }
-    let last = client
-        .batch_execute("SELECT lastval()")
-        .await
-        .map_err(|error| told(&error).0);
+    let last = try_run(&client, "SELECT lastval()").await;
 
     let attributes = Arc::new(HostgroupAttributes {
         multiplex: false,
@@ -251,7 +243,7 @@ async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
         );
         one(&client, &format!("/* hostgroup={hostgroup} */ TABLE sets")).await;
         assert_eq!(one(&client, &look).await, "mine");
-        client.batch_execute("DISCARD ALL").await.unwrap();
+        run(&client, "DISCARD ALL").await;
         seen.push(one(&client, &look).await);
     }
     assert_eq!(

@@ -53,6 +53,12 @@ impl Shown {
     }
 }
 
+/// A data plane that shows clients `certified`, in front of a server without TLS.
+fn showing(protocol: Protocol, certified: &Certified, server: u16) -> Plane {
+    let tls = shown(protocol, certified);
+    start(protocol, tls, ("127.0.0.1", server), ServerTls::DISABLE)
+}
+
 const PYMYSQL: &str = "
 import pymysql, sys
 port, ca = int(sys.argv[1]), sys.argv[2]
@@ -68,12 +74,7 @@ fn mysql_clients_verify_our_certificate() {
     let _account = server.root("CREATE USER secure@'%' IDENTIFIED BY 'demo'");
     let made = Shown::new();
     for (certified, ca, good) in made.cases() {
-        let plane = start(
-            Protocol::Mysql,
-            shown(Protocol::Mysql, certified),
-            ("127.0.0.1", server.port),
-            ServerTls::DISABLE,
-        );
+        let plane = showing(Protocol::Mysql, certified, server.port);
         let port = plane.port.to_string();
         let (file, inside) = (
             format!("--ssl-ca={}", made.file(ca)),
@@ -245,12 +246,7 @@ fn pgsql_clients_verify_our_certificate() {
     );
     let made = Shown::new();
     for (certified, ca, good) in made.cases() {
-        let plane = start(
-            Protocol::Pgsql,
-            shown(Protocol::Pgsql, certified),
-            ("127.0.0.1", server.port),
-            ServerTls::DISABLE,
-        );
+        let plane = showing(Protocol::Pgsql, certified, server.port);
         let verify = conninfo(
             &plane,
             "secure",
@@ -296,12 +292,7 @@ fn talk(port: u16, bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn what_pgsql_clients_may_not_send_around_tls() {
     let made = Shown::new();
-    let plane = start(
-        Protocol::Pgsql,
-        shown(Protocol::Pgsql, &made.good),
-        ("127.0.0.1", 1),
-        ServerTls::DISABLE,
-    );
+    let plane = showing(Protocol::Pgsql, &made.good, 1);
     let startup = b"\0\0\0\x13\0\x03\0\0user\0demo\0\0";
     let told = talk(plane.port, &[&SSL_REQUEST[..], startup].concat());
     let text = String::from_utf8_lossy(&told);

@@ -1,23 +1,19 @@
 //! Servers that are given a password: the one that was there before, or one that an authority vouches for.
 
-use mysql_async::{Conn, Error, OptsBuilder, prelude::Queryable as _};
+use mysql_async::{Conn, Error, prelude::Queryable as _};
 use quorumsql_dataplane::config::{Protocol, TlsMode};
 use quorumsql_dataplane::tls::{Fingerprint, ServerTls, accept};
-use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::certificates::{Authority, Files};
 use quorumsql_harness::own_file;
 use quorumsql_harness::servers::Mysql9;
 
-use super::support::{Plane, block_on, start, towards};
+use super::servers::mysql_9;
+use super::support::{Plane, start, towards};
+use crate::fixtures::{block_on, mysql_login};
 
 /// What a client gets whose login at the server has to be a full one.
 async fn first_answer(plane: &Plane) -> Result<Option<u32>, u16> {
-    let options = OptsBuilder::default()
-        .ip_or_hostname("127.0.0.1")
-        .tcp_port(plane.port)
-        .user(Some("demo"))
-        .pass(Some("demo"));
-    let options = options
-        .prefer_socket(false)
+    let options = mysql_login(plane.port, "demo", "demo")
         .max_allowed_packet(Some(1 << 24))
         .wait_timeout(Some(1000));
     let mut client = Conn::new(options).await.expect("the node lets demo in");
@@ -33,17 +29,11 @@ async fn first_answer(plane: &Plane) -> Result<Option<u32>, u16> {
 #[test]
 fn a_server_with_another_key_gets_no_password() {
     let (authority, files) = (Authority::new("ca"), Files::in_chroot(&Mysql9::chroot()));
-    let certified = authority.issue(&["localhost"], Validity::Long);
-    files.write("cert.pem", &certified.certificate);
-    files.write("key.pem", &certified.key);
-    let (cert, key) = (
-        format!("--ssl-cert={}", files.inside("cert.pem")),
-        format!("--ssl-key={}", files.inside("key.pem")),
-    );
-    let server = Mysql9::start(1, &[&cert, &key]);
+    let (server, _) = mysql_9(&authority, &files);
     let directory = tempfile::tempdir().expect("a directory");
     let known = directory.path().join("known-servers");
     let name = format!("localhost:{}", server.port);
+    let another = format!("{name} {}\n", Fingerprint::of_certificate(b"another"));
     let plane = |tls: ServerTls| {
         let plane = start(Protocol::Mysql, None, ("localhost", server.port), tls);
         plane
@@ -84,11 +74,7 @@ fn a_server_with_another_key_gets_no_password() {
             );
 
             // Somebody else is at the address.
-            std::fs::write(
-                &known,
-                format!("{name} {}\n", Fingerprint::of_certificate(b"another")),
-            )
-            .expect("it is ours");
+            std::fs::write(&known, &another).expect("it is ours");
             forget();
             let plane = plane(tls());
             assert_eq!(
@@ -104,11 +90,7 @@ fn a_server_with_another_key_gets_no_password() {
                 "{what}: accepted, without a restart"
             );
         }
-        std::fs::write(
-            &known,
-            format!("{name} {}\n", Fingerprint::of_certificate(b"another")),
-        )
-        .expect("it is ours");
+        std::fs::write(&known, &another).expect("it is ours");
         forget();
         let answer = first_answer(&plane(towards(TlsMode::VerifyFull, &authority.pem, None))).await;
         assert_eq!(answer, Ok(Some(1)), "an authority vouches for it");

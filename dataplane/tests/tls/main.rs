@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod clients;
+#[path = "../fixtures/mod.rs"]
+mod fixtures;
 mod known_servers;
 mod resumption;
 mod servers;

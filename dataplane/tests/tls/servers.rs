@@ -12,7 +12,8 @@ use rustls::pki_types::pem::PemObject as _;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::support::{Plane, block_on, shown, start, towards};
+use super::support::{Plane, shown, start, towards};
+use crate::fixtures::{block_on, mysql_login};
 
 /// How a server is reached: encrypted, in plain text, or not at all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,12 +47,7 @@ const WITHOUT_TLS: [(TlsMode, Reached); 5] = [
 ];
 
 fn mysql_options(plane: &Plane) -> OptsBuilder {
-    OptsBuilder::default()
-        .ip_or_hostname("127.0.0.1")
-        .tcp_port(plane.port)
-        .user(Some("demo"))
-        .pass(Some("demo"))
-        .prefer_socket(false)
+    mysql_login(plane.port, "demo", "demo")
         .max_allowed_packet(Some(64 << 20))
         .wait_timeout(Some(1000))
 }
@@ -98,14 +94,15 @@ async fn reached_pgsql(plane: &Plane) -> Reached {
     }
 }
 
+async fn reached(protocol: Protocol, server: (&str, u16), tls: ServerTls) -> Reached {
+    let plane = start(protocol, None, server, tls);
+    match protocol {
+        Protocol::Mysql => reached_mysql(&plane).await,
+        Protocol::Pgsql => reached_pgsql(&plane).await,
+    }
+}
+
 async fn check(protocol: Protocol, port: u16, authority: &Authority, crl: &str) {
-    let reached = async |host: &str, tls: ServerTls| {
-        let plane = start(protocol, None, (host, port), tls);
-        match protocol {
-            Protocol::Mysql => reached_mysql(&plane).await,
-            Protocol::Pgsql => reached_pgsql(&plane).await,
-        }
-    };
     let stranger = Authority::new("stranger");
     for (mode, trusted, host, expected) in WITH_TLS {
         let ca = if trusted {
@@ -114,13 +111,18 @@ async fn check(protocol: Protocol, port: u16, authority: &Authority, crl: &str) 
             &stranger.pem
         };
         assert_eq!(
-            reached(host, towards(mode, ca, None)).await,
+            reached(protocol, (host, port), towards(mode, ca, None)).await,
             expected,
             "{protocol:?} {mode:?} {host} trusted: {trusted}"
         );
     }
     assert_eq!(
-        reached("localhost", towards(VerifyFull, &authority.pem, Some(crl))).await,
+        reached(
+            protocol,
+            ("localhost", port),
+            towards(VerifyFull, &authority.pem, Some(crl))
+        )
+        .await,
         Never,
         "{protocol:?}: revoked"
     );
@@ -129,28 +131,34 @@ async fn check(protocol: Protocol, port: u16, authority: &Authority, crl: &str) 
 async fn check_without(protocol: Protocol, port: u16) {
     let authority = Authority::new("unused");
     for (mode, expected) in WITHOUT_TLS {
-        let plane = start(
-            protocol,
-            None,
-            ("localhost", port),
-            towards(mode, &authority.pem, None),
-        );
-        let found = match protocol {
-            Protocol::Mysql => reached_mysql(&plane).await,
-            Protocol::Pgsql => reached_pgsql(&plane).await,
-        };
+        let tls = towards(mode, &authority.pem, None);
+        let found = reached(protocol, ("localhost", port), tls).await;
         assert_eq!(found, expected, "{protocol:?} {mode:?} without TLS");
     }
 }
 
+/// Writes a certificate for `localhost` and its key. Returns their paths, and a CRL that revokes it.
+fn certify(authority: &Authority, files: &Files) -> ([String; 2], String) {
+    let certified = authority.issue(&["localhost"], Validity::Long);
+    let paths = [
+        ("cert.pem", &certified.certificate),
+        ("key.pem", &certified.key),
+    ]
+    .map(|(name, pem)| files.write(name, pem).display().to_string());
+    (paths, authority.revoke(&certified))
+}
+
+/// MySQL 9 with a certificate for `localhost`; `files` must be in its chroot.
+pub(crate) fn mysql_9(authority: &Authority, files: &Files) -> (Mysql9, String) {
+    let (_, crl) = certify(authority, files);
+    let cert = format!("--ssl-cert={}", files.inside("cert.pem"));
+    let key = format!("--ssl-key={}", files.inside("key.pem"));
+    (Mysql9::start(1, &[&cert, &key]), crl)
+}
+
 /// MariaDB with a certificate for `localhost`.
 fn mariadb(authority: &Authority, files: &Files) -> (MariaDb, String) {
-    let certified = authority.issue(&["localhost"], Validity::Long);
-    let cert = files
-        .write("cert.pem", &certified.certificate)
-        .display()
-        .to_string();
-    let key = files.write("key.pem", &certified.key).display().to_string();
+    let ([cert, key], crl) = certify(authority, files);
     let server = MariaDb::start(
         1,
         &[
@@ -159,24 +167,19 @@ fn mariadb(authority: &Authority, files: &Files) -> (MariaDb, String) {
             "--max-allowed-packet=64M",
         ],
     );
-    (server, authority.revoke(&certified))
+    (server, crl)
 }
 
 /// PostgreSQL with a certificate for `localhost`.
 fn postgres(authority: &Authority, files: &Files) -> (Postgres, String) {
-    let certified = authority.issue(&["localhost"], Validity::Long);
-    let cert = files
-        .write("cert.pem", &certified.certificate)
-        .display()
-        .to_string();
-    let key = files.write("key.pem", &certified.key).display().to_string();
+    let ([cert, key], crl) = certify(authority, files);
     files.give("key.pem", "postgres");
     let server = Postgres::start(&[
         "ssl=on",
         &format!("ssl_cert_file={cert}"),
         &format!("ssl_key_file={key}"),
     ]);
-    (server, authority.revoke(&certified))
+    (server, crl)
 }
 
 #[test]
@@ -193,20 +196,8 @@ fn the_five_modes_towards_mariadb() {
 #[test]
 fn the_five_modes_towards_mysql_9() {
     let (authority, files) = (Authority::new("ca"), Files::in_chroot(&Mysql9::chroot()));
-    let certified = authority.issue(&["localhost"], Validity::Long);
-    files.write("cert.pem", &certified.certificate);
-    files.write("key.pem", &certified.key);
-    let (cert, key) = (
-        format!("--ssl-cert={}", files.inside("cert.pem")),
-        format!("--ssl-key={}", files.inside("key.pem")),
-    );
-    let server = Mysql9::start(1, &[&cert, &key]);
-    block_on(check(
-        Protocol::Mysql,
-        server.port,
-        &authority,
-        &authority.revoke(&certified),
-    ));
+    let (server, crl) = mysql_9(&authority, &files);
+    block_on(check(Protocol::Mysql, server.port, &authority, &crl));
 }
 
 #[test]

@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server,
-    ServerAddress, TlsMode, User, Variables,
+    HostgroupId, Protocol, ProtocolConfig, Server, ServerAddress, TlsMode, User, Variables,
 };
 use quorumsql_dataplane::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::certificates::Certified;
+use quorumsql_harness::process::try_output_trimmed;
 use rustls::NoKeyLog;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+
+use crate::fixtures::{first_state, listen, plain_user};
 
 /// A running data plane; stops when it is dropped.
 pub(crate) struct Plane {
@@ -83,20 +85,9 @@ pub(crate) fn start_with(
     };
     let user = |name: &str, require_tls| {
         let user = User {
-            name: name.into(),
-            password: password.into(),
-            additional_password: None,
-            sharing: Default::default(),
             require_tls,
-            access: Default::default(),
-            default_hostgroup: id,
-            default_schema: None,
-            options: Default::default(),
-            transaction_persistent: true,
-            hints: true,
-            read_consistency: None,
-            workload_class: None,
             max_connections: 100,
+            ..plain_user(name, password, id)
         };
         (name.to_owned(), Arc::new(user))
     };
@@ -106,70 +97,26 @@ pub(crate) fn start_with(
         shun_on_failures: 0,
         ..Variables::default()
     };
-    let side = Arc::new(ProtocolConfig {
+    let side = ProtocolConfig {
         users: HashMap::from([user("demo", false), user("secure", true)]),
         variables: Arc::new(variables),
         client_tls,
         ..ProtocolConfig::default()
-    });
-    let (config, placement) = match protocol {
-        Protocol::Mysql => (
-            RuntimeConfig {
-                mysql: side,
-                ..RuntimeConfig::default()
-            },
-            Placement::new(vec![server], Vec::new()),
-        ),
-        Protocol::Pgsql => (
-            RuntimeConfig {
-                pgsql: side,
-                ..RuntimeConfig::default()
-            },
-            Placement::new(Vec::new(), vec![server]),
-        ),
     };
-    let state = RuntimeState {
-        config: Arc::new(config),
-        placement: Arc::new(placement),
-    };
+    let state = first_state(protocol, side, vec![server]);
     let plane = DataPlane::start(DataPlaneOptions::of_environment(threads, 1), state);
     let plane = plane.unwrap();
-    let address = plane.listen(protocol, "127.0.0.1:0").unwrap();
-    Plane {
-        plane,
-        port: address.rsplit(':').next().unwrap().parse().unwrap(),
-    }
+    let port = listen(&plane, protocol);
+    Plane { plane, port }
 }
 
 /// Runs a program; what it printed, or on failure its complaint.
 pub(crate) fn program(argv: &[&str]) -> Result<String, String> {
-    let output = Command::new(argv[0])
-        .args(&argv[1..])
-        .output()
-        .unwrap_or_else(|error| panic!("{}: {error}", argv[0]));
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() {
-        Ok(text(&output.stdout))
-    } else {
-        Err(text(&output.stderr))
-    }
+    try_output_trimmed(Command::new(argv[0]).args(&argv[1..]))
 }
 
 /// Runs Python text with `argv` in the environment of `deploy/test`.
 pub(crate) fn python(text: &str, argv: &[&str]) -> Result<String, String> {
     let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
     program(&[&[&*python, "-c", text], argv].concat())
-}
-
-/// Runs a test's dialogue, with a limit.
-pub(crate) fn block_on<F: Future<Output = ()>>(test: F) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .unwrap();
-    runtime.block_on(async {
-        tokio::time::timeout(Duration::from_secs(120), test)
-            .await
-            .expect("the dialogue ends in time")
-    });
 }

@@ -1,7 +1,7 @@
 //! MariaDB and MySQL as direct connections see them.
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder, Row};
+use mysql_async::{Conn, Row};
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 
@@ -9,6 +9,7 @@ use super::dialogue::MysqlDialogue;
 use super::grammar;
 use crate::author::Author;
 use crate::checks::{CLIENTS, Found, marker};
+use crate::fixtures::mysql_login;
 use crate::ledger::{UNKNOWN, Written};
 use crate::mysql_support::{Proxy, Setup};
 use crate::run::{Database, cache_rule};
@@ -94,12 +95,7 @@ impl<K: Kind> MysqlFamily<K> {
     pub(crate) async fn start() -> Self {
         let (server, port) = K::start();
         K::root(&server, OPERATOR);
-        let options = OptsBuilder::default()
-            .ip_or_hostname("127.0.0.1")
-            .tcp_port(port)
-            .user(Some("operator"))
-            .pass(Some("operator"))
-            .prefer_socket(false);
+        let options = mysql_login(port, "operator", "operator");
         let mut family = Self {
             _server: server,
             port,
@@ -134,10 +130,7 @@ impl<K: Kind> Database for MysqlFamily<K> {
     const NAME: &'static str = K::NAME;
 
     fn plane(&self, connections: u32) -> (Proxy, u16) {
-        let mut setup = Setup {
-            connections,
-            ..Setup::sharing(self.port)
-        };
+        let mut setup = Setup::pool(self.port, connections);
         setup.variables.free_connections_pct = 100;
         setup.variables.auto_increment_delay_multiplex = 5;
         setup.variables.connect_timeout_server_max = std::time::Duration::from_secs(15);

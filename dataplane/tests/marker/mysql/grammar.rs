@@ -78,23 +78,7 @@ pub(crate) const STATEMENTS: &[Statement] = &[
 pub(crate) fn episode(mut author: Author<'_>) -> Vec<Step> {
     let login = author.dice.of(&["login", "login new"]);
     author.step(login);
-    for _ in 0..author.dice.below(25) {
-        act(&mut author);
-    }
-    match author.dice.below(4) {
-        0 => author.step("drop"),
-        1 => {
-            half(&mut author);
-            author.step("drop");
-        }
-        2 => {
-            let text = author.text();
-            author.hasty(format!("query {text}"));
-            author.step("drop");
-        }
-        _ => author.step("quit"),
-    }
-    author.steps
+    author.finish(act, "query")
 }
 
 fn act(author: &mut Author<'_>) {
@@ -111,7 +95,7 @@ fn act(author: &mut Author<'_>) {
             let other = author.text();
             author.write(vec![format!("query {text}"), format!("query {other}")]);
         }
-        35 => half(author),
+        35 => author.half("query"),
         36 => {
             let whom = author.dice.below(CLIENTS);
             let kill = format!("query KILL QUERY {{{whom}}}");
@@ -135,12 +119,6 @@ fn act(author: &mut Author<'_>) {
             author.step(message);
         }
     }
-}
-
-/// The rest of it comes with what the client does next.
-fn half(author: &mut Author<'_>) {
-    let (text, count) = (author.text(), author.dice.below(30));
-    author.step(format!("half {count} query {text}"));
 }
 
 /// A statement by COM_STMT_PREPARE, executed a few times.

@@ -2,14 +2,14 @@
 
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Postgres;
-use tokio_postgres::{Client, SimpleQueryMessage};
+use tokio_postgres::Client;
 
 use super::dialogue::PgsqlDialogue;
 use super::grammar;
 use crate::author::Author;
 use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::Written;
-use crate::pgsql_support::{Plane, Setup, config_at, connect, quick};
+use crate::pgsql_support::{Plane, Setup, config_at, connect, quick, rows};
 use crate::run::{Database, cache_rule};
 use crate::script::Step;
 
@@ -61,19 +61,10 @@ impl InPostgres {
             .simple_query(sql)
             .await
             .map_err(|error| format!("{error:?}"))?;
-        let rows = messages.iter().filter_map(|message| {
-            if let SimpleQueryMessage::Row(row) = message {
-                Some(row)
-            } else {
-                None
-            }
-        });
-        Ok(rows
-            .map(|row| {
-                (0..row.len())
-                    .map(|column| row.get(column).unwrap_or("NULL").to_owned())
-                    .collect()
-            })
+        let text = |value: &Option<&str>| value.unwrap_or("NULL").to_owned();
+        Ok(rows(&messages)
+            .iter()
+            .map(|row| row.iter().map(text).collect())
             .collect())
     }
 }

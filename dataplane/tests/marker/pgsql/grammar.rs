@@ -153,23 +153,7 @@ pub(crate) fn episode(mut author: Author<'_>) -> Vec<Step> {
         "login role=ME",
     ]);
     author.step(login.replace("ME", &me));
-    for _ in 0..author.dice.below(25) {
-        act(&mut author);
-    }
-    match author.dice.below(4) {
-        0 => author.step("drop"),
-        1 => {
-            half(&mut author);
-            author.step("drop");
-        }
-        2 => {
-            let text = author.text();
-            author.hasty(format!("Q {text}"));
-            author.step("drop");
-        }
-        _ => author.step("quit"),
-    }
-    author.steps
+    author.finish(act, "Q")
 }
 
 fn act(author: &mut Author<'_>) {
@@ -188,7 +172,7 @@ fn act(author: &mut Author<'_>) {
             author.write(messages);
         }
         33..36 => copy(author),
-        36 => half(author),
+        36 => author.half("Q"),
         37 | 38 => {
             let whom = author.dice.below(CLIENTS);
             author.step(format!("cancel {whom}"));
@@ -201,12 +185,6 @@ fn act(author: &mut Author<'_>) {
             "S"
         }),
     }
-}
-
-/// The rest of it comes with what the client does next.
-fn half(author: &mut Author<'_>) {
-    let (text, count) = (author.text(), author.dice.below(30));
-    author.step(format!("half {count} Q {text}"));
 }
 
 /// A text and values for it: parameters, or none.

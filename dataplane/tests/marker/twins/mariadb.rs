@@ -1,12 +1,13 @@
 //! The twins on MariaDB.
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{Conn, OptsBuilder, Row};
+use mysql_async::{Conn, Row};
 use quorumsql_dataplane::config::{Protocol, ReadConsistency};
 use quorumsql_dataplane::{DataPlane, PositionWatcher};
 use quorumsql_harness::servers::MariaDb;
 
 use super::Twins;
+use crate::fixtures::mysql_login;
 use crate::mysql_support::{Proxy, Setup};
 
 pub(super) struct Mariadb([MariaDb; 2]);
@@ -95,18 +96,8 @@ impl Twins for Mariadb {
     async fn connect(&self, plane: Option<&Self::Plane>, user: &str) -> Conn {
         let (port, schema) =
             plane.map_or((self.0[0].port, "twin"), |(proxy, _)| (proxy.port, "demo"));
-        let login = OptsBuilder::default()
-            .ip_or_hostname("127.0.0.1")
-            .tcp_port(port)
-            .prefer_socket(false);
-        Conn::new(
-            login
-                .user(Some(user))
-                .pass(Some(user))
-                .db_name(Some(schema)),
-        )
-        .await
-        .unwrap()
+        let login = mysql_login(port, user, user).db_name(Some(schema));
+        Conn::new(login).await.unwrap()
     }
 
     async fn ask(client: &mut Conn, sql: &str) -> String {

@@ -4,10 +4,10 @@ use quorumsql_dataplane::config::{Protocol, ReadConsistency, Variables};
 use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_dataplane::{DataPlane, PositionWatcher};
 use quorumsql_harness::servers::Postgres;
-use tokio_postgres::{Client, SimpleQueryMessage};
+use tokio_postgres::Client;
 
 use super::Twins;
-use crate::pgsql_support::{Plane, READER, Setup, config_at, connect, quick, told};
+use crate::pgsql_support::{Plane, READER, Setup, config_at, connect, quick, rows, told};
 
 pub(super) struct Postgresql {
     primary: Postgres,
@@ -138,19 +138,8 @@ impl Twins for Postgresql {
     }
 
     async fn ask(client: &mut Client, sql: &str) -> String {
-        let values = |message: &SimpleQueryMessage| match message {
-            SimpleQueryMessage::Row(row) => Some(
-                (0..row.len())
-                    .map(|at| row.get(at).map(str::to_owned))
-                    .collect::<Vec<_>>(),
-            ),
-            _ => None,
-        };
         match client.simple_query(sql).await {
-            Ok(messages) => format!(
-                "{:?}",
-                messages.iter().filter_map(values).collect::<Vec<_>>()
-            ),
+            Ok(messages) => format!("{:?}", rows(&messages)),
             Err(error) => format!("{:?}", told(&error)),
         }
     }

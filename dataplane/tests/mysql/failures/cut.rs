@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use quorumsql_harness::servers::MariaDb;
 
 use super::{client_of, setup};
-use crate::support::{block_on, run};
+use crate::fixtures::block_on;
+use crate::support::{end_connections, run};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Direction {
@@ -121,8 +122,7 @@ fn writes_are_done_once_or_not_at_all_wherever_the_line_is_cut() {
         }
     });
     // What is still running comes to its end.
-    let _printed = server.root("KILL USER demo");
-    while server.root("SHOW PROCESSLIST").contains("demo") {}
+    end_connections(&server);
     let rows = server.root("SELECT id FROM demo.cuts");
     let mut wrong = Vec::new();
     for (id, (outcome, ..)) in &told {

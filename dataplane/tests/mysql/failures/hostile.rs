@@ -35,7 +35,7 @@ fn what_a_hostile_server_says_reaches_nobody_else() {
     block_on(async {
         for &(name, act) in HOSTILE {
             let fake = Fake::start();
-            let proxy = setup(fake.port).start();
+            let proxy = in_front_of(&fake, 1);
             let (mut victim, mut other) = (client_of(&proxy).await, client_of(&proxy).await);
             fake.script(At::Command("Q:SELECT 1"), act, 1);
             let answer: Result<Option<u32>, _> = victim.query_first("SELECT 1").await;
@@ -54,7 +54,7 @@ fn what_a_hostile_server_says_reaches_nobody_else() {
 #[test]
 fn nonsense_behind_half_a_row_ends_the_session() {
     let fake = Fake::start();
-    let proxy = setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     let mut answer = Vec::new();
     let mut packets = PacketWriter::new(&mut answer, 1);
     [&[1][..], b"def", b"\xfe\0\0\x02\0", &[b'x'; 100_000]]

@@ -47,10 +47,7 @@ fn kill_query_ends_what_was_not_sent_yet() {
                 (1094, format!("Unknown thread id: {unknown}"))
             );
         }
-        let options = proxy
-            .login_options("other", "other")
-            .max_allowed_packet(Some(1 << 24))
-            .wait_timeout(Some(28_800));
+        let options = proxy.quiet_options("other");
         let mut stranger = Conn::new(options).await.unwrap();
         let id = text(&mut stranger, "SELECT CONNECTION_ID()").await;
         for sql in [format!("KILL {id}"), format!("KILL QUERY {id}")] {
@@ -70,11 +67,7 @@ fn kill_query_ends_what_was_not_sent_yet() {
 #[test]
 fn kill_ends_a_session_whose_server_is_silent_before_the_statement() {
     let fake = Fake::start();
-    let proxy = Setup {
-        connections: 2,
-        ..setup(fake.port)
-    }
-    .start();
+    let proxy = in_front_of(&fake, 2);
     block_on(async {
         let mut victim = client_of(&proxy).await;
         let id = text(&mut victim, "SELECT CONNECTION_ID()").await;
@@ -98,15 +91,9 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
     let proxy = Setup::sharing(server.port).start();
     let mut reader = Raw::log_in(proxy.port, PLAIN);
     reader.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
-    while !server
-        .root("SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'")
-        .contains("Writing to net")
-    {}
+    while !is_blocked_writing(&server) {}
     switch(&proxy, ServerStatus::OfflineHard);
-    while server
-        .root("SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'")
-        .contains("Writing to net")
-    {}
+    while is_blocked_writing(&server) {}
     reader.columns();
     let end = std::iter::repeat_with(|| reader.packet())
         .find(|payload| payload.len() != 100_004)
@@ -119,10 +106,7 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
     switch(&proxy, ServerStatus::Online);
 
     // Our own answers to its questions fill all buffers, until it is not listened to any more.
-    let (mut asker, mut killer) = (
-        Raw::log_in(proxy.port, PLAIN),
-        Raw::log_in(proxy.port, PLAIN),
-    );
+    let [mut asker, mut killer] = Raw::clients(proxy.port);
     asker.query("SELECT CONNECTION_ID()");
     asker.columns();
     let kill = format!("KILL {}", String::from_utf8_lossy(&asker.packet()[1..]));
@@ -134,8 +118,7 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
     (0..1000)
         .for_each(|_| PacketWriter::new(&mut questions, 0).payload(b"\x03SELECT CONNECTION_ID()"));
     while asker.socket.write_all(&questions).is_ok() {}
-    killer.query(&kill);
-    killer.ok();
+    killer.run(&kill);
     block_on(until(|| {
         proxy.plane.stats().sessions(Protocol::Mysql).connected == 2 - u64::from(end.is_empty())
     }));

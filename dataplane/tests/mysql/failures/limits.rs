@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_silent_server_does_not_keep_what_is_limited() {
     let fake = Fake::start();
-    let proxy = setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     block_on(async {
         // A reset that is never answered, when a session ends: the connection is closed instead.
         let mut pinned = client_of(&proxy).await;
@@ -65,7 +65,7 @@ fn a_queue_at_the_limit_is_fair_and_has_a_deadline() {
         holder.disconnect().await.unwrap();
     });
     let fake = Fake::start();
-    let proxy = self::setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     block_on(async {
         let (mut holder, mut other) = (client_of(&proxy).await, client_of(&proxy).await);
         run(&mut holder, &["BEGIN"]).await;

@@ -10,21 +10,21 @@ mod outages;
 mod phases;
 
 use std::io::Write;
-use std::sync::Arc;
 use std::time::Duration;
 
 use fake::{Act, At, Fake, Then};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
-use quorumsql_dataplane::config::{Placement, Protocol, RuntimeState, Server, ServerStatus};
+use quorumsql_dataplane::config::{Protocol, Server, ServerStatus};
 use quorumsql_dataplane::worker::kill::KillOutcome;
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::{PacketWriter, error_code};
 
+use crate::fixtures::{block_on, change_servers};
 use crate::raw::{PLAIN, Raw};
-use crate::support::{Proxy, Setup, block_on, error, run, text};
+use crate::support::{Proxy, Setup, end_connections, error, is_blocked_writing, run, text};
 
 /// An OK without a transaction.
 const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
@@ -44,12 +44,17 @@ fn setup(port: u16) -> Setup {
     setup
 }
 
+fn in_front_of(fake: &Fake, connections: u32) -> Proxy {
+    Setup {
+        connections,
+        ..setup(fake.port)
+    }
+    .start()
+}
+
 /// A client that asks nothing when it logs in.
 async fn client_of(proxy: &Proxy) -> Conn {
-    let options = proxy
-        .login_options("demo", "demo")
-        .max_allowed_packet(Some(1 << 24))
-        .wait_timeout(Some(28_800));
+    let options = proxy.quiet_options("demo");
     Conn::new(options).await.unwrap()
 }
 
@@ -71,10 +76,9 @@ async fn goes_on(fake: &Fake, client: &mut Conn) -> bool {
 #[test]
 fn a_change_of_schema_does_not_hide_a_lost_transaction() {
     let fake = Fake::start();
-    let proxy = setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     let mut client = Raw::log_in(proxy.port, PLAIN);
-    client.query("BEGIN");
-    client.ok();
+    client.run("BEGIN");
     fake.script(At::Command("14:"), Act::Close, 1);
     for (command, body) in [(byte::PING, &b""[..]), (byte::INIT_DB, b"other")] {
         client.command(command, body);
@@ -96,7 +100,7 @@ fn a_change_of_schema_does_not_hide_a_lost_transaction() {
 #[test]
 fn counts_are_lost_with_their_connection() {
     let fake = Fake::start();
-    let proxy = setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     block_on(async {
         let mut client = client_of(&proxy).await;
         let closed = fake.closed();
@@ -111,7 +115,7 @@ fn counts_are_lost_with_their_connection() {
 #[test]
 fn a_connection_that_dies_idle_costs_nothing() {
     let fake = Fake::start();
-    let proxy = setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     block_on(async {
         let mut client = client_of(&proxy).await;
         for round in 1..=5 {
@@ -145,11 +149,7 @@ fn an_idle_connection_must_answer_its_pings() {
 #[test]
 fn a_user_whom_its_server_refuses_stays_outside() {
     let fake = Fake::start();
-    let proxy = Setup {
-        connections: 2,
-        ..setup(fake.port)
-    }
-    .start();
+    let proxy = in_front_of(&fake, 2);
     block_on(async {
         let (mut first, mut second) = (client_of(&proxy).await, client_of(&proxy).await);
         run(&mut first, &["BEGIN"]).await;
@@ -195,10 +195,6 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
     let mut setup = setup(server.port);
     setup.variables.auto_increment_delay_multiplex = 5;
     let proxy = setup.start();
-    let end_connections = || {
-        let _printed = server.root("KILL USER demo");
-        while server.root("SHOW PROCESSLIST").contains("demo") {}
-    };
     block_on(async {
         let mut client = client_of(&proxy).await;
         run(
@@ -209,7 +205,7 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
             ],
         )
         .await;
-        end_connections();
+        end_connections(&server);
         assert_eq!(text(&mut client, "SELECT LAST_INSERT_ID()").await, "7");
         // What a procedure inserts is told by nobody: an older id would be that of another row.
         run(
@@ -220,7 +216,7 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
             ],
         )
         .await;
-        end_connections();
+        end_connections(&server);
         assert_eq!(error(&mut client, "SELECT 1").await, 2013);
         assert!(client.query_drop("SELECT LAST_INSERT_ID()").await.is_err());
     });
@@ -228,18 +224,9 @@ fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
 
 /// Gives all servers a status.
 fn switch(proxy: &Proxy, status: ServerStatus) {
-    let placement = proxy.plane.placement();
-    let servers = placement
-        .servers(Protocol::Mysql)
-        .iter()
-        .map(|server| Server {
-            status,
-            ..(**server).clone()
-        })
-        .collect();
-    proxy.plane.swap(RuntimeState {
-        config: proxy.plane.config(),
-        placement: Arc::new(Placement::new(servers, Vec::new())),
+    change_servers(&proxy.plane, Protocol::Mysql, |server| Server {
+        status,
+        ..server
     });
 }
 

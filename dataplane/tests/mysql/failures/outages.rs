@@ -49,11 +49,7 @@ fn a_real_server_that_is_paused_or_killed() {
 #[test]
 fn a_transaction_ends_with_the_service_of_its_server() {
     let fake = Fake::start();
-    let proxy = Setup {
-        connections: 2,
-        ..setup(fake.port)
-    }
-    .start();
+    let proxy = in_front_of(&fake, 2);
     block_on(async {
         let (mut commits, mut rolls_back, mut pinned) = (
             client_of(&proxy).await,

@@ -45,6 +45,18 @@ enum Gets {
 }
 use Gets::{Closed, LastError, Rows};
 
+const AT_SELECT: At = At::Command("Q:SELECT 1");
+const AT_BEGIN: At = At::Command("Q:BEGIN");
+const AT_COMMIT: At = At::Command("Q:COMMIT");
+const AT_INSERT: At = At::Command("Q:INSERT");
+const AT_PING: At = At::Command("14:");
+const AT_SET: At = At::Command("Q:SET SESSION unique_checks");
+const AT_PREPARE: At = At::Command("P:");
+const AT_EXECUTE: At = At::Command("E:");
+const AFTER_BEGIN: At = At::After("Q:BEGIN");
+const SHUTDOWN: Act = Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress");
+const NO_TABLE: Act = Act::Error(error_code::NO_SUCH_TABLE, "gone");
+
 /// Phase, what the server does, what the client gets, and how often the server was asked to run the statement.
 const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     // Login: nothing has run, so that another attempt is made.
@@ -73,26 +85,12 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (Select, At::Login, Act::Stall, 99, Gets::Error(9001), 0),
     // Waiting for the answer, and in it.
     // Nothing of a plain read's answer had come: it runs again elsewhere, once.
-    (Select, At::Command("Q:SELECT 1"), Act::Close, 1, Rows, 2),
+    (Select, AT_SELECT, Act::Close, 1, Rows, 2),
+    (Select, AT_SELECT, Act::Close, 2, Gets::Error(2013), 2),
+    (Select, AT_SELECT, Act::Stall, 1, Gets::Error(1907), 1),
     (
         Select,
-        At::Command("Q:SELECT 1"),
-        Act::Close,
-        2,
-        Gets::Error(2013),
-        2,
-    ),
-    (
-        Select,
-        At::Command("Q:SELECT 1"),
-        Act::Stall,
-        1,
-        Gets::Error(1907),
-        1,
-    ),
-    (
-        Select,
-        At::Command("Q:SELECT 1"),
+        AT_SELECT,
         Act::Head(Then::Close),
         1,
         Gets::Error(2013),
@@ -100,31 +98,17 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     ),
     (
         Select,
-        At::Command("Q:SELECT 1"),
+        AT_SELECT,
         Act::Head(Then::Stall),
         1,
         Gets::Error(1907),
         1,
     ),
+    (Select, AT_SELECT, Act::HalfRow(Then::Close), 1, Closed, 1),
+    (Select, AT_SELECT, Act::HalfRow(Then::Stall), 1, Closed, 1),
     (
         Select,
-        At::Command("Q:SELECT 1"),
-        Act::HalfRow(Then::Close),
-        1,
-        Closed,
-        1,
-    ),
-    (
-        Select,
-        At::Command("Q:SELECT 1"),
-        Act::HalfRow(Then::Stall),
-        1,
-        Closed,
-        1,
-    ),
-    (
-        Select,
-        At::Command("Q:SELECT 1"),
+        AT_SELECT,
         Act::FirstOfTwo(Then::Close),
         1,
         Gets::Error(2013),
@@ -132,59 +116,31 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     ),
     (
         Select,
-        At::Command("Q:SELECT 1"),
+        AT_SELECT,
         Act::FirstOfTwo(Then::Stall),
         1,
         Gets::Error(1907),
         1,
     ),
-    (
-        Select,
-        At::Command("Q:SELECT 1"),
-        Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"),
-        1,
-        Rows,
-        2,
-    ),
-    (
-        Select,
-        At::Command("Q:SELECT 1"),
-        Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"),
-        2,
-        Gets::Error(1053),
-        2,
-    ),
+    (Select, AT_SELECT, SHUTDOWN, 1, Rows, 2),
+    (Select, AT_SELECT, SHUTDOWN, 2, Gets::Error(1053), 2),
     // Statements may be on their way behind a BEGIN: it succeeds, or the session ends.
-    (Beginning, At::Command("Q:BEGIN"), Act::Close, 1, Rows, 2),
-    (
-        Beginning,
-        At::Command("Q:BEGIN"),
-        Act::Close,
-        2,
-        LastError(2013),
-        2,
-    ),
+    (Beginning, AT_BEGIN, Act::Close, 1, Rows, 2),
+    (Beginning, AT_BEGIN, Act::Close, 2, LastError(2013), 2),
     (Beginning, At::Accept, Act::Close, 99, LastError(9001), 0),
     // In a transaction: it is surely rolled back, and the session goes on.
     (
         InTransaction,
-        At::Command("Q:SELECT 1"),
+        AT_SELECT,
         Act::Close,
         1,
         Gets::Error(1213),
         1,
     ),
+    (InTransaction, AT_SELECT, Act::Stall, 1, LastError(1907), 1),
     (
         InTransaction,
-        At::Command("Q:SELECT 1"),
-        Act::Stall,
-        1,
-        LastError(1907),
-        1,
-    ),
-    (
-        InTransaction,
-        At::After("Q:BEGIN"),
+        AFTER_BEGIN,
         Act::Close,
         1,
         Gets::Error(1213),
@@ -192,130 +148,53 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     ),
     (
         InTransaction,
-        At::Command("Q:SELECT 1"),
+        AT_SELECT,
         Act::HalfRow(Then::Close),
         1,
         Closed,
         1,
     ),
-    (
-        Committing,
-        At::After("Q:BEGIN"),
-        Act::Close,
-        1,
-        Gets::Error(1213),
-        0,
-    ),
+    (Committing, AFTER_BEGIN, Act::Close, 1, Gets::Error(1213), 0),
     // Nobody knows whether it is done.
-    (
-        Committing,
-        At::Command("Q:COMMIT"),
-        Act::Close,
-        1,
-        LastError(2013),
-        1,
-    ),
-    (
-        Writing,
-        At::Command("Q:INSERT"),
-        Act::Close,
-        1,
-        LastError(2013),
-        1,
-    ),
+    (Committing, AT_COMMIT, Act::Close, 1, LastError(2013), 1),
+    (Writing, AT_INSERT, Act::Close, 1, LastError(2013), 1),
     // The answer holds, whatever the server says behind it of its end.
     (
         Writing,
-        At::Command("Q:INSERT"),
+        AT_INSERT,
         Act::Payloads(&[OK, b"\xff\x1d\x04#08S01Server shutdown in progress"]),
         1,
         Rows,
         1,
     ),
     // A transaction may have begun, and the server does not say so any more.
-    (
-        Failing,
-        At::Command("14:"),
-        Act::Close,
-        1,
-        Gets::Error(1213),
-        0,
-    ),
-    (
-        Failing,
-        At::Command("14:"),
-        Act::Stall,
-        1,
-        Gets::Error(1213),
-        0,
-    ),
+    (Failing, AT_PING, Act::Close, 1, Gets::Error(1213), 0),
+    (Failing, AT_PING, Act::Stall, 1, Gets::Error(1213), 0),
     // Between the steps before a statement.
-    (
-        Aligning,
-        At::Command("Q:SET SESSION unique_checks"),
-        Act::Close,
-        1,
-        Rows,
-        1,
-    ),
-    (
-        Aligning,
-        At::Command("Q:SET SESSION unique_checks"),
-        Act::Stall,
-        1,
-        Gets::Error(1907),
-        0,
-    ),
+    (Aligning, AT_SET, Act::Close, 1, Rows, 1),
+    (Aligning, AT_SET, Act::Stall, 1, Gets::Error(1907), 0),
     // Prepared statements.
-    (Preparing, At::Command("P:"), Act::Close, 1, Rows, 2),
-    (
-        Preparing,
-        At::Command("P:"),
-        Act::Stall,
-        1,
-        Gets::Error(1907),
-        1,
-    ),
-    (Executing, At::Command("E:"), Act::Close, 1, Rows, 2),
+    (Preparing, AT_PREPARE, Act::Close, 1, Rows, 2),
+    (Preparing, AT_PREPARE, Act::Stall, 1, Gets::Error(1907), 1),
+    (Executing, AT_EXECUTE, Act::Close, 1, Rows, 2),
+    (Executing, AT_EXECUTE, Act::Stall, 1, Gets::Error(1907), 1),
     (
         Executing,
-        At::Command("E:"),
-        Act::Stall,
-        1,
-        Gets::Error(1907),
-        1,
-    ),
-    (
-        Executing,
-        At::Command("E:"),
+        AT_EXECUTE,
         Act::HalfRow(Then::Close),
         1,
         Closed,
         1,
     ),
-    (Repreparing, At::Command("P:"), Act::Close, 1, Rows, 1),
-    (
-        Repreparing,
-        At::Command("P:"),
-        Act::Stall,
-        1,
-        Gets::Error(1907),
-        0,
-    ),
-    (
-        Repreparing,
-        At::Command("P:"),
-        Act::Error(error_code::NO_SUCH_TABLE, "gone"),
-        1,
-        Gets::Error(1146),
-        0,
-    ),
+    (Repreparing, AT_PREPARE, Act::Close, 1, Rows, 1),
+    (Repreparing, AT_PREPARE, Act::Stall, 1, Gets::Error(1907), 0),
+    (Repreparing, AT_PREPARE, NO_TABLE, 1, Gets::Error(1146), 0),
 ];
 
 #[test]
 fn a_failure_in_each_phase_gives_its_error_and_runs_nothing_twice() {
     let fake = Fake::start();
-    let proxy = setup(fake.port).start();
+    let proxy = in_front_of(&fake, 1);
     block_on(async {
         let mut wrong = Vec::new();
         for &(doing, at, act, times, gets, runs) in PHASES {
@@ -365,7 +244,7 @@ async fn phase(
         (InTransaction | Committing, _) => {
             let closed = fake.closed();
             client.query_drop("BEGIN").await.unwrap();
-            if at == At::After("Q:BEGIN") {
+            if at == AFTER_BEGIN {
                 until(|| fake.closed() > closed).await;
             }
             client
@@ -379,11 +258,7 @@ async fn phase(
         (Beginning, _) => client.query_drop("BEGIN").await,
         (Writing, _) => client.query_drop("INSERT INTO t VALUES (1)").await,
         (Failing, _) => {
-            fake.script(
-                At::Command("Q:CALL"),
-                Act::Error(error_code::NO_SUCH_TABLE, "gone"),
-                1,
-            );
+            fake.script(At::Command("Q:CALL"), NO_TABLE, 1);
             assert_eq!(error(&mut client, "CALL p()").await, 1146);
             client.query_drop("COMMIT").await
         }

@@ -15,70 +15,49 @@ use quorumsql_harness::servers::{MariaDb, Mysql9};
 use states::Kept::{self, Pinned, Shared};
 use states::STATES;
 
-use crate::support::{Proxy, Setup, block_on, run};
+use crate::fixtures::{block_on, mysql_login};
+use crate::support::{Proxy, Setup, run, text};
 
 #[test]
 fn no_client_of_mariadb_sees_the_state_of_another() {
     let server = MariaDb::start(1, &["--lock-wait-timeout=50"]);
-    let mut setup = Setup {
-        users: users(),
-        ..Setup::sharing(server.port)
-    };
-    // A wait for the connection is a failure here.
-    setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
-    setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
-    let proxy = setup.start();
-    block_on(turns::all(server.port));
-    block_on(routines::all(server.port));
-    block_on(async {
-        all(&proxy, server.port).await;
-        remains::all(&proxy, server.port).await;
-        remains::a_reset_has_ended_what_was_open(&proxy, server.port).await;
-        remains::sequences_are_ones_own(&proxy).await;
-        counts::all(&proxy, server.port).await;
-    });
-    block_on(async {
-        prepared::definitions_are_fresh(&proxy, server.port).await;
-        prepared::types_are_ones_own(&proxy, server.port).await;
-    });
-    block_on(async {
-        prepared::settings_are_ones_own(&proxy, server.port).await;
-    });
-    block_on(async {
-        settings::all(&proxy, server.port).await;
-        settings::new_rights_and_defaults_come_into_force(server.port).await;
-    });
+    every_kind_of_state(server.port, true);
 }
 
 #[test]
 fn no_client_of_mysql_9_sees_the_state_of_another() {
     let server = Mysql9::start(1, &[]);
+    every_kind_of_state(server.port, false);
+}
+
+fn every_kind_of_state(server: u16, has_sequences: bool) {
     let mut setup = Setup {
         users: users(),
-        ..Setup::sharing(server.port)
+        ..Setup::sharing(server)
     };
     // A wait for the connection is a failure here.
     setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
     setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
     let proxy = setup.start();
-    block_on(turns::all(server.port));
-    block_on(routines::all(server.port));
+    block_on(turns::all(server));
+    block_on(routines::all(server));
     block_on(async {
-        all(&proxy, server.port).await;
-        remains::all(&proxy, server.port).await;
-        remains::a_reset_has_ended_what_was_open(&proxy, server.port).await;
-        counts::all(&proxy, server.port).await;
+        all(&proxy, server).await;
+        remains::all(&proxy, server).await;
+        remains::a_reset_has_ended_what_was_open(&proxy, server).await;
+        if has_sequences {
+            remains::sequences_are_ones_own(&proxy).await;
+        }
+        counts::all(&proxy, server).await;
     });
     block_on(async {
-        prepared::definitions_are_fresh(&proxy, server.port).await;
-        prepared::types_are_ones_own(&proxy, server.port).await;
+        prepared::definitions_are_fresh(&proxy, server).await;
+        prepared::types_are_ones_own(&proxy, server).await;
     });
+    block_on(prepared::settings_are_ones_own(&proxy, server));
     block_on(async {
-        prepared::settings_are_ones_own(&proxy, server.port).await;
-    });
-    block_on(async {
-        settings::all(&proxy, server.port).await;
-        settings::new_rights_and_defaults_come_into_force(server.port).await;
+        settings::all(&proxy, server).await;
+        settings::new_rights_and_defaults_come_into_force(server).await;
     });
 }
 
@@ -212,13 +191,7 @@ pub(crate) async fn direct(port: u16) -> Conn {
 }
 
 fn direct_options(port: u16) -> OptsBuilder {
-    OptsBuilder::default()
-        .ip_or_hostname("127.0.0.1")
-        .tcp_port(port)
-        .user(Some("demo"))
-        .pass(Some("demo"))
-        .db_name(Some("demo"))
-        .prefer_socket(false)
+    mysql_login(port, "demo", "demo").db_name(Some("demo"))
 }
 
 pub(crate) async fn close(client: Conn) {
@@ -240,6 +213,13 @@ async fn leave(proxy: &Proxy, client: Conn, server: u16) {
 async fn until_free(watcher: &mut Conn, lock: &str) {
     let is_free = format!("SELECT IS_FREE_LOCK('{lock}')");
     while watcher.query_first(&is_free).await.unwrap() != Some(true) {}
+}
+
+/// Kills a server connection, and waits until the server has ended it.
+async fn kill(admin: &mut Conn, id: &str) {
+    run(admin, &[&format!("KILL {id}")]).await;
+    let count = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}");
+    while text(admin, &count).await != "0" {}
 }
 
 /// All rows, or the error, with the counters that came with them.

@@ -134,90 +134,57 @@ const TYPED: &[&str] = &[
 
 /// Executions of one text by two clients in turns: a number says whose, and with what.
 const EXECUTIONS: &[&[(usize, Bound)]] = &[
-    &[(0, Bound::Double), (1, Bound::Int)],
-    &[(0, Bound::Int), (1, Bound::Double)],
+    &[(0, Double), (1, Int)],
+    &[(0, Int), (1, Double)],
     &[
-        (0, Bound::Int),
-        (1, Bound::Double),
-        (0, Bound::Int),
-        (1, Bound::Int),
-        (0, Bound::Double),
-        (0, Bound::Int),
+        (0, Int),
+        (1, Double),
+        (0, Int),
+        (1, Int),
+        (0, Double),
+        (0, Int),
+    ],
+    &[(0, Null), (1, Int), (0, Double), (1, Null), (0, Null)],
+    &[(0, Text), (1, Null), (0, Int), (1, Int), (1, Text)],
+    &[(0, UInt), (1, Int), (0, Int), (1, UInt)],
+    &[(0, Date), (1, Text), (0, Text), (1, Date), (1, Int)],
+    &[(0, BigText), (1, Text), (0, Int), (1, Int)],
+    &[(0, Text), (1, BigText), (0, Text), (1, Int)],
+    &[
+        (0, Double),
+        (0, Int),
+        (1, Double),
+        (1, UInt),
+        (0, Double),
+        (1, Int),
+        (0, BigText),
     ],
     &[
-        (0, Bound::Null),
-        (1, Bound::Int),
-        (0, Bound::Double),
-        (1, Bound::Null),
-        (0, Bound::Null),
+        (0, Null),
+        (0, Text),
+        (1, Null),
+        (1, Text),
+        (0, Int),
+        (1, Double),
+        (0, Null),
     ],
     &[
-        (0, Bound::Text),
-        (1, Bound::Null),
-        (0, Bound::Int),
-        (1, Bound::Int),
-        (1, Bound::Text),
+        (0, Date),
+        (0, Text),
+        (1, Date),
+        (1, Null),
+        (0, Date),
+        (1, Double),
+        (0, Text),
     ],
     &[
-        (0, Bound::UInt),
-        (1, Bound::Int),
-        (0, Bound::Int),
-        (1, Bound::UInt),
-    ],
-    &[
-        (0, Bound::Date),
-        (1, Bound::Text),
-        (0, Bound::Text),
-        (1, Bound::Date),
-        (1, Bound::Int),
-    ],
-    &[
-        (0, Bound::BigText),
-        (1, Bound::Text),
-        (0, Bound::Int),
-        (1, Bound::Int),
-    ],
-    &[
-        (0, Bound::Text),
-        (1, Bound::BigText),
-        (0, Bound::Text),
-        (1, Bound::Int),
-    ],
-    &[
-        (0, Bound::Double),
-        (0, Bound::Int),
-        (1, Bound::Double),
-        (1, Bound::UInt),
-        (0, Bound::Double),
-        (1, Bound::Int),
-        (0, Bound::BigText),
-    ],
-    &[
-        (0, Bound::Null),
-        (0, Bound::Text),
-        (1, Bound::Null),
-        (1, Bound::Text),
-        (0, Bound::Int),
-        (1, Bound::Double),
-        (0, Bound::Null),
-    ],
-    &[
-        (0, Bound::Date),
-        (0, Bound::Text),
-        (1, Bound::Date),
-        (1, Bound::Null),
-        (0, Bound::Date),
-        (1, Bound::Double),
-        (0, Bound::Text),
-    ],
-    &[
-        (0, Bound::Int),
-        (1, Bound::Int),
-        (0, Bound::Double),
-        (1, Bound::Int),
-        (1, Bound::Double),
-        (1, Bound::Int),
-        (0, Bound::Int),
+        (0, Int),
+        (1, Int),
+        (0, Double),
+        (1, Int),
+        (1, Double),
+        (1, Int),
+        (0, Int),
     ],
 ];
 
@@ -231,6 +198,7 @@ enum Bound {
     BigText,
     Date,
 }
+use Bound::{BigText, Date, Double, Int, Null, Text, UInt};
 
 impl Bound {
     fn value(self) -> Value {
@@ -313,53 +281,19 @@ type Turns = (&'static str, &'static [(usize, &'static str)]);
 
 /// Clients whose settings differ when they prepare the same text.
 const SETTINGS: &[Turns] = &[
-    (
-        CHARSET,
-        &[
-            (0, "SET NAMES latin1"),
-            (0, PREPARE),
-            (1, PREPARE),
-            (0, EXECUTE),
-            (1, EXECUTE),
-            (0, EXECUTE),
-        ],
-    ),
-    (
-        CHARSET,
-        &[
-            (0, PREPARE),
-            (1, "SET NAMES latin1"),
-            (1, PREPARE),
-            (0, EXECUTE),
-            (1, EXECUTE),
-            (0, EXECUTE),
-        ],
-    ),
+    (CHARSET, &first_sets("SET NAMES latin1")),
+    (CHARSET, &second_sets("SET NAMES latin1")),
     (r#"SELECT "a" FROM (SELECT 1 AS a) AS x"#, ANSI_FIRST),
     (r#"SELECT "a" FROM (SELECT 1 AS a) AS x"#, ANSI_SECOND),
     ("SELECT 1 || 0, MAX (1)", ANSI_FIRST),
     ("SELECT 1 || 0, MAX (1)", ANSI_SECOND),
     (
         r"SELECT 'a\\b'",
-        &[
-            (0, "SET sql_mode = 'NO_BACKSLASH_ESCAPES'"),
-            (0, PREPARE),
-            (1, PREPARE),
-            (0, EXECUTE),
-            (1, EXECUTE),
-            (0, EXECUTE),
-        ],
+        &first_sets("SET sql_mode = 'NO_BACKSLASH_ESCAPES'"),
     ),
     (
         r"SELECT 'a\\b'",
-        &[
-            (0, PREPARE),
-            (1, "SET sql_mode = 'NO_BACKSLASH_ESCAPES'"),
-            (1, PREPARE),
-            (0, EXECUTE),
-            (1, EXECUTE),
-            (0, EXECUTE),
-        ],
+        &second_sets("SET sql_mode = 'NO_BACKSLASH_ESCAPES'"),
     ),
     (
         "SELECT MONTHNAME('2024-03-01'), DATE_FORMAT('2024-03-01', '%M')",
@@ -375,17 +309,7 @@ const SETTINGS: &[Turns] = &[
             (1, EXECUTE),
         ],
     ),
-    (
-        "SELECT a FROM ten",
-        &[
-            (0, "SET sql_select_limit = 1"),
-            (0, PREPARE),
-            (1, PREPARE),
-            (0, EXECUTE),
-            (1, EXECUTE),
-            (0, EXECUTE),
-        ],
-    ),
+    ("SELECT a FROM ten", &first_sets("SET sql_select_limit = 1")),
     (
         "SELECT @@sql_mode, NOW() > '2020-01-01'",
         &[
@@ -398,14 +322,7 @@ const SETTINGS: &[Turns] = &[
     ),
     (
         "SELECT FROM_UNIXTIME(0)",
-        &[
-            (0, "SET time_zone = '+03:00'"),
-            (0, PREPARE),
-            (1, PREPARE),
-            (0, EXECUTE),
-            (1, EXECUTE),
-            (0, EXECUTE),
-        ],
+        &first_sets("SET time_zone = '+03:00'"),
     ),
     // A table's name means what it meant then, whatever schema is in use later.
     (
@@ -423,30 +340,33 @@ const SETTINGS: &[Turns] = &[
 const PREPARE: &str = "prepare";
 const EXECUTE: &str = "execute";
 const CHARSET: &str = "SELECT CHARSET('x'), COLLATION('x'), CONCAT('x', 1), @@collation_connection";
-const ANSI_FIRST: &[(usize, &str)] = &[
-    (0, "SET sql_mode = 'ANSI'"),
-    (0, PREPARE),
-    (1, PREPARE),
-    (0, EXECUTE),
-    (1, EXECUTE),
-    (0, EXECUTE),
-];
-const ANSI_SECOND: &[(usize, &str)] = &[
-    (0, PREPARE),
-    (1, "SET sql_mode = 'ANSI'"),
-    (1, PREPARE),
-    (0, EXECUTE),
-    (1, EXECUTE),
-    (0, EXECUTE),
-];
-const GERMAN: &[(usize, &str)] = &[
-    (0, "SET lc_time_names = 'de_DE'"),
-    (0, PREPARE),
-    (1, PREPARE),
-    (0, EXECUTE),
-    (1, EXECUTE),
-    (0, EXECUTE),
-];
+const ANSI_FIRST: &[(usize, &str)] = &first_sets("SET sql_mode = 'ANSI'");
+const ANSI_SECOND: &[(usize, &str)] = &second_sets("SET sql_mode = 'ANSI'");
+const GERMAN: &[(usize, &str)] = &first_sets("SET lc_time_names = 'de_DE'");
+
+/// The first client runs `set`; then both prepare and execute.
+const fn first_sets(set: &str) -> [(usize, &str); 6] {
+    [
+        (0, set),
+        (0, PREPARE),
+        (1, PREPARE),
+        (0, EXECUTE),
+        (1, EXECUTE),
+        (0, EXECUTE),
+    ]
+}
+
+/// The second client runs `set` when the first has prepared; then it prepares, and both execute.
+const fn second_sets(set: &str) -> [(usize, &str); 6] {
+    [
+        (0, PREPARE),
+        (1, set),
+        (1, PREPARE),
+        (0, EXECUTE),
+        (1, EXECUTE),
+        (0, EXECUTE),
+    ]
+}
 
 /// The settings under which a client prepares are its own.
 pub(crate) async fn settings_are_ones_own(proxy: &Proxy, server: u16) {

@@ -5,7 +5,8 @@ use quorumsql_dataplane::config::Protocol;
 use quorumsql_harness::servers::MariaDb;
 
 use super::{close, direct, outcomes};
-use crate::support::{Proxy, Setup, block_on, run, text};
+use crate::fixtures::block_on;
+use crate::support::{Proxy, Setup, run, text};
 
 /// Statements that leave an error or a warning behind, and free the connection. The second of a pair has no table, so that
 /// MariaDB forgets nothing.

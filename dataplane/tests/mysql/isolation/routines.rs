@@ -5,7 +5,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use super::{close, direct, until_free};
+use super::{close, direct, kill, until_free};
 use crate::support::{Proxy, Setup, error, run, text};
 
 const MADE: &[&str] = &[
@@ -31,11 +31,7 @@ const PLAIN: &str = "SELECT COUNT(*) >= 0 FROM entries";
 pub(crate) async fn all(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, MADE).await;
-    let two = Setup {
-        connections: 2,
-        ..Setup::sharing(server)
-    }
-    .start();
+    let two = Setup::pool(server, 2).start();
     who_waits_gets_the_connection(server).await;
     transactions_of_failed_procedures(&two, &mut admin).await;
     temporary_tables_of_failed_procedures(&two).await;
@@ -204,14 +200,7 @@ async fn lost_transactions_are_told(proxy: &Proxy, admin: &mut Conn) {
         )
         .await;
         let id = text(&mut client, "SELECT id FROM here").await;
-        run(admin, &[&format!("KILL {id}")]).await;
-        while text(
-            admin,
-            &format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id}"),
-        )
-        .await
-            != "0"
-        {}
+        kill(admin, &id).await;
         match client.query_drop(end).await {
             Ok(()) => assert!(!heard, "{end}"),
             Err(mysql_async::Error::Server(error)) => assert_eq!(

@@ -4,7 +4,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_dataplane::rules::RuleRow;
 
-use super::{close, direct, direct_options, outcome};
+use super::{close, direct, direct_options, kill, outcome};
 use crate::support::{Setup, WRITER, error, own_id, rule, run, text};
 
 /// Statements, each behind the name of its client. C has no schema. RESET is COM_RESET_CONNECTION.
@@ -420,11 +420,7 @@ async fn error_in_a_deadlock(admin: &mut Conn, client: &mut Conn, sql: &str) -> 
 
 /// Servers keep it for the next transaction of the connection.
 async fn the_isolation_level_of_a_deadlock_s_victim_is_its_own(admin: &mut Conn, server: u16) {
-    let proxy = Setup {
-        connections: 2,
-        ..Setup::sharing(server)
-    }
-    .start();
+    let proxy = Setup::pool(server, 2).start();
     let (mut victim, mut other) = (proxy.client().await, proxy.client().await);
     run(
         &mut victim,
@@ -474,15 +470,4 @@ async fn the_login_of_mariadbs_java_driver_keeps_no_connection(server: u16) {
     run(&mut java, &[LOGIN]).await;
     assert_eq!(text(&mut other, "SELECT 1 || 2").await, "1");
     assert_eq!(text(&mut java, "SELECT 1 || 2").await, "12");
-}
-
-async fn kill(admin: &mut Conn, id: &str) {
-    run(admin, &[&format!("KILL {id}")]).await;
-    while text(
-        admin,
-        &format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}"),
-    )
-    .await
-        != "0"
-    {}
 }

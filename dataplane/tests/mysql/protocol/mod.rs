@@ -15,8 +15,9 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;
 use quorumsql_wire::mysql::{Capabilities, OkPacket, PacketWriter};
 
+use crate::fixtures::block_on;
 use crate::raw::{PLAIN, Raw};
-use crate::support::{Setup, block_on, error, run, text};
+use crate::support::{Setup, end_connections, error, is_blocked_writing, run, text};
 
 #[test]
 fn cursors_types_and_long_data_pass_through() {
@@ -43,10 +44,7 @@ fn cursors_types_and_long_data_pass_through() {
     ));
     for (port, name) in [(mariadb.port, "MariaDB"), (mysql.port, "MySQL")] {
         let proxy = Setup::sharing(port).start();
-        schemas_show_no_warnings_of_others(
-            &mut Raw::log_in(proxy.port, PLAIN),
-            &mut Raw::log_in(proxy.port, PLAIN),
-        );
+        schemas_show_no_warnings_of_others(proxy.port);
         state_that_shows_late(proxy.port, name);
     }
 }
@@ -87,77 +85,48 @@ async fn a_setting_that_the_reader_refuses_keeps_reads_on_the_writer(mariadb: u1
 }
 
 /// MySQL's answer to COM_INIT_DB counts the warnings of the statement before it: those of this session.
-fn schemas_show_no_warnings_of_others(one: &mut Raw, two: &mut Raw) {
+fn schemas_show_no_warnings_of_others(port: u16) {
+    let [mut one, mut two] = Raw::clients(port);
     for _ in 0..2 {
-        one.query("SELECT nothing");
-        assert_eq!(one.error(), 1054);
+        assert_eq!(one.refusal("SELECT nothing"), 1054);
         two.command(byte::INIT_DB, b"demo");
         let payload = two.packet();
         assert_eq!(OkPacket::decode(&payload, PLAIN).unwrap().warnings, 0);
-        one.query("DO 1");
-        one.ok();
+        one.run("DO 1");
     }
 }
 
 /// An EOF cannot tell what has changed: MySQL does so in the next OK, which must not be another session's.
 fn state_that_shows_late(port: u16, name: &str) {
-    let (mut one, mut two, mut three) = (
-        Raw::log_in(port, PLAIN),
-        Raw::log_in(port, PLAIN),
-        Raw::log_in(port, PLAIN),
-    );
-    let select = |raw: &mut Raw, sql: &str| {
-        raw.query(sql);
-        raw.columns();
-        let row = raw.packet();
-        raw.until_eof();
-        row
-    };
-    one.query("CREATE FUNCTION hides() RETURNS INT NO SQL BEGIN SET @hidden = 2; RETURN 1; END");
-    one.ok();
-    assert_eq!(select(&mut one, "SELECT hides()"), b"\x011", "{name}");
-    assert_eq!(
-        select(&mut one, "SELECT @hidden"),
-        b"\x012",
-        "{name}: its own"
-    );
+    let [mut one, mut two, mut three] = Raw::clients(port);
+    one.run("CREATE FUNCTION hides() RETURNS INT NO SQL BEGIN SET @hidden = 2; RETURN 1; END");
+    assert_eq!(one.row("SELECT hides()"), "\x011", "{name}");
+    assert_eq!(one.row("SELECT @hidden"), "\x012", "{name}: its own");
     one.command(byte::QUIT, &[]);
-    assert_eq!(select(&mut two, "SELECT hides()"), b"\x011", "{name}");
+    assert_eq!(two.row("SELECT hides()"), "\x011", "{name}");
     two.command(byte::QUIT, &[]);
     assert_eq!(
-        select(&mut three, "SELECT @hidden IS NULL"),
-        b"\x011",
+        three.row("SELECT @hidden IS NULL"),
+        "\x011",
         "{name}: another's"
     );
     three.command(byte::QUIT, &[]);
     // A hint sets a variable for a moment: nobody else's statement is told so, and keeps the connection for it.
-    let (mut one, mut two, mut three) = (
-        Raw::log_in(port, PLAIN),
-        Raw::log_in(port, PLAIN),
-        Raw::log_in(port, PLAIN),
-    );
+    let [mut one, mut two, mut three] = Raw::clients(port);
     assert_eq!(
-        select(
-            &mut one,
-            "SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ 1"
-        ),
-        b"\x011",
+        one.row("SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ 1"),
+        "\x011",
         "{name}"
     );
     for raw in [&mut two, &mut three, &mut one] {
-        raw.query("DO 1");
-        raw.ok();
+        raw.run("DO 1");
     }
 }
 
 #[test]
 fn commands_that_are_answered_here() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup {
-        connections: 2,
-        ..Setup::sharing(server.port)
-    }
-    .start();
+    let proxy = Setup::pool(server.port, 2).start();
     let mut raw = Raw::log_in(proxy.port, PLAIN);
     raw.command(byte::PING, &[]);
     raw.ok();
@@ -165,18 +134,17 @@ fn commands_that_are_answered_here() {
     raw.ok();
     raw.command(byte::INIT_DB, b"nosuchschema");
     assert_eq!(raw.error(), 1049);
-    raw.query("UPDATE db SET nothing = 1");
-    assert_eq!(raw.error(), 1054, "still in mysql");
-    raw.query("UPDATE demo.nothing SET a = 1");
-    assert_eq!(raw.error(), 1146);
+    assert_eq!(
+        raw.refusal("UPDATE db SET nothing = 1"),
+        1054,
+        "still in mysql"
+    );
+    assert_eq!(raw.refusal("UPDATE demo.nothing SET a = 1"), 1146);
     raw.command(byte::STATISTICS, &[]);
     assert!(raw.packet().starts_with(b"Uptime: "));
-    raw.query("PROXYSQL INTERNAL SESSION");
-    raw.columns();
-    assert!(String::from_utf8_lossy(&raw.packet()).contains(r#""username":"demo""#));
-    raw.until_eof();
-    raw.query("PROXYSQL INTERNAL nonsense");
-    assert_eq!(raw.error(), 1064);
+    let session = raw.row("PROXYSQL INTERNAL SESSION");
+    assert!(session.contains(r#""username":"demo""#));
+    assert_eq!(raw.refusal("PROXYSQL INTERNAL nonsense"), 1064);
     for command in [0x00, 0x05, 0x08, 0x0a, 0x0d, 0x77] {
         raw.command(command, &[0; 20]);
         assert_eq!(raw.error(), 1047, "{command}");
@@ -189,12 +157,10 @@ fn commands_that_are_answered_here() {
     }
     raw.command(byte::SET_OPTION, &[1, 0]);
     assert_eq!(raw.packet()[0], 0xfe);
-    raw.query("DO 1; DO 2");
-    assert_eq!(raw.error(), 1064, "one statement only again");
+    assert_eq!(raw.refusal("DO 1; DO 2"), 1064, "one statement only again");
     raw.command(byte::FIELD_LIST, b"user\0");
     assert!(raw.until_eof().0 > 3);
-    raw.query("USE demo");
-    raw.ok();
+    raw.run("USE demo");
     // Commands that are sent before the answer to the one before has come.
     let mut both = Vec::new();
     for sql in [
@@ -216,10 +182,7 @@ fn commands_that_are_answered_here() {
 #[test]
 fn oversized_and_malformed_packets_are_refused() {
     let server = MariaDb::start(1, &[]);
-    let mut setup = Setup {
-        connections: 2,
-        ..Setup::sharing(server.port)
-    };
+    let mut setup = Setup::pool(server.port, 2);
     setup.variables = Variables {
         max_allowed_packet: 100_000,
         connect_timeout_client: Duration::from_millis(500),
@@ -228,8 +191,7 @@ fn oversized_and_malformed_packets_are_refused() {
     let proxy = setup.start();
 
     let mut raw = Raw::log_in(proxy.port, PLAIN);
-    raw.query(&"x".repeat(200_000));
-    assert_eq!(raw.error(), 1153);
+    assert_eq!(raw.refusal(&"x".repeat(200_000)), 1153);
 
     for payload in [
         &[][..],
@@ -262,10 +224,7 @@ fn oversized_and_malformed_packets_are_refused() {
 #[test]
 fn ids_and_idle_times_are_the_client_s() {
     let server = MariaDb::start(1, &[]);
-    let mut setup = Setup {
-        connections: 2,
-        ..Setup::sharing(server.port)
-    };
+    let mut setup = Setup::pool(server.port, 2);
     setup.variables.wait_timeout = Duration::ZERO;
     let proxy = setup.start();
     let several = PLAIN | Capabilities::MULTI_STATEMENTS;
@@ -279,22 +238,16 @@ fn ids_and_idle_times_are_the_client_s() {
         "SELECT connection_id() AS x",
         "SELECT connection_id() 'x' FROM DUAL",
     ] {
-        one.query(sql);
-        one.columns();
-        ids.push(String::from_utf8_lossy(&one.packet()[1..]).into_owned());
-        one.until_eof();
+        ids.push(one.row(sql)[1..].to_owned());
     }
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
     for sql in ["KILL CONNECTION_ID()", "DO 1; KILL 1"] {
-        two.query(sql);
-        assert_eq!(two.error(), 1235, "{sql}");
+        assert_eq!(two.refusal(sql), 1235, "{sql}");
     }
-    two.query(&format!("KILL HARD CONNECTION {}", ids[0]));
-    two.ok();
+    two.run(&format!("KILL HARD CONNECTION {}", ids[0]));
     assert!(one.packet().is_empty());
     for (mut client, seconds) in [(two, 1), (Raw::log_in(proxy.port, PLAIN), 0)] {
-        client.query(&format!("SET wait_timeout = {seconds}"));
-        client.ok();
+        client.run(&format!("SET wait_timeout = {seconds}"));
         assert!(client.packet().is_empty());
     }
 }
@@ -302,44 +255,32 @@ fn ids_and_idle_times_are_the_client_s() {
 #[test]
 fn a_draining_node_lets_transactions_end() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup {
-        connections: 2,
-        ..Setup::sharing(server.port)
-    }
-    .start();
-    let (mut idle, mut busy) = (
-        Raw::log_in(proxy.port, PLAIN),
-        Raw::log_in(proxy.port, PLAIN),
-    );
-    busy.query("BEGIN");
-    busy.ok();
+    let proxy = Setup::pool(server.port, 2).start();
+    let [mut idle, mut busy] = Raw::clients(proxy.port);
+    busy.run("BEGIN");
     proxy.plane.begin_drain();
     assert_eq!(idle.error(), 1053);
     assert!(idle.packet().is_empty());
-    busy.query("DO 1");
-    busy.ok();
-    busy.query("COMMIT");
-    busy.ok();
+    busy.run("DO 1");
+    busy.run("COMMIT");
     assert_eq!(busy.error(), 1053);
     assert!(busy.packet().is_empty());
+}
+
+/// The statement with which another client interrupts `client`.
+fn kill_query(client: &mut Raw) -> String {
+    format!("KILL QUERY {}", &client.row("SELECT CONNECTION_ID()")[1..])
 }
 
 #[test]
 fn kill_query_ends_a_statement_and_nothing_else() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let (mut one, mut two) = (
-        Raw::log_in(proxy.port, PLAIN),
-        Raw::log_in(proxy.port, PLAIN),
-    );
-    one.query("SELECT CONNECTION_ID()");
-    one.columns();
-    let kill = format!("KILL QUERY {}", String::from_utf8_lossy(&one.packet()[1..]));
-    one.until_eof();
+    let [mut one, mut two] = Raw::clients(proxy.port);
+    let kill = kill_query(&mut one);
     // Half a command: there is no statement yet.
     one.socket.write_all(b"\x05\0\0\0\x03D").unwrap();
-    two.query(&kill);
-    two.ok();
+    two.run(&kill);
     one.socket.write_all(b"O 1").unwrap();
     one.ok();
     // A statement in a transaction.
@@ -348,20 +289,17 @@ fn kill_query_ends_a_statement_and_nothing_else() {
         "BEGIN",
         "INSERT INTO kept VALUES (1)",
     ] {
-        one.query(sql);
-        one.ok();
+        one.run(sql);
     }
     one.query("SELECT SLEEP(60)");
     while !server.root("SHOW PROCESSLIST").contains("SLEEP(60)") {}
     // Impatient: neither hits what comes next.
     for _ in 0..2 {
-        two.query(&kill);
-        two.ok();
+        two.run(&kill);
     }
     one.columns();
     assert_eq!(one.error(), 1317);
-    one.query("COMMIT");
-    one.ok();
+    one.run("COMMIT");
     assert_eq!(server.root("SELECT COUNT(*) FROM demo.kept").trim(), "1");
 }
 
@@ -370,21 +308,11 @@ fn kill_query_ends_a_statement_and_nothing_else() {
 fn kill_query_waits_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let (mut one, mut two) = (
-        Raw::log_in(proxy.port, PLAIN),
-        Raw::log_in(proxy.port, PLAIN),
-    );
-    one.query("SELECT CONNECTION_ID()");
-    one.columns();
-    let kill = format!("KILL QUERY {}", String::from_utf8_lossy(&one.packet()[1..]));
-    one.until_eof();
+    let [mut one, mut two] = Raw::clients(proxy.port);
+    let kill = kill_query(&mut one);
     one.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
-    while !server
-        .root("SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'")
-        .contains("Writing to net")
-    {}
-    two.query(&kill);
-    two.ok();
+    while !is_blocked_writing(&server) {}
+    two.run(&kill);
     one.columns();
     let error = std::iter::repeat_with(|| one.packet())
         .find(|payload| !payload.ends_with(b"rrr"))
@@ -393,30 +321,20 @@ fn kill_query_waits_for_a_client_that_does_not_read() {
         (error[0], u16::from_le_bytes([error[1], error[2]])),
         (0xff, 1317)
     );
-    one.query("DO 1");
-    one.ok();
+    one.run("DO 1");
 }
 
 /// The client keeps its connection for what it may need of its CALL, and gives it back while its next command is on its way.
 #[test]
 fn a_slow_command_outlives_what_its_connection_is_kept_for() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup {
-        connections: 1,
-        ..Setup::sharing(server.port)
-    }
-    .start();
-    let (mut slow, mut other) = (
-        Raw::log_in(proxy.port, PLAIN),
-        Raw::log_in(proxy.port, PLAIN),
-    );
+    let proxy = Setup::sharing(server.port).start();
+    let [mut slow, mut other] = Raw::clients(proxy.port);
     for sql in ["CREATE PROCEDURE nothing() DO 0", "CALL nothing()"] {
-        slow.query(sql);
-        slow.ok();
+        slow.run(sql);
     }
     slow.socket.write_all(b"\x05\0\0\0\x03D").unwrap();
-    other.query("DO 1");
-    other.ok();
+    other.run("DO 1");
     slow.socket.write_all(b"O 1").unwrap();
     slow.ok();
 }
@@ -424,28 +342,17 @@ fn a_slow_command_outlives_what_its_connection_is_kept_for() {
 #[test]
 fn kill_query_before_a_statement_is_sent_loses_nothing() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup {
-        connections: 1,
-        ..Setup::sharing(server.port)
-    }
-    .start();
-    let (mut one, mut two) = (
-        Raw::log_in(proxy.port, PLAIN),
-        Raw::log_in(proxy.port, PLAIN),
-    );
+    let proxy = Setup::sharing(server.port).start();
+    let [mut one, mut two] = Raw::clients(proxy.port);
     for sql in [
         "CREATE TABLE locked (id INT)",
         "INSERT INTO locked VALUES (1)",
         "CREATE TABLE kept (id INT AUTO_INCREMENT PRIMARY KEY)",
         "CREATE PROCEDURE adds() INSERT INTO kept VALUES (NULL)",
     ] {
-        one.query(sql);
-        one.ok();
+        one.run(sql);
     }
-    one.query("SELECT CONNECTION_ID()");
-    one.columns();
-    let kill = format!("KILL QUERY {}", String::from_utf8_lossy(&one.packet()[1..]));
-    one.until_eof();
+    let kill = kill_query(&mut one);
     let statement = one.prepare("SELECT SLEEP(60) FROM locked").statement;
     let transaction = (&["BEGIN", "INSERT INTO kept VALUES (1)"][..], "COMMIT");
     for (before, after) in [
@@ -456,31 +363,22 @@ fn kill_query_before_a_statement_is_sent_loses_nothing() {
         ),
     ] {
         // It must be prepared again: the connection that knows it is gone.
-        let _printed = server.root("KILL USER demo");
-        while server.root("SHOW PROCESSLIST").contains("demo") {}
+        end_connections(&server);
         for sql in before {
-            one.query(sql);
-            one.ok();
+            one.run(sql);
         }
         let mut locker = Raw::log_in(server.port, PLAIN);
-        locker.query("LOCK TABLES locked WRITE");
-        locker.ok();
-        one.command(
-            byte::STMT_EXECUTE,
-            &[&statement.to_le_bytes()[..], &[0, 1, 0, 0, 0]].concat(),
-        );
+        locker.run("LOCK TABLES locked WRITE");
+        one.execute(statement, 0, &[]);
         while !server.root("SHOW PROCESSLIST").contains("metadata lock") {}
-        two.query(&kill);
-        two.ok();
-        locker.query("UNLOCK TABLES");
-        locker.ok();
+        two.run(&kill);
+        locker.run("UNLOCK TABLES");
         // In place of the columns, or behind them.
         let error = std::iter::repeat_with(|| one.packet())
             .find(|payload| payload[0] == 0xff)
             .expect("an error comes");
         assert_eq!(u16::from_le_bytes([error[1], error[2]]), 1317);
-        one.query(after);
-        one.ok();
+        one.run(after);
     }
     assert_eq!(server.root("SELECT COUNT(*) FROM demo.kept").trim(), "3");
 }

@@ -8,43 +8,38 @@ use crate::raw::{PLAIN, Raw};
 
 /// All of them, on one server connection.
 pub(crate) fn all(port: u16) {
-    let (mut one, mut two) = (Raw::log_in(port, PLAIN), Raw::log_in(port, PLAIN));
+    let [mut one, mut two] = Raw::clients(port);
     cursor(&mut one);
     cursors_are_ones_own(&mut one);
     types_are_remembered(&mut one, &mut two);
     long_data(&mut one);
     wrong_long_data(&mut one, &mut two);
     full_server(&mut one, &mut two);
-    one.command(byte::STMT_EXECUTE, &execute(999, 0, &[]));
+    one.execute(999, 0, &[]);
     assert_eq!(one.error(), 1243);
-}
-
-fn execute(statement: u32, flags: u8, rest: &[u8]) -> Vec<u8> {
-    [&statement.to_le_bytes()[..], &[flags, 1, 0, 0, 0], rest].concat()
 }
 
 fn cursor(raw: &mut Raw) {
     let prepared = raw.prepare("SELECT 1 AS a UNION ALL SELECT 2 UNION ALL SELECT 3");
     let id = prepared.statement;
-    raw.command(byte::STMT_EXECUTE, &execute(id, 1, &[]));
+    raw.execute(id, 1, &[]);
     assert!(raw.columns().contains(Status::CURSOR_EXISTS));
-    let fetch = |count: u32| [id.to_le_bytes(), count.to_le_bytes()].concat();
-    raw.command(byte::STMT_FETCH, &fetch(2));
+    raw.fetch(id, 2);
     assert_eq!(raw.until_eof().0, 2);
-    raw.command(byte::STMT_FETCH, &fetch(10));
+    raw.fetch(id, 10);
     let (rows, eof) = raw.until_eof();
     assert_eq!(
         (rows, eof.status.contains(Status::LAST_ROW_SENT)),
         (1, true)
     );
-    raw.command(byte::STMT_FETCH, &fetch(1));
+    raw.fetch(id, 1);
     assert_eq!(raw.error(), 1421);
-    raw.command(byte::STMT_EXECUTE, &execute(id, 1, &[]));
+    raw.execute(id, 1, &[]);
     assert!(raw.columns().contains(Status::CURSOR_EXISTS));
     raw.command(byte::STMT_RESET, &id.to_le_bytes());
     raw.ok();
     raw.command(byte::STMT_CLOSE, &id.to_le_bytes());
-    raw.command(byte::STMT_EXECUTE, &execute(id, 0, &[]));
+    raw.execute(id, 0, &[]);
     assert_eq!(raw.error(), 1243);
 }
 
@@ -52,33 +47,21 @@ fn cursor(raw: &mut Raw) {
 fn types_are_remembered(one: &mut Raw, two: &mut Raw) {
     let sql = "SELECT CAST(? AS CHAR)";
     let (first, second) = (one.prepare(sql), two.prepare(sql));
-    one.command(
-        byte::STMT_EXECUTE,
-        &execute(first.statement, 0, &[0, 0, 7, 0, 0, 0]),
-    );
+    one.execute(first.statement, 0, &[0, 0, 7, 0, 0, 0]);
     assert_eq!(one.error(), 1210, "no types yet");
-    one.command(
-        byte::STMT_EXECUTE,
-        &execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7, 0, 0, 0]),
-    );
+    one.execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7, 0, 0, 0]);
     one.columns();
     assert_eq!(one.packet(), [0, 0, 1, b'7']);
     one.until_eof();
-    two.command(
-        byte::STMT_EXECUTE,
-        &execute(
-            second.statement,
-            0,
-            &[0, 1, kind::VAR_STRING, 0, 2, b'h', b'i'],
-        ),
+    two.execute(
+        second.statement,
+        0,
+        &[0, 1, kind::VAR_STRING, 0, 2, b'h', b'i'],
     );
     two.columns();
     assert_eq!(two.packet(), [0, 0, 2, b'h', b'i']);
     two.until_eof();
-    one.command(
-        byte::STMT_EXECUTE,
-        &execute(first.statement, 0, &[0, 0, 8, 0, 0, 0]),
-    );
+    one.execute(first.statement, 0, &[0, 0, 8, 0, 0, 0]);
     one.columns();
     assert_eq!(
         one.packet(),
@@ -86,10 +69,7 @@ fn types_are_remembered(one: &mut Raw, two: &mut Raw) {
         "types left out are those of this client's last execution"
     );
     one.until_eof();
-    one.command(
-        byte::STMT_EXECUTE,
-        &execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7]),
-    );
+    one.execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7]);
     assert_eq!(one.error(), 1210, "a value that is cut off");
 }
 
@@ -97,12 +77,9 @@ fn long_data(raw: &mut Raw) {
     let prepared = raw.prepare("SELECT LENGTH(?)");
     let id = prepared.statement;
     for piece in [&[b'x'; 70_000][..], b"yz"] {
-        raw.command(
-            byte::STMT_SEND_LONG_DATA,
-            &[&id.to_le_bytes()[..], &[0, 0], piece].concat(),
-        );
+        raw.long_data(id, 0, piece);
     }
-    raw.command(byte::STMT_EXECUTE, &execute(id, 0, &[0, 1, kind::BLOB, 0]));
+    raw.execute(id, 0, &[0, 1, kind::BLOB, 0]);
     raw.columns();
     let row = raw.packet();
     assert_eq!(row[..2], [0, 0]);
@@ -110,12 +87,9 @@ fn long_data(raw: &mut Raw) {
     raw.until_eof();
     // Connector/J leaves the types out where all values are NULL.
     let prepared = raw.prepare("SELECT ? IS NULL");
-    raw.command(
-        byte::STMT_EXECUTE,
-        &execute(prepared.statement, 0, &[0, 0, 7, 0, 0, 0]),
-    );
+    raw.execute(prepared.statement, 0, &[0, 0, 7, 0, 0, 0]);
     assert_eq!(raw.error(), 1210);
-    raw.command(byte::STMT_EXECUTE, &execute(prepared.statement, 0, &[1, 0]));
+    raw.execute(prepared.statement, 0, &[1, 0]);
     raw.columns();
     assert_eq!(raw.packet()[..3], [0, 0, 1]);
     raw.until_eof();
@@ -126,14 +100,11 @@ fn cursors_are_ones_own(raw: &mut Raw) {
     const SQL: &str = "SELECT 1 AS a UNION ALL SELECT 2 UNION ALL SELECT 3";
     let (first, second) = (raw.prepare(SQL).statement, raw.prepare(SQL).statement);
     let fetch = |raw: &mut Raw, id: u32| {
-        raw.command(
-            byte::STMT_FETCH,
-            &[id.to_le_bytes(), 1_u32.to_le_bytes()].concat(),
-        );
+        raw.fetch(id, 1);
         raw.until_eof().0
     };
     for id in [first, second] {
-        raw.command(byte::STMT_EXECUTE, &execute(id, 1, &[]));
+        raw.execute(id, 1, &[]);
         assert!(raw.columns().contains(Status::CURSOR_EXISTS));
     }
     assert_eq!((fetch(raw, first), fetch(raw, second)), (1, 1));
@@ -141,7 +112,7 @@ fn cursors_are_ones_own(raw: &mut Raw) {
         raw.prepare(&format!("SELECT {number}"));
     }
     let third = raw.prepare(SQL).statement;
-    raw.command(byte::STMT_EXECUTE, &execute(third, 0, &[]));
+    raw.execute(third, 0, &[]);
     raw.columns();
     assert_eq!(raw.until_eof().0, 3);
     assert_eq!((fetch(raw, first), fetch(raw, second)), (1, 1));
@@ -156,15 +127,9 @@ fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
         one.prepare("SELECT LENGTH(?)").statement,
         two.prepare("SELECT LENGTH(?)").statement,
     );
-    let piece = |raw: &mut Raw, parameter: u8, data: &[u8]| {
-        raw.command(
-            byte::STMT_SEND_LONG_DATA,
-            &[&first.to_le_bytes()[..], &[parameter, 0], data].concat(),
-        );
-    };
     let text = &[0, 1, kind::BLOB, 0, 2, b'h', b'i'];
     let length = |raw: &mut Raw, id: u32| {
-        raw.command(byte::STMT_EXECUTE, &execute(id, 0, text));
+        raw.execute(id, 0, text);
         raw.columns();
         assert_eq!(raw.packet()[..3], [0, 0, 2]);
         raw.until_eof();
@@ -176,8 +141,8 @@ fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
         (1, 1, 4, text, [1210, 1210]),
         (1, 0, 4, number, [1210, 1835]),
     ] {
-        (0..pieces).for_each(|_| piece(one, parameter, &vec![b'x'; size]));
-        one.command(byte::STMT_EXECUTE, &execute(first, 0, values));
+        (0..pieces).for_each(|_| one.long_data(first, parameter, &vec![b'x'; size]));
+        one.execute(first, 0, values);
         assert!(codes.contains(&one.error()));
         length(two, second);
         length(one, first);
@@ -189,8 +154,7 @@ pub(crate) fn commands_without_an_answer(port: u16) {
     let mut raw = Raw::log_in(port, PLAIN);
     raw.command(byte::STMT_SEND_LONG_DATA, &[1, 0]);
     raw.command(byte::STMT_CLOSE, &[1]);
-    raw.query("DO 1");
-    raw.ok();
+    raw.run("DO 1");
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     // As with a server, a packet that is too large ends the session.
     let told = raw.last_command(
@@ -202,10 +166,7 @@ pub(crate) fn commands_without_an_answer(port: u16) {
     let mut raw = Raw::log_in(port, PLAIN);
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     for _ in 0..11 {
-        raw.command(
-            byte::STMT_SEND_LONG_DATA,
-            &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 500_000]].concat(),
-        );
+        raw.long_data(id, 0, &vec![b'x'; 500_000]);
     }
     assert_eq!(raw.error(), 1153);
 }
@@ -220,16 +181,14 @@ pub(crate) fn a_reset_forgets_statements(port: u16) {
     raw.ok();
     let new = raw.prepare("SELECT 2").statement;
     assert!(new > old, "{new}");
-    raw.command(byte::STMT_EXECUTE, &execute(old, 0, &[]));
+    raw.execute(old, 0, &[]);
     assert_eq!(raw.error(), 1243);
-    raw.query("DO 1; DO 2");
-    assert_eq!(raw.error(), 1064);
+    assert_eq!(raw.refusal("DO 1; DO 2"), 1064);
 }
 
 /// A server that has as many statements as it may loses those of the connection for one that is to be prepared or executed.
 fn full_server(one: &mut Raw, two: &mut Raw) {
-    one.query("SET GLOBAL max_prepared_stmt_count = 4");
-    one.ok();
+    one.run("SET GLOBAL max_prepared_stmt_count = 4");
     // Earlier ones are there.
     two.prepare("SELECT 0");
     let mut prepared: Vec<u32> = (1..=4)
@@ -239,11 +198,10 @@ fn full_server(one: &mut Raw, two: &mut Raw) {
     prepared.push(one.prepare("SELECT 5").statement);
     for _ in 0..2 {
         for id in &prepared {
-            one.command(byte::STMT_EXECUTE, &execute(*id, 0, &[]));
+            one.execute(*id, 0, &[]);
             one.columns();
             one.until_eof();
         }
     }
-    one.query("SET GLOBAL max_prepared_stmt_count = DEFAULT");
-    one.ok();
+    one.run("SET GLOBAL max_prepared_stmt_count = DEFAULT");
 }

@@ -4,7 +4,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::servers::MariaDb;
 
-use crate::support::{Setup, block_on, error, run, text};
+use crate::fixtures::block_on;
+use crate::support::{Setup, error, run, text};
 
 /// Id and statement of each row.
 async fn processes(client: &mut Conn) -> Vec<(u32, Option<String>)> {
