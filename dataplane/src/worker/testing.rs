@@ -41,7 +41,6 @@ impl Workers {
             }
         }
     }
-
 }
 
 /// A client: its own end, the worker's end, and its session.

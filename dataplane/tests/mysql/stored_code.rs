@@ -9,8 +9,9 @@ use quorumsql_config::Protocol;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_servers::sharing::SharingRow;
 
+use crate::fixtures::block_on;
 use crate::isolation::{close, direct, outcome};
-use crate::support::{Proxy, Setup, block_on, run, text};
+use crate::support::{Proxy, Setup, run, text};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
