@@ -1,4 +1,5 @@
-//! The user attributes `allowed_networks` and `spiffe_id`.
+//! Login restrictions by client address and certificate: the user attributes `allowed_networks` and
+//! `spiffe_id`.
 
 use std::net::IpAddr;
 
@@ -9,14 +10,14 @@ use serde_json::Value;
 use crate::tls::NoIdentity;
 
 const MAX_NETWORKS: usize = 256;
-/// Bytes of a compiled pattern.
+/// The size limit of a compiled `spiffe_id` pattern, in bytes.
 const MAX_PATTERN_SIZE: usize = 1 << 20;
 const SCHEME: &str = "spiffe://";
 
-/// What a user's clients need besides the password. The default is nothing.
+/// The conditions that a user's clients must meet besides the password. The default has none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Access {
-    /// `None` = any.
+    /// `allowed_networks`; `None` allows any address.
     networks: Option<Vec<Network>>,
     identity: Option<Identity>,
 }
@@ -27,31 +28,31 @@ enum Network {
     Ip(IpNet),
 }
 
-/// A `spiffe_id`.
+/// A parsed `spiffe_id`: an exact URI, or `!` and a regular expression.
 #[derive(Clone, Debug)]
 struct Identity {
     text: String,
-    /// What follows a leading `!`, anchored at both ends.
+    /// The regular expression after a leading `!`, anchored at both ends.
     pattern: Option<Regex>,
 }
 
-/// An attribute that cannot be read.
+/// A malformed `allowed_networks` or `spiffe_id` attribute.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ConditionError {
-    /// No array, or too long a one.
+    /// `allowed_networks` is not an array, or has too many entries.
     #[error(
         r#"must have for allowed_networks a list of at most {MAX_NETWORKS} entries, such as ["10.0.0.0/8", "local"]"#
     )]
     List,
-    /// An entry, as JSON.
+    /// An entry of `allowed_networks` is invalid. Holds the entry as JSON.
     #[error(r#"has {0} in allowed_networks, which is no address, no network such as "10.0.0.0/8", and not "local""#)]
     Network(String),
-    /// Neither an id nor a pattern.
+    /// `spiffe_id` is neither a SPIFFE URI nor a pattern.
     #[error(
         "must have for spiffe_id a text that begins with {SCHEME}, or ! and a regular expression"
     )]
     Id,
-    /// The reason why the pattern does not compile.
+    /// The `spiffe_id` pattern does not compile. Holds the reason.
     #[error("has a spiffe_id that is no regular expression: {0}")]
     Pattern(String),
 }
@@ -59,25 +60,28 @@ pub enum ConditionError {
 /// The condition that a client does not meet.
 #[derive(Debug, thiserror::Error)]
 pub enum Unmet {
+    /// The client's address is outside `allowed_networks`.
     #[error("the client is outside allowed_networks")]
     Network,
+    /// The client has no valid certificate with a URI.
     #[error("spiffe_id cannot be checked: {0}")]
     NoIdentity(#[from] NoIdentity),
+    /// The certificate's URI, held here, does not match `spiffe_id`.
     #[error("spiffe_id does not match the certificate's {0}")]
     OtherIdentity(String),
 }
 
 impl Access {
-    /// What no client meets.
+    /// Conditions that reject every client.
     pub const NOBODY: Self = Self {
         networks: Some(Vec::new()),
         identity: None,
     };
 
-    /// Reads a user's `attributes`.
+    /// Parses the conditions from a user's `attributes` column.
     ///
     /// # Errors
-    /// One of the two attributes is malformed.
+    /// `allowed_networks` or `spiffe_id` is malformed.
     pub fn parse(attributes: &Value) -> Result<Self, ConditionError> {
         let networks = |list: &Value| {
             let list = list.as_array().filter(|list| list.len() <= MAX_NETWORKS);
@@ -102,7 +106,9 @@ impl Access {
         self.identity.is_some()
     }
 
-    /// `address` is `None` for a Unix socket. `identify` is called only if its result matters.
+    /// Checks a client against the conditions. `address` is `None` for a Unix socket. `identify`
+    /// verifies the client's certificate and returns its URI; it is called only if the address is
+    /// allowed and the user has a `spiffe_id`.
     pub fn check(
         &self,
         address: Option<IpAddr>,
@@ -154,7 +160,8 @@ impl Identity {
         };
         let text = value.as_str().ok_or(ConditionError::Id)?.to_owned();
         let pattern = match text.strip_prefix('!') {
-            // Alone first, because `a)|(b` would escape from the anchors.
+            // Compile the bare pattern first: `a)|(b` is valid once wrapped, and would escape from
+            // the anchors.
             Some(pattern) => {
                 Some(compile(pattern).and_then(|_| compile(&format!(r"\A(?:{pattern})\z")))?)
             }

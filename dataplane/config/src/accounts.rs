@@ -1,4 +1,5 @@
-//! Accounts beyond the users' own rows: backend users, `pgsql_databases`, lookups, and the monitor's login.
+//! Login settings beyond a user's own row: backend users, `pgsql_databases`, lookups of unknown
+//! users on the servers, and the monitor's account.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
@@ -7,11 +8,11 @@ use std::time::Duration;
 use quorumsql_types::HostgroupId;
 pub use quorumsql_wire::pgsql::auth::Method as AuthMethod;
 
-/// The name of the row that stands for all users, or all databases, without a row. Nobody logs in
-/// by this name.
+/// The name of the wildcard row, which applies to all users or databases without a row of their
+/// own. No client can log in with this name.
 pub const ANY_NAME: &str = "*";
 
-/// Of one protocol.
+/// The backend accounts, database mappings and login variables of one protocol.
 #[derive(Clone, Default)]
 pub struct Accounts {
     /// Every name that has a row in `*_users`, active or not.
@@ -22,30 +23,30 @@ pub struct Accounts {
     pub backend_users: HashMap<String, String>,
     /// `pgsql_databases` by name.
     pub databases: BTreeMap<String, Database>,
-    /// The variables.
+    /// The variables that control logins.
     pub settings: LoginSettings,
 }
 
-/// One row of `pgsql_databases`. Empty texts set nothing.
+/// One row of `pgsql_databases`. An empty string means that the column is not set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Database {
-    /// `active`: clients may log in to it.
+    /// `active`: clients may log in to this database.
     pub is_active: bool,
-    /// Its name on the servers.
+    /// The database's name on the servers.
     pub dbname: String,
-    /// In place of the user's `default_hostgroup`.
+    /// Overrides the user's `default_hostgroup`.
     pub hostgroup: Option<HostgroupId>,
-    /// The account on the servers, for all its clients.
+    /// The server account that all clients of this database use.
     pub backend_user: String,
-    /// In place of the variable.
+    /// Overrides `pgsql-auth_user`.
     pub auth_user: String,
-    /// In place of the variable.
+    /// Overrides `pgsql-auth_query`.
     pub auth_query: String,
-    /// In place of the variable.
+    /// Overrides `pgsql-auth_dbname`.
     pub auth_dbname: String,
 }
 
-/// The variables of logins.
+/// The global variables that control logins.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LoginSettings {
     /// `authentication_method` (PostgreSQL).
@@ -63,14 +64,15 @@ pub struct LoginSettings {
 }
 
 impl Accounts {
-    /// The row for the database that a client names.
+    /// The row for the database that a client asks for: its own, or else the wildcard row.
     #[must_use]
     pub fn database(&self, name: &str) -> Option<&Database> {
         let own = self.databases.get(name);
         own.or_else(|| self.databases.get(ANY_NAME))
     }
 
-    /// Whether servers are to be asked about any users.
+    /// Whether users without a row are looked up on the servers, by pass-through authentication or
+    /// by an `auth_user`.
     #[must_use]
     pub fn has_lookups(&self) -> bool {
         self.settings.passes_through
@@ -88,14 +90,14 @@ impl fmt::Debug for Accounts {
     }
 }
 
-/// As whom.
+/// The account with which health checks and other probes log in to a server.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ProbeAccount {
-    /// User.
+    /// The user name.
     pub user: String,
-    /// Password in clear.
+    /// The password in clear text.
     pub password: String,
-    /// Database (PostgreSQL).
+    /// The database to connect to (PostgreSQL).
     pub database: String,
 }
 

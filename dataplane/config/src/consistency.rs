@@ -2,20 +2,21 @@
 
 use std::str::FromStr;
 
-/// `mysql-read_consistency`, `pgsql-read_consistency`: what a read on a reader must see.
+/// `mysql-read_consistency`, `pgsql-read_consistency`: the writes that a read on a replica must
+/// see.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ReadConsistency {
-    /// Whatever the reader has.
+    /// No guarantee: the replica may lag.
     #[default]
     Eventual,
     /// The session's own writes.
     Session,
-    /// Every write that was acknowledged to anybody.
+    /// Every write that was acknowledged to any client.
     Strong,
 }
 
 impl ReadConsistency {
-    /// The value of the variable.
+    /// The level as the variable spells it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,4 +1,5 @@
-//! `*_hostgroup_attributes` and the variables that they override, and pairs of writer and reader hostgroups.
+//! Per-hostgroup settings: `*_hostgroup_attributes` merged with the variables that they override,
+//! and pairs of writer and reader hostgroups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,46 +10,48 @@ use quorumsql_types::{HostgroupId, ServerAddress};
 /// The attributes of all hostgroups of a protocol.
 #[derive(Clone, Debug, Default)]
 pub struct Hostgroups {
-    /// Of those with a row.
+    /// The attributes of the hostgroups that have a row.
     pub rows: BTreeMap<HostgroupId, Arc<HostgroupAttributes>>,
-    /// Of all others: what the variables say.
+    /// The attributes of all other hostgroups, taken from the global variables.
     pub others: Arc<HostgroupAttributes>,
 }
 
 impl Hostgroups {
-    /// What is in force for one.
+    /// The effective attributes of `hostgroup`.
     #[must_use]
     pub fn of(&self, hostgroup: HostgroupId) -> &Arc<HostgroupAttributes> {
         self.rows.get(&hostgroup).unwrap_or(&self.others)
     }
 }
 
-/// What is in force for one hostgroup.
+/// The effective settings of one hostgroup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HostgroupAttributes {
-    /// `None` = its connections are as the server makes them.
+    /// The setup of new connections; `None` keeps the server's defaults.
     pub setup: Option<Arc<ConnectionSetup>>,
-    /// `multiplex`; `false` = a connection serves one session and ends with it.
+    /// `multiplex`; if `false`, a connection serves one session and closes with it.
     pub multiplex: bool,
-    /// `free_connections_pct`; `None` = the variable.
+    /// `free_connections_pct`; `None` uses the global variable.
     pub free_connections_pct: Option<u32>,
-    /// `connection_warming`: statements open new connections until there are as many as may be idle.
+    /// `connection_warming`: statements open new connections instead of reusing idle ones, until
+    /// the pool has reached `free_connections_pct`.
     pub warming: bool,
-    /// `min_pool_size`: connections of each kind that this node keeps to each server.
+    /// `min_pool_size`: the connections that this node keeps open to each server, for each user and
+    /// database.
     pub min_pool_size: u32,
-    /// `reserve_pool_size`: connections beyond a server's `max_connections`.
+    /// `reserve_pool_size`: extra connections allowed beyond a server's `max_connections`.
     pub reserve_pool_size: u32,
-    /// `reserve_pool_timeout_ms`: the wait after which a statement may have one of those.
+    /// `reserve_pool_timeout_ms`: how long a statement waits before it may use the reserve.
     pub reserve_pool_timeout: Duration,
-    /// `throttle_connections_per_sec`: new connections of this node.
+    /// `throttle_connections_per_sec`: the rate at which this node may open connections.
     pub connections_per_second: u32,
-    /// `default_query_timeout`; `None` = the variable.
+    /// `default_query_timeout`; `None` uses the global variable.
     pub query_timeout: Option<Duration>,
-    /// `handle_warnings` (MySQL): a connection is kept for SHOW WARNINGS.
+    /// `handle_warnings` (MySQL): after warnings, a session keeps its connection for SHOW WARNINGS.
     pub handle_warnings: bool,
-    /// `vector_mode` is `emulate` (MySQL): an index answers `DISTANCE()`.
+    /// `vector_mode` is `emulate` (MySQL): the proxy answers `DISTANCE()` from its vector index.
     pub emulates_distance: bool,
-    /// `balance`, `zones` and `slow_start_ms`; `None` = servers are chosen by weight alone.
+    /// `balance`, `zones` and `slow_start_ms`; `None` chooses servers by weight alone.
     pub choice: Option<Arc<ServerChoice>>,
 }
 
@@ -71,62 +74,65 @@ impl Default for HostgroupAttributes {
     }
 }
 
-/// What makes a hostgroup's connections differ from others to the same server. Pools exchange only connections with equal setups.
+/// The settings that distinguish a hostgroup's connections from others to the same server.
+/// Hostgroups exchange pooled connections only if their setups are equal.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectionSetup {
-    /// `init_connect`: runs after the login and after each reset; empty = nothing.
+    /// `init_connect`: SQL that runs after the login and after each reset; may be empty.
     pub statements: String,
-    /// PostgreSQL: what `init_connect` sets, as start-up parameters, so that the server itself returns to it at RESET.
+    /// PostgreSQL: the settings of `init_connect` as start-up parameters, so that RESET restores
+    /// them.
     pub parameters: Vec<(String, String)>,
-    /// `ignore_session_variables`: settings of sessions that these connections are not given.
+    /// `ignore_session_variables`: session variables that are never set on these connections.
     pub ignored: Vec<String>,
 }
 
 impl ConnectionSetup {
+    /// Whether `variable` is listed in `ignore_session_variables`.
     pub fn ignores(&self, variable: &str) -> bool {
         self.ignored.iter().any(|name| name == variable)
     }
 }
 
-/// `balance` of `hostgroup_settings`.
+/// The load-balancing method: `balance` in `hostgroup_settings`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Balance {
     /// At random, in proportion to the weights.
     #[default]
     Weight,
-    /// The server with the fewest connections in use for its weight.
+    /// The server with the fewest connections in use, relative to its weight.
     LeastConnections,
     /// The servers whose pings are at most this much slower than the fastest.
     Latency(Duration),
 }
 
-/// How one hostgroup chooses.
+/// The settings by which a hostgroup chooses among its servers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ServerChoice {
     /// `balance`, with `latency_window_us`.
     pub balance: Balance,
-    /// `slow_start_ms`: the time in which a server that returns gets its share back.
+    /// `slow_start_ms`: the time over which a recovered server ramps up to its full weight.
     pub slow_start: Duration,
     /// `zones`: each `host` or `host:port`, with its zone.
     pub zones: Vec<ZoneMember>,
-    /// `min_num_servers_lantency_awareness`: among so many servers or more, those that are slower
-    /// than the average are left out. 0 = never.
+    /// `min_num_servers_lantency_awareness`: with at least this many servers, skip the servers that
+    /// are slower than the average. 0 disables the filter.
     pub latency_aware_from: usize,
 }
 
-/// A server or a host in a zone.
+/// An entry of `zones`: assigns a server, or all servers of a host, to a zone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ZoneMember {
     /// The zone's name.
     pub zone: String,
-    /// As `hostname` has it.
+    /// The host, spelled as in the `hostname` column.
     pub host: String,
-    /// `None` = all servers of the host.
+    /// The server's port; `None` matches all servers of the host.
     pub port: Option<u16>,
 }
 
 impl ServerChoice {
-    /// The zone of a server. An entry with its port wins over one for its host.
+    /// The zone of `server`. An entry with a matching port wins over an entry for the whole host.
     pub fn zone_of(&self, server: &ServerAddress) -> Option<&str> {
         let find = |port| {
             let mut members = self.zones.iter();
@@ -136,7 +142,7 @@ impl ServerChoice {
     }
 }
 
-/// A pair of hostgroups whose reader side the routing guard protects.
+/// A writer hostgroup and its reader hostgroup. The routing guard keeps writes off the reader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicationPair {
     /// `writer_hostgroup`.

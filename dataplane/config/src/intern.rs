@@ -1,4 +1,5 @@
-//! What workers remember: values that many sessions have alike, kept once, and what was used recently.
+//! Bounded per-worker containers: an interner for values that many sessions share, and a cache of
+//! recently used values.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hash, Hasher};
@@ -9,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// A map whose keys are hashes already.
 pub type HashedMap<T> = HashMap<u64, T, BuildHasherDefault<PassThrough>>;
 
-/// Passes a `u64` through.
+/// A hasher that uses a `u64` key as its own hash.
 #[derive(Debug, Default)]
 pub struct PassThrough(u64);
 
@@ -27,14 +28,15 @@ impl Hasher for PassThrough {
     }
 }
 
-/// Unused values are not looked for below this number.
+/// The interner does not sweep out unused values while it holds fewer than this.
 const FEW: usize = 64;
 
-/// Holds at most twice as many values as are in use, or [`FEW`].
+/// Shares one `Arc` among equal values. Holds at most twice as many values as were in use at its
+/// last sweep, or `MIN_SWEEP_LEN` if that is more.
 #[derive(Debug)]
 pub struct Interner<T> {
     known: HashSet<Arc<T>>,
-    /// Number from which on unused ones are looked for.
+    /// The size at which unused values are dropped next.
     full: usize,
 }
 
@@ -48,7 +50,7 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T: Eq + Hash> Interner<T> {
-    /// The one value that equals `value`.
+    /// Returns the shared copy of `value`, and adds it if it is new.
     pub fn intern(&mut self, value: T) -> Arc<T> {
         if let Some(known) = self.known.get(&value) {
             return Arc::clone(known);
@@ -63,22 +65,23 @@ impl<T: Eq + Hash> Interner<T> {
     }
 }
 
-/// Values by their hashes. Two generations are kept: what was not used while one filled up is forgotten.
+/// An approximate LRU cache, keyed by hash, with two generations. When the young generation is full
+/// it replaces the old one, which drops every value that was not used in the meantime.
 #[derive(Debug)]
 pub struct Recent<T> {
     young: Generation<T>,
     old: Generation<T>,
-    /// Of the young ones.
+    /// The total size of the young generation.
     bytes: usize,
     max: usize,
     max_bytes: usize,
 }
 
-/// Values with the bytes that each takes.
+/// Maps a hash to a value's size in bytes and the value.
 type Generation<T> = HashedMap<(usize, T)>;
 
 impl<T: Clone> Recent<T> {
-    /// For so many values and bytes in a generation.
+    /// Creates a cache whose generations each hold at most `max` values and `max_bytes` bytes.
     pub fn new(max: usize, max_bytes: usize) -> Self {
         Self {
             young: HashMap::default(),
@@ -89,7 +92,8 @@ impl<T: Clone> Recent<T> {
         }
     }
 
-    /// The value with this hash, if it `is` the one.
+    /// Looks up `hash`. `is_wanted` compares the full key, because hashes can collide. A hit in the
+    /// old generation moves to the young one.
     pub fn get(&mut self, hash: u64, is: impl Fn(&T) -> bool) -> Option<T> {
         if let Some((_, value)) = self.young.get(&hash).filter(|(_, value)| is(value)) {
             return Some(value.clone());
@@ -100,7 +104,7 @@ impl<T: Clone> Recent<T> {
         Some(value)
     }
 
-    /// Remembers a value that takes so many bytes, unless that is too much for one.
+    /// Stores a value of size `bytes`, unless it is larger than a whole generation.
     pub fn insert(&mut self, hash: u64, bytes: usize, value: T) {
         if bytes > self.max_bytes {
             return;
@@ -114,7 +118,7 @@ impl<T: Clone> Recent<T> {
         }
     }
 
-    /// Forgets all.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         *self = Self::new(self.max, self.max_bytes);
     }

@@ -1,9 +1,12 @@
-//! The data plane's configuration, as immutable data. No I/O, no worker.
+//! The data plane's configuration, as immutable data. This crate does no I/O and knows no worker.
 //!
-//! `node/runtime` parses committed rows into these types, so an invalid value never gets this far.
-//! Sessions, rules and pools only read them. A [`RuntimeState`] is swapped whole. A statement sees
-//! one [`RuntimeConfig`] from its first byte to its end, while the pool reads the newest
-//! [`Placement`] whenever it chooses a server.
+//! `node/runtime` parses the committed admin tables into these types, so invalid values never reach
+//! the data plane. It publishes a new [`RuntimeState`] by swapping one pointer. Sessions, rules and
+//! pools only read the state.
+//!
+//! A statement keeps the [`RuntimeConfig`] under which it was planned until it is answered, also
+//! while it waits for a connection. An idle session keeps none. The [`Placement`] of servers is not
+//! part of that snapshot: the pool reads the newest one for each attempt to get a connection.
 #![forbid(unsafe_code)]
 
 pub mod access;

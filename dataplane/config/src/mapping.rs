@@ -1,12 +1,14 @@
-//! From the names that a client gives to those that servers get.
+//! Maps the user and database that a client logs in with to the account and database on the
+//! servers.
 //!
-//! Rules, the firewall, limits, statistics and KILL know a session by the client's names (its
-//! `Origin`). Servers and their catalogs know it by those of its pool key. A mapped session has
-//! both in its pool key and in its keys of the query cache, so it shares neither connections nor
-//! results with a client that has other names.
+//! Rules, the firewall, limits, statistics and KILL identify a session by the client's names (its
+//! [`Origin`](crate::origin::Origin)). Servers and their catalogs see the mapped names. A mapped
+//! session's pool key and query cache keys contain both, so the session shares neither connections
+//! nor results with a client that has other names.
 //!
-//! Who has a looked-up name is the server's word, and can change: an account is dropped and made
-//! anew for somebody else. So these keys also have a hash of such a user's password.
+//! A looked-up user has no row; a server vouches for it. Its name can pass to another person when
+//! the account is dropped and created again. So the keys of such a user also contain a hash of its
+//! password.
 
 use quorumsql_types::HostgroupId;
 use sha2::{Digest, Sha256};
@@ -14,32 +16,34 @@ use sha2::{Digest, Sha256};
 use crate::accounts::ANY_NAME;
 use crate::runtime::ProtocolConfig;
 
-/// What becomes of a client's names.
+/// The server account, database and hostgroup that a client's login maps to.
 #[derive(Default)]
 pub struct Mapping<'a> {
-    /// Name and stored password of the account on the servers; `None` = the client's own.
+    /// The name and stored password of the server account; `None` uses the client's own.
     pub backend: Option<(&'a str, &'a str)>,
-    /// `None` = the database that the client names.
+    /// The database on the servers; `None` uses the name that the client gave.
     pub dbname: Option<&'a str>,
-    /// `None` = the user's `default_hostgroup`.
+    /// The default hostgroup; `None` uses the user's `default_hostgroup`.
     pub hostgroup: Option<HostgroupId>,
-    /// The user's settings are those of the row `*`.
+    /// The user has no row, and takes its settings from the wildcard row `*`.
     pub is_looked_up: bool,
-    /// For the pool key.
+    /// A hash of a looked-up user's password, for the pool key; 0 for other users.
     pub credential: u64,
 }
 
-/// Why a client whose password is right is not let in.
+/// The reason why a client with a correct password is refused.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum MappingError {
+    /// The database's row in `pgsql_databases` is inactive.
     #[error("database \"{0}\" does not exist")]
     Database(String),
+    /// The `backend_user` has no active row with `backend = 1`.
     #[error("backend_user \"{0}\" has no active row with backend = 1")]
     Backend(String),
 }
 
 impl ProtocolConfig {
-    /// For a user, and for PostgreSQL's database.
+    /// Maps a client's user name and, for PostgreSQL, its database.
     pub fn mapping(&self, user: &str, database: &str) -> Result<Mapping<'_>, MappingError> {
         let (accounts, is_looked_up) = (&*self.accounts, self.template_for(user).is_some());
         let row = accounts.database(database);
@@ -58,7 +62,8 @@ impl ProtocolConfig {
                 Some(password) => Ok((name.as_str(), password.as_str())),
                 None => Err(MappingError::Backend(name.clone())),
             });
-        // What the client has proved serves where the hash in its own row would not.
+        // A user that is mapped to its own row counts as unmapped: the credential from the client's
+        // login can authenticate to a server where the stored hash cannot.
         let is_own = |(name, password): &(&str, &str)| {
             *name == user
                 && self
@@ -79,7 +84,8 @@ impl ProtocolConfig {
 }
 
 impl Mapping<'_> {
-    /// The same for a client that has proved this password, or this stored form of one.
+    /// Sets `credential` for a looked-up user. `password` is the verified password or its stored
+    /// form, and `secret` keys the hash.
     pub fn proved(mut self, password: &[u8], secret: &[u8; 32]) -> Self {
         if self.is_looked_up {
             let hash = Sha256::new().chain_update("pool key").chain_update(secret);

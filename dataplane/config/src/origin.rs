@@ -1,27 +1,31 @@
-//! Where a statement comes from: by what rules and digests tell sessions apart.
+//! The origin of a statement: the session attributes that query rules and digest statistics
+//! distinguish.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// Who asks, by which way. Sessions of a worker that agree in everything share one: its address tells two apart, and it is kept once.
+/// A session's user, schema, client address and listener. A worker interns origins, so sessions
+/// with equal values share one `Arc` and can be compared by pointer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Origin {
-    /// Name of the session's user.
+    /// The session's user name.
     pub user: Box<str>,
-    /// It has logged in by the row `*`. No other session gets that row's rights: neither one whose
-    /// user is deleted later, nor one of an MCP target.
+    /// The user was looked up on a server and logged in through the wildcard row `*`. No other
+    /// session gets that row's rights: neither a session whose user is deleted later, nor the
+    /// session of an MCP target.
     pub is_looked_up: bool,
-    /// Current schema; PostgreSQL: database.
+    /// The current schema; for PostgreSQL, the database.
     pub schema: Box<str>,
-    /// Address of the client, without port.
+    /// The client's address, without the port.
     pub client_addr: Box<str>,
-    /// Address of ours to which the client connected.
+    /// The proxy address that the client connected to.
     pub proxy_addr: Box<str>,
-    /// Port of ours to which the client connected; 0 for a Unix socket.
+    /// The proxy port that the client connected to; 0 for a Unix socket.
     pub proxy_port: u16,
 }
 
-/// What was found last, and for whom: found again at a glance for the same origin.
+/// A one-entry cache for a value that depends on the origin. A repeated lookup for the same origin
+/// compares pointers instead of strings.
 #[derive(Debug)]
 pub struct OriginCache<T>(RefCell<Option<(Arc<Origin>, T)>>);
 
@@ -32,7 +36,10 @@ impl<T> Default for OriginCache<T> {
 }
 
 impl<T> OriginCache<T> {
-    /// Works with what was found, if it `holds` and is that of `origin`: of the same one, or of another by `is_of`. Else with what `find` finds.
+    /// Calls `work` with the value for `origin`.
+    ///
+    /// The cached value is reused if `is_valid` accepts it, and either it was cached for the same
+    /// `Arc` or `fits_origin` accepts it. Otherwise `find` computes a new value.
     pub fn with<R>(
         &self,
         origin: &Arc<Origin>,
@@ -59,7 +66,7 @@ impl<T> OriginCache<T> {
         )
     }
 
-    /// Forgets it.
+    /// Empties the cache.
     pub fn clear(&mut self) {
         self.0.take();
     }

@@ -1,4 +1,4 @@
-//! Which server stands in which hostgroup: the configured servers, moved by failovers and health checks.
+//! The current assignment of servers to hostgroups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,29 +8,32 @@ use quorumsql_types::{HostgroupId, Protocol, ServerAddress, ServerStatus};
 use crate::hostgroups::HostgroupAttributes;
 use crate::tls::ServerTls;
 
-/// Which server stands in which hostgroup now: configured servers, moved by what this node observes of them.
+/// The servers of each hostgroup on this node: the configured rows, adjusted by failover roles and
+/// by this node's health checks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Placement {
-    /// MySQL's and PostgreSQL's servers in the order (hostgroup, hostname, port).
+    /// MySQL's and PostgreSQL's servers, sorted by hostgroup, hostname and port.
     servers: [Vec<Arc<Server>>; 2],
     demotions: Vec<Demotion>,
 }
 
-/// A member of a domain that is not a writer now. If it was one, this says what becomes of the work that is still on it.
+/// A member of a failover domain that is not currently a writer. If the server was a writer before,
+/// `drain` decides the fate of the work that still runs on it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Demotion {
     /// The domain's protocol.
     pub protocol: Protocol,
-    /// Its writer hostgroup.
+    /// The domain's writer hostgroup.
     pub hostgroup: HostgroupId,
-    /// The server.
+    /// The server's address.
     pub address: ServerAddress,
-    /// How long transactions and pinned connections may go on after a planned change; zero = a failover, which ends everything at once.
+    /// How long transactions and pinned connections may continue after a planned switchover. Zero
+    /// means a failover, which ends them at once.
     pub drain: Duration,
 }
 
 impl Placement {
-    /// Of servers in any order.
+    /// Creates a placement from servers in any order.
     #[must_use]
     pub fn new(mysql: Vec<Server>, pgsql: Vec<Server>) -> Self {
         let sorted = |mut servers: Vec<Server>| {
@@ -43,13 +46,13 @@ impl Placement {
         }
     }
 
-    /// With the members of domains that are not writers.
+    /// Sets the members of failover domains that are not writers.
     #[must_use]
     pub fn with_demotions(self, demotions: Vec<Demotion>) -> Self {
         Self { demotions, ..self }
     }
 
-    /// The members of domains that are not writers.
+    /// The members of failover domains that are not writers.
     #[must_use]
     pub fn demotions(&self) -> &[Demotion] {
         &self.demotions
@@ -65,36 +68,39 @@ impl Placement {
     }
 }
 
-/// One row of `*_servers` as it is in force on this node.
+/// One row of `*_servers`, with the values that are in effect on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Server {
-    /// Hostgroup in which it is now.
+    /// The hostgroup that the server is currently in.
     pub hostgroup: HostgroupId,
-    /// Address.
+    /// The server's host and port.
     pub address: ServerAddress,
-    /// Status of the row combined with this node's observations.
+    /// The configured status, combined with this node's health checks.
     pub status: ServerStatus,
-    /// Share of traffic; 0 = never chosen.
+    /// The server's share of the traffic; a server with weight 0 is never chosen.
     pub weight: u32,
-    /// Most connections of this node to it in this hostgroup, used and free together.
+    /// The maximum number of this node's connections to the server in this hostgroup, used and idle
+    /// together.
     pub max_connections: u32,
-    /// `use_ssl` and `*-ssl_p2s_*` resolved.
+    /// The TLS settings that result from `use_ssl` and `*-ssl_p2s_*`.
     pub tls: ServerTls,
-    /// The level, if its row asks for `compression` (MySQL).
+    /// The compression level, if the row enables `compression` (MySQL).
     pub compression: Option<u32>,
-    /// Those of its hostgroup.
+    /// The attributes of the server's hostgroup.
     pub attributes: Arc<HostgroupAttributes>,
-    /// Last monitor ping in microseconds; 0 = unknown.
+    /// The monitor's last ping time in microseconds; 0 if unknown.
     pub latency_us: u64,
-    /// Why the monitor finds it unreachable, for the texts of statements that wait for it in vain.
+    /// The reason why the monitor cannot reach the server. Appears in the error of a statement that
+    /// gets no connection.
     pub trouble: Option<Arc<str>>,
-    /// For a domain's writer that has a host name: the address at which the monitor checked it.
-    /// If the name has moved since, nobody knows yet whether the new machine may get writes.
+    /// The IP address at which the monitor checked the server, if it is a domain's writer with a
+    /// host name. If the name has since moved to another address, that machine is not yet known to
+    /// be safe for writes.
     pub probed_at: Option<std::net::IpAddr>,
 }
 
 impl Server {
-    /// One that is ONLINE with a weight of 1, without TLS, and of which nothing has been observed.
+    /// Creates an ONLINE server with weight 1, without TLS and without results of health checks.
     #[must_use]
     pub fn new(hostgroup: HostgroupId, address: ServerAddress, max_connections: u32) -> Self {
         let (status, tls) = (ServerStatus::Online, ServerTls::DISABLE);

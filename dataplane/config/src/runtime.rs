@@ -17,31 +17,33 @@ use crate::variables::Variables;
 use crate::whitelist::{Account, Mode, Whitelist};
 use crate::workload::WorkloadConfig;
 
-/// What is in force on a node. Published in one step, so that rules never name a hostgroup whose servers are yet to come; a part
-/// that has not changed keeps its `Arc`, and nothing is derived from it anew.
+/// The configuration and server placement that are in effect on a node.
+///
+/// Both are published in one step, so that a rule never names a hostgroup whose servers are not yet
+/// known. An unchanged part keeps its `Arc`, so readers need not rebuild what they derive from it.
 #[derive(Clone, Debug, Default)]
 pub struct RuntimeState {
-    /// What the cluster has committed.
+    /// The configuration that the cluster has committed.
     pub config: Arc<RuntimeConfig>,
-    /// What this node observes.
+    /// The servers of each hostgroup, as this node sees them.
     pub placement: Arc<Placement>,
 }
 
-/// Everything that is committed and that a worker needs to serve, of one log index.
+/// The committed configuration that workers need, as of one Raft log index.
 #[derive(Clone, Debug, Default)]
 pub struct RuntimeConfig {
-    /// Log index of the last entry that is part of this configuration.
+    /// The index of the last Raft log entry that this configuration includes.
     pub index: u64,
-    /// Number of the last change of RUNTIME.
+    /// The revision of the last change to the RUNTIME layer.
     pub revision: u64,
-    /// The MySQL side.
+    /// The configuration for MySQL.
     pub mysql: Arc<ProtocolConfig>,
-    /// The PostgreSQL side.
+    /// The configuration for PostgreSQL.
     pub pgsql: Arc<ProtocolConfig>,
 }
 
 impl RuntimeConfig {
-    /// The side that `protocol` names.
+    /// The configuration for `protocol`.
     #[must_use]
     pub fn side(&self, protocol: Protocol) -> &Arc<ProtocolConfig> {
         match protocol {
@@ -56,53 +58,55 @@ impl RuntimeConfig {
 pub struct ProtocolConfig {
     /// Active frontend users by name.
     pub users: HashMap<String, Arc<User>>,
-    /// Accounts on the servers, names of databases, and how other users are looked up.
+    /// Backend accounts, database mappings, and the settings for looking up users without a row.
     pub accounts: Arc<Accounts>,
     /// Active rules, compiled.
     pub rules: Arc<RuleSet>,
-    /// The firewall's rows. They count only if [`Variables::firewall_enabled`].
+    /// The firewall whitelist. It applies only if [`Variables::firewall_enabled`] is set.
     pub firewall: Arc<Whitelist>,
-    /// Routes, limits, tenants and breakers; `None` = there is no active row.
+    /// Workload routes, limits, tenants and breakers; `None` if there is no active row.
     pub workload: Option<Arc<WorkloadConfig>>,
-    /// The writer and reader hostgroups of each domain: replication pairs, Galera clusters, replication groups.
+    /// The writer and reader hostgroups of each failover domain: a replication pair, a Galera
+    /// cluster or a replication group.
     pub pairs: Vec<ReplicationPair>,
     /// Attributes by hostgroup.
     pub hostgroups: Hostgroups,
-    /// Variables with an effect.
+    /// The global variables.
     pub variables: Arc<Variables>,
-    /// What clients that ask for TLS get; `None` = it is not offered.
+    /// The TLS settings for clients; `None` if TLS is not offered.
     pub client_tls: Option<Arc<ClientTls>>,
-    /// The monitor's account; `None` = the monitor is disabled.
+    /// The monitor's account; `None` if the monitor is disabled.
     pub monitor: Option<Arc<ProbeAccount>>,
 }
 
 impl ProtocolConfig {
-    /// Whether statements are timed: for their digests, or for the breakers.
+    /// Whether statements are timed, for digest statistics or for the workload breakers.
     #[inline]
     pub fn times_statements(&self) -> bool {
         self.variables.query_digests || self.workload.is_some()
     }
 
-    /// Whether `hostgroup` is the writer hostgroup of a domain.
+    /// Whether `hostgroup` is the writer hostgroup of a failover domain.
     pub fn is_writer(&self, hostgroup: HostgroupId) -> bool {
         self.pairs.iter().any(|pair| pair.writer == hostgroup)
     }
 
-    /// The hostgroup where what `hostgroup` has is written.
+    /// The writer hostgroup of a reader hostgroup. Any other hostgroup is its own writer.
     #[inline]
     pub fn writer_of(&self, hostgroup: HostgroupId) -> HostgroupId {
         let pair = self.pairs.iter().find(|pair| pair.reader == hostgroup);
         pair.map_or(hostgroup, |pair| pair.writer)
     }
 
-    /// Whether it is the writer or the reader hostgroup of one.
+    /// Whether `hostgroup` is the writer or the reader hostgroup of a failover domain.
     pub fn is_in_domain(&self, hostgroup: HostgroupId) -> bool {
         self.pairs
             .iter()
             .any(|pair| pair.writer == hostgroup || pair.reader == hostgroup)
     }
 
-    /// How long a statement may run: the `timeout` of its rules in milliseconds, else its hostgroup's, else the variable. Zero = no limit.
+    /// The time limit of a statement: `rule` (the rules' `timeout` in milliseconds), else the
+    /// hostgroup's `default_query_timeout`, else the global one. Zero means no limit.
     pub fn query_timeout(&self, rule: Option<u32>, hostgroup: HostgroupId) -> Duration {
         let default = self
             .hostgroups
@@ -113,13 +117,15 @@ impl ProtocolConfig {
             .map_or(default, |millis| Duration::from_millis(millis.into()))
     }
 
-    /// The row whose settings apply to a user: its own, or `*` if it is looked up.
+    /// The row whose settings apply to a user: its own, or the wildcard row `*` for a looked-up
+    /// user.
     #[must_use]
     pub fn user(&self, name: &str) -> Option<&Arc<User>> {
         self.users.get(name).or_else(|| self.template_for(name))
     }
 
-    /// The same for a session, which gets `*` only if it has logged in by it.
+    /// The row whose settings apply to a session. A session gets the wildcard row only if it logged
+    /// in through that row.
     pub fn user_of(&self, origin: &Origin) -> Option<&Arc<User>> {
         if origin.is_looked_up {
             self.user(&origin.user)
@@ -128,7 +134,7 @@ impl ProtocolConfig {
         }
     }
 
-    /// The `client_address` of the firewall's rows that apply to a session, and what they say.
+    /// The whitelist account that applies to a session, with its `client_address`.
     pub fn firewall_account<'a>(&self, origin: &'a Origin) -> (&'a str, Option<&Account>) {
         let name = if origin.is_looked_up {
             self.firewall_name(&origin.user)
@@ -138,13 +144,14 @@ impl ProtocolConfig {
         self.firewall.account(name, &origin.client_addr)
     }
 
-    /// The row `*`, if servers are asked about this name. An inactive row keeps its user out.
+    /// The wildcard row `*`, if `name` is to be looked up on the servers. A name with any row of
+    /// its own is never looked up, so an inactive row locks its user out.
     pub fn template_for(&self, name: &str) -> Option<&Arc<User>> {
         let template = self.users.get(ANY_NAME)?;
         (!self.accounts.names.contains(name) && self.accounts.has_lookups()).then_some(template)
     }
 
-    /// The name by which the firewall's tables know a user: `*` for a looked-up one without rows there.
+    /// The user's name in the firewall tables: `*` for a looked-up user without rows there.
     pub fn firewall_name<'a>(&self, user: &'a str) -> &'a str {
         if self.template_for(user).is_some() && !self.firewall.has_rows(user) {
             ANY_NAME
@@ -153,14 +160,15 @@ impl ProtocolConfig {
         }
     }
 
-    /// Whether the firewall must see all that this client sends.
+    /// Whether the firewall is enabled and in PROTECTING mode for this client, and so must see all
+    /// its statements.
     pub fn protects(&self, origin: &Origin) -> bool {
         self.variables.firewall_enabled
             && Account::mode(self.firewall_account(origin).1) == Mode::Protecting
     }
 
-    /// Whether a session of `user` goes past the rules. One that the firewall protects is an
-    /// ordinary session.
+    /// Whether a session of `user` bypasses the query rules (`fast_forward`). A session that the
+    /// firewall protects never does.
     pub fn forwards_fast(&self, user: &User, origin: &Origin) -> bool {
         user.options.fast_forward && !self.protects(origin)
     }

@@ -13,7 +13,8 @@ use crate::workload::Class;
 pub struct User {
     /// `username`.
     pub name: String,
-    /// `password` as stored: clear text, `*HEX`, `$A$005$…`, `SCRAM-SHA-256$…`, `md5…`; empty = no password.
+    /// `password` as stored: clear text, `*HEX`, `$A$005$…`, `SCRAM-SHA-256$…` or `md5…`. Empty
+    /// means no password.
     pub password: String,
     /// `attributes.additional_password`, in the same forms.
     pub additional_password: Option<String>,
@@ -25,19 +26,19 @@ pub struct User {
     pub access: Access,
     /// `default_hostgroup`.
     pub default_hostgroup: HostgroupId,
-    /// `default_schema`; `None` = the variable `default_schema`. Not used by PostgreSQL.
+    /// `default_schema` (MySQL); `None` uses the global variable.
     pub default_schema: Option<String>,
     /// `fast_forward`, `schema_locked` and the isolation level.
     pub options: UserOptions,
     /// `transaction_persistent`.
     pub transaction_persistent: bool,
-    /// `attributes.hints`: the comment hints of its statements count.
+    /// `attributes.hints`: comment hints in the user's statements are honoured.
     pub hints: bool,
-    /// `attributes.read_consistency`; `None` = the variable.
+    /// `attributes.read_consistency`; `None` uses the global variable.
     pub read_consistency: Option<ReadConsistency>,
-    /// `attributes.workload_class`; `None` = the text of each statement decides.
+    /// `attributes.workload_class`; `None` classifies each statement by its text.
     pub workload_class: Option<Class>,
-    /// `max_connections` of clients.
+    /// `max_connections`: the limit on the user's client connections.
     pub max_connections: u32,
 }
 
@@ -50,23 +51,23 @@ impl fmt::Debug for User {
     }
 }
 
-/// Of a row of `*_users`. A session keeps those of its login.
+/// The user settings that a session copies at login and keeps, even if the row changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct UserOptions {
     /// `fast_forward`.
     pub fast_forward: bool,
     /// `schema_locked` (MySQL).
     pub schema_locked: bool,
-    /// `attributes.default-transaction_isolation`; `None` = the server's.
+    /// `attributes.default-transaction_isolation`; `None` uses the server's default.
     pub isolation: Option<Isolation>,
 }
 
-/// An isolation level.
+/// A transaction isolation level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Isolation(&'static str);
 
 impl Isolation {
-    /// As SQL spells them.
+    /// All levels, as SQL spells them.
     pub const LEVELS: [&str; 4] = [
         "READ UNCOMMITTED",
         "READ COMMITTED",
@@ -74,7 +75,7 @@ impl Isolation {
         "SERIALIZABLE",
     ];
 
-    /// Takes any case, and a dash for the blank.
+    /// Parses a level, ignoring case and accepting a dash in place of the space.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.replace('-', " ");
@@ -82,25 +83,26 @@ impl Isolation {
         Self::LEVELS.into_iter().find(is_it).map(Self)
     }
 
+    /// The level as SQL spells it.
     pub const fn as_str(self) -> &'static str {
         self.0
     }
 }
 
-/// `attributes.sharing` of a user.
+/// `attributes.sharing`: whether a user's sessions may share server connections.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum UserSharing {
-    /// As the catalog allows.
+    /// Share unless the database's catalog shows stored code that may leave session state behind.
     #[default]
     Verified,
-    /// The operator vouches for all stored code. The catalog is not read.
+    /// Share without reading the catalog: the operator vouches for all stored code.
     Always,
     /// Each session keeps its connection.
     Never,
 }
 
 impl UserSharing {
-    /// By its name in the attributes.
+    /// Parses the attribute's value, ignoring case.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name.to_ascii_lowercase().as_str() {

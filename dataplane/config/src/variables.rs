@@ -11,21 +11,21 @@ use quorumsql_wire::sql::ScanOptions;
 use crate::consistency::ReadConsistency;
 use crate::logs::LogSettings;
 
-/// The version of a MySQL greeting where none is set and no server has told its own.
+/// The version in the MySQL greeting if `server_version` is empty and no server's version is known.
 pub const FALLBACK_VERSION: &str = "8.0.11";
 
 /// The default of `max_allowed_packet`.
 pub const MAX_PACKET: u32 = 64 << 20;
 
-/// Variables with an effect on the data plane. One struct for both protocols: the prefix (`mysql-`, `pgsql-`) decides
-/// which instance a variable fills; a field that a protocol does not have keeps its default.
+/// The global variables of one protocol. The prefix (`mysql-` or `pgsql-`) decides which instance a
+/// variable fills. A field that does not exist for a protocol keeps its default.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Variables {
     /// `connect_timeout_client`: time that a client has to log in.
     pub connect_timeout_client: Duration,
-    /// `proxy_protocol_networks`: the balancers that may name their clients.
+    /// `proxy_protocol_networks`: the load balancers that may send a PROXY protocol header.
     pub proxy_protocol_networks: Networks,
-    /// `tcp_keepalive_time`, of clients and servers; `None` = `use_tcp_keepalive` is false.
+    /// `tcp_keepalive_time`, for client and server sockets; `None` if `use_tcp_keepalive` is false.
     pub keepalive: Option<Duration>,
     /// `client_host_cache_size`.
     pub host_cache_size: usize,
@@ -35,39 +35,44 @@ pub struct Variables {
     pub connect_timeout_server: Duration,
     /// `connect_timeout_server_max`: longest wait for a connection before the statement fails (9001).
     pub connect_timeout_server_max: Duration,
-    /// `monitor_local_dns_cache_refresh_interval`: between two lookups of a host name; zero = no cache.
+    /// `monitor_local_dns_cache_refresh_interval`: the time between lookups of a host name. Zero
+    /// disables the cache.
     pub dns_refresh_interval: Duration,
-    /// `monitor_local_dns_cache_ttl`: for how long addresses are used while lookups fail; zero = no cache.
+    /// `monitor_local_dns_cache_ttl`: how long cached addresses stay in use while lookups fail.
+    /// Zero disables the cache.
     pub dns_ttl: Duration,
     /// `connect_retries_on_failure`.
     pub connect_retries_on_failure: u32,
-    /// `connect_retries_delay`: between a failed attempt to open a connection and the next.
+    /// `connect_retries_delay`: the pause after a failed attempt to open a connection.
     pub connect_retries_delay: Duration,
     /// `ping_timeout_server`: time for an idle connection to answer its ping.
     pub ping_timeout_server: Duration,
-    /// `log_unhealthy_connections`: a server connection that a session loses gets a line in the log.
+    /// `log_unhealthy_connections`: log each server connection that a session loses.
     pub log_unhealthy_connections: bool,
-    /// What `PAUSE` has paused (PostgreSQL).
+    /// The databases that `PAUSE` has paused (PostgreSQL).
     pub paused: Paused,
-    /// `shun_on_failures`: connect errors within a second that shun a server; 0 = never.
+    /// `shun_on_failures`: the number of connect errors within a second that shuns a server; 0
+    /// never shuns.
     pub shun_on_failures: u32,
     /// `shun_recovery_time_sec`.
     pub shun_recovery_time: Duration,
-    /// `failover-reconnect_burst`: by how many a second the connections to a new writer may grow.
+    /// `failover-reconnect_burst`: the maximum number of new connections per second to a new
+    /// writer.
     pub reconnect_burst: u32,
-    /// `default_query_timeout`; zero = none.
+    /// `default_query_timeout`; zero means no limit.
     pub default_query_timeout: Duration,
-    /// `wait_timeout`: idle clients are closed after it; zero = never.
+    /// `wait_timeout`: the idle time after which a client is disconnected; zero means no limit.
     pub wait_timeout: Duration,
-    /// `max_transaction_idle_time`; zero = never.
+    /// `max_transaction_idle_time`; zero means no limit.
     pub max_transaction_idle_time: Duration,
     /// `max_transaction_time`.
     pub max_transaction_time: Duration,
-    /// `max_connections` of clients, all listeners of the protocol together.
+    /// `max_connections`: the limit on client connections, over all listeners of the protocol.
     pub max_connections: u32,
     /// `free_connections_pct`: share of `max_connections` of a server that may stay idle.
     pub free_connections_pct: u32,
-    /// `connection_max_age_ms`; zero = no limit. What a server grants, revokes or sets for new connections is in force after it.
+    /// `connection_max_age_ms`; zero means no limit. Bounds the delay until grants, revocations and
+    /// defaults that a server applies only to new connections take effect.
     pub connection_max_age: Duration,
     /// `ping_interval_server_msec`: idle server connections are pinged this often.
     pub ping_interval_server: Duration,
@@ -75,7 +80,8 @@ pub struct Variables {
     pub max_allowed_packet: u32,
     /// `default_schema` (MySQL).
     pub default_schema: String,
-    /// `server_version` in greetings (MySQL: the text, empty = the servers'; PostgreSQL: `server_version` parameter).
+    /// `server_version`. MySQL: the version in the greeting; empty uses the servers' version.
+    /// PostgreSQL: the `server_version` parameter.
     pub server_version: String,
     /// `server_version_by_interface` (MySQL): listeners as `interfaces` names them, with their versions.
     pub server_version_by_interface: Vec<(String, String)>,
@@ -99,7 +105,7 @@ pub struct Variables {
     pub kills_on_disconnect: bool,
     /// `preserve_client_on_broken_backend_in_tx` (PostgreSQL).
     pub outlives_transaction: bool,
-    /// `throttle_max_bytes_per_second_to_client`; 0 = no limit.
+    /// `throttle_max_bytes_per_second_to_client`; 0 means no limit.
     pub bytes_per_second: u32,
     /// `firewall_whitelist_errormsg`.
     pub firewall_message: String,
@@ -127,34 +133,36 @@ pub struct Variables {
     pub rule_iterations: u32,
     /// `long_query_time`: a statement that takes longer counts as slow.
     pub long_query_micros: u64,
-    /// `eventslog_*`, `auditlog_*` and `slowlog_*`; `None` = nothing is logged.
+    /// `eventslog_*`, `auditlog_*` and `slowlog_*`; `None` if nothing is logged.
     pub logs: Option<Arc<LogSettings>>,
-    /// What statistics count and show.
+    /// The variables that control statistics.
     pub stats: StatsSettings,
     /// `query_digests`: statements are counted by digest.
     pub query_digests: bool,
     /// `query_digests_track_hostname`: one row per client address.
     pub query_digests_track_hostname: bool,
-    /// The other `query_digests_*`: how a statement becomes its digest. Sessions set `backslash_escapes` as theirs are.
+    /// The other `query_digests_*` variables, which control how a statement is normalised. Each
+    /// session overrides `backslash_escapes` with its own mode.
     pub digest_options: ScanOptions,
-    /// `query_processor_regex`: `false` = linear-time engine only (value 2).
+    /// `query_processor_regex`; `false` (value 2) allows only the linear-time engine.
     pub regex_backtracking: bool,
-    /// `auto_increment_delay_multiplex`: statements for which a connection is kept after one that made an insert id.
+    /// `auto_increment_delay_multiplex`: for how many statements a session keeps its connection
+    /// after it has generated an insert id.
     pub auto_increment_delay_multiplex: u32,
-    /// `auto_increment_delay_multiplex_timeout_ms`: how long a connection is kept for that, and for the counts of a CALL;
-    /// zero = no limit.
+    /// `auto_increment_delay_multiplex_timeout_ms`: how long a session keeps its connection after
+    /// an insert id, or for the row counts of a CALL. Zero means no limit.
     pub auto_increment_delay_multiplex_timeout: Duration,
 }
 
 impl Variables {
-    /// Whether all MySQL greetings have the servers' version.
+    /// Whether all MySQL greetings use the servers' version, because no variable overrides it.
     #[must_use]
     pub fn follows_server_versions(&self) -> bool {
         self.server_version.is_empty() && self.server_version_by_interface.is_empty()
     }
 }
 
-/// What MySQL clients are offered beyond the basic protocol.
+/// The optional features of the MySQL protocol that the proxy offers to clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MysqlProtocol {
     /// `have_compress`.
@@ -163,7 +171,8 @@ pub struct MysqlProtocol {
     pub compression_level: u32,
     /// `enable_load_data_local_infile`.
     pub local_infile: bool,
-    /// `enable_client_deprecate_eof` and `enable_server_deprecate_eof`. Answers are relayed as they are, so both sides have it or neither.
+    /// `enable_client_deprecate_eof` and `enable_server_deprecate_eof`. Responses are relayed
+    /// unchanged, so the client side and the server side must agree.
     pub deprecate_eof: bool,
 }
 
@@ -178,32 +187,34 @@ impl Default for MysqlProtocol {
     }
 }
 
-/// `mysql-routing_guard`, `pgsql-routing_guard`.
+/// `mysql-routing_guard`, `pgsql-routing_guard`: the handling of a statement that is routed to a
+/// reader hostgroup but is not a plain read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GuardMode {
-    /// A statement that is no plain read goes from the reader hostgroup to the writer.
+    /// Send the statement to the writer hostgroup.
     Redirect,
-    /// It gets an error instead.
+    /// Refuse the statement with an error.
     Reject,
-    /// ProxySQL's behaviour: it goes where the rules say.
+    /// Send the statement where the rules say, as ProxySQL does.
     Off,
 }
 
-/// When a statement's comment hint is applied.
+/// `query_processor_first_comment_parsing`: the precedence of comment hints and query rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HintOrder {
-    /// 0.
+    /// 0: hints are ignored.
     Never,
-    /// 1: a rule's column wins.
+    /// 1: rules override hints.
     BeforeRules,
-    /// 2: the hint wins.
+    /// 2: hints override rules.
     AfterRules,
-    /// 3: so does one that a rule has written into the statement.
+    /// 3: like 2, and hints that a rule's rewrite has added also count.
     AlsoRewritten,
 }
 
 impl Default for Variables {
-    /// The defaults of variables.tsv (MySQL's where the two differ), but for the version, which takes a monitor.
+    /// The defaults of `variables.tsv`, with MySQL's where the protocols differ. The exception is
+    /// `server_version`, whose empty default needs a monitor to learn the servers' version.
     fn default() -> Self {
         Self {
             connect_timeout_client: Duration::from_millis(10_000),
@@ -271,10 +282,11 @@ impl Default for Variables {
     }
 }
 
-/// The variables.
+/// The variables for `fast_forward` sessions and for `SELECT VERSION()`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OptionVariables {
-    /// `fast_forward_grace_close_ms`: time for a client to take the end of its stream.
+    /// `fast_forward_grace_close_ms`: the time that a client gets to read the rest of a replication
+    /// stream that has ended.
     pub grace_close: Duration,
     /// `ffto_max_buffer_size`, if `ffto_enabled`: the longest statement of a `fast_forward` session
     /// that is counted under its digest.
@@ -293,29 +305,29 @@ impl Default for OptionVariables {
     }
 }
 
-/// Who answers `SELECT VERSION()`.
+/// `select_version_forwarding`: the source of the answer to `SELECT VERSION()`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VersionSource {
-    /// 0: the node, with the version of its greeting.
+    /// 0: the proxy answers with the version of its greeting.
     Greeting,
-    /// 2: the node, with a server's version if it knows one.
+    /// 2: the proxy answers, with a server's version if it knows one.
     Remembered,
-    /// 1 and 3.
+    /// 1 and 3: a server answers.
     Server,
 }
 
-/// The variables of the cache.
+/// The variables of the query cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CacheSettings {
-    /// `query_cache_size_MB`, in bytes; 0 = off.
+    /// `query_cache_size_MB`, in bytes; 0 disables the cache.
     pub size: usize,
-    /// `threshold_resultset_size`: bytes of the largest result that is stored.
+    /// `threshold_resultset_size`: the size of the largest result that is stored, in bytes.
     pub max_result: usize,
-    /// `query_cache_soft_ttl_pct`; 0 = off.
+    /// `query_cache_soft_ttl_pct`; 0 disables the soft TTL.
     pub soft_ttl_pct: u8,
     /// `query_cache_stores_empty_result`.
     pub stores_empty_result: bool,
-    /// `query_cache_handle_warnings`: results with warnings are stored, without them.
+    /// `query_cache_handle_warnings`: store results that have warnings, but drop the warnings.
     pub handle_warnings: bool,
 }
 
@@ -331,7 +343,7 @@ impl Default for CacheSettings {
     }
 }
 
-/// Of one protocol.
+/// The variables that control one protocol's statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StatsSettings {
     /// `commands_stats`.
@@ -358,14 +370,14 @@ impl Default for StatsSettings {
 /// The databases whose clients wait instead of getting a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Paused {
-    /// Every database, whatever `databases` says.
+    /// All databases are paused, regardless of `databases`.
     pub all: bool,
-    /// Those that were paused by name.
+    /// The databases that were paused by name.
     pub databases: BTreeSet<String>,
 }
 
 impl Paused {
-    /// Whether the clients of `database` wait.
+    /// Whether `database` is paused.
     #[must_use]
     pub fn covers(&self, database: &str) -> bool {
         self.all || self.databases.contains(database)

@@ -3,19 +3,19 @@
 use std::collections::{HashMap, HashSet};
 use std::str::FromStr;
 
-/// What becomes of a user's statements that are not listed.
+/// The firewall's handling of a user's statements that are not on the whitelist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mode {
-    /// They are not looked at.
+    /// Statements are not checked.
     Off,
-    /// They run, and are counted.
+    /// Unlisted statements run and are counted.
     Detecting,
-    /// They are refused.
+    /// Unlisted statements are refused.
     Protecting,
 }
 
 impl Mode {
-    /// As the column `mode` has it.
+    /// The mode as the `mode` column spells it.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -42,7 +42,7 @@ impl FromStr for Mode {
 pub struct UserMode {
     /// `username`.
     pub user: String,
-    /// `client_address`; empty = those that have no row of their own.
+    /// `client_address`; empty matches every address without a row of its own.
     pub client_address: String,
     /// `mode`.
     pub mode: Mode,
@@ -53,7 +53,7 @@ pub struct UserMode {
 pub struct Entry {
     /// `username`.
     pub user: String,
-    /// That of the [`UserMode`] to which it belongs.
+    /// `client_address`, which selects the [`UserMode`] that this entry belongs to.
     pub client_address: String,
     /// `schemaname` or `database`.
     pub schema: String,
@@ -63,25 +63,27 @@ pub struct Entry {
     pub digest: u64,
 }
 
-/// The active rows of one protocol, by user and address.
+/// The firewall whitelist of one protocol, by user and client address.
 #[derive(Debug, Default)]
 pub struct Whitelist {
     users: HashMap<String, HashMap<String, Account>>,
-    /// `*_firewall_whitelist_sqli_fingerprints`: those that are no injections.
+    /// `*_firewall_whitelist_sqli_fingerprints`: the fingerprints that are exempt from SQL
+    /// injection detection.
     pub fingerprints: HashSet<String>,
 }
 
-/// A user, from one address or from any.
+/// The mode and allowed digests of one user, for one client address or for any.
 #[derive(Debug, Default)]
 pub struct Account {
-    /// `None` = it has entries, but no row that names a mode.
+    /// `None` if the account has whitelist entries but no row in `*_firewall_whitelist_users`.
     mode: Option<Mode>,
-    /// Flags and digests by schema.
+    /// The allowed pairs of flag and digest, by schema.
     listed: HashMap<String, HashSet<(u32, u64)>>,
 }
 
 impl Whitelist {
-    /// The texts are warnings of entries that can never apply.
+    /// Builds the whitelist from the active rows. Also returns warnings about entries that can
+    /// never apply.
     #[must_use]
     pub fn new(users: Vec<UserMode>, entries: Vec<Entry>) -> (Self, Vec<String>) {
         let (mut list, mut warnings) = (Self::default(), Vec::new());
@@ -105,7 +107,7 @@ impl Whitelist {
         (list, warnings)
     }
 
-    /// Whether it has no row at all.
+    /// Whether the whitelist has no users and no entries. Fingerprints do not count.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
@@ -115,14 +117,15 @@ impl Whitelist {
         self.users.contains_key(user)
     }
 
-    /// Whether a row names a mode for the user, from some address.
+    /// Whether the user has a mode for any client address.
     #[must_use]
     pub fn has_mode(&self, user: &str) -> bool {
         let accounts = self.users.get(user);
         accounts.is_some_and(|all| all.values().any(|account| account.mode.is_some()))
     }
 
-    /// The `client_address` of the rows that apply to a client, and what they say.
+    /// The account that applies to `user` at the address `client`, with the account's
+    /// `client_address`. A row for the exact address wins over the row for any address.
     pub fn account<'a>(&self, user: &str, client: &'a str) -> (&'a str, Option<&Account>) {
         let Some(accounts) = self.users.get(user) else {
             return ("", None);
@@ -135,13 +138,15 @@ impl Whitelist {
 }
 
 impl Account {
-    /// A user without a row is protected, so that a forgotten one is no way in.
+    /// The account's mode. A user without a row is `Protecting`, so that a forgotten user cannot
+    /// bypass the firewall.
     pub fn mode(account: Option<&Self>) -> Mode {
         account
             .and_then(|account| account.mode)
             .unwrap_or(Mode::Protecting)
     }
 
+    /// Whether the account may run `digest` in `schema` when the query rules have ended at `flag`.
     pub fn lists(&self, schema: &str, flag: u32, digest: u64) -> bool {
         let digests = self.listed.get(schema);
         digests.is_some_and(|digests| digests.contains(&(flag, digest)))

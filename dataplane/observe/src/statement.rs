@@ -1,5 +1,8 @@
-//! The digest, class and effects of a text. A worker remembers them, so that a text that
-//! differs from an earlier one only in its literals is not read again.
+//! The per-worker cache of statement scans. A scan yields a text's digest, class and effects on
+//! session state.
+//!
+//! The cache key is the text's *skeleton*: the text without its numbers and strings. So a text that
+//! differs from an earlier one only in its literals is not scanned again.
 
 use std::ops::Deref;
 use std::rc::Rc;
@@ -15,33 +18,35 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::stats::digests::Counted;
 
-/// Texts that are surely remembered, unless they take more than [`MAX_BYTES`].
+/// The entries and bytes of one generation of the cache.
 const MAX_TEXTS: usize = 2048;
 const MAX_BYTES: usize = 2 << 20;
 
-/// What is known of a statement text, and what came of it last. Derefs to the scan.
+/// The scan of a statement text, with caches for its rules and its counters. Derefs to the scan.
 #[derive(Debug, Default)]
 pub struct KnownStatement {
     scan: StatementFacts,
-    /// What it has in common with other texts, if it is remembered.
+    /// The cache key; empty if the statement is not cached.
     skeleton: Box<[u8]>,
-    /// The rules that its last execution had to try.
+    /// The candidate rules of the last execution.
     pub rules: OriginCache<Rc<CandidateRules>>,
-    /// Where its last execution was counted, and whose that was.
+    /// The counters in which the last execution was recorded.
     pub counted: OriginCache<Counted>,
-    /// Of a prepared statement that rules have rewritten: what its client has written.
+    /// The client's original text, for a prepared statement that rules have rewritten.
     pub written: Option<Box<Written>>,
 }
 
-/// A text as rules see it, with its scan.
+/// The client's text of a rewritten prepared statement. Rules match against this text.
 #[derive(Clone, Debug)]
 pub struct Written {
+    /// The text before the rewrite.
     pub sql: Box<[u8]>,
+    /// The scan of `sql`.
     pub facts: Rc<KnownStatement>,
 }
 
 impl KnownStatement {
-    /// Of a text that has been scanned.
+    /// Wraps a scan, with empty caches.
     pub fn new(scan: StatementFacts) -> Rc<Self> {
         Rc::new(Self {
             scan,
@@ -49,7 +54,8 @@ impl KnownStatement {
         })
     }
 
-    /// One to hold for long: this one, unless its buffer is larger than what is in it.
+    /// Returns a value that is suitable for long-term storage: `self`, or a compact copy if the
+    /// digest buffer has unused capacity.
     pub fn kept(self: Rc<Self>) -> Rc<Self> {
         let fits = self.scan.digest_text.capacity() == self.scan.digest_text.len();
         if fits || self.written.is_some() {
@@ -59,12 +65,12 @@ impl KnownStatement {
         }
     }
 
-    /// The bytes of the client's text that it holds.
+    /// The length of the client's original text; 0 if the statement was not rewritten.
     pub fn written_len(&self) -> usize {
         self.written.as_ref().map_or(0, |written| written.sql.len())
     }
 
-    /// A copy for one prepared statement, to hold for long.
+    /// Returns a compact copy for one prepared statement, with the client's original text attached.
     pub fn rewritten_from(&self, written: Written) -> Rc<Self> {
         Rc::new(Self {
             scan: self.scan.clone(),
@@ -82,19 +88,21 @@ impl Deref for KnownStatement {
     }
 }
 
-/// The texts of one protocol. Bounded; forgets everything when digests are to be made in another way.
+/// A worker's bounded cache of scans for one protocol. It empties itself when the digest options
+/// change.
 #[derive(Debug)]
 pub struct StatementCache {
     dialect: Dialect,
     options: ScanOptions,
     known: Recent<Rc<KnownStatement>>,
-    /// The skeleton that is being looked for.
+    /// A reusable buffer for the skeleton of the current text.
     skeleton: Vec<u8>,
-    /// What is not remembered is read into this one, if nobody holds it any more.
+    /// The target of each new scan. It is reused, without an allocation, if no one else holds it.
     spare: Rc<KnownStatement>,
 }
 
 impl StatementCache {
+    /// Creates an empty cache for the SQL dialect of `protocol`.
     pub fn new(protocol: Protocol) -> Self {
         let (dialect, options) = match protocol {
             Protocol::Mysql => (Dialect::Mysql, ScanOptions::MYSQL),
@@ -109,8 +117,10 @@ impl StatementCache {
         }
     }
 
-    /// Reads `sql` by the `options` of the configuration, or finds what the scan of another text of its skeleton gave. That is the same however
-    /// a session reads texts, which `own` says when it matters.
+    /// Returns the scan of `sql` under the configured `options`, from the cache if possible.
+    ///
+    /// Cached scans do not depend on a session's SQL mode or character set. On a miss,
+    /// `session_mode` adjusts the options to the session and returns its encoding.
     pub fn scan(
         &mut self,
         sql: &[u8],
@@ -133,7 +143,8 @@ impl StatementCache {
         self.learn(&encoding.plain(sql), &options, hash)
     }
 
-    /// Reads a text, and remembers it by the `hash` of its skeleton if that says all about it.
+    /// Scans `sql`, and caches the result under `hash` if it holds for every text with the same
+    /// skeleton.
     #[inline(never)]
     fn learn(
         &mut self,
@@ -145,7 +156,8 @@ impl StatementCache {
         let Some(hash) = hash.filter(|_| scanned.is_of_skeleton()) else {
             return scanned;
         };
-        // A copy, because the buffer of the spare one is as large as the largest text was.
+        // Cache a compact copy, because the buffer of `spare` is as large as the largest text so
+        // far.
         let known = KnownStatement {
             scan: scanned.scan.clone(),
             skeleton: self.skeleton.as_slice().into(),

@@ -1,13 +1,16 @@
-//! The counter of the query path.
+//! A statistics counter that is cheap enough for the query path.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// A counter with one writing thread.
+/// A counter that one thread writes and any thread may read.
+///
+/// An update is a plain load and store instead of an atomic read-modify-write. So only the owning
+/// thread may change the counter: two writers would lose counts.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds `count`. Only the owning worker may call it: two writers would lose counts.
+    /// Adds `count`, wrapping on overflow. For the owning thread only.
     #[inline]
     pub fn add(&self, count: u64) {
         self.0.store(
@@ -16,7 +19,7 @@ impl Counter {
         );
     }
 
-    /// Takes `count` off, down to zero. Same rule as `add`.
+    /// Subtracts `count`, stopping at zero. For the owning thread only.
     #[inline]
     pub fn sub(&self, count: u64) {
         self.0.store(
@@ -25,7 +28,7 @@ impl Counter {
         );
     }
 
-    /// Raises the counter to `value` if it is lower. Same rule as `add`.
+    /// Raises the counter to `value` if it is lower. For the owning thread only.
     #[inline]
     pub fn raise_to(&self, value: u64) {
         if value > self.get() {
@@ -33,13 +36,13 @@ impl Counter {
         }
     }
 
-    /// Replaces the value. Same rule as `add`.
+    /// Replaces the value. For the owning thread only.
     #[inline]
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 
-    /// The present value, from any thread.
+    /// Reads the value, from any thread.
     #[must_use]
     #[inline]
     pub fn get(&self) -> u64 {

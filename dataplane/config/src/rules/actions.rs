@@ -1,4 +1,4 @@
-//! The columns that few rules set. They travel in one box, which most statements do not have.
+//! The rarely used rule columns. They share one box, so most statements carry only a null pointer.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use quorumsql_types::HostgroupId;
 
 use crate::workload::Class;
 
-/// Longest delay of a statement, in milliseconds.
+/// The longest delay of a statement, in milliseconds.
 pub const MAX_DELAY: u64 = 3_600_000;
 
-/// What a rule asks for beyond a statement's route; `None` = the column is NULL.
+/// The actions of rules and comment hints other than routing. `None` means not set.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RuleActions {
     /// `cache_ttl`, in milliseconds.
@@ -40,19 +40,20 @@ pub struct RuleActions {
     pub workload_class: Option<Class>,
     /// The hint `workload_class`.
     pub hinted_class: Option<Class>,
-    /// The hints `max_lag_ms` and `min_epoch_ms`: by how many milliseconds a reader may be behind.
+    /// The hints `max_lag_ms` and `min_epoch_ms`: the replica lag that a read accepts, in
+    /// milliseconds.
     pub max_lag: Option<u64>,
     /// The hint `create_new_connection`.
     pub new_connection: Option<bool>,
 }
 
 impl RuleActions {
-    /// `None` if no column is set.
+    /// Boxes the actions, or returns `None` if none is set.
     pub fn boxed(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
     }
 
-    /// Takes over the columns that a `later` rule sets.
+    /// Overwrites each action that the `later` rule sets.
     pub fn overwrite(&mut self, later: &Self) {
         *self = Self {
             cache_ttl: later.cache_ttl.or(self.cache_ttl),
@@ -75,7 +76,7 @@ impl RuleActions {
     }
 }
 
-/// The columns that are set, as `name=value`.
+/// Lists the actions that are set, as `name=value`.
 impl fmt::Display for RuleActions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hostgroup = |id: Option<HostgroupId>| id.map(|id| u64::from(id.0));

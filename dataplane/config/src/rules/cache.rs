@@ -1,4 +1,5 @@
-//! What is remembered per digest: the rules that are still to be tried.
+//! The per-worker cache of the rules whose static criteria match a digest, user, schema and
+//! listener.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,42 +11,42 @@ use super::evaluate::RuleInput;
 use crate::intern::Recent;
 use crate::origin::Origin;
 
-/// Combinations that are surely remembered, unless they take more than [`MAX_BYTES`].
+/// The entries and bytes of one generation of the cache.
 const MAX_COMBINATIONS: usize = 4096;
 const MAX_BYTES: usize = 4 << 20;
-/// Statements with a longer digest text are not remembered.
+/// Statements with a longer digest text bypass the cache.
 pub(super) const MAX_TEXT: usize = 4096;
 
-/// A worker's memory of which rules apply to which digest. Forgets everything when the rules change.
+/// A worker's cache of [`CandidateRules`]. It empties itself when the rule set changes.
 #[derive(Debug)]
 pub struct RuleCache {
     stamp: u64,
     known: Recent<Rc<CandidateRules>>,
 }
 
-/// The rules that are still to be tried for a combination of digest, user, schema and listener.
+/// The rules that can still match, given one combination of digest, user, schema and listener.
 #[derive(Debug)]
 pub struct CandidateRules {
-    /// The rule set's.
+    /// The stamp of the rule set that the candidates were computed from.
     pub(super) stamp: u64,
     digest: u64,
     text: Box<[u8]>,
-    /// One of those that it holds for.
+    /// One origin with this user, schema and listener. Its client address is irrelevant.
     origin: Arc<Origin>,
     pub(super) candidates: Candidates,
 }
 
-/// What digest, user, schema and listener leave open.
+/// The result of testing the static criteria of all rules.
 #[derive(Debug)]
 pub(super) struct Candidates {
-    /// Of the rules, in order.
+    /// The positions of the rules that passed, in ascending order, without the indexed rules.
     pub(super) positions: Box<[u32]>,
     /// The destination of the fast route for flag 0.
     pub(super) fast_route: Option<HostgroupId>,
 }
 
 impl CandidateRules {
-    /// Whether it holds for statements of `origin`, whatever the client's address.
+    /// Whether `origin` has the same user, schema and listener. The client address is ignored.
     pub(super) fn are_for(&self, origin: &Arc<Origin>) -> bool {
         let Origin {
             user,
@@ -74,7 +75,7 @@ impl Default for RuleCache {
 }
 
 impl RuleCache {
-    /// The rules to try for `input` by the rule set that `stamp` names; `find` finds them if they are not known.
+    /// Returns the candidates for `input` under the rule set `stamp`. Calls `find` on a cache miss.
     #[cold]
     pub(super) fn get(
         &mut self,
@@ -118,7 +119,8 @@ impl RuleCache {
     }
 }
 
-/// The digest hash spreads already; user, schema and listener are mixed in. What is remembered is compared in full.
+/// Mixes user, schema and listener into the digest, which is a hash already. Collisions are
+/// harmless, because a lookup compares the full key.
 fn hash(input: &RuleInput<'_>) -> u64 {
     let origin = input.origin;
     let user = xxh3_64_with_seed(origin.user.as_bytes(), input.digest);

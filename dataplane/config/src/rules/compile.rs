@@ -1,4 +1,4 @@
-//! Rows → matchers.
+//! Compiles rule rows into a [`RuleSet`], which also holds the rules' hit counters.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,14 +13,15 @@ use super::rewrite::Replacement;
 use super::{MAX_RESTARTS, Multiplex, RuleActions, RuleRow, WeightedFlag, warnings};
 use crate::consistency::ReadConsistency;
 
-/// How rules are compiled.
+/// The inputs of compilation besides the rule rows.
 #[derive(Clone, Debug)]
 pub struct CompileOptions {
     /// `query_processor_regex` = 1: patterns with look-around may use the backtracking engine.
     pub backtracking: bool,
-    /// `query_processor_iterations`: how often a new flag leads back to the first rule.
+    /// `query_processor_iterations`: how often a changed flag may restart the evaluation at the
+    /// first rule.
     pub iterations: u32,
-    /// What follows the rules.
+    /// The fast routes, which are looked up when no rule with `apply` has matched.
     pub fast_routes: Arc<FastRoutes>,
 }
 
@@ -34,64 +35,64 @@ impl Default for CompileOptions {
     }
 }
 
-/// A row that cannot be compiled; the whole LOAD is refused with it.
+/// A row that cannot be compiled. One such row fails the whole LOAD.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("rule_id {rule_id}, column {column}: {message}")]
 pub struct RuleError {
     /// `rule_id` of the row.
     pub rule_id: i64,
-    /// Name of the column.
+    /// The name of the invalid column.
     pub column: &'static str,
-    /// What is wrong with its value.
+    /// The reason why the value is invalid.
     pub message: String,
 }
 
-/// Compiled rules of one protocol, immutable.
+/// The compiled, immutable query rules of one protocol.
 #[derive(Debug, Default)]
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
-    /// `None` = there are none.
+    /// `None` if there are no fast routes.
     pub(super) fast_routes: Option<Arc<FastRoutes>>,
     pub(super) index: Option<PatternIndex>,
-    /// Tells sets apart for caches; 0 = the empty set.
+    /// A unique number by which caches detect a new rule set; 0 for the default, empty set.
     pub(super) stamp: u64,
     /// How often an evaluation may return to the first rule.
     pub(super) restarts: u32,
-    /// Each evaluation starts at flag 0, and passes a rule once.
+    /// Every evaluation starts at flag 0 and visits each rule at most once.
     pub(super) is_linear: bool,
     pub(super) has_session_consistency: bool,
     pub(super) has_replacement: bool,
     pub(super) has_delay: bool,
-    /// By worker, made when the first of them asks.
+    /// The counters of each worker, allocated on first use.
     hits: OnceLock<Vec<RuleCells>>,
 }
 
-/// What one worker counts for each rule: statements that it matched, and of these those that the routing guard has overruled.
+/// One worker's two counters for each rule: [`RuleHits::hits`] and [`RuleHits::guarded`].
 pub(crate) type RuleCells = Box<[[Counter; 2]]>;
 
 /// A rule's counters; they start at zero whenever the rules change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RuleHits {
-    /// The rule.
+    /// The rule's id.
     pub rule_id: RuleId,
-    /// Statements that it matched.
+    /// Statements that the rule matched.
     pub hits: u64,
-    /// Of these, statements that the routing guard sent elsewhere or refused.
+    /// Matched statements that the routing guard redirected or refused.
     pub guarded: u64,
 }
 
-/// One rule.
+/// One compiled rule.
 #[derive(Debug)]
 pub(super) struct Rule {
     pub(super) id: RuleId,
     pub(super) flag_in: u32,
-    /// Those that are static come first.
+    /// The static criteria come first, and `match_pattern` comes last.
     pub(super) criteria: Vec<Criterion>,
-    /// All of them are.
+    /// All criteria are static.
     pub(super) is_static: bool,
-    /// It is tried only where the index finds it.
+    /// The rule is tried only on statements for which the [`PatternIndex`] returns it.
     pub(super) is_indexed: bool,
-    /// It has a message, a replacement, `flag_outs` or `actions`.
+    /// The rule has a message, a replacement, `flag_outs` or `actions`, which take the cold path.
     pub(super) is_rare: bool,
     pub(super) negate: bool,
     pub(super) replacement: Option<Box<Replacement>>,
@@ -108,10 +109,11 @@ pub(super) struct Rule {
 }
 
 impl RuleSet {
-    /// Compiles active rows. The texts are warnings: rules that work, but perhaps not as meant.
+    /// Compiles the active rows. Also returns warnings about rules that work, but perhaps not as
+    /// intended.
     ///
     /// # Errors
-    /// The first row, by id, that is invalid.
+    /// The invalid row with the lowest `rule_id`.
     pub fn compile(
         mut rows: Vec<RuleRow>,
         options: CompileOptions,
@@ -147,7 +149,8 @@ impl RuleSet {
         Ok((set, warnings))
     }
 
-    /// A rule with a static criterion stays out: that excludes it at no cost for each statement.
+    /// Indexes the `match_pattern`s. Rules with a static criterion stay out of the index, because
+    /// the rule cache already excludes them at no cost per statement.
     fn make_index(&mut self) {
         let literals = self.rules.iter().zip(0..).filter_map(|(rule, position)| {
             let is_free = !rule.negate && !rule.criteria.iter().any(Criterion::is_static);
@@ -173,7 +176,7 @@ impl Rule {
 }
 
 impl RuleSet {
-    /// The counters of one of `workers`.
+    /// The counters of worker number `worker`. The first call allocates those of all `workers`.
     pub fn cells(&self, worker: usize, workers: usize) -> &RuleCells {
         let of_worker = |_| self.rules.iter().map(|_| Default::default()).collect();
         &self
@@ -266,7 +269,7 @@ fn compile_row(
     })
 }
 
-/// An empty text means any, as NULL does.
+/// An empty string matches anything, as NULL does.
 fn non_empty(text: Option<String>) -> Option<Box<str>> {
     text.filter(|text| !text.is_empty())
         .map(String::into_boxed_str)

@@ -1,9 +1,9 @@
-//! What a rule asks of a statement.
+//! The conditions on which a rule matches a statement.
 
 use super::evaluate::RuleInput;
 use super::pattern::Pattern;
 
-/// One column of a row that is not NULL.
+/// One match column of a rule that is not NULL.
 #[derive(Debug)]
 pub(super) enum Criterion {
     User(Box<str>),
@@ -12,19 +12,20 @@ pub(super) enum Criterion {
     ProxyPort(u16),
     Digest(u64),
     MatchDigest(Pattern),
-    /// Exact, or a prefix with `%` behind it.
+    /// An exact address, or a prefix followed by `%`.
     ClientAddr(Box<str>),
     MatchPattern(Pattern),
 }
 
 impl Criterion {
-    /// Whether digest, user, schema and listener decide it, so that it is tried once for all statements that agree in them.
+    /// Whether digest, user, schema and listener decide the criterion, so that its result can be
+    /// cached.
     pub(super) fn is_static(&self) -> bool {
         !matches!(self, Self::ClientAddr(_) | Self::MatchPattern(_))
     }
 
-    /// Whether the statement is as asked; `negate` turns patterns round. A pattern that could not be tried to its end does not hold, negated or
-    /// not.
+    /// Whether the statement meets the criterion. `negate` inverts pattern matches. A pattern that
+    /// hits the backtracking limit fails, negated or not.
     pub(super) fn holds(&self, input: &RuleInput<'_>, negate: bool) -> bool {
         let origin = input.origin;
         let is_found =
@@ -44,7 +45,7 @@ impl Criterion {
         }
     }
 
-    /// Why it does not hold, with both values.
+    /// Describes why the criterion fails, with the actual and the expected value.
     pub(super) fn failure(&self, input: &RuleInput<'_>) -> String {
         let origin = input.origin;
         let text = |column: &str, wanted: &str, value: &str| {

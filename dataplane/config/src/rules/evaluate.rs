@@ -1,4 +1,4 @@
-//! A statement through the rules.
+//! Evaluates the query rules for one statement.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,33 +15,34 @@ use super::{Multiplex, RuleActions, flags};
 use crate::consistency::ReadConsistency;
 use crate::origin::{Origin, OriginCache};
 
-/// What rules can match on.
+/// The properties of a statement that rules can match on.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleInput<'a> {
-    /// Who asks.
+    /// The session's user, schema and addresses.
     pub origin: &'a Arc<Origin>,
-    /// Digest hash.
+    /// The hash of the digest text.
     pub digest: u64,
-    /// Digest text.
+    /// The normalised statement text.
     pub digest_text: &'a [u8],
-    /// The statement as the client has written it.
+    /// The statement as the client sent it.
     pub sql: &'a [u8],
     /// The flag at which the evaluation starts.
     pub flag: u32,
-    /// Decides the draws among `flagOUTs`; 0 = they are random.
+    /// Seeds the weighted choice among `flagOUTs`; 0 seeds it from the clock.
     pub seed: u32,
 }
 
-/// What the rules said; a later matching rule overwrites an earlier one column by column.
+/// The combined result of all matching rules. A later rule overwrites an earlier one column by
+/// column.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RuleOutcome {
-    /// `destination_hostgroup`; `None` = the user's default.
+    /// `destination_hostgroup`; `None` uses the user's default.
     pub destination: Option<HostgroupId>,
-    /// Position of the rule that gave the destination, for the counter of the routing guard.
+    /// The position of the rule that set the destination, for its `guarded` counter.
     pub destination_rule: Option<usize>,
-    /// `error_msg`: do not run, answer with this error.
+    /// `error_msg`: answer with this error instead of running the statement.
     pub error_msg: Option<Arc<str>>,
-    /// `OK_msg`: do not run, answer OK; comes before `error_msg`.
+    /// `OK_msg`: answer OK instead of running the statement. Takes precedence over `error_msg`.
     pub ok_msg: Option<Arc<str>>,
     /// `timeout`, in milliseconds.
     pub timeout: Option<u32>,
@@ -49,31 +50,32 @@ pub struct RuleOutcome {
     pub multiplex: Option<Multiplex>,
     /// `attributes.read_consistency`.
     pub read_consistency: Option<ReadConsistency>,
-    /// The other columns; `None` = no rule has set any.
+    /// The rarely used columns; `None` if no rule has set any.
     pub actions: Option<Box<RuleActions>>,
-    /// The flag that the last matching rule has left.
+    /// The flag at the end of the evaluation.
     pub flag: u32,
-    /// The statement behind all `replace_pattern`s; `None` = no rule has rewritten it.
+    /// The statement after all `replace_pattern`s; `None` if no rule has rewritten it.
     pub rewritten: Option<Box<Rewritten>>,
 }
 
 /// A statement that rules have rewritten.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rewritten {
-    /// Its new text.
+    /// The rewritten text.
     pub sql: Vec<u8>,
-    /// Positions of those rules. None of them rewrites it again behind a restart.
+    /// The positions of the rules that rewrote the text. After a restart they do not rewrite it
+    /// again.
     by: Vec<usize>,
 }
 
-/// An evaluation under way.
+/// The state of an evaluation in progress.
 pub(super) struct Walk {
     pub(super) outcome: RuleOutcome,
-    /// How often it has returned to the first rule.
+    /// How often the evaluation has restarted at the first rule.
     pub(super) restarts: u32,
 }
 
-/// What follows a rule that has matched.
+/// The next step of an evaluation after a rule has matched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Next {
     Rule,
@@ -82,12 +84,12 @@ pub(super) enum Next {
 }
 
 impl RuleOutcome {
-    /// `log`.
+    /// The `log` column of the matching rules.
     pub fn log(&self) -> Option<bool> {
         self.actions.as_ref()?.log
     }
 
-    /// The rules answer the statement themselves.
+    /// Whether a rule answers the statement with `OK_msg` or `error_msg`.
     pub fn is_answer(&self) -> bool {
         self.ok_msg.is_some() || self.error_msg.is_some()
     }
@@ -110,7 +112,8 @@ impl Walk {
         }
     }
 
-    /// `input` with the text as it is rewritten so far. The digest stays the client's.
+    /// Returns `input` with the text as rewritten so far. The digest stays that of the client's
+    /// text.
     #[inline]
     pub(super) fn current<'a>(&'a self, input: &RuleInput<'a>) -> RuleInput<'a> {
         let rewritten = self.outcome.rewritten.as_ref();
@@ -122,10 +125,11 @@ impl Walk {
 }
 
 impl RuleSet {
-    /// Evaluates the rules ([`RuleSet::explain`] is the same without memory); `hit` is called with
-    /// the position of every rule that matches. `last` belongs to the text and is tried first.
-    /// Allocates only for rare columns, and for a combination of digest, user, schema and listener
-    /// that neither knows.
+    /// Evaluates the rules, and calls `hit` with the position of every rule that matches.
+    ///
+    /// `last` is the statement text's own one-entry cache, and is tried before `cache`. The
+    /// function allocates only for rare columns, for matches in the pattern index, and when both
+    /// caches miss. [`RuleSet::explain`] gives the same outcome without caches.
     pub fn evaluate(
         &self,
         input: &RuleInput<'_>,
@@ -136,7 +140,8 @@ impl RuleSet {
         if self.rules.is_empty() && self.fast_routes.is_none() {
             return Walk::new(input).outcome;
         }
-        // A flag that an earlier rule set has left may start where no rule of this one does.
+        // The cached candidates of a linear rule set assume a start at flag 0, but a session may
+        // still carry a `next_query_flagIN` from an earlier rule set.
         if input.digest_text.len() > MAX_TEXT || input.flag != 0 && self.is_linear {
             return self.run(input, &self.candidates(input), hit);
         }
@@ -151,7 +156,7 @@ impl RuleSet {
         )
     }
 
-    /// The hostgroup that `evaluate` would give. Counts no hits and remembers nothing.
+    /// The hostgroup that [`Self::evaluate`] would choose. Counts no hits and uses no cache.
     pub fn destination(&self, input: &RuleInput<'_>) -> Option<HostgroupId> {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
@@ -198,7 +203,7 @@ impl RuleSet {
         walk.outcome
     }
 
-    /// Does what a rule says that has matched.
+    /// Applies the actions of a matching rule, and decides how the evaluation continues.
     #[inline]
     pub(super) fn follow(
         &self,
@@ -227,8 +232,8 @@ impl RuleSet {
         self.fast_routes.as_ref()?.find(origin, flag)
     }
 
-    /// The rules that digest, user, schema and listener do not exclude. Where each is passed once,
-    /// from flag 0, they end with the one that surely applies.
+    /// Finds the rules whose static criteria match. In a linear rule set, the list ends at the
+    /// first rule that is certain to match and has `apply`.
     #[cold]
     fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
         let mut positions = Vec::new();
@@ -271,7 +276,7 @@ impl Rule {
         outcome.multiplex = self.multiplex.or(outcome.multiplex);
     }
 
-    /// Writes the columns that few rules have. A rewrite that fails becomes the statement's error.
+    /// Applies the rarely used columns. A failed rewrite becomes the statement's error.
     #[cold]
     fn write_rare(
         &self,

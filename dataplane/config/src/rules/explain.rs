@@ -1,27 +1,27 @@
-//! The way of a statement through the rules, with reasons.
+//! Evaluates the rules step by step with reasons, for EXPLAIN RULES.
 
 use quorumsql_types::RuleId;
 
 use super::compile::{Rule, RuleSet};
 use super::evaluate::{Next, RuleInput, RuleOutcome, Walk};
 
-/// How one rule took part.
+/// One step of an explained evaluation: a rule and its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tried {
-    /// The rule; `None` = a fast route.
+    /// The rule's id; `None` for a fast route.
     pub rule_id: Option<RuleId>,
-    /// `matched`, `applied` (it matched, and evaluation ended with it), `not matched`, `skipped`
-    /// (its `flagIN` is another).
+    /// `matched`, `applied` (matched and ended the evaluation), `not matched`, or `skipped` (the
+    /// rule's `flagIN` differs from the current flag).
     pub result: &'static str,
-    /// Why: the first of its criteria that did not hold, with both values; both flags.
+    /// The reason for the result, such as the first criterion that failed.
     pub detail: String,
-    /// What it said of the statement, if it matched.
+    /// The rule's actions, if it matched.
     pub effect: String,
 }
 
 impl RuleSet {
-    /// The decision of `evaluate`, with reasons: tries the rules in order up to the one that ends
-    /// it. Behind a restart it tells only of rules with the current flag. Counts no hits.
+    /// Returns the outcome of [`Self::evaluate`] with a step for each rule that was tried. After a
+    /// restart, skipped rules are omitted. Counts no hits.
     #[must_use]
     pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<Tried>, RuleOutcome) {
         let (mut tried, mut walk, mut position) = (Vec::new(), Walk::new(input), 0);
@@ -90,7 +90,7 @@ impl RuleSet {
 }
 
 impl Rule {
-    /// Its actions; it has left this `flag`.
+    /// Describes the rule's actions. `flag` is the flag after the rule.
     fn effect(&self, flag: u32) -> String {
         let drawn = self.flag_out.is_none() && !self.flag_outs.is_empty();
         let parts = [

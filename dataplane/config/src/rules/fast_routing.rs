@@ -1,4 +1,5 @@
-//! `*_query_rules_fast_routing`: a hostgroup by user, schema and flag, looked up when no rule applied.
+//! `*_query_rules_fast_routing`: maps user, schema and flag to a hostgroup. The lookup happens when
+//! no rule with `apply` has matched.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,10 +7,10 @@ use quorumsql_types::HostgroupId;
 
 use crate::origin::Origin;
 
-/// A row without its schema.
+/// A fast-routing row without its schema, which is its key in [`FastRoutes`].
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FastRoute {
-    /// `username`; empty = every user who has no row.
+    /// `username`; an empty string matches every user without a row of its own.
     pub user: Box<str>,
     /// `flagIN`.
     pub flag: u32,
@@ -17,10 +18,11 @@ pub struct FastRoute {
     pub destination: HostgroupId,
 }
 
-/// All rows of one protocol, shared by the workers. Collected from `(schema, route)`.
+/// The fast routes of one protocol, shared by the workers. Built by collecting `(schema, route)`
+/// pairs.
 #[derive(Debug, Default)]
 pub struct FastRoutes {
-    /// Each list is sorted.
+    /// Each list is sorted by user and flag, for binary search.
     by_schema: HashMap<Box<str>, Vec<FastRoute>>,
     pub(super) flags: HashSet<u32>,
 }

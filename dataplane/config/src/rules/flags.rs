@@ -1,4 +1,4 @@
-//! Flags: the draw among `flagOUTs`, and chains that loop.
+//! Rule flags: the weighted choice among `flagOUTs`, and the detection of flag loops.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::RuleRow;
 
-/// Most times that the rules start again for one statement, whatever the variable says.
+/// The maximum number of restarts for one statement, whatever `query_processor_iterations` says.
 pub const MAX_RESTARTS: u32 = 100;
 
 /// One entry of `attributes.flagOUTs`.
@@ -14,11 +14,12 @@ pub const MAX_RESTARTS: u32 = 100;
 pub struct WeightedFlag {
     /// `id`.
     pub flag: u32,
-    /// `weight`; 0 = never drawn.
+    /// `weight`; an entry with weight 0 is never chosen.
     pub weight: u32,
 }
 
-/// Draws the flag of the rule at `position`. The same `seed` draws the same.
+/// Chooses a flag by weight for the rule at `position`. The same `seed` gives the same flag.
+/// Returns `None` if all weights are 0.
 pub(super) fn draw(flags: &[WeightedFlag], seed: u64, position: usize) -> Option<u32> {
     let sum: u64 = flags.iter().map(|entry| u64::from(entry.weight)).sum();
     let mut point = xxh3_64_with_seed(&position.to_le_bytes(), seed).checked_rem(sum)?;
@@ -31,7 +32,7 @@ pub(super) fn draw(flags: &[WeightedFlag], seed: u64, position: usize) -> Option
 }
 
 impl RuleRow {
-    /// The flags with which the evaluation may go on behind this rule.
+    /// The new flags with which the evaluation may continue after this rule.
     pub(super) fn flags_out(&self) -> impl Iterator<Item = u32> {
         let drawn = self.flag_outs.iter().filter(|_| self.flag_out.is_none());
         let all = drawn.map(|entry| entry.flag).chain(self.flag_out);
@@ -48,7 +49,7 @@ pub fn looping_rule(rows: &[RuleRow]) -> Option<i64> {
         let changes = changes.map(|flag| (flag, row.rule_id));
         exits.entry(row.flag_in).or_default().extend(changes);
     }
-    // A depth-first search that uses up `exits`, without recursion: chains may be long.
+    // A depth-first search that consumes `exits`. It is iterative because chains may be long.
     let mut is_on_path: HashMap<u32, bool> = HashMap::new();
     for row in rows {
         let mut path = vec![row.flag_in];

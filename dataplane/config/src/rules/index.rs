@@ -1,32 +1,33 @@
-//! An index of the rules that only `match_pattern` can exclude, so that thousands of them cost one
-//! pass over a statement instead of one each.
+//! An index of `match_pattern`s, so that thousands of rules cost one pass over a statement instead
+//! of one pass each. Only rules without static criteria are indexed.
 //!
-//! Each is filed under four bytes that every match contains: those that the fewest others have.
-//! A rule is tried only on texts with its bytes.
+//! A rule's key is a sequence of four bytes that every match of its pattern contains. Of those
+//! sequences, the index takes the one that the fewest other rules share. A rule is tried only on
+//! statements that contain its key.
 
 use std::collections::{BTreeSet, HashMap};
 
-/// With fewer such rules, trying all is as fast.
+/// With fewer indexable rules, trying them all is as fast as the index.
 const MIN_RULES: usize = 8;
-/// Bits of the filter for each rule: one in so many places of a text needs a search in vain.
+/// Filter bits per rule. About one in this many positions of a text is a false positive.
 const BITS_A_RULE: usize = 128;
 const MAX_BITS: usize = 1 << 24;
 
-/// Four bytes of a text, without regard to case.
+/// Four consecutive bytes of a text, case-folded.
 type Key = u32;
 
 /// The indexed rules of one rule set.
 #[derive(Debug)]
 pub(super) struct PatternIndex {
-    /// Keys with the positions of their rules, sorted.
+    /// Sorted pairs of a key and the position of its rule.
     entries: Vec<(Key, u32)>,
-    /// One bit for each hash of a key.
+    /// A bitmap of the keys' hashes, which spares most positions of a text the search in `entries`.
     filter: Box<[u64]>,
 }
 
 impl PatternIndex {
-    /// Of rules by their positions, each with the literals that its matches contain. `None` = too
-    /// few of them have a key.
+    /// Builds the index from rule positions, each with the literals that every match of the rule
+    /// contains. Returns `None` if too few rules have a key.
     pub(super) fn new(rules: impl Iterator<Item = (u32, Vec<Box<[u8]>>)>) -> Option<Self> {
         let all_keys = |literals: Vec<Box<[u8]>>| -> BTreeSet<Key> {
             literals.iter().flat_map(|literal| keys(literal)).collect()
@@ -57,13 +58,13 @@ impl PatternIndex {
         Some(Self { entries, filter })
     }
 
-    /// The positions of its rules.
+    /// The positions of the indexed rules.
     pub(super) fn positions(&self) -> impl Iterator<Item = u32> {
         self.entries.iter().map(|(_, position)| *position)
     }
 
-    /// The positions of `others` and of the indexed rules that may match `sql`, in order. `None` =
-    /// no indexed rule may.
+    /// Merges `others` with the positions of the indexed rules that may match `sql`, in ascending
+    /// order. Returns `None` if no indexed rule may match.
     #[inline(never)]
     pub(super) fn merge(&self, sql: &[u8], others: &[u32]) -> Option<Vec<u32>> {
         let mut firsts = BTreeSet::new();
@@ -86,14 +87,14 @@ impl PatternIndex {
     }
 }
 
-/// The bit that tells small letters from capitals is set in every byte. That also makes a few other
-/// signs equal, which costs a needless try at most.
+/// All keys of `text`. Setting bit 0x20 in every byte folds ASCII case. It also makes a few other
+/// characters equal, which at worst tries a rule needlessly.
 fn keys(text: &[u8]) -> impl Iterator<Item = Key> {
     let windows = text.windows(4).filter_map(<[u8]>::first_chunk);
     windows.map(|bytes| Key::from_le_bytes(*bytes) | 0x2020_2020)
 }
 
-/// The word and the bit of a key in a filter of so many `words`, which are a power of two.
+/// The word index and bit mask of `key` in a filter of `words` words, a power of two.
 fn place(key: Key, words: usize) -> (usize, u64) {
     let hash = u64::from(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
     ((hash >> 6) as usize & (words - 1), 1 << (hash & 63))

@@ -1,11 +1,14 @@
-//! Query rules: rows, compiled form, evaluation.
+//! Query rules: the rows of `*_query_rules`, their compiled form, and their evaluation.
 //!
-//! [`RuleSet::compile`] turns rows into matchers once per configuration; `RuleSet::evaluate` runs a statement through
-//! them. What is decided by the digest, the user, the schema and the listener alone is decided once per combination and
-//! remembered in the worker's `RuleCache` as the list of rules still to be tried; `client_addr`, `match_pattern` and
-//! flags are tried per statement, many `match_pattern`s through an index.
-//! A text that is known remembers its last combination itself, so that nothing is hashed. Hit
-//! counters count as without the cache.
+//! [`RuleSet::compile`] turns rows into matchers once per configuration, and [`RuleSet::evaluate`]
+//! runs a statement through them.
+//!
+//! A criterion is *static* if the digest, user, schema and listener decide it. Static criteria,
+//! `match_digest` among them, are tested once for each combination of these four, and the worker's
+//! [`RuleCache`] keeps the rules that pass. `client_addr`, `match_pattern` and flags are tested for
+//! each statement; an index picks the `match_pattern`s that may match. Each cached statement text
+//! also keeps its last [`CandidateRules`], so the usual path hashes nothing. Caching does not
+//! change the hit counters.
 
 mod actions;
 mod cache;
@@ -33,12 +36,12 @@ pub use explain::Tried;
 pub use fast_routing::{FastRoute, FastRoutes};
 pub use flags::{MAX_RESTARTS, WeightedFlag, looping_rule};
 
-/// The columns of an active `*_query_rules` row that have an effect; `None` = the column is NULL.
+/// The columns of an active `*_query_rules` row that have an effect. `None` stands for NULL.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RuleRow {
     /// `rule_id`; evaluation is in ascending order.
     pub rule_id: i64,
-    /// `username`, exact; an empty text means any.
+    /// `username`, exact; an empty string matches any user.
     pub username: Option<String>,
     /// `schemaname` or `database`, exact.
     pub schemaname: Option<String>,
@@ -76,29 +79,30 @@ pub struct RuleRow {
     pub error_msg: Option<String>,
     /// `OK_msg`.
     pub ok_msg: Option<String>,
-    /// `timeout`, in milliseconds; 0 = the default.
+    /// `timeout`, in milliseconds; 0 uses the default.
     pub timeout: Option<u32>,
     /// `multiplex`.
     pub multiplex: Option<Multiplex>,
     /// `attributes.read_consistency`.
     pub read_consistency: Option<ReadConsistency>,
-    /// The other columns.
+    /// The rarely used columns.
     pub actions: RuleActions,
 }
 
-/// What a rule's `multiplex` says about the server connection. The numbers are the column's values.
+/// The effect of a rule's `multiplex` column on the server connection. The discriminants are the
+/// column's values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Multiplex {
     /// The session keeps its connection from this statement on.
     Pin = 0,
-    /// The pin of an earlier rule ends.
+    /// Ends the pin that an earlier rule has set.
     Unpin = 1,
-    /// The statement leaves nothing on its connection, whatever its text suggests.
+    /// The statement leaves no state on its connection, whatever its text suggests.
     AssumeStateless = 2,
 }
 
 impl TryFrom<i64> for Multiplex {
-    /// The number, which is none of the column's values.
+    /// The invalid column value.
     type Error = i64;
 
     fn try_from(number: i64) -> Result<Self, i64> {
@@ -112,22 +116,22 @@ impl TryFrom<i64> for Multiplex {
 }
 
 impl RuleSet {
-    /// Whether a rule lets its reads see the session's own writes.
+    /// Whether any rule requires reads to see the session's own writes.
     pub fn asks_for_session_consistency(&self) -> bool {
         self.has_session_consistency
     }
 
-    /// Whether a rule has a `replace_pattern`.
+    /// Whether any rule has a `replace_pattern`.
     pub fn rewrites(&self) -> bool {
         self.has_replacement
     }
 
-    /// Whether a rule has a `delay`.
+    /// Whether any rule has a `delay`.
     pub fn delays(&self) -> bool {
         self.has_delay
     }
 
-    /// Ids of the rules in evaluation order; hit counters have this length and order.
+    /// The rule ids in evaluation order. The hit counters have the same length and order.
     pub fn ids(&self) -> impl Iterator<Item = RuleId> + '_ {
         self.rules.iter().map(|rule| rule.id)
     }

@@ -1,5 +1,6 @@
-//! One `match_digest` or `match_pattern`: the linear-time engine, or a backtracking one with a step limit where the
-//! pattern has look-around or back-references, which the linear one cannot express.
+//! The regular expressions of `match_digest` and `match_pattern`. A pattern uses the linear-time
+//! engine if possible. Look-around and back-references need the backtracking engine, which has a
+//! step limit.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -13,27 +14,28 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Hir, HirKind};
 use tracing::warn;
 
-/// Steps after which a backtracking match is given up; such a rule does not match.
+/// The step limit of a backtracking match. A rule that reaches it does not match.
 const BACKTRACK_LIMIT: usize = 100_000;
-/// Matches in one text that the backtracking engine looks for, each with its own steps.
+/// The maximum number of backtracking matches in one text. Each match has its own step limit.
 const MATCH_LIMIT: usize = 1000;
-/// Memory that one compiled pattern may take, bytes.
+/// The size limit of one compiled pattern, in bytes.
 const SIZE_LIMIT: usize = 4 << 20;
-/// Longest pattern, bytes.
+/// The length limit of a pattern, in bytes.
 const MAX_PATTERN: usize = 16 << 10;
 
-/// The linear patterns that rules have now, by text and `caseless`. A LOAD changes few of them, and to compile is most of its work.
+/// The compiled linear-time patterns of live rule sets, by text and `caseless`. Compiling is most
+/// of a LOAD's work and a LOAD changes few patterns, so the others are reused.
 static IN_USE: Mutex<BTreeMap<(String, bool), Weak<Regex>>> = Mutex::new(BTreeMap::new());
 
-/// Where a match and its first nine groups are.
+/// The byte ranges of a match and of its first nine capture groups.
 pub(super) type Groups = [Option<Range<usize>>; 10];
 
 /// A compiled pattern.
 #[derive(Debug)]
 pub(super) enum Pattern {
-    /// Linear in the text.
+    /// Matches in time linear in the length of the text.
     Linear(Arc<Regex>),
-    /// With look-around; boxed because it is rare and big.
+    /// Has look-around or back-references. Boxed because it is rare and large.
     Backtracking(Box<Backtracking>),
 }
 
@@ -41,12 +43,12 @@ pub(super) enum Pattern {
 #[derive(Debug)]
 pub(super) struct Backtracking {
     regex: fancy_regex::Regex,
-    /// The step limit was hit once and said so.
+    /// The warning about the step limit has been logged.
     warned: AtomicBool,
 }
 
 impl Pattern {
-    /// Compiles `text`; the error says what is wrong with it.
+    /// Compiles `text`, or returns a message that says why it is invalid.
     pub(super) fn compile(text: &str, caseless: bool, backtracking: bool) -> Result<Self, String> {
         if text.len() > MAX_PATTERN {
             return Err(format!("pattern is longer than {MAX_PATTERN} bytes"));
@@ -84,12 +86,12 @@ impl Pattern {
         }
     }
 
-    /// Forgets the texts that no rule has any more.
+    /// Removes the patterns that no rule uses any more from [`IN_USE`].
     pub(super) fn forget_unused() {
         IN_USE.lock().retain(|_, regex| regex.strong_count() > 0);
     }
 
-    /// True if the pattern occurs in `text`; `None` if that could not be found out within the step limit.
+    /// Whether the pattern occurs in `text`; `None` if the match reached the step limit.
     pub(super) fn is_match(&self, text: &[u8]) -> Option<bool> {
         match self {
             Self::Linear(regex) => Some(regex.is_match(text)),
@@ -107,7 +109,7 @@ impl Pattern {
         }
     }
 
-    /// Texts that each of its matches contains, but for their case.
+    /// Literals that every match contains, ignoring case. Empty for a backtracking pattern.
     pub(super) fn literals(&self) -> Vec<Box<[u8]>> {
         let mut literals = Vec::new();
         let mut parser = ParserBuilder::new().unicode(false).utf8(false).build();
@@ -119,7 +121,7 @@ impl Pattern {
         literals
     }
 
-    /// The number of its groups.
+    /// The number of capture groups.
     pub(super) fn groups(&self) -> usize {
         match self {
             Self::Linear(regex) => regex.captures_len() - 1,
@@ -127,7 +129,8 @@ impl Pattern {
         }
     }
 
-    /// Calls `each` for the matches in `text` until it breaks; `false` = a limit came first.
+    /// Calls `each` for every match in `text` until it breaks. Returns `false` if the search
+    /// reached a limit of the backtracking engine.
     pub(super) fn for_each_match(
         &self,
         text: &[u8],
@@ -154,7 +157,7 @@ impl Backtracking {
         mut each: impl FnMut(&Groups) -> ControlFlow<()>,
     ) -> bool {
         let wide = latin1(text);
-        // Each of these characters takes two bytes there, and one in `text`.
+        // A non-ASCII byte of `text` takes two bytes in `wide`, so offsets must be mapped back.
         let doubled = wide.char_indices().filter(|(_, sign)| !sign.is_ascii());
         let doubled: Vec<usize> = doubled.map(|(at, _)| at).collect();
         let narrow = |at: usize| at - doubled.partition_point(|other| *other < at);
@@ -175,7 +178,7 @@ impl Backtracking {
     }
 }
 
-/// The parser bounds the depth of `tree`.
+/// The recursion is safe because the parser limits the depth of `tree`.
 fn collect_literals(tree: &Hir, literals: &mut Vec<Box<[u8]>>) {
     match tree.kind() {
         HirKind::Literal(literal) => literals.push(literal.0.clone()),
@@ -190,7 +193,8 @@ fn collect_literals(tree: &Hir, literals: &mut Vec<Box<[u8]>>) {
     }
 }
 
-/// The backtracking engine takes text only: every byte becomes the character of its number, in pattern and text alike.
+/// Decodes bytes as Latin-1, because the backtracking engine accepts only `str`. Pattern and text
+/// are converted alike.
 fn latin1(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) if text.is_ascii() => Cow::Borrowed(text),
@@ -198,7 +202,7 @@ fn latin1(bytes: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// The message itself, without the picture of the pattern.
+/// The last line of a regex error: the message without the excerpt of the pattern.
 fn last_line(message: &str) -> String {
     let line = message.lines().next_back().unwrap_or(message);
     line.strip_prefix("error: ")
@@ -207,8 +211,9 @@ fn last_line(message: &str) -> String {
         .to_owned()
 }
 
-/// PCRE escapes that the engines read differently: `\<` and `\>` are plain characters, `\h` is a blank or tab, `\Z` the
-/// end, and classes are ASCII also in the engine that has no switch for it.
+/// Translates the PCRE escapes that the Rust engines read differently. `\<` and `\>` are plain
+/// characters, `\h` is a space or tab, and `\Z` is the end of the text. `\w`, `\d` and `\s` are
+/// spelled out in ASCII, because the backtracking engine has no switch for that.
 fn translate(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
@@ -262,7 +267,7 @@ fn translate(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Inside of the bracket class for a class escape that must be written out.
+/// The contents of the bracket class that replaces a class escape such as `\w`.
 fn ascii_class(escaped: char) -> Option<&'static str> {
     match escaped {
         'h' => Some(r" \t"),

@@ -1,10 +1,10 @@
-//! `replace_pattern`: what takes the place of a match of `match_pattern`.
+//! Query rewriting: replaces the matches of `match_pattern` with `replace_pattern`.
 
 use std::ops::ControlFlow::{Break, Continue};
 
 use super::pattern::{Groups, Pattern};
 
-/// Most bytes by which all rules together may lengthen a statement.
+/// The maximum number of bytes that all rules together may add to a statement.
 pub(super) const MAX_GROWTH: usize = 1 << 20;
 
 /// A compiled `replace_pattern`.
@@ -32,7 +32,7 @@ pub(super) enum RewriteError {
 }
 
 impl Replacement {
-    /// Reads `text` for a pattern with so many `groups`. `warn` is told what may not be meant.
+    /// Parses `text` for a pattern with `groups` capture groups. Calls `warn` for likely mistakes.
     pub(super) fn parse(
         text: &str,
         is_global: bool,
@@ -57,7 +57,7 @@ impl Replacement {
                     warn("a single backslash stays in the text; ProxySQL needs two".into());
                     plain.push(sign);
                 }
-                // It would end the text of a PostgreSQL message.
+                // A NUL would terminate the query string of a PostgreSQL message.
                 ('\0', _) => warn("a NUL character is left out".into()),
                 _ => plain.push(sign),
             }
@@ -66,8 +66,8 @@ impl Replacement {
         Self { parts, is_global }
     }
 
-    /// `sql` with the matches of `pattern` replaced, in at most `limit` bytes. What was put in is
-    /// not searched again.
+    /// Returns `sql` with the matches of `pattern` replaced, or an error if the result exceeds
+    /// `limit` bytes. Inserted text is not searched again.
     pub(super) fn apply(
         &self,
         pattern: &Pattern,
@@ -96,7 +96,7 @@ impl Replacement {
         }
     }
 
-    /// Appends the replacement of one match; `false` = `out` would be longer than `limit`.
+    /// Appends the replacement for one match. Returns `false` if `out` would exceed `limit`.
     fn expand(&self, sql: &[u8], groups: &Groups, limit: usize, out: &mut Vec<u8>) -> bool {
         for part in &self.parts {
             let bytes = match part {

@@ -49,7 +49,8 @@ fn input(sql: &str) -> RuleInput<'_> {
     }
 }
 
-/// Outcome and positions of the hits, by the cache (twice) and as explained; all must agree.
+/// Returns the outcome and the positions of the matching rules. Asserts that two cached evaluations
+/// and `explain` agree.
 fn evaluate(
     rules: &RuleSet,
     cache: &mut RuleCache,
@@ -338,7 +339,7 @@ fn the_cache_is_bounded_and_keeps_what_is_used() {
     assert_eq!(cache.len(), before);
 }
 
-/// Few distinct values, so that criteria often hold.
+/// Draws each column from few values, so that criteria often match.
 fn random_rule(rule_id: i64, seed: &[u8; 12]) -> RuleRow {
     let pick = |n: usize, values: &[&str]| {
         values

@@ -1,4 +1,4 @@
-//! What a LOAD says of rules that work, but perhaps not as meant, or not as in ProxySQL.
+//! Warnings that a LOAD gives about valid rules that may not work as intended, or as in ProxySQL.
 
 use std::collections::HashMap;
 
@@ -6,7 +6,7 @@ use super::RuleRow;
 use super::actions::MAX_DELAY;
 use super::fast_routing::FastRoutes;
 
-/// The warnings about `rows`, which are in the order of their ids.
+/// The warnings about `rows`, which must be sorted by id.
 pub(super) fn of_rows(rows: &[RuleRow], fast_routes: &FastRoutes) -> Vec<String> {
     let last_taker: HashMap<u32, i64> = rows.iter().map(|row| (row.flag_in, row.rule_id)).collect();
     let mut warnings = Vec::new();
@@ -38,7 +38,7 @@ pub(super) fn of_rows(rows: &[RuleRow], fast_routes: &FastRoutes) -> Vec<String>
     warnings
 }
 
-/// The columns of `row` that behave otherwise than in ProxySQL, and how.
+/// The columns of `row` that behave differently from ProxySQL, each with an explanation.
 fn differences(row: &RuleRow) -> impl Iterator<Item = (&'static str, &'static str)> {
     let actions = &row.actions;
     let all = [

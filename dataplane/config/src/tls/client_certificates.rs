@@ -1,8 +1,8 @@
-//! The certificates by which clients say who they are.
+//! Client authentication by TLS certificate.
 //!
-//! The handshake accepts any certificate whose key the client has. The chain is verified at the
-//! login of a user who needs it. So other users may show any certificate or none, and a resumed TLS
-//! session is judged by the authorities and revocation lists that are in force now.
+//! The handshake accepts any certificate whose private key the client has. The chain is verified
+//! later, at the login of a user with a `spiffe_id`. So other users may present any certificate or
+//! none, and a resumed TLS session is checked against the current CAs and revocation lists.
 
 use std::sync::Arc;
 
@@ -16,33 +16,38 @@ use x509_parser::extensions::GeneralName;
 use super::version1::readable;
 use super::{TlsError, Trust, provider};
 
-/// Bounds the search for a path, which a client that has not logged in can ask for.
+/// Limits the cost of certificate path building, which an unauthenticated client can trigger.
 const MAX_INTERMEDIATES: usize = 4;
 
-/// The authorities that vouch for clients.
+/// The certificate authorities (CAs) that client certificates are verified against.
 #[derive(Debug)]
 pub struct ClientAuthorities(Arc<dyn ClientCertVerifier>);
 
-/// Why a client has no identity by a certificate.
+/// The reason why no identity can be taken from a client's certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum NoIdentity {
+    /// This node has no CA to verify the certificate against.
     #[error("this node has no usable ssl_c2p_ca")]
     NoAuthority,
+    /// The client presented no certificate.
     #[error("the client showed no certificate")]
     NoCertificate,
+    /// The chain has too many intermediate certificates.
     #[error("the client showed more than {MAX_INTERMEDIATES} intermediate certificates")]
     LongChain,
+    /// The chain failed verification.
     #[error("{0}")]
     Invalid(#[from] Error),
+    /// The certificate has no URI among its subject alternative names, or several.
     #[error("the certificate does not have exactly one URI among its alternative names")]
     NoUri,
 }
 
 impl ClientAuthorities {
-    /// Takes the authorities and revocation lists of `trust`.
+    /// Builds a verifier from the CAs and revocation lists of `trust`.
     ///
     /// # Errors
-    /// There is no authority, or a list cannot be used.
+    /// `trust` has no CA, or an unusable revocation list.
     pub fn new(trust: &Trust) -> Result<Self, TlsError> {
         WebPkiClientVerifier::builder_with_provider(trust.root_store(), provider())
             .with_crls(trust.revoked.iter().cloned())
@@ -52,7 +57,8 @@ impl ClientAuthorities {
             .map_err(|error| TlsError::Setup(error.to_string()))
     }
 
-    /// The URI for which a chain, the client's certificate first, is valid now.
+    /// Verifies `chain`, which starts with the client's certificate, and returns that certificate's
+    /// URI.
     pub fn identify(&self, chain: &[CertificateDer<'_>]) -> Result<String, NoIdentity> {
         let (leaf, intermediates) = chain.split_first().ok_or(NoIdentity::NoCertificate)?;
         if intermediates.len() > MAX_INTERMEDIATES {

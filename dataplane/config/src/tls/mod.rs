@@ -1,8 +1,8 @@
-//! What TLS is done with: the certificate that clients see ([`ClientTls`]), and how servers are connected to and their
-//! certificates judged ([`ServerTls`]). The records themselves are `io`'s business.
+//! TLS settings for client connections ([`ClientTls`]) and for server connections ([`ServerTls`]).
+//! The crate `quorumsql-io` does the handshakes and the encryption.
 //!
-//! rustls with ring, TLS 1.2 and 1.3. The provider is named wherever a configuration is made, so that nothing depends on
-//! which one is installed in the process.
+//! Both use rustls with ring, and TLS 1.2 or 1.3. Each rustls configuration names its crypto
+//! provider, so nothing depends on the process-wide default.
 
 mod client_certificates;
 mod servers;
@@ -26,20 +26,20 @@ pub use servers::{Connector, ServerTls, TlsVersions, Trust};
 /// The ALPN name of PostgreSQL.
 pub const ALPN_POSTGRESQL: &[u8] = b"postgresql";
 
-/// Certificates, the owner's first, and its key.
+/// A certificate chain and its private key.
 #[derive(Debug)]
 pub struct TlsIdentity {
-    /// The chain, without the root.
+    /// The chain, leaf first, without the root.
     pub chain: Vec<CertificateDer<'static>>,
-    /// Private key of the first.
+    /// The private key of the leaf certificate.
     pub key: PrivateKeyDer<'static>,
 }
 
 impl TlsIdentity {
-    /// Reads PEM text.
+    /// Parses a chain and a key from PEM text.
     ///
     /// # Errors
-    /// No certificate, no key, or damaged ones.
+    /// The certificate or the key is missing or malformed.
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         let chain = CertificateDer::pem_slice_iter(chain)
             .collect::<Result<Vec<_>, _>>()
@@ -63,22 +63,24 @@ impl Clone for TlsIdentity {
     }
 }
 
-/// Why there is no TLS where it was wanted. Never a reason to go on without.
+/// A failure to set up TLS. Callers must never fall back to plain text after it.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The socket, or the peer in the middle of the handshake.
+    /// The socket failed, or the peer closed it during the handshake.
     #[error("{0}")]
     Io(io::Error),
-    /// rustls: the peer broke the protocol or its certificate is not good; an alert, if there is one for it, has been sent.
+    /// The peer violated the protocol, or its certificate is invalid. The matching TLS alert, if
+    /// any, has been sent.
     #[error("{0}")]
     Protocol(#[from] rustls::Error),
-    /// Certificates, keys or settings of this side.
+    /// The local certificates, keys or settings are unusable.
     #[error("{0}")]
     Setup(String),
-    /// The server speaks no TLS.
+    /// The server does not support TLS.
     #[error("the server does not offer it")]
     NotOffered,
-    /// Bytes came that are not part of the handshake: somebody put them there (CVE-2021-23222).
+    /// Plain-text bytes followed the server's agreement to TLS. An attacker may have injected them
+    /// (CVE-2021-23222).
     #[error("the server sent plain bytes after it agreed to it")]
     PlainBytes,
 }
@@ -102,7 +104,8 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// What clients of one protocol are shown.
+/// The TLS settings for the clients of one protocol: the proxy's certificate, and the CAs for
+/// client certificates.
 pub struct ClientTls {
     config: Arc<ServerConfig>,
     end_point: Option<Box<[u8]>>,
@@ -110,10 +113,11 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// No client certificates are asked for. PostgreSQL clients that name protocols (ALPN) must name `postgresql`.
+    /// Creates settings that request no client certificate. A PostgreSQL client that uses ALPN must
+    /// offer `postgresql`.
     ///
     /// # Errors
-    /// Certificate and key do not belong together, or are of a kind that is not supported.
+    /// The certificate and the key do not match, or their type is not supported.
     pub fn new(
         protocol: Protocol,
         identity: &TlsIdentity,
@@ -122,10 +126,11 @@ impl ClientTls {
         Self::with_authorities(protocol, identity, None, key_log)
     }
 
-    /// As [`Self::new`]. With `authorities`, clients are asked for a certificate, and need not show one.
+    /// Like [`Self::new`]. With `authorities`, the handshake requests an optional client
+    /// certificate.
     ///
     /// # Errors
-    /// As of [`Self::new`].
+    /// The same as for [`Self::new`].
     pub fn with_authorities(
         protocol: Protocol,
         identity: &TlsIdentity,
@@ -146,10 +151,10 @@ impl ClientTls {
         };
         let mut config = builder.with_single_cert(chain, key)?;
         config.key_log = key_log;
-        // A session travels in its ticket, so that any number of clients can resume. The keys of
-        // the tickets change every six hours, and never leave this object.
+        // Session tickets need no state in the proxy, so any number of clients can resume. The
+        // ticket keys rotate every six hours and never leave this object.
         config.ticketer = ring::Ticketer::new()?;
-        // Each resumption brings the next.
+        // One ticket is enough, because each resumption issues the next.
         config.send_tls13_tickets = 1;
         if protocol == Protocol::Pgsql {
             config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
@@ -161,18 +166,19 @@ impl ClientTls {
         })
     }
 
-    /// Who vouches for clients; `None` = they are not asked for certificates.
+    /// The CAs for client certificates; `None` if no certificate is requested.
     pub fn authorities(&self) -> Option<&ClientAuthorities> {
         self.authorities.as_deref()
     }
 
-    /// As rustls has it.
+    /// The rustls configuration.
     #[must_use]
     pub fn config(&self) -> &Arc<ServerConfig> {
         &self.config
     }
 
-    /// `tls-server-end-point` of the certificate (RFC 5929), for SCRAM-SHA-256-PLUS; `None` = it has none.
+    /// The certificate's `tls-server-end-point` channel binding (RFC 5929), for SCRAM-SHA-256-PLUS;
+    /// `None` if the certificate has none.
     #[must_use]
     pub fn end_point(&self) -> Option<&[u8]> {
         self.end_point.as_deref()

@@ -1,4 +1,4 @@
-//! TLS with servers.
+//! TLS settings and certificate verification for connections to database servers.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -20,17 +20,19 @@ use rustls::{
 use super::version1::{self, is_version_1, readable};
 use super::{TlsError, TlsIdentity};
 
-/// How connections to a server are protected: plain text, or a [`Connector`]. Cheap to clone; equal only if made by
-/// the same call, so that connections made with other settings are never taken for the same.
+/// The TLS settings for a server: plain text, or a [`Connector`]. Cheap to clone.
+///
+/// Values are compared by the connector's address, so a connection is never mistaken for one that
+/// was opened with other settings.
 #[derive(Clone, Debug, Default)]
 pub struct ServerTls(Option<Arc<Connector>>);
 
-/// Whom to believe.
+/// The trusted certificate authorities (CAs) and their revocation lists.
 #[derive(Clone, Debug, Default)]
 pub struct Trust {
-    /// Authorities.
+    /// The CA certificates.
     pub roots: Vec<CertificateDer<'static>>,
-    /// Certificates that their authorities took back.
+    /// The certificate revocation lists.
     pub revoked: Vec<CertificateRevocationListDer<'static>>,
 }
 
@@ -59,10 +61,10 @@ pub enum TlsVersions {
     Only13,
 }
 
-/// Makes TLS connections to servers of one kind of settings, and remembers their sessions for resumption.
+/// The rustls configuration for one set of TLS settings, with its cache of sessions for resumption.
 pub struct Connector {
     mode: TlsMode,
-    /// The error text of settings that cannot be used: every connection fails with it.
+    /// For unusable settings, the error message with which every connection fails.
     config: Result<Arc<ClientConfig>, String>,
     /// The users that have settings of their own.
     users: HashMap<String, ServerTls>,
@@ -72,13 +74,13 @@ impl ServerTls {
     /// Plain text.
     pub const DISABLE: Self = Self(None);
 
-    /// As the connector's mode says.
+    /// Wraps `connector`. The result is plain text if the connector's mode is `Disable`.
     #[must_use]
     pub fn new(connector: Connector) -> Self {
         Self((connector.mode != TlsMode::Disable).then(|| Arc::new(connector)))
     }
 
-    /// The connector, unless the connection is to be plain.
+    /// The connector; `None` for plain text.
     #[must_use]
     pub fn connector(&self) -> Option<&Arc<Connector>> {
         self.0.as_ref()
@@ -91,7 +93,7 @@ impl ServerTls {
         own.unwrap_or(self)
     }
 
-    /// How connections are protected.
+    /// The TLS mode; `Disable` for plain text.
     #[must_use]
     pub fn mode(&self) -> TlsMode {
         self.0
@@ -99,14 +101,14 @@ impl ServerTls {
             .map_or(TlsMode::Disable, |connector| connector.mode)
     }
 
-    /// Whether an authority vouches for the server at the other end of its TLS.
+    /// Whether the server's certificate is verified against a CA.
     pub fn verifies(&self) -> bool {
         self.0.as_ref().is_some_and(|connector| {
             matches!(connector.mode, TlsMode::VerifyCa | TlsMode::VerifyFull)
         })
     }
 
-    /// What to do with a server that does not offer TLS: go on in plain text, or fail.
+    /// Decides about a server that does not offer TLS: `Ok` allows plain text.
     pub fn not_offered(&self) -> Result<(), TlsError> {
         if self
             .0
@@ -119,7 +121,7 @@ impl ServerTls {
         }
     }
 
-    /// A number that tells different settings apart as long as they are in use.
+    /// A number that identifies these settings for as long as they are in use; 0 for plain text.
     pub fn tag(&self) -> u64 {
         self.0
             .as_ref()
@@ -142,10 +144,11 @@ impl Hash for ServerTls {
 }
 
 impl Connector {
-    /// `trust` counts in the modes that verify; `identity` is shown to servers that ask for a certificate.
+    /// Creates a connector. Only `verify_ca` and `verify_full` use `trust`. `identity` is the
+    /// client certificate for servers that request one.
     ///
     /// # Errors
-    /// No authority to verify with, or certificates, lists and keys that cannot be used.
+    /// A verifying mode has no CA, or a certificate, revocation list or key is unusable.
     pub fn new(
         mode: TlsMode,
         trust: &Trust,
@@ -155,10 +158,10 @@ impl Connector {
         Self::with_versions(mode, TlsVersions::Both, trust, identity, key_log)
     }
 
-    /// As [`Self::new`], offering only `versions`.
+    /// Like [`Self::new`], but offers only `versions`.
     ///
     /// # Errors
-    /// As of [`Self::new`].
+    /// The same as for [`Self::new`].
     pub fn with_versions(
         mode: TlsMode,
         versions: TlsVersions,
@@ -180,7 +183,8 @@ impl Connector {
         let mut config = match identity {
             None => builder.with_no_client_auth(),
             Some(TlsIdentity { chain, key }) => {
-                // rustls compares the key with a certificate that it can read; the server gets the real one.
+                // rustls checks the key against the certificate, and can parse only version 3. The
+                // server still gets the original chain.
                 let read = chain.iter().map(readable).collect();
                 let mut certified = CertifiedKey::from_der(read, key, &provider)?;
                 certified.cert = chain;
@@ -195,13 +199,14 @@ impl Connector {
         })
     }
 
-    /// With other settings for these users.
+    /// Overrides the settings for these users.
     #[must_use]
     pub fn with_users(self, users: HashMap<String, ServerTls>) -> Self {
         Self { users, ..self }
     }
 
-    /// For settings that cannot be used: every connection fails with `reason`, as plain text is no way out.
+    /// Creates a connector for unusable settings. Every connection fails with `reason` instead of
+    /// falling back to plain text.
     #[must_use]
     pub fn broken(mode: TlsMode, reason: String) -> Self {
         Self {
@@ -211,7 +216,7 @@ impl Connector {
         }
     }
 
-    /// As rustls has it.
+    /// The rustls configuration.
     ///
     /// # Errors
     /// The settings cannot be used.
@@ -230,8 +235,8 @@ impl fmt::Debug for Connector {
     }
 }
 
-/// The verifier of a mode: `prefer` and `require` take any certificate whose key the server has, `verify_ca` looks at the
-/// chain, `verify_full` also at the name.
+/// Builds the verifier for `mode`. `prefer` and `require` accept any certificate whose key the
+/// server has, `verify_ca` checks the chain, and `verify_full` also checks the host name.
 fn verifier(
     mode: TlsMode,
     trust: &Trust,
@@ -247,7 +252,8 @@ fn verifier(
     }
     let chain =
         WebPkiServerVerifier::builder_with_provider(trust.root_store(), Arc::clone(&provider))
-            // As libpq and libmysqlclient: with any list, every certificate of the chain must be covered by a current one.
+            // As in libpq and libmysqlclient: once there is any revocation list, an unexpired list
+            // must cover every certificate of the chain.
             .with_crls(trust.revoked.iter().cloned())
             .enforce_revocation_expiration()
             .build()
@@ -259,11 +265,13 @@ fn verifier(
     }))
 }
 
-/// rustls's checks, as far as the mode wants them, also for certificates of version 1.
+/// Applies those of rustls's checks that the TLS mode requires, also to X.509 version 1
+/// certificates.
 #[derive(Debug)]
 struct Verifier {
     checks_name: bool,
-    /// `verify_ca` looks at the chain. `None` = `prefer`, `require`: protection against listeners, not against impostors.
+    /// `None` for `prefer` and `require`, which protect against eavesdropping but not
+    /// impersonation.
     chain: Option<Arc<WebPkiServerVerifier>>,
     provider: Arc<CryptoProvider>,
 }
@@ -281,7 +289,8 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         };
         match chain.verify_server_cert(&readable(leaf), intermediates, name, ocsp, now) {
-            // The name is looked at last, when chain, times and revocation have been found good.
+            // rustls checks the name last, so the chain, validity period and revocation have
+            // passed.
             Err(Error::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) if !self.checks_name => Ok(ServerCertVerified::assertion()),

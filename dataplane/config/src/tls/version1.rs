@@ -1,9 +1,9 @@
-//! X.509 version 1, which `openssl x509 -req` makes without extensions, as in the manuals of MySQL,
-//! MariaDB and PostgreSQL.
+//! Support for X.509 version 1 certificates. `openssl x509 -req` creates them when it gets no
+//! extensions, as in the manuals of MySQL, MariaDB and PostgreSQL.
 //!
-//! rustls reads only version 3. A version 1 certificate differs from one of version 3 without
-//! extensions only in lacking the version field. So rustls gets it with that field, and the field is
-//! removed again where the authority's signature is checked. All other checks stay with rustls.
+//! rustls parses only version 3. A version 1 certificate is a version 3 certificate without
+//! extensions and without the version field. So this module inserts that field for rustls, and
+//! removes it again to check the CA's signature. rustls does all other checks.
 
 use std::sync::LazyLock;
 
@@ -14,10 +14,10 @@ use rustls::pki_types::{
 
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
-/// `[0] EXPLICIT INTEGER 2`, the first field of what is signed in version 3.
+/// `[0] EXPLICIT INTEGER 2`, the first field of the signed part of a version 3 certificate.
 const VERSION_3: &[u8] = &[0xa0, 3, INTEGER, 1, 2];
 
-/// A version 1 certificate in the form of version 3; any other as it is.
+/// Converts a version 1 certificate to version 3 form. Returns any other certificate unchanged.
 pub(super) fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     with_version(certificate).map_or_else(|| certificate.clone(), CertificateDer::from)
 }
@@ -27,7 +27,8 @@ pub(super) fn is_version_1(certificate: &[u8]) -> bool {
     with_version(certificate).is_some()
 }
 
-/// The provider that accepts an authority's signature on the result of [`readable`].
+/// A crypto provider that accepts the CA's signature on a certificate that [`readable`] has
+/// converted.
 pub(super) fn provider() -> CryptoProvider {
     static WRAPPED: LazyLock<Vec<EitherVersion>> = LazyLock::new(|| {
         let plain = ring::default_provider().signature_verification_algorithms;
@@ -36,7 +37,7 @@ pub(super) fn provider() -> CryptoProvider {
     static ALL: LazyLock<Vec<&dyn SignatureVerificationAlgorithm>> =
         LazyLock::new(|| WRAPPED.iter().map(|one| one as _).collect());
     let mut provider = ring::default_provider();
-    // These are used for chains. Signatures of the handshake have a list of their own.
+    // `all` verifies certificate chains. Handshake signatures use a separate list.
     provider.signature_verification_algorithms.all = ALL.as_slice();
     provider
 }
@@ -68,7 +69,8 @@ impl SignatureVerificationAlgorithm for EitherVersion {
     }
 }
 
-/// `None` = it is no certificate of version 1, whose first field is the serial number.
+/// Inserts the version field. Returns `None` unless the certificate is version 1, which starts with
+/// the serial number.
 fn with_version(certificate: &[u8]) -> Option<Vec<u8>> {
     let (body, []) = split_sequence(certificate)? else {
         return None;
@@ -84,7 +86,7 @@ fn without_version(signed: &[u8]) -> Option<Vec<u8>> {
     Some(sequence(&[fields.strip_prefix(VERSION_3)?]))
 }
 
-/// The contents of the DER sequence at the front, and what follows it.
+/// Splits `bytes` into the contents of the leading DER sequence and the rest.
 fn split_sequence(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = match bytes {
         [SEQUENCE, short @ 0..=0x7f, rest @ ..] => ([0, *short], rest),

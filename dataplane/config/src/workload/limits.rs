@@ -1,4 +1,4 @@
-//! Which rows of `workload_limits` a statement matches.
+//! Matches statements against the rows of `workload_limits`.
 
 use std::fmt;
 
@@ -8,12 +8,12 @@ use super::{Class, Limit, OverAction, Tenant, WorkloadConfig};
 use crate::origin::Origin;
 
 impl WorkloadConfig {
-    /// Whether any statement may have to pass the gate.
+    /// Whether any limit, tenant or breaker exists, so that statements may need admission control.
     pub fn has_limits(&self) -> bool {
         !(self.limits.is_empty() && self.tenants.is_empty() && self.breakers.is_empty())
     }
 
-    /// Whether any statement of this class may have to pass the gate.
+    /// Whether statements of `class` may need admission control.
     pub fn concerns(&self, class: Class) -> bool {
         !self.tenants.is_empty()
             || self.is_watched(class)
@@ -51,7 +51,7 @@ impl WorkloadConfig {
             })
     }
 
-    /// What is the same for all statements of an origin.
+    /// Finds the tenant and the limits that can apply to any statement from `origin`.
     pub fn account(&self, origin: &Origin) -> Account {
         let tenant = self.tenant_of(origin);
         let name = tenant.map(|position| &self.tenants[position].name);
@@ -70,24 +70,27 @@ impl WorkloadConfig {
     }
 }
 
-/// The rows that a user in a schema can match, by their positions.
+/// The tenant and the candidate limits of one user and schema, as positions in [`WorkloadConfig`].
 #[derive(Debug)]
 pub struct Account {
     tenant: Option<usize>,
-    /// The most specific first.
+    /// The most specific limit comes first.
     limits: Vec<usize>,
 }
 
-/// What limits tell statements apart by, beside their [`Account`].
+/// The properties of a statement that limits match on, besides its [`Account`].
 #[derive(Clone, Copy, Debug)]
 pub struct Criteria {
+    /// The statement's workload class.
     pub class: Class,
+    /// The hostgroup that the statement is routed to.
     pub hostgroup: HostgroupId,
+    /// The hash of the statement's digest text.
     pub digest: u64,
 }
 
 impl Account {
-    /// The position of a statement's tenant. A mirrored copy uses up nobody's allowance.
+    /// The position of a statement's tenant. A mirrored copy counts against no tenant.
     pub fn tenant_position(&self, class: Class) -> Option<usize> {
         self.tenant.filter(|_| class != Class::Mirror)
     }
@@ -121,7 +124,8 @@ impl Limit {
             && self.digest.is_none_or(|own| own == statement.digest)
     }
 
-    /// Whether it limits all of a class in a hostgroup, whoever sends it.
+    /// Whether the limit covers all statements of `class` in `hostgroup`, regardless of tenant,
+    /// user and digest.
     pub fn is_of_whole_class(&self, class: Class, hostgroup: HostgroupId) -> bool {
         self.class == Some(class)
             && self.hostgroup.is_none_or(|own| own == hostgroup)
@@ -139,7 +143,7 @@ impl Limit {
     }
 }
 
-/// Names the row by its criteria. No two rows have one name.
+/// Names the limit by its criteria, which are unique among the rows.
 impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quoted = |text: &str| format!("'{}'", text.replace('\'', "''"));

@@ -1,4 +1,4 @@
-//! The active rows of the four `workload_*` tables of one protocol, as a LOAD has checked them.
+//! Workload management settings: the validated active rows of the four `workload_*` tables.
 
 mod limits;
 mod tenants;
@@ -13,7 +13,7 @@ pub use quorumsql_wire::sql::WorkloadClass as Class;
 use crate::hostgroups::ReplicationPair;
 pub use limits::{Account, Criteria};
 
-/// One protocol's part of the module WORKLOAD.
+/// The workload routes, limits, tenants and breakers of one protocol.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct WorkloadConfig {
     /// `workload_routes`.
@@ -26,7 +26,8 @@ pub struct WorkloadConfig {
     pub breakers: Vec<Breaker>,
 }
 
-/// Sends a class from the hostgroup that rules or the user have chosen to another.
+/// A row of `workload_routes`: redirects one class of statements from the hostgroup that the rules
+/// or the user's default have chosen to another hostgroup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Route {
     /// `class`.
@@ -39,19 +40,19 @@ pub struct Route {
     pub fallback: Fallback,
 }
 
-/// What becomes of a routed statement while the destination has no usable server.
+/// The handling of a routed statement while the route's destination has no usable server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fallback {
-    /// It runs in the source hostgroup.
+    /// Run the statement in the source hostgroup.
     Source,
-    /// It fails at once.
+    /// Fail the statement at once.
     Error,
-    /// It waits for a server up to `connect_timeout_server_max`.
+    /// Wait for a server, up to `connect_timeout_server_max`.
     Wait,
 }
 
-/// One allowance that all matching statements share. A statement needs room in every row that it
-/// matches. A criterion of `None` matches all.
+/// A row of `workload_limits`: one allowance that all matching statements share. A statement needs
+/// capacity in every row that it matches. A criterion of `None` matches all statements.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Limit {
     /// `class`.
@@ -64,23 +65,23 @@ pub struct Limit {
     pub username: Option<Arc<str>>,
     /// `digest`.
     pub digest: Option<u64>,
-    /// How much runs and waits.
+    /// The limits on concurrency, rate and queueing.
     pub allowance: Allowance,
-    /// `max_connections_pct` if it is below 100: at most this share of the `max_connections` of
-    /// the servers of `hostgroup` runs at once. Without a hostgroup it has no effect.
+    /// `max_connections_pct`, if below 100: limits concurrency to this share of the
+    /// `max_connections` of the servers in `hostgroup`. Has no effect without a hostgroup.
     pub max_connections_pct: Option<u32>,
     /// `over_action`.
     pub over_action: OverAction,
-    /// `adaptive`: the number that runs at once follows their latency. Only for a row with a hostgroup.
+    /// `adaptive`: the concurrency limit adapts to the statements' latency. Requires a hostgroup.
     pub is_adaptive: bool,
 }
 
-/// How many statements run and wait.
+/// The concurrency, rate and queue limits of a limit row or a tenant.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Allowance {
-    /// `max_concurrency`; 0 = no limit.
+    /// `max_concurrency`; 0 means no limit.
     pub max_concurrency: u32,
-    /// `max_rps`; 0 = no limit. One second's worth may come at once.
+    /// `max_rps`; 0 means no limit. Allows a burst of one second's worth.
     pub max_rps: u32,
     /// `max_queue`.
     pub max_queue: u32,
@@ -102,57 +103,60 @@ impl Default for Allowance {
     }
 }
 
-/// For whom `max_concurrency` and `max_rps` hold.
+/// The scope of `max_concurrency` and `max_rps`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
-    /// Each node.
+    /// The values apply to each node separately.
     Node,
-    /// All nodes together: each takes the value divided by the number of live nodes, rounded up.
+    /// The values apply to the whole cluster: each node takes the value divided by the number of
+    /// live nodes, rounded up.
     Cluster,
 }
 
-/// What becomes of a statement for which a limit has no room.
+/// The handling of a statement that exceeds a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OverAction {
-    /// It waits.
+    /// Queue the statement.
     #[default]
     Queue,
-    /// It fails at once.
+    /// Fail the statement at once.
     Reject,
-    /// A read goes to `divert_hostgroup`, under that one's limits. Anything else waits.
+    /// Send a read to `divert_hostgroup`, whose own limits then apply. Queue any other statement.
     Divert(HostgroupId),
 }
 
-/// Names the tenant of sessions. The most specific matching row counts. Rows with one `name` share
-/// one allowance, and must agree in all but their patterns.
+/// A row of `workload_tenants`: assigns sessions to a tenant by user and schema. The most specific
+/// matching row wins. Rows with the same `name` share one allowance, and may differ only in their
+/// patterns.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tenant {
-    /// `username`; `*` stands for any text and `?` for any character. Empty matches all.
+    /// `username`; `*` matches any text and `?` any character. Empty matches all users.
     pub username: String,
-    /// `schemaname`, likewise. For PostgreSQL it is the database.
+    /// `schemaname`, a pattern like `username`. For PostgreSQL it matches the database.
     pub schemaname: String,
     /// `tenant`.
     pub name: Arc<str>,
-    /// `weight`, at least 1: its share of a limit for which several tenants wait.
+    /// `weight`, at least 1: the tenant's share of a limit that several tenants wait for.
     pub weight: u32,
-    /// `priority`: waiting statements of a higher one go first.
+    /// `priority`: queued statements of a tenant with a higher priority go first.
     pub priority: u32,
-    /// How much runs and waits.
+    /// The tenant's limits on concurrency, rate and queueing.
     pub allowance: Allowance,
-    /// `vector_enabled`: whether it may send statements of class `vector`.
+    /// `vector_enabled`: whether the tenant may send statements of class `vector`.
     pub vector_enabled: bool,
 }
 
-/// Watches OLTP, and sheds other classes when it suffers.
+/// A row of `workload_breakers`: a circuit breaker that sheds other classes when OLTP statements in
+/// the protected hostgroups slow down or fail.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Breaker {
     /// `breaker_id`.
     pub id: Arc<str>,
     /// `protected_hostgroups`.
     pub protected: Vec<HostgroupId>,
-    /// `classes`: what it sheds.
+    /// `classes`: the classes that the breaker sheds.
     pub classes: Vec<Class>,
-    /// `p99_limit_ms`; zero = `p99_factor` times the baseline.
+    /// `p99_limit_ms`; zero uses `p99_factor` times the baseline.
     pub p99_limit: Duration,
     /// `p99_factor`.
     pub p99_factor: f64,
@@ -181,7 +185,7 @@ pub struct Breaker {
 }
 
 impl Breaker {
-    /// The hostgroups that it watches: a writer stands for its readers, too.
+    /// The protected hostgroups, plus the reader hostgroup of each protected writer.
     #[must_use]
     pub fn protected_with_readers(&self, pairs: &[ReplicationPair]) -> BTreeSet<HostgroupId> {
         let pairs = pairs

@@ -1,11 +1,11 @@
-//! Which tenant a session belongs to.
+//! Assigns a session to a tenant by its user and schema.
 
 use super::{Tenant, WorkloadConfig};
 use crate::origin::Origin;
 
 impl WorkloadConfig {
-    /// The position of the most specific row of `tenants` that matches: an exact user goes before
-    /// an exact schema, and that before the pattern with the most literal characters.
+    /// The position of the most specific matching row of `tenants`. An exact user ranks first, then
+    /// an exact schema, then the patterns with the most literal characters.
     pub(crate) fn tenant_of(&self, origin: &Origin) -> Option<usize> {
         let rows = self.tenants.iter().enumerate();
         rows.filter(|(_, row)| row.matches(origin))
@@ -19,7 +19,8 @@ impl Tenant {
         matches(&self.username, &origin.user) && matches(&self.schemaname, &origin.schema)
     }
 
-    /// The patterns themselves come last, so that the order of the rows never decides.
+    /// The rank of the row. The patterns themselves break ties, so that the order of the rows never
+    /// decides.
     fn specificity(&self) -> impl Ord + '_ {
         let is_exact = |pattern: &str| !pattern.is_empty() && !pattern.contains(['*', '?']);
         let literals = |pattern: &str| pattern.chars().filter(|c| !"*?".contains(*c)).count();
@@ -29,8 +30,8 @@ impl Tenant {
     }
 }
 
-/// Whether `text` fits a pattern with `*` and `?`. Only the last `*` is ever tried again, so the
-/// time is at most the product of the lengths.
+/// Whether `text` matches a pattern with `*` and `?`. Only the last `*` backtracks, so the time is
+/// at most the product of the two lengths.
 fn matches(pattern: &str, text: &str) -> bool {
     if pattern.is_empty() {
         return true;
@@ -48,7 +49,7 @@ fn matches(pattern: &str, text: &str) -> bool {
             (Some(wanted), Some(found)) if wanted == '?' || wanted == found => continue,
             _ => {}
         }
-        // The star takes one more character.
+        // Backtrack: let the last `*` consume one more character.
         let Some((behind, rest)) = &mut star else {
             return false;
         };

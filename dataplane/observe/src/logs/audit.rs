@@ -1,4 +1,4 @@
-//! Records of the client audit log: who has logged in, who has failed to, and who has left.
+//! Records of the client audit log: logins, failed logins and disconnects.
 
 use quorumsql_config::Protocol;
 use quorumsql_io::Link;
@@ -6,37 +6,51 @@ use quorumsql_io::Link;
 use super::event::{timestamp, unix_micros};
 use super::json::Line;
 
-/// Most characters of a name or a reason: strangers choose them.
+/// The maximum length of a name or a reason in characters. Unauthenticated clients can choose these
+/// texts.
 const MAX_TEXT_CHARS: usize = 256;
 
-/// What a client has done.
+/// The kind of an audit record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AuditEvent {
+    /// A client has logged in.
     Connect,
+    /// A client's login was refused.
     ConnectRefused,
+    /// A COM_CHANGE_USER has succeeded.
     ChangeUser,
+    /// A COM_CHANGE_USER was refused.
     ChangeUserRefused,
-    /// It has changed its schema.
+    /// The client has changed its schema.
     InitDb,
-    /// It has said good-bye.
+    /// The client has sent its quit message.
     Quit,
-    /// Its connection has ended after so many microseconds.
+    /// The client's connection has closed. Holds its age in microseconds.
     Close(u64),
+    /// A client has logged in to an admin port.
     AdminConnect,
+    /// A login to an admin port was refused.
     AdminConnectRefused,
 }
 
-/// One line of the log.
+/// One record of the audit log.
 pub struct AuditRecord<'a> {
+    /// The client's protocol.
     pub protocol: Protocol,
+    /// The kind of record.
     pub event: AuditEvent,
+    /// The session's id.
     pub session: u32,
+    /// The user name that the client gave.
     pub user: &'a str,
+    /// The schema; for PostgreSQL, the database.
     pub schema: &'a str,
+    /// The client's address.
     pub client: String,
-    /// `None` for the admin ports.
+    /// The client's connection, for the proxy address and the TLS state; `None` for the admin
+    /// ports.
     pub link: Option<&'a Link>,
-    /// Why it was refused or closed; may be empty.
+    /// The reason why the client was refused or disconnected; may be empty.
     pub reason: &'a str,
 }
 
@@ -60,7 +74,7 @@ impl AuditRecord<'_> {
         format!("{who}_{what}")
     }
 
-    /// Appends it with the present time.
+    /// Appends the record to `out` as a JSON line, with the current time.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let (now, mut line) = (unix_micros(), Line::begin(out));
         line.plain("timestamp", now / 1000);

@@ -1,10 +1,10 @@
-//! Events in ProxySQL's binary format, and back.
+//! Encodes and decodes query events in ProxySQL's binary log format.
 //!
 //! ```text
 //! u64 length | u8 kind | session | user | schema | client | hostgroup | [server] | start | end
 //!   | [statement id] | rows affected | insert id | rows sent | digest | text
 //! ```
-//! Behind the kind, numbers and strings are length-encoded as in MySQL's protocol.
+//! After the kind, numbers and strings are length-encoded as in MySQL's protocol.
 
 use std::io::{self, BufRead, Read};
 
@@ -45,11 +45,11 @@ pub(super) fn encode(event: &QueryEvent, out: &mut Vec<u8>) {
     out[start - 8..start].copy_from_slice(&length.to_le_bytes());
 }
 
-/// Reads the next event; `None` = the file ends. It goes by the fields and not by the length, which
-/// ProxySQL writes one byte too large.
+/// Reads the next event, or returns `None` at the end of the file. Ignores the length prefix,
+/// because ProxySQL writes it one byte too large.
 ///
 /// # Errors
-/// The file is cut, or is no event log in this format.
+/// The file is truncated, or is not an event log in this format.
 pub fn read(file: &mut impl BufRead) -> io::Result<Option<QueryEvent>> {
     if file.fill_buf()?.is_empty() {
         return Ok(None);
@@ -86,8 +86,8 @@ pub fn read(file: &mut impl BufRead) -> io::Result<Option<QueryEvent>> {
     }))
 }
 
-/// An event as ProxySQL's reader prints it: one line of facts, then its text. Clients choose names
-/// and texts, so control characters that could command a terminal are escaped.
+/// Formats an event as ProxySQL's log reader does: one line of fields, then the statement. Clients
+/// choose the names and texts, so control characters that could affect a terminal are escaped.
 #[must_use]
 pub fn describe(event: &QueryEvent) -> String {
     let server = match &event.server {
@@ -143,7 +143,8 @@ fn number(file: &mut impl Read) -> io::Result<u64> {
     }
 }
 
-/// Memory grows with what is there, not with what the length says.
+/// Reads a length-encoded string. The buffer grows with the bytes read, so a corrupt length cannot
+/// exhaust memory.
 fn bytes(file: &mut impl Read) -> io::Result<Vec<u8>> {
     let (length, mut bytes) = (number(file)?, Vec::new());
     if file.take(length).read_to_end(&mut bytes)? as u64 == length {
@@ -157,7 +158,8 @@ fn text(file: &mut impl Read) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes(file)?).into_owned())
 }
 
-/// An event as a line of the JSON format. The binary format does not tell the protocol, so its kind has MySQL's name.
+/// Formats an event as a line of the JSON log. The binary format does not record the protocol, so
+/// the event kind gets MySQL's name.
 #[must_use]
 pub fn as_json(event: &QueryEvent) -> Vec<u8> {
     let mut line = Vec::new();

@@ -1,4 +1,4 @@
-//! A worker's records, until they are many or old enough to be handed over.
+//! Per-worker log buffers. A batch goes to its writer thread when it is large or old enough.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use super::writer::Batch;
 use super::{Logs, binary, json};
 use crate::stats::WorkerCells;
 
-/// Bytes of events that a worker collects within a tick before it takes the ring's lock.
+/// A worker moves its events to the shared ring at each tick, or earlier at this many bytes.
 const RING_BATCH_BYTES: usize = 256 << 10;
 
-/// Of [`WorkerLogs::log_trouble`], for each protocol.
+/// The rate limit of [`WorkerLogs::log_error_or_warnings`], for each protocol.
 const LINES_PER_SECOND: u32 = 50;
 
-/// What one worker has collected for one protocol.
+/// The records that one worker has buffered for one protocol.
 #[derive(Default)]
 struct LogBuffers {
-    /// By [`LogKind`], each with the tick at which it is due.
+    /// Indexed by [`LogKind`]. Each batch has the tick at which it must be flushed.
     batches: [Option<(Batch, u64)>; 3],
     for_ring: Vec<QueryEvent>,
     ring_bytes: usize,
@@ -43,7 +43,7 @@ pub struct WorkerLogs {
 }
 
 impl WorkerLogs {
-    /// For the worker that counts in `cells` and has this `ticker`.
+    /// Creates the log buffers of the worker that owns `cells` and `ticker`.
     #[must_use]
     pub fn new(
         shared: Arc<Logs>,
@@ -61,7 +61,7 @@ impl WorkerLogs {
         }
     }
 
-    /// Whether somebody reads the tail, for which statements are followed without any log.
+    /// Whether `ctl tail` has a reader. Statements are then traced even if no log is enabled.
     #[inline]
     pub fn is_tailed(&self) -> bool {
         self.shared.tail.is_read()
@@ -94,7 +94,7 @@ impl WorkerLogs {
         }
     }
 
-    /// Adds a statement to the slow log, unless that has had its share of this second.
+    /// Adds a statement to the slow log, or counts it as dropped if it exceeds `slowlog_rate`.
     pub(super) fn log_slow(
         &self,
         protocol: Protocol,
@@ -113,7 +113,7 @@ impl WorkerLogs {
         }
     }
 
-    /// Tells the node's own log of a statement's error or warnings.
+    /// Reports a statement's error or warnings in the node's own log.
     pub(super) fn log_trouble(
         &self,
         protocol: Protocol,
@@ -144,7 +144,8 @@ impl WorkerLogs {
         );
     }
 
-    /// Hands over what is due at `tick`; `u64::MAX` = everything.
+    /// Sends the batches that are due at `tick` to their writers, and the buffered events to the
+    /// ring. `u64::MAX` flushes everything.
     pub fn flush(&self, tick: u64) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let buffers = &mut *self.buffers[protocol.index()].borrow_mut();

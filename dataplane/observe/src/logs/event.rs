@@ -1,4 +1,4 @@
-//! A statement that has ended, as the logs tell it.
+//! The record of a finished statement, which the logs, spans and `ctl tail` share.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,10 +6,10 @@ use quorumsql_config::{HostgroupId, Protocol};
 use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 
-/// How a statement was sent. The numbers are ProxySQL's.
+/// The way in which a statement was sent. The discriminants are ProxySQL's event types.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum EventKind {
-    /// As text.
+    /// A statement was sent as plain text.
     #[default]
     Query = 0,
     /// A prepared statement was executed.
@@ -19,7 +19,7 @@ pub enum EventKind {
 }
 
 impl EventKind {
-    /// Its name in JSON.
+    /// The value of the `event` key in the JSON log.
     #[must_use]
     pub const fn name(self, protocol: Protocol) -> &'static str {
         match (protocol, self) {
@@ -40,7 +40,7 @@ pub struct EventError {
     pub number: u16,
     /// SQLSTATE.
     pub sqlstate: String,
-    /// Empty where it could quote a value that is not to be logged.
+    /// The error message. Empty if literals must not be logged, because a message can quote them.
     pub message: String,
 }
 
@@ -75,60 +75,61 @@ impl EventError {
     }
 }
 
-/// Where a statement's time went, in microseconds. The parts add up to its duration.
+/// The breakdown of a statement's duration, in microseconds. The parts add up to the duration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Times {
-    /// In this node, mostly waiting for a connection.
+    /// Time in the proxy, mostly waiting for a connection.
     pub queue: u64,
-    /// Opening a connection, and giving it the session's state.
+    /// Time to open a connection and to apply the session's state to it.
     pub connect: u64,
-    /// Waiting for the server's answer.
+    /// Time waiting for the server's response.
     pub server: u64,
-    /// Waiting for the client to read that answer.
+    /// Time waiting for the client to read the response.
     pub client: u64,
 }
 
-/// One statement.
+/// The log record of one finished statement.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QueryEvent {
-    /// How it was sent.
+    /// The way in which the statement was sent.
     pub kind: EventKind,
     /// The session's id.
     pub session: u32,
     /// The session's user.
     pub user: String,
-    /// Its schema or database.
+    /// The session's schema or database.
     pub schema: String,
-    /// The client, with its port.
+    /// The client's address and port.
     pub client: String,
-    /// The server that got it last; `None` = none did.
+    /// The hostgroup and server that the statement was last sent to; `None` if it reached no
+    /// server.
     pub server: Option<(HostgroupId, String)>,
-    /// Microseconds since 1970.
+    /// The start, in microseconds since the Unix epoch.
     pub start_time: u64,
-    /// Microseconds since 1970.
+    /// The end, in microseconds since the Unix epoch.
     pub end_time: u64,
     /// MySQL: the client's id of the prepared statement.
     pub statement_id: Option<u32>,
-    /// `None` = it is a read or a prepare, or has failed.
+    /// The affected rows; `None` for a read, a prepare or a failed statement.
     pub rows_affected: Option<u64>,
-    /// Rows that the client got.
+    /// The rows sent to the client.
     pub rows_sent: u64,
-    /// 0 = none.
+    /// The generated insert id, or 0.
     pub insert_id: u64,
-    /// The hash of its digest text.
+    /// The hash of the digest text.
     pub digest: u64,
-    /// Its text.
+    /// The statement text, or the digest text if literals must not be logged.
     pub text: Vec<u8>,
-    /// The values of its parameters, as a JSON array.
+    /// The bound parameter values, as a JSON array.
     pub parameters: Option<String>,
-    /// `None` = it has succeeded.
+    /// The error; `None` if the statement succeeded.
     pub error: Option<EventError>,
-    /// Where its time went.
+    /// The breakdown of the duration.
     pub times: Times,
 }
 
 impl QueryEvent {
-    /// About the memory that it takes.
+    /// The approximate memory use of the event, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let lengths = [
@@ -141,13 +142,13 @@ impl QueryEvent {
     }
 }
 
-/// Microseconds since 1970.
+/// The current time in microseconds since the Unix epoch.
 pub(super) fn unix_micros() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| since.as_micros() as u64)
 }
 
-/// `YYYY-MM-DD HH:MM:SS.uuuuuu` in UTC.
+/// Formats microseconds since the Unix epoch as `YYYY-MM-DD HH:MM:SS.uuuuuu` in UTC.
 #[must_use]
 pub fn timestamp(micros: u64) -> String {
     let (seconds, fraction) = (micros / 1_000_000, micros % 1_000_000);

@@ -1,4 +1,4 @@
-//! The numbered files of one log.
+//! The numbered files of one log: creation, rotation, and the check for free disk space.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -7,7 +7,8 @@ use std::path::Path;
 
 use quorumsql_config::logs::FileSettings;
 
-/// Logs leave so much of their disk free, or a tenth of a small one: the Raft log may be on it.
+/// Logs leave this many bytes of their disk free, or a tenth of a small disk, because the Raft log
+/// may be on the same disk.
 const RESERVE: u64 = 1 << 30;
 
 /// The file that is being written.
@@ -18,8 +19,8 @@ pub(super) struct LogFile {
 }
 
 impl LogFile {
-    /// Makes the file behind the highest number. It is always a new one, so no name and no link
-    /// can lead into a file that exists.
+    /// Creates the file with the next number. An existing file is never opened, so neither a chosen
+    /// name nor a symbolic link can make the log write into one.
     pub(super) fn create(directory: &Path, settings: &FileSettings) -> io::Result<Self> {
         let mut number = highest_number(directory, &settings.name)?;
         loop {
@@ -27,7 +28,8 @@ impl LogFile {
             let path = directory.join(format!("{}.{number:08}", settings.name));
             let mut options = OpenOptions::new();
             match options.append(true).create_new(true).mode(0o640).open(path) {
-                // The other process of a restart, or another log of the same name.
+                // The other process of a restart, or another log with the same name, took this
+                // number.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 file => {
                     return Ok(Self {
@@ -40,7 +42,8 @@ impl LogFile {
         }
     }
 
-    /// Whether records made under `settings` belong into it. Not if it is full or deleted.
+    /// Whether the file can take records with these `settings`: name and format match, and the file
+    /// is neither full nor deleted.
     pub(super) fn takes(&self, settings: &FileSettings) -> bool {
         self.settings.name == settings.name
             && self.settings.format == settings.format
@@ -48,11 +51,11 @@ impl LogFile {
             && self.file.metadata().is_ok_and(|file| file.nlink() > 0)
     }
 
-    /// Appends all records or none, so that a full disk leaves no half one.
+    /// Appends all records or none, so that a full disk leaves no partial record.
     pub(super) fn append(&mut self, records: &[u8]) -> io::Result<()> {
         if let Err(error) = self.file.write_all(records) {
             if self.file.set_len(self.length).is_err() {
-                // The next records go into another file.
+                // Mark the file as full, so that the next records start a new one.
                 self.length = u64::MAX;
             }
             return Err(error);
@@ -62,7 +65,7 @@ impl LogFile {
     }
 }
 
-/// Fails if `bytes` more would reach into the disk's reserve.
+/// Fails if writing `bytes` would leave less than the reserve free.
 pub(super) fn check_room(directory: &Path, bytes: usize) -> io::Result<()> {
     let disk = rustix::fs::statvfs(directory)?;
     let [size, free] =
@@ -77,12 +80,13 @@ pub(super) fn check_room(directory: &Path, bytes: usize) -> io::Result<()> {
     }
 }
 
-/// A file system without a limit tells a size of 0.
+/// A file system without a size limit reports a size of 0.
 pub(super) fn has_room(size: u64, free: u64, bytes: u64) -> bool {
     size == 0 || free >= RESERVE.min(size / 10) + bytes
 }
 
-/// Compressed files count too, so that a number is not given twice.
+/// The highest file number of the log `name`. Compressed files count too, so that no number is
+/// reused.
 fn highest_number(directory: &Path, name: &str) -> io::Result<u64> {
     let number_of = |file: &str| {
         let suffix = file.strip_prefix(name)?.strip_prefix('.')?;

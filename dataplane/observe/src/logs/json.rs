@@ -1,4 +1,4 @@
-//! Records as JSON lines, with ProxySQL's keys in its order.
+//! Encodes log records as JSON lines, with ProxySQL's keys in ProxySQL's order.
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -7,7 +7,8 @@ use quorumsql_config::Protocol;
 
 use super::event::{QueryEvent, timestamp};
 
-/// One line. Writing to memory does not fail.
+/// A builder for one JSON object on one line. It ignores write errors, because writing to a `Vec`
+/// cannot fail.
 pub(super) struct Line<'a> {
     out: &'a mut Vec<u8>,
     separator: char,
@@ -19,7 +20,7 @@ impl<'a> Line<'a> {
         Self { out, separator }
     }
 
-    /// A value that is JSON as it is displayed.
+    /// Adds a value whose `Display` output is valid JSON.
     pub(super) fn plain(&mut self, key: &str, value: impl Display) {
         let separator = std::mem::replace(&mut self.separator, ',');
         let _ = write!(self.out, "{separator}\"{key}\":{value}");
@@ -35,7 +36,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Appends an event; `with_times` adds where its time went.
+/// Appends an event. `with_times` adds the breakdown of its duration.
 pub(super) fn encode(event: &QueryEvent, protocol: Protocol, with_times: bool, out: &mut Vec<u8>) {
     let mut line = Line::begin(out);
     let hostgroup = event.server.as_ref().map(|(id, _)| i64::from(id.0));
@@ -69,7 +70,7 @@ pub(super) fn encode(event: &QueryEvent, protocol: Protocol, with_times: bool, o
     line.end();
 }
 
-/// The keys behind ProxySQL's.
+/// Appends the keys that ProxySQL does not have.
 fn append_own(event: &QueryEvent, with_times: bool, line: &mut Line<'_>) {
     if let Some(error) = &event.error {
         if error.number != 0 {

@@ -4,8 +4,11 @@
 //! session (trace) ─► QueryEvent ─► worker's buffers ─► queue ─► writer thread ─► NAME.00000001
 //!                                        └─► ring ─► DUMP EVENTSLOG
 //! ```
-//! A worker encodes its records and hands them over in batches. It never waits for a writer: what
-//! the queue or the disk does not take is dropped and counted.
+//! A worker encodes its records and queues them in batches. Each log in use has a bounded queue and
+//! a thread named `log-writer`. A worker never waits for that thread: records that do not fit into
+//! the queue or onto the disk are dropped and counted.
+//!
+//! The same statement traces feed OpenTelemetry spans ([`SpanSink`]) and `ctl tail` ([`tail`]).
 
 mod audit;
 pub mod binary;
@@ -43,35 +46,37 @@ pub use spans::{SpanSettings, StatementSpan, TraceParent};
 pub use trace::SessionLog;
 pub use trace::{Client, Phase, Statement, Trace};
 
-/// The logs of one protocol, as all workers share them.
+/// The logs of one protocol, shared by all workers.
 #[derive(Default)]
 pub struct ProtocolLogs {
-    /// By [`LogKind`].
+    /// Indexed by [`LogKind`].
     pub(crate) writers: [LogWriter; 3],
+    /// The most recent query events, for `DUMP EVENTSLOG`.
     pub ring: Mutex<EventRing>,
-    /// The rate of the slow log, for [`admits`].
+    /// The state of the slow log's rate limit; see [`within_rate`].
     slow_records: AtomicU64,
-    /// The same for the lines about statements in the node's own log.
+    /// The state of the rate limit for statement errors and warnings in the node's own log.
     lines: AtomicU64,
 }
 
 /// All logs of a node.
 #[derive(Default)]
 pub struct Logs {
-    /// Where the files are. Without it, all records are dropped.
+    /// The directory of the log files. Until it is set, all records are dropped.
     pub directory: Arc<OnceLock<PathBuf>>,
-    /// Where spans go. Without it, none are made.
+    /// The destination of spans. Until it is set, no spans are made.
     pub spans: OnceLock<SpanSink>,
     protocols: [ProtocolLogs; 2],
+    /// The readers of `ctl tail`.
     pub tail: tail::Tail,
 }
 
-/// Records of one log since the start.
+/// The number of records of one log since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct LogCounts {
-    /// Those that are in a file.
+    /// Records that were written to a file.
     pub written: u64,
-    /// Those that a slow or full disk has not taken, or that were beyond the slow log's rate.
+    /// Records that were lost to a slow or full disk, or to the slow log's rate limit.
     pub dropped: u64,
 }
 
@@ -84,22 +89,25 @@ pub struct LogStats {
     pub audit: LogCounts,
     /// The slow log.
     pub slow: LogCounts,
-    /// Events that wait for `DUMP EVENTSLOG`.
+    /// Events in the in-memory buffer that `DUMP EVENTSLOG` reads.
     pub buffered: u64,
     /// Events that newer ones have pushed out of that buffer.
     pub overwritten: u64,
 }
 
 impl Logs {
+    /// The logs of `protocol`.
     pub fn of(&self, protocol: Protocol) -> &ProtocolLogs {
         &self.protocols[protocol.index()]
     }
 
+    /// The writers of all logs of both protocols.
     pub fn writers(&self) -> impl Iterator<Item = &LogWriter> {
         self.protocols.iter().flat_map(|logs| &logs.writers)
     }
 
-    /// Closes the files that `settings` no longer name, and fits the ring to its size.
+    /// Applies new settings: closes the files of disabled logs, and trims the event ring to its
+    /// size.
     pub fn follow(&self, protocol: Protocol, settings: Option<&LogSettings>) {
         let logs = self.of(protocol);
         for kind in LogKind::ALL {
@@ -111,7 +119,7 @@ impl Logs {
         logs.ring.lock().trim(size);
     }
 
-    /// Writes a record for a thread that is no worker.
+    /// Queues one audit record without buffering, for a thread that is not a worker.
     pub fn audit(&self, file: &Arc<FileSettings>, record: &AuditRecord<'_>) {
         let mut batch = writer::Batch::new(file);
         record.encode(&mut batch.bytes);
@@ -126,6 +134,7 @@ impl ProtocolLogs {
         &self.writers[kind as usize]
     }
 
+    /// The current counters of these logs.
     pub fn stats(&self) -> LogStats {
         let ring = self.ring.lock();
         LogStats {
@@ -138,8 +147,9 @@ impl ProtocolLogs {
     }
 }
 
-/// Counts one more in `second`, unless that has had `rate`. `counter` has the last second that was
-/// counted, and in its low half how often.
+/// A rate limiter: counts one event and returns `true`, unless `second` has had `rate` events.
+/// `counter` holds the latest second in its high 32 bits, and that second's count in its low 32
+/// bits.
 fn admits(counter: &AtomicU64, second: u64, rate: u32) -> bool {
     let count_one = |state: u64| {
         let state = state.max(second << 32);

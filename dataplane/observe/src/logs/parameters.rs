@@ -4,17 +4,17 @@ use std::fmt::Write as _;
 
 use quorumsql_wire::mysql::params::Value;
 
-/// Most bytes of one value.
+/// A value is truncated to this many bytes.
 const MAX_VALUE: usize = 1024;
-/// Bytes of the array behind which further values are left out.
+/// Once the array has this many bytes, further values are omitted.
 const MAX_ARRAY: usize = 64 << 10;
 
-/// An array that is being built.
+/// A builder for the JSON array of a statement's parameter values.
 #[derive(Default)]
 pub struct Parameters(String);
 
 impl Parameters {
-    /// Adds a text; bytes that are no UTF-8 are written in hexadecimal.
+    /// Adds a text value. A value that is not valid UTF-8 is written in hexadecimal.
     pub fn text(&mut self, value: &[u8]) {
         let start = &value[..value.len().min(MAX_VALUE)];
         let is_cut = start.len() < value.len();
@@ -24,6 +24,7 @@ impl Parameters {
         }
     }
 
+    /// Adds a binary value, in hexadecimal.
     pub fn binary(&mut self, value: &[u8]) {
         let mut digits = String::from("0x");
         for byte in value.iter().take(MAX_VALUE) {
@@ -32,10 +33,12 @@ impl Parameters {
         self.add(Some(&digits), value.len() > MAX_VALUE);
     }
 
+    /// Adds a NULL.
     pub fn null(&mut self) {
         self.add(None, false);
     }
 
+    /// Adds a value of MySQL's binary protocol, formatted as text.
     pub fn mysql(&mut self, value: Value<'_>) {
         let text = match value {
             Value::Null => return self.null(),
@@ -80,7 +83,7 @@ impl Parameters {
         }
     }
 
-    /// `None` = there are no values.
+    /// Returns the JSON array, or `None` if no value was added.
     pub fn finish(self) -> Option<String> {
         (!self.0.is_empty()).then(|| self.0 + "]")
     }

@@ -1,13 +1,13 @@
-//! The newest events, in memory.
+//! The in-memory buffer of the most recent query events, which `DUMP EVENTSLOG` reads.
 
 use std::collections::VecDeque;
 
 use super::QueryEvent;
 
-/// Most bytes of events in one place, whatever number its variable allows.
+/// The memory limit of one buffer of events, regardless of the number that its variable allows.
 pub const MAX_EVENT_BYTES: usize = 64 << 20;
 
-/// Events from the oldest to the newest.
+/// A bounded queue of query events, oldest first.
 #[derive(Debug, Default)]
 pub struct EventRing {
     events: VecDeque<QueryEvent>,
@@ -37,7 +37,7 @@ impl EventRing {
         }
     }
 
-    /// Removes all events.
+    /// Removes and returns all events.
     pub fn take(&mut self) -> Vec<QueryEvent> {
         self.bytes = 0;
         std::mem::take(&mut self.events).into()

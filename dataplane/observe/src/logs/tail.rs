@@ -1,7 +1,8 @@
-//! Statements as they end, for `ctl tail`.
+//! A live feed of finished statements, for `ctl tail`.
 //!
-//! A reader holds a lease that each of its calls renews, so one that has gone away costs nothing
-//! for long. Workers apply its filter, and take its lock only for a statement that they keep.
+//! A reader polls, and each poll renews its lease, so a reader that has gone away soon stops
+//! costing anything. Workers apply the reader's filter themselves, and lock its buffer only for a
+//! statement that they add to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -14,34 +15,34 @@ use quorumsql_config::{HostgroupId, Protocol};
 use super::QueryEvent;
 
 const MAX_READERS: usize = 8;
-/// Statements that wait for one reader.
+/// The maximum number of statements that are buffered for one reader.
 const MAX_WAITING: usize = 2_000;
-/// Of each digest text.
+/// Digest texts in the feed are truncated to this many bytes.
 pub const MAX_TEXT_BYTES: usize = 512;
 const LEASE_MICROS: u64 = 10_000_000;
 
-/// The statements that a reader wants. What is `None` or empty matches all.
+/// Selects the statements that a reader wants. A field that is `None` or empty matches all.
 #[derive(Clone, Debug, Default)]
 pub struct TailFilter {
-    /// Of the session.
+    /// The session's protocol.
     pub protocol: Option<Protocol>,
     /// The session's user.
     pub user: String,
-    /// Its schema or database.
+    /// The session's schema or database.
     pub schema: String,
-    /// Where the statement was sent last.
+    /// The hostgroup that the statement was last sent to.
     pub hostgroup: Option<HostgroupId>,
-    /// The hash of its digest text.
+    /// The hash of the digest text.
     pub digest: Option<u64>,
-    /// A part of its digest text, in any case.
+    /// A substring of the digest text, ignoring case.
     pub text: String,
-    /// Least duration.
+    /// The minimum duration, in microseconds.
     pub min_micros: u64,
-    /// Only those that have failed.
+    /// Match only failed statements.
     pub errors_only: bool,
 }
 
-/// What a filter looks at.
+/// The properties of a finished statement that a [`TailFilter`] matches on.
 pub(super) struct Ended<'a> {
     pub(super) protocol: Protocol,
     pub(super) origin: &'a Origin,
@@ -68,16 +69,16 @@ impl TailFilter {
     }
 }
 
-/// What a reader gets by one call.
+/// The result of one poll of the feed.
 #[derive(Debug, Default)]
 pub struct TailEvents {
-    /// With digest texts, and without the messages of errors.
+    /// The matching statements, with digest texts and without error messages.
     pub events: Vec<(Protocol, QueryEvent)>,
-    /// Those that had no room.
+    /// The number of matching statements that did not fit into the reader's buffer.
     pub dropped: u64,
 }
 
-/// A further reader is refused.
+/// The node already has the maximum number of readers.
 #[derive(Debug, thiserror::Error)]
 #[error("it has {MAX_READERS} readers of the tail already")]
 pub struct TooManyReaders;
@@ -86,28 +87,29 @@ struct Reader {
     id: u64,
     filter: TailFilter,
     lease_end: AtomicU64,
-    /// Statements since the last call, kept or not.
+    /// The number of matching statements since the last poll, including the dropped ones.
     matched: AtomicUsize,
     waiting: Mutex<Vec<(Protocol, QueryEvent)>>,
 }
 
-/// The readers of a node. Times are microseconds of one clock.
+/// The `ctl tail` readers of a node. All `now` arguments are microseconds on the same clock.
 #[derive(Default)]
 pub struct Tail {
     is_read: AtomicBool,
     readers: ArcSwap<Vec<Arc<Reader>>>,
-    /// Held while the two above are changed.
+    /// Serialises updates of `is_read` and `readers`.
     changing: Mutex<()>,
 }
 
 impl Tail {
-    /// Whether statements must be followed for it.
+    /// Whether there is a reader, so that sessions must trace their statements.
     #[inline]
     pub(crate) fn is_read(&self) -> bool {
         self.is_read.load(Relaxed)
     }
 
-    /// Takes what waits for a reader, and makes the reader if it is new.
+    /// Takes the buffered statements of reader `id` and renews its lease. An unknown `id` registers
+    /// a new reader with `filter`.
     pub fn read(
         &self,
         id: u64,
@@ -137,7 +139,7 @@ impl Tail {
         })
     }
 
-    /// Gives a statement to the readers that want it.
+    /// Adds a statement to the buffer of each reader whose filter matches.
     pub(super) fn offer(&self, ended: &Ended<'_>, now: u64, event: impl Fn() -> QueryEvent) {
         for reader in self.readers.load().iter() {
             if reader.lease_end.load(Relaxed) < now {
@@ -153,7 +155,7 @@ impl Tail {
         }
     }
 
-    /// Runs `change` on the readers whose lease holds; the others end.
+    /// Removes the readers whose lease has expired, and runs `change` on the rest.
     fn change<T>(&self, now: u64, change: impl FnOnce(&mut Vec<Arc<Reader>>) -> T) -> T {
         let _changing = self.changing.lock();
         let mut readers = Vec::clone(&self.readers.load());

@@ -1,4 +1,4 @@
-//! The queue and the thread of one log. Only that thread ever waits for the disk.
+//! The bounded queue and the `log-writer` thread of one log. Only that thread waits for the disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,13 +13,13 @@ use tokio::sync::oneshot;
 use super::LogCounts;
 use super::files::{LogFile, check_room};
 
-/// Most bytes and batches that wait for the disk.
+/// The limits of the queue, in bytes and in batches.
 pub(super) const MAX_QUEUED_BYTES: usize = 64 << 20;
 const MAX_QUEUED_BATCHES: usize = 16_384;
-/// Time between two log lines about records that cannot be written.
+/// The minimum time between two error messages about failed writes.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
-/// Whole records for one file.
+/// Complete encoded records for one log file.
 pub(super) struct Batch {
     pub(super) file: Arc<FileSettings>,
     pub(super) bytes: Vec<u8>,
@@ -38,7 +38,7 @@ impl Batch {
 
 pub(super) enum Job {
     Write(Batch),
-    /// The sender is told when all before it is written.
+    /// Closes the file, and signals the sender once all earlier batches are written.
     Close(oneshot::Sender<()>),
 }
 
@@ -49,7 +49,8 @@ struct Counters {
     dropped: AtomicU64,
 }
 
-/// One log, as workers see it. Its thread starts with the first record, and ends with it.
+/// The sending side of one log. The writer thread starts with the first record, and ends when this
+/// value is dropped.
 #[derive(Default)]
 pub struct LogWriter {
     pub(super) queue: OnceLock<SyncSender<Job>>,
@@ -57,7 +58,7 @@ pub struct LogWriter {
 }
 
 impl LogWriter {
-    /// Queues a batch, or drops it. Never waits.
+    /// Queues a batch, or drops it if the queue is full. Never blocks.
     pub(super) fn send(&self, directory: &Arc<OnceLock<PathBuf>>, batch: Batch) {
         let queue = self.queue.get_or_init(|| self.start(directory));
         let (bytes, records) = (batch.bytes.len(), batch.records);
@@ -73,14 +74,17 @@ impl LogWriter {
         self.counters.dropped.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// Has the file closed behind what is queued; the next record begins a new one. `None` = there
-    /// is no file. The receiver fails if the queue is full.
+    /// Closes the file after the queued records are written; the next record starts a new file.
+    ///
+    /// The returned receiver completes when the file is closed, and fails if the queue was full.
+    /// Returns `None` if the writer thread has never started.
     pub fn close_file(&self) -> Option<oneshot::Receiver<()>> {
         let (tell, told) = oneshot::channel();
         let _is_queued = self.queue.get()?.try_send(Job::Close(tell));
         Some(told)
     }
 
+    /// Whether no record waits to be written.
     pub fn is_idle(&self) -> bool {
         self.counters.queued_bytes.load(Ordering::Relaxed) == 0
     }
@@ -113,7 +117,7 @@ struct WriterThread {
     directory: Arc<OnceLock<PathBuf>>,
     counters: Arc<Counters>,
     file: Option<LogFile>,
-    /// When a failure was logged last.
+    /// The time of the last error message about a failed write.
     told: Option<Instant>,
 }
 

@@ -1,4 +1,5 @@
-//! What is kept of an answer in order to compare it: never its rows.
+//! Summaries of responses, for comparing a mirrored copy with its original. Rows are hashed and
+//! never stored.
 
 use std::fmt;
 
@@ -8,22 +9,24 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::stats::digests::RowCounts;
 use crate::stats::recent::excerpt;
 
-/// The summary of a whole answer.
+/// The summary of a complete response.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Answer {
-    /// MySQL's number or PostgreSQL's SQLSTATE, and the message.
+    /// The error code (MySQL's number or PostgreSQL's SQLSTATE) and the message.
     pub error: Option<(String, String)>,
+    /// The rows affected and returned.
     pub rows: RowCounts,
-    /// Of its rows, in whatever order they came. `None` = it is not to be compared.
+    /// A checksum of the rows that ignores their order; `None` if the response is not compared.
     pub checksum: Option<u64>,
     pub(crate) micros: u64,
 }
 
-/// The summary of an answer that is still coming.
+/// Builds an [`Answer`] while a response is arriving.
 #[derive(Debug)]
 pub struct Tally {
     started: u64,
     error: Option<(String, String)>,
+    /// The rows affected and returned so far.
     pub rows: RowCounts,
     checksum: Option<Box<Checksum>>,
 }
@@ -32,12 +35,13 @@ pub struct Tally {
 #[derive(Default)]
 struct Checksum {
     sum: u64,
-    /// Of the row that has begun, if `is_in_row`.
+    /// The hash of the current row, if `is_in_row`.
     row: Xxh3Default,
     is_in_row: bool,
 }
 
 impl Tally {
+    /// Starts a summary and its clock. Rows are hashed only if `compares` is set.
     pub fn new(compares: bool) -> Self {
         Self {
             started: micros(),
@@ -47,25 +51,28 @@ impl Tally {
         }
     }
 
-    /// The statement is sent now.
+    /// Restarts the clock. Called when the statement is sent.
     pub fn start_clock(&mut self) {
         self.started = micros();
     }
 
+    /// Whether rows are hashed for a comparison.
     pub fn compares(&self) -> bool {
         self.checksum.is_some()
     }
 
-    /// The answer has only a part of the rows, as that of a cursor.
+    /// Cancels the comparison, for a response that has only some of the rows, such as a cursor's.
     pub fn forgo_comparison(&mut self) {
         self.checksum = None;
     }
 
+    /// Records the response's error.
     pub fn note_error(&mut self, code: &dyn fmt::Display, message: &str) {
         self.error = Some((code.to_string(), excerpt(message.as_bytes())));
     }
 
-    /// A message of the answer begins.
+    /// Starts the next protocol message of the response, and completes the hash of the previous
+    /// row.
     pub fn begin_message(&mut self, is_row: bool) {
         let Some(checksum) = &mut self.checksum else {
             return;
@@ -76,13 +83,14 @@ impl Tally {
         }
     }
 
-    /// More of that message's body.
+    /// Adds bytes of the current message's body. Only rows are hashed.
     pub fn add_bytes(&mut self, bytes: &[u8]) {
         if let Some(checksum) = self.checksum.as_mut().filter(|sum| sum.is_in_row) {
             checksum.row.update(bytes);
         }
     }
 
+    /// Stops the clock and returns the summary.
     pub fn finish(mut self) -> Answer {
         self.begin_message(false);
         Answer {

@@ -1,5 +1,5 @@
-//! What is recorded of a mirrored statement: its plan, a summary of both answers, and the report
-//! that compares them. `dataplane/src/mirror` runs the copies.
+//! The records of query mirroring: the plan for a statement's copy, summaries of both responses,
+//! and the report that compares them. The crate `quorumsql-dataplane` runs the copies.
 
 mod answer;
 mod report;
@@ -12,20 +12,23 @@ use crate::statement::KnownStatement;
 pub use answer::{Answer, Tally};
 pub use report::{MirrorKey, MirrorRow, Report, merge};
 
-/// The copy of a statement.
+/// The plan for the mirrored copy of a statement.
 #[derive(Debug)]
 pub struct MirrorPlan {
+    /// The hostgroup that the copy goes to.
     pub hostgroup: HostgroupId,
-    /// Its text and the scan of that, if the rules behind `mirror_flagOUT` have rewritten it.
+    /// The copy's text and scan, if the rules that start at `mirror_flagOUT` have rewritten it.
     pub rewritten: Option<(Vec<u8>, Rc<KnownStatement>)>,
-    /// `timeout` of its rules.
+    /// The `timeout` of the copy's rules, or else of the original's, in milliseconds.
     pub timeout: Option<u32>,
+    /// The copy may change data.
     pub may_write: bool,
-    /// The copy may write and is unchanged, so the routing guard checks its server.
+    /// The copy may write and has the original's text, so the routing guard checks its server to
+    /// keep the write from running twice.
     pub repeats_write: bool,
-    /// Its answer is compared with the original's.
+    /// The copy's response is compared with the original's.
     pub compares: bool,
-    /// Why it does not run.
+    /// The reason why the copy must not run, if any.
     pub skipped: Option<&'static str>,
 }
 
@@ -35,26 +38,30 @@ impl MirrorPlan {
         self.rewritten.as_ref().map_or(original, |(sql, _)| sql)
     }
 
-    /// The same of its scan.
+    /// The copy's scan, given the original's.
     pub fn facts_or<'a>(&'a self, original: &'a KnownStatement) -> &'a KnownStatement {
         self.rewritten.as_ref().map_or(original, |(_, facts)| facts)
     }
 }
 
-/// A statement that is running, and will be copied.
+/// The state of a running statement that will be mirrored once it is answered.
 #[derive(Debug)]
 pub struct Capture {
+    /// The plan for the copy.
     pub plan: Rc<MirrorPlan>,
+    /// The scan of the original.
     pub facts: Rc<KnownStatement>,
-    /// Of the original's answer.
+    /// The summary of the original's response so far.
     pub tally: Tally,
-    /// The messages of the copy, where they are not at hand at the original's end.
+    /// The encoded messages of the copy, if they cannot be built after the original has ended.
     pub messages: Vec<u8>,
 }
 
-/// Why a queued copy has no answer.
+/// The reason why a queued copy got no response.
 pub enum Unanswered {
+    /// The copy was deliberately not sent.
     Skipped(String),
+    /// The attempt to run the copy failed.
     Failed(String),
 }
 

@@ -1,4 +1,4 @@
-//! What has come of copies, by digest: `stats_*_mirror`.
+//! The results of mirrored copies by digest: `stats_*_mirror`.
 
 use std::collections::BTreeMap;
 
@@ -10,54 +10,55 @@ use super::{Answer, Unanswered};
 use crate::stats::ProtocolCells;
 use crate::stats::recent::{RecentRows, excerpt, unix_seconds};
 
-/// Seconds between two lines of a worker about copies that get no answer.
+/// The minimum number of seconds between a worker's warnings about skipped or failed copies.
 const LOG_INTERVAL: u64 = 60;
 
-/// By what copies are told apart.
+/// The key of a row of `stats_*_mirror`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MirrorKey {
-    /// Where the copies went.
+    /// The hostgroup that the copies went to.
     pub hostgroup: HostgroupId,
-    /// Schema; PostgreSQL: database.
+    /// The schema; for PostgreSQL, the database.
     pub schema: Box<str>,
-    /// User.
+    /// The session's user.
     pub user: Box<str>,
-    /// Digest of the original.
+    /// The digest of the original statement.
     pub digest: u64,
 }
 
-/// The copies of one digest.
+/// The counters of a row of `stats_*_mirror`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MirrorRow {
-    /// Digest text of the original.
+    /// The digest text of the original statement.
     pub text: String,
-    /// Copies that got an answer.
+    /// Copies that got a response.
     pub answered: u64,
-    /// Those whose answer was an error.
+    /// Copies whose response was an error.
     pub errors: u64,
-    /// Copies that got none.
+    /// Copies that failed without a response.
     pub failed: u64,
-    /// Answers that were compared with their original's.
+    /// Responses that were compared with the original's.
     pub compared: u64,
-    /// Those that differed in their error; else in their number of rows; else in the rows.
+    /// Mismatches by their first difference: the error code, the row counts, or the row contents.
     pub mismatches: [u64; 3],
-    /// Microseconds of the originals and of the copies, over the copies that were answered.
+    /// The total microseconds of the originals and of the copies, for answered copies only.
     pub sum_time: [u64; 2],
-    /// The longest of each.
+    /// The longest duration of an original and of a copy, in microseconds.
     pub max_time: [u64; 2],
-    /// Unix time and text of the last difference, error or failure.
+    /// The Unix time and description of the last mismatch, error or failure.
     pub last_problem: Option<(u64, String)>,
 }
 
-/// Those of one worker and protocol.
+/// The mirror results of one worker and protocol.
 #[derive(Debug)]
 pub struct Report {
+    /// The results by key.
     pub rows: RecentRows<MirrorKey, MirrorRow>,
-    /// Unix time.
+    /// The Unix time of the last warning about a skipped or failed copy.
     last_logged: u64,
 }
 
-/// In what two answers differ. The numbers are places in [`MirrorRow::mismatches`].
+/// The first difference between two responses. The discriminants index [`MirrorRow::mismatches`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Difference {
     Error = 0,
@@ -65,7 +66,8 @@ enum Difference {
     Checksum = 2,
 }
 
-/// Messages of errors change between versions, so only their codes count.
+/// Compares two responses. Errors are compared by code only, because messages differ between server
+/// versions.
 fn difference(original: &Answer, copy: &Answer) -> Option<Difference> {
     match (&original.error, &copy.error) {
         (Some((one, _)), Some((other, _))) if one == other => None,
@@ -108,7 +110,7 @@ impl MirrorRow {
 }
 
 impl Report {
-    /// The share of one of `workers`.
+    /// Creates one worker's report. The node's row limit is divided among `workers`.
     pub fn new(workers: usize) -> Self {
         Self {
             rows: RecentRows::new(workers),
@@ -163,7 +165,7 @@ impl Report {
     }
 }
 
-/// The rows of several workers as one table.
+/// Merges the rows of several workers by key.
 pub fn merge(rows: Vec<(MirrorKey, MirrorRow)>) -> BTreeMap<MirrorKey, MirrorRow> {
     let mut sums = BTreeMap::<_, MirrorRow>::new();
     for (key, row) in rows {

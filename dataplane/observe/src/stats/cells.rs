@@ -1,5 +1,5 @@
-//! The counters of one worker. Only the worker writes them, so adding is a load and a store, no locked instruction;
-//! other threads read them when statistics are asked for.
+//! The counters (cells) of one worker. Only the worker writes them, so an increment needs no atomic
+//! read-modify-write. Other threads read them when statistics are requested.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use super::ConnectionWaits;
 use super::commands::CommandCells;
 use super::errors::ServerErrors;
 
-/// What is counted of a protocol's sessions, said once: the cells of a worker, and their sums.
+/// Declares each session counter once, as a field of both [`ProtocolCells`] and [`SessionStats`].
 macro_rules! session_counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What one worker counts for one protocol.
+        /// One worker's session counters for one protocol.
         #[derive(Debug, Default)]
         pub struct ProtocolCells {
             $($(#[$doc])* pub $name: Counter,)*
@@ -39,13 +39,13 @@ session_counters! {
     created,
     /// Client connections that exist now.
     connected,
-    /// Client connections that ended without a good login or by an error.
+    /// Client connections that ended by an error or without a successful login.
     aborted,
     /// TLS handshakes with clients that succeeded.
     tls_handshakes,
     /// TLS handshakes with clients that failed.
     tls_failed,
-    /// Statements of clients.
+    /// Statements received from clients.
     queries,
     /// Statements that went to a server.
     forwarded,
@@ -57,29 +57,29 @@ session_counters! {
     strong_reads_on_writer,
     /// Reads that a reader refused and that ran again on the writer.
     refused_reads,
-    /// Statements that have looked into the query cache.
+    /// Lookups in the query cache.
     cache_gets,
-    /// Those that were answered from it.
+    /// Lookups that were answered from the cache.
     cache_hits,
-    /// Those that were answered by waiting for an equal statement.
+    /// Lookups that were answered by waiting for an identical running statement.
     cache_shared,
-    /// Those that went to a server.
+    /// Lookups that missed, so that the statement went to a server.
     cache_misses,
-    /// Results that were stored.
+    /// Results that were stored in the cache.
     cache_sets,
-    /// Results that were too large for that.
+    /// Results that were too large for the cache.
     cache_too_large,
     /// Bytes of the results that were stored.
     cache_bytes_in,
     /// Bytes of the results that the cache has answered with.
     cache_bytes_out,
-    /// Statements that the firewall does not list, and has let through.
+    /// Statements that are not on the whitelist, but that the firewall let through.
     firewall_detected,
-    /// Statements that it has refused.
+    /// Statements that the firewall refused.
     firewall_blocked,
     /// Mirrored copies that run now.
     mirror_running,
-    /// Those that wait.
+    /// Mirrored copies that are queued now.
     mirror_queued,
     /// Copies that a server has answered.
     mirror_answered,
@@ -95,7 +95,7 @@ session_counters! {
     bytes_recv,
     /// Bytes to clients.
     bytes_sent,
-    /// Statements for which no server connection could be had.
+    /// Statements that got no server connection.
     acquire_failed,
     /// Server connections that were idle when a session asked for one.
     acquired_at_once,
@@ -105,23 +105,23 @@ session_counters! {
     acquire_timeouts,
     /// Server connections that sessions have given back clean.
     released,
-    /// Server connections that sessions have closed instead.
+    /// Server connections that sessions have closed instead of releasing them.
     discarded,
     /// Sessions that were ended for `max_transaction_time`.
     long_transactions,
-    /// Statements whose server went out of service under them.
+    /// Statements that were interrupted because their server went out of service.
     cut_off,
-    /// Attempts to open a server connection that the throttle put off.
+    /// Attempts to open a server connection that the throttle delayed.
     throttled,
     /// Statements that took longer than `long_query_time`.
     slow,
-    /// Statements that have got a span.
+    /// Statements that were exported as spans.
     spanned,
-    /// Sampled statements that have got none because of the rate.
+    /// Sampled statements that got no span because of the rate limit.
     over_span_rate,
-    /// Microseconds that statements have waited for servers, while that is measured.
+    /// Microseconds spent waiting for servers, while `stats_time_backend_query` is on.
     server_micros,
-    /// Nanoseconds in the query rules, while that is measured.
+    /// Nanoseconds spent in the query rules, while `stats_time_query_processor` is on.
     rule_nanos,
     /// Statements that were refused because the session is tied to another hostgroup.
     locked,
@@ -129,13 +129,13 @@ session_counters! {
 pins,
 /// Logins with a wrong password or an unknown user.
     denied_password,
-    /// Logins beyond `max_connections`.
+    /// Logins refused by the global `max_connections`.
     denied_limit,
-    /// Logins beyond the user's `max_connections`.
+    /// Logins refused by the user's `max_connections`.
     denied_user_limit,
     /// Logins from an address that `client_host_error_counts` blocks.
     denied_host,
-    /// MySQL: errors that this node made for logged-in clients.
+    /// MySQL: errors that the proxy itself sent to logged-in clients.
     own_errors,
     /// MySQL: COM_STMT_PREPARE of clients.
     prepares,
@@ -147,7 +147,7 @@ pins,
     init_dbs,
     /// MySQL: SETs of `autocommit` by clients.
     autocommits,
-    /// MySQL: those of them that needed no server.
+    /// MySQL: SETs of `autocommit` that needed no server.
     autocommits_answered,
     /// MySQL: COMMITs that needed no server.
     commits_answered,
@@ -155,7 +155,7 @@ pins,
     rollbacks_answered,
     /// MySQL: SET NAMES of clients.
     set_names,
-    /// MySQL: SETs that tie their session to its connection.
+    /// MySQL: SETs that pin their session to its connection.
     untracked_sets,
     /// MySQL: locking reads with `autocommit` off.
     locking_reads,
@@ -173,19 +173,24 @@ pins,
     server_set_names,
     /// MySQL: server connections that a session has reset.
     resets,
-    /// MySQL: attempts to end a statement on a server.
+    /// MySQL: attempts to kill a statement on a server.
     killed_queries,
-    /// MySQL: attempts to end a connection on a server.
+    /// MySQL: attempts to kill a connection on a server.
     killed_connections,
 }
 
-/// What one worker counts for a server's row.
+/// One worker's counters for one server in one hostgroup.
 #[derive(Debug, Default)]
 pub struct RowCells {
+    /// Connections that sessions hold now.
     pub used: Counter,
+    /// Idle connections.
     pub free: Counter,
+    /// Connections that were opened.
     pub ok: Counter,
+    /// Failed attempts to open a connection.
     pub err: Counter,
+    /// The peak of `used`.
     pub max_used: Counter,
     /// Writes that wait for their answers now.
     pub writes_waiting: Counter,
@@ -205,10 +210,11 @@ pub struct RowCells {
 #[derive(Debug, Default)]
 pub struct WorkerCells {
     protocols: [ProtocolCells; 2],
+    /// Executions by command class, for each protocol.
     pub commands: [CommandCells; 2],
-    /// Locked by the worker when a server answers with an error, and by readers.
+    /// Server errors, for each protocol. The worker takes the lock only to record an error.
     pub errors: [Mutex<ServerErrors>; 2],
-    /// Locked by the worker when a statement has had to wait, and by readers.
+    /// Waits for a connection, for each protocol. The worker takes the lock only after a wait.
     pub waits: [Mutex<BTreeMap<HostgroupId, ConnectionWaits>>; 2],
     /// Session tasks that ended by a panic.
     pub panics: Counter,

@@ -1,4 +1,4 @@
-//! Statements by workload class and hostgroup. Each worker counts in cells of its own.
+//! Statement statistics by workload class and hostgroup. Each worker counts in its own cells.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,14 +10,14 @@ use quorumsql_types::{Counter, HostgroupId};
 
 use super::{Percentiles, WideHistogram};
 
-/// Most pairs of class and hostgroup that a worker tells apart, per protocol. A hint can name any
-/// hostgroup; further pairs are not counted.
+/// The maximum number of (class, hostgroup) pairs that a worker tracks per protocol. A hint can
+/// name any hostgroup, so the number needs a bound. Further pairs are not counted.
 const MAX_PAIRS: usize = 4096;
 
-/// What one class has done in one hostgroup. All but `queued` only grow.
+/// The statistics of one workload class in one hostgroup. All counters but `queued` are cumulative.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ClassRow {
-    /// The class.
+    /// The workload class.
     pub class: Class,
     /// The hostgroup.
     pub hostgroup: HostgroupId,
@@ -25,34 +25,40 @@ pub struct ClassRow {
     pub queued: u64,
     /// Statements that were admitted and have ended.
     pub queries: u64,
-    /// Those of them that a server has answered with an error.
+    /// Admitted statements that a server has answered with an error.
     pub errors: u64,
     /// Statements that a limit has refused, other than after their `queue_timeout_ms`.
     pub rejected: u64,
     /// Statements that a breaker has refused.
     pub shed: u64,
-    /// Statements that have waited for their `queue_timeout_ms`.
+    /// Statements that were refused after waiting for `queue_timeout_ms`.
     pub queue_timeouts: u64,
-    /// Statements that a limit has sent from here to its `divert_hostgroup`.
+    /// Statements that a limit has sent from this hostgroup to its `divert_hostgroup`.
     pub diverted: u64,
-    /// The times of `queries`, with their waits for admission.
+    /// The durations of `queries`, including their waits for admission.
     pub latency: Percentiles,
-    /// The sum of those times.
+    /// The sum of the durations, in microseconds.
     pub sum_micros: u64,
-    /// The waits for admission, of statements that have waited and were admitted.
+    /// The wait times of statements that were queued and then admitted.
     pub waits: Percentiles,
-    /// The sum of those waits.
+    /// The sum of the wait times, in microseconds.
     pub wait_micros: u64,
 }
 
 /// One worker's part of a [`ClassRow`].
 #[derive(Debug, Default)]
 pub struct ClassCells {
+    /// See [`ClassRow::queued`].
     pub queued: Counter,
+    /// See [`ClassRow::errors`].
     pub errors: Counter,
+    /// See [`ClassRow::rejected`].
     pub rejected: Counter,
+    /// See [`ClassRow::shed`].
     pub shed: Counter,
+    /// See [`ClassRow::queue_timeouts`].
     pub queue_timeouts: Counter,
+    /// See [`ClassRow::diverted`].
     pub diverted: Counter,
     sum_micros: Counter,
     latency: WideHistogram,
@@ -91,12 +97,13 @@ impl ClassCells {
 
 type Pair = (Class, HostgroupId);
 
-/// The cells of all workers. A worker locks it once for each pair.
+/// The class cells of all workers. A worker takes the lock only once per pair, to register its
+/// cells.
 #[derive(Debug, Default)]
 pub struct ClassRegistry(Mutex<Vec<(Pair, Arc<ClassCells>)>>);
 
 impl ClassRegistry {
-    /// Their sums, in the order of class and hostgroup.
+    /// Sums the cells of all workers into rows, sorted by class and hostgroup.
     pub fn rows(&self) -> Vec<ClassRow> {
         let mut rows = BTreeMap::new();
         let all = self.0.lock().clone();

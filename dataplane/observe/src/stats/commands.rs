@@ -1,4 +1,5 @@
-//! Statements by command class: `stats_*_commands_counters`. A digest is classified once, by its first words.
+//! Statement statistics by command class: `stats_*_commands_counters`. Each digest is classified
+//! once, by its first words.
 
 use std::sync::LazyLock;
 
@@ -15,13 +16,13 @@ const PGSQL: &str = "\
     UNKNOWN SELECT INSERT UPDATE DELETE MERGE TRUNCATE COPY CALL REFRESH_MATERIALIZED_VIEW IMPORT_FOREIGN_SCHEMA GRANT REVOKE \
     COMMENT NOTIFY LISTEN UNLISTEN LOCK CHECKPOINT REINDEX VACUUM ANALYZE EXPLAIN EXECUTE PREPARE DEALLOCATE FETCH MOVE SAVEPOINT \
     ROLLBACK_TO_SAVEPOINT RELEASE_SAVEPOINT BEGIN COMMIT ROLLBACK DECLARE_CURSOR CLOSE_CURSOR DISCARD SHOW SET RESET";
-/// Each has a class with CREATE, ALTER and DROP.
+/// PostgreSQL's object types. Each type has a CREATE, an ALTER and a DROP class.
 const PGSQL_OBJECTS: &str = "\
     TABLE INDEX VIEW MATERIALIZED_VIEW SEQUENCE SCHEMA FUNCTION PROCEDURE AGGREGATE OPERATOR TYPE DOMAIN TRIGGER RULE EXTENSION \
     POLICY ROLE USER DATABASE COLLATION TEXT_SEARCH_CONFIGURATION TEXT_SEARCH_DICTIONARY TEXT_SEARCH_TEMPLATE TEXT_SEARCH_PARSER \
     FOREIGN_TABLE FOREIGN_DATA_WRAPPER SERVER USER_MAPPING";
 
-/// The classes of each protocol; UNKNOWN is number 0.
+/// The class names of each protocol. Index 0 is UNKNOWN.
 static CLASSES: LazyLock<[Vec<String>; 2]> = LazyLock::new(|| {
     let definitions = PGSQL_OBJECTS
         .split(' ')
@@ -41,7 +42,8 @@ const BOUNDS: [u64; 11] = [
     100, 500, 1_000, 5_000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000, 10_000_000,
 ];
 
-/// One worker's counters by class: microseconds, and executions by bucket.
+/// One worker's counters for each command class: total microseconds, and executions by duration
+/// bucket.
 #[derive(Debug)]
 pub struct CommandCells(Box<[(Counter, [Counter; BOUNDS.len() + 1])]>);
 
@@ -56,7 +58,7 @@ impl Default for CommandCells {
 }
 
 impl CommandCells {
-    /// Counts one execution of a class of [`classify`]. Only the owning worker may call it.
+    /// Counts one execution. `class` comes from [`classify`]. Only the owning worker may call this.
     pub fn record(&self, class: u64, micros: u64) {
         let (time, buckets) = &self.0[class as usize];
         time.add(micros);
@@ -67,20 +69,20 @@ impl CommandCells {
 /// A row of `stats_*_commands_counters`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CommandRow {
-    /// The class.
+    /// The name of the command class.
     pub name: &'static str,
-    /// Time of all executions.
+    /// The total duration of all executions, in microseconds.
     pub micros: u64,
     /// Executions by duration, from `cnt_100us` to `cnt_INFs`.
     pub buckets: [u64; BOUNDS.len() + 1],
 }
 
 impl CommandRow {
-    /// The upper ends of all buckets but the last, in microseconds.
+    /// The inclusive upper bounds of all buckets but the last, in microseconds.
     pub const BOUNDS: [u64; BOUNDS.len()] = BOUNDS;
 }
 
-/// All classes, summed over the workers.
+/// Returns a row for each command class, summed over the workers.
 pub fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandRow> {
     let row = |(class, name): (usize, &'static String)| CommandRow {
         name,
@@ -99,12 +101,12 @@ pub fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandRow> {
         .collect()
 }
 
-/// The name of the class of a digest text.
+/// The name of a digest text's command class.
 pub(crate) fn name(protocol: Protocol, class: StatementClass, text: &[u8]) -> &'static str {
     &CLASSES[protocol.index()][classify(protocol, class, text) as usize]
 }
 
-/// The number of the class of a digest text.
+/// The index of a digest text's command class.
 #[cold]
 pub fn classify(protocol: Protocol, class: StatementClass, text: &[u8]) -> u64 {
     let start = String::from_utf8_lossy(&text[..text.len().min(256)]).to_ascii_uppercase();

@@ -1,8 +1,8 @@
-//! Statements by digest: `stats_mysql_query_digest` and its twin.
+//! Statement statistics by digest: `stats_mysql_query_digest` and `stats_pgsql_query_digest`.
 //!
-//! Each worker has a map of its own and counts without a lock; a reader asks every worker for its entries, which are shared
-//! pointers to cells with one writer, and adds them up. Taking the map away (`…_reset`, TRUNCATE) happens on the worker's
-//! thread between two statements, so that no count is lost or told twice.
+//! Each worker has its own map and counts without a lock. A reader asks every worker for shared
+//! pointers to its entries, and sums them. A reset (`…_reset`, TRUNCATE) runs on the worker's
+//! thread between two statements, so no execution is lost or reported twice.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,27 +18,27 @@ use super::histogram::{Histogram, Percentiles};
 use super::seqlock::SeqLock;
 use crate::stats::classes::ClassCells;
 
-/// Most entries of a node, per protocol.
+/// The maximum number of entries of a node, per protocol.
 const MAX_ENTRIES: usize = 10_000;
-/// Most bytes of a node's entries, per protocol.
+/// The memory limit of a node's entries, per protocol.
 const MAX_BYTES: usize = 64 << 20;
-/// The text under which entries that had to make room go on.
+/// The digest text of the entry that accumulates the counts of evicted entries.
 const OTHER: &[u8] = b"<other>";
 
-/// By what statements are told apart.
+/// The key of a row of `stats_*_query_digest`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DigestKey<'a> {
-    /// Where it ran; `None` = answered here.
+    /// The hostgroup that ran the statement; `None` if the proxy answered it.
     pub hostgroup: Option<HostgroupId>,
-    /// Schema; PostgreSQL: database.
+    /// The schema; for PostgreSQL, the database.
     pub schema: &'a str,
-    /// User.
+    /// The session's user.
     pub user: &'a str,
-    /// Client address; empty unless `query_digests_track_hostname`.
+    /// The client's address; empty unless `query_digests_track_hostname` is on.
     pub client: &'a str,
-    /// Hash of the text.
+    /// The hash of `text`.
     pub digest: u64,
-    /// Normalised text.
+    /// The digest text: the statement in normalised form.
     pub text: &'a [u8],
 }
 
@@ -60,25 +60,27 @@ impl DigestKey<'_> {
     }
 }
 
-/// Rows of one execution.
+/// The row counts of one execution.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RowCounts {
-    /// Affected.
+    /// Rows affected.
     pub affected: u64,
-    /// Returned.
+    /// Rows returned.
     pub sent: u64,
 }
 
-/// Where a statement is counted.
+/// The counters in which the executions of a statement are recorded.
 #[derive(Debug)]
 pub struct Counted {
+    /// The statement's digest entry.
     pub entry: Arc<DigestEntry>,
+    /// The statement's workload class.
     pub class: Class,
-    /// Those of its class; `None` = it was answered here.
+    /// The counters of the workload class; `None` if the proxy answered the statement.
     pub cells: Option<Arc<ClassCells>>,
 }
 
-/// The cells of one digest on one worker.
+/// One worker's counters for one [`DigestKey`].
 #[derive(Debug)]
 pub struct DigestEntry {
     hostgroup: Option<HostgroupId>,
@@ -87,20 +89,20 @@ pub struct DigestEntry {
     client: Box<str>,
     digest: u64,
     text: Box<[u8]>,
-    /// Its command class, set before its first execution is counted.
+    /// The index of the command class, set before the first execution is counted.
     pub command: Counter,
-    /// The workload class of its latest executions, by its position in [`Class::ALL`].
+    /// The workload class of the latest executions, as an index into [`Class::ALL`].
     pub workload: Counter,
     first_tick: u64,
     /// Guards the counters below, so that a row never shows half an execution.
     lock: SeqLock,
     last_tick: Counter,
-    /// Executions, their microseconds, rows affected and sent.
+    /// The totals of executions, microseconds, rows affected and rows sent.
     sums: [Counter; 4],
     min: Counter,
     max: Counter,
     histogram: Histogram,
-    /// No longer in the map: nothing more is counted here.
+    /// The entry has left the map, and must not count further executions.
     retired: AtomicBool,
 }
 
@@ -148,21 +150,23 @@ impl DigestEntry {
         }
     }
 
-    /// Whether a statement that ran on `hostgroup` may be counted here, with or without regard to the client.
+    /// Whether a cached pointer to this entry is still valid for a statement that ran on
+    /// `hostgroup`. `by_client` is the current `query_digests_track_hostname`.
     pub fn may_count(&self, hostgroup: Option<HostgroupId>, by_client: bool) -> bool {
         self.hostgroup == hostgroup
             && self.client.is_empty() != by_client
             && !self.retired.load(Ordering::Relaxed)
     }
 
-    /// Whether sessions of `origin` are counted here, if the client is regarded or [`Self::may_count`] says that it is not.
+    /// Whether the entry has the user and schema of `origin`, and its client address if the entry
+    /// tracks one. Check [`Self::may_count`] as well.
     pub fn is_of(&self, origin: &Origin) -> bool {
         self.schema == origin.schema
             && self.user == origin.user
             && (self.client.is_empty() || self.client == origin.client_addr)
     }
 
-    /// Whether nothing has been counted here.
+    /// Whether the entry has counted no execution yet.
     pub fn is_new(&self) -> bool {
         self.sums[0].get() == 0
     }
@@ -176,7 +180,8 @@ impl DigestEntry {
         });
     }
 
-    /// Takes over what `other` counted. `&mut` proves that no reader has this entry yet.
+    /// Adds the counts of `other`. Needs no lock, because `&mut` proves that no reader has this
+    /// entry yet.
     fn fold(&mut self, other: &Self) {
         self.add(
             other.last_tick.get(),
@@ -201,7 +206,7 @@ impl DigestEntry {
             .for_each(|(sum, more)| sum.add(more));
     }
 
-    /// As a row; `tick` is its worker's time now.
+    /// Takes a consistent snapshot of the entry. `tick` is the owning worker's current time.
     fn row(&self, tick: u64) -> DigestRow {
         self.lock.read(|| self.unlocked_row(tick))
     }
@@ -244,17 +249,18 @@ impl DigestEntry {
 
 type Entries = HashedMap<Arc<DigestEntry>>;
 
-/// The digests of one worker.
+/// The bounded digest map of one worker and protocol.
 #[derive(Debug)]
 pub struct Digests {
     entries: Entries,
+    /// The approximate memory use of all entries.
     pub bytes: usize,
     max_entries: usize,
     max_bytes: usize,
 }
 
 impl Digests {
-    /// The share of one of `workers`.
+    /// Creates one worker's map. The node's limits are divided among `workers`.
     pub fn new(workers: usize) -> Self {
         Self {
             entries: Entries::default(),
@@ -264,7 +270,7 @@ impl Digests {
         }
     }
 
-    /// The cells of `key`, made at its first statement. `tick` is the worker's time.
+    /// Returns the entry for `key`, and creates it if needed. `tick` is the worker's current time.
     #[cold]
     pub fn entry(&mut self, key: &DigestKey<'_>, tick: u64) -> Arc<DigestEntry> {
         let hash = key.hash();
@@ -284,7 +290,8 @@ impl Digests {
         entry
     }
 
-    /// The entry of a key, or the slot that is free for it: keys of one hash take the slots behind it.
+    /// Returns the entry for `key`, or else the free slot for it. Colliding keys take the following
+    /// slots (linear probing).
     fn find(&self, hash: u64, key: &DigestKey<'_>) -> Result<&Arc<DigestEntry>, u64> {
         let mut slot = hash;
         while let Some(entry) = self.entries.get(&slot) {
@@ -301,17 +308,17 @@ impl Digests {
         self.entries.insert(slot, Arc::clone(entry));
     }
 
-    /// All entries, shared.
+    /// Returns shared pointers to all entries.
     pub fn list(&self) -> Vec<Arc<DigestEntry>> {
         self.entries.values().cloned().collect()
     }
 
-    /// All entries; the worker counts on from nothing.
+    /// Removes and returns all entries.
     pub fn take(&mut self) -> Vec<Arc<DigestEntry>> {
         self.take_until(u64::MAX)
     }
 
-    /// The entries that have not run since `tick`.
+    /// Removes and returns the entries that have not run after `tick`.
     pub fn take_until(&mut self, tick: u64) -> Vec<Arc<DigestEntry>> {
         let (taken, kept): (Vec<_>, _) = std::mem::take(&mut self.entries)
             .into_values()
@@ -323,7 +330,8 @@ impl Digests {
         taken
     }
 
-    /// Folds the twentieth that ran least and longest ago into one entry, so that sums stay right.
+    /// Evicts the twentieth of the entries with the fewest executions, least recently used first.
+    /// Their counts go to the `<other>` entry, so that totals stay correct.
     fn make_room(&mut self, tick: u64) {
         let key = DigestKey {
             hostgroup: None,
@@ -333,8 +341,8 @@ impl Digests {
             digest: 0,
             text: OTHER,
         };
-        // Always a new entry: a reader that holds the old one also holds the entries that are
-        // folded now, and would count their executions twice.
+        // Always create a new `<other>` entry. A reader that holds the old one also holds the
+        // entries that are evicted now, and would count their executions twice.
         let mut other = DigestEntry::new(&key, tick);
         if let Ok(old) = self.find(key.hash(), &key) {
             other = DigestEntry::new(&key, old.first_tick);
@@ -368,41 +376,42 @@ impl Digests {
 /// A row of `stats_*_query_digest`, summed over the workers.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DigestRow {
-    /// Where it ran; `None` = answered here.
+    /// The hostgroup that ran the statement; `None` if the proxy answered it.
     pub hostgroup: Option<HostgroupId>,
-    /// Schema; PostgreSQL: database.
+    /// The schema; for PostgreSQL, the database.
     pub schema: String,
-    /// User.
+    /// The session's user.
     pub user: String,
-    /// Client address; empty unless `query_digests_track_hostname`.
+    /// The client's address; empty unless `query_digests_track_hostname` is on.
     pub client: String,
-    /// Hash of the text; 0 = the entry of those that had to make room.
+    /// The hash of `text`; 0 for the row `<other>`, which sums the evicted entries.
     pub digest: u64,
-    /// Normalised text.
+    /// The digest text: the statement in normalised form.
     pub text: Vec<u8>,
-    /// Executions.
+    /// The number of executions.
     pub count: u64,
     /// Seconds since the first execution.
     pub first_seen_ago: u64,
     /// Seconds since the last execution.
     pub last_seen_ago: u64,
-    /// Microseconds of all executions.
+    /// The total duration of all executions, in microseconds.
     pub sum_time: u64,
-    /// Microseconds of the shortest.
+    /// The duration of the shortest execution, in microseconds.
     pub min_time: u64,
-    /// Microseconds of the longest.
+    /// The duration of the longest execution, in microseconds.
     pub max_time: u64,
     /// Affected rows.
     pub rows_affected: u64,
     /// Rows returned.
     pub rows_sent: u64,
-    /// Durations, for percentiles.
+    /// The distribution of the durations.
     pub percentiles: Percentiles,
     /// The workload class of the latest executions.
     pub workload: Class,
 }
 
-/// The entries of several workers as rows, in the order of their keys; each worker with its own time in ticks.
+/// Sums the entries of several workers into rows, sorted by key. Each worker's entries come with
+/// its current tick.
 pub fn merge(workers: &[(Vec<Arc<DigestEntry>>, u64)]) -> Vec<DigestRow> {
     let entries = workers
         .iter()

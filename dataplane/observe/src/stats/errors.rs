@@ -1,42 +1,43 @@
-//! Errors with which servers have answered (`stats_*_errors`), and connections that failed without
-//! one.
+//! Statistics of the errors that servers return (`stats_*_errors`), and of connections that failed
+//! without such an error.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use quorumsql_types::{HostgroupId, ServerAddress};
 
-/// Most rows, and most totals, of one worker and protocol. Clients can choose codes and schemas.
+/// The maximum size of each map of one worker and protocol. Clients can choose error codes and
+/// schemas, so the maps need a bound.
 const MAX_ROWS: usize = 1000;
-/// Characters that are kept of a message or a schema.
+/// Messages and schema names are truncated to this many characters.
 const MAX_TEXT: usize = 512;
 
-/// Which server gave which error.
+/// An error code, and the server that it came from.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ErrorSource {
     /// The hostgroup by which the server was chosen.
     pub hostgroup: HostgroupId,
-    /// The server.
+    /// The server's address.
     pub server: ServerAddress,
     /// MySQL's error number or PostgreSQL's SQLSTATE.
     pub code: String,
 }
 
-/// Source, user and schema.
+/// The key of a row of `stats_*_errors`: the source, the user and the schema.
 pub type ErrorKey = (ErrorSource, String, String);
 
 /// The occurrences of one error.
 #[derive(Clone, Debug)]
 pub struct ErrorRow {
-    /// How many.
+    /// The number of occurrences.
     pub count: u64,
-    /// Time of the first.
+    /// The time of the first occurrence.
     pub first_seen: SystemTime,
-    /// Time of the last.
+    /// The time of the last occurrence.
     pub last_seen: SystemTime,
-    /// Client address of the last.
+    /// The client address of the last occurrence.
     pub client: String,
-    /// Text of the last.
+    /// The error message of the last occurrence.
     pub message: String,
 }
 
@@ -57,14 +58,15 @@ impl ErrorRow {
 /// The errors of one worker and protocol.
 #[derive(Debug, Default)]
 pub struct ServerErrors {
-    /// Since the last reset. When it is full, the row that was seen longest ago makes room.
+    /// The errors since the last reset. A full map evicts the row that was seen least recently.
     pub rows: BTreeMap<ErrorKey, ErrorRow>,
-    /// Since the start. When it is full, new sources are left out.
+    /// The error counts since the process started. A full map ignores new sources.
     pub totals: BTreeMap<ErrorSource, u64>,
-    /// The same for connections that could not be opened, or were lost.
+    /// Like `totals`, for connections that could not be opened or were lost.
     pub failures: BTreeMap<ErrorSource, u64>,
 }
 
+/// Counts one occurrence of `source`, unless `totals` is full and `source` is new.
 pub fn count(totals: &mut BTreeMap<ErrorSource, u64>, source: ErrorSource) {
     if totals.len() < MAX_ROWS || totals.contains_key(&source) {
         *totals.entry(source).or_default() += 1;
@@ -72,6 +74,7 @@ pub fn count(totals: &mut BTreeMap<ErrorSource, u64>, source: ErrorSource) {
 }
 
 impl ServerErrors {
+    /// Records an error that a server has returned.
     pub fn note(
         &mut self,
         source: ErrorSource,

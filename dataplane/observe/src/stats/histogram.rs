@@ -1,13 +1,15 @@
-//! Durations in log-linear cells: four per power of two, so that a percentile is off by at most an eighth. One writing thread, as for every counter of a worker.
+//! Log-linear histograms of durations. Four buckets per power of two keep a percentile within an
+//! eighth of its true value. Like every counter of a worker, a histogram has one writing thread.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use quorumsql_types::Counter;
 
-/// Cells: 1 µs to 2^28 µs (four and a half minutes); what is longer counts in the last one.
+/// The buckets cover 1 µs to 2^29 µs (about nine minutes). Longer durations count in the last
+/// bucket.
 const CELLS: usize = 112;
 
-/// A histogram that one worker fills. 448 bytes.
+/// A compact histogram (448 bytes) whose 32-bit buckets saturate.
 #[derive(Debug)]
 pub(crate) struct Histogram([AtomicU32; CELLS]);
 
@@ -38,7 +40,7 @@ impl Histogram {
         }
     }
 
-    /// The counts now, summed with others of the same kind.
+    /// Adds the current counts to `sum`.
     pub(crate) fn add_to(&self, sum: &mut Percentiles) {
         for (total, cell) in sum.cells.iter_mut().zip(&self.0) {
             *total += u64::from(cell.load(Ordering::Relaxed));
@@ -46,7 +48,7 @@ impl Histogram {
     }
 }
 
-/// A histogram whose cells never fill up, so that two readings can be subtracted.
+/// A histogram with 64-bit buckets, which never saturate, so that two readings can be subtracted.
 #[derive(Debug)]
 pub(crate) struct WideHistogram([Counter; CELLS]);
 
@@ -63,7 +65,7 @@ impl WideHistogram {
         self.0[cell_of(micros)].add(1);
     }
 
-    /// The counts now, summed with others of the same kind.
+    /// Adds the current counts to `sum`.
     pub(crate) fn add_to(&self, sum: &mut Percentiles) {
         for (total, cell) in sum.cells.iter_mut().zip(&self.0) {
             *total += cell.get();
@@ -71,7 +73,7 @@ impl WideHistogram {
     }
 }
 
-/// Summed histograms, to read percentiles from.
+/// A snapshot of one or more duration histograms, from which percentiles are read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Percentiles {
     cells: Box<[u64]>,
@@ -97,7 +99,7 @@ impl Percentiles {
         self.cells.iter().sum()
     }
 
-    /// The number of durations up to `micros`, each taken as the middle of its cell.
+    /// The number of durations up to `micros`, each taken as the midpoint of its bucket.
     #[must_use]
     pub fn at_most(&self, micros: u64) -> u64 {
         let cells = self.cells.iter().enumerate();
@@ -105,7 +107,8 @@ impl Percentiles {
         below.map(|(_, count)| count).sum()
     }
 
-    /// The number and the sum of the same.
+    /// The number and the sum of the durations up to `micros`, each taken as the midpoint of its
+    /// bucket.
     #[must_use]
     pub fn sum_up_to(&self, micros: u64) -> (u64, u64) {
         let cells = self.cells.iter().enumerate();
@@ -114,7 +117,7 @@ impl Percentiles {
         (self.at_most(micros), sum)
     }
 
-    /// What was counted after an `earlier` reading.
+    /// The durations that were counted after the `earlier` snapshot.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let pairs = self.cells.iter().zip(&earlier.cells);
@@ -131,8 +134,8 @@ impl Percentiles {
             .for_each(|(sum, count)| *sum += count);
     }
 
-    /// The duration in microseconds that `per_mille` of 1000 did not exceed, as the middle of its cell: at most an eighth
-    /// off. 0 if nothing was counted.
+    /// A percentile in microseconds; `per_mille` is 990 for p99. The result is the midpoint of a
+    /// bucket, so it is off by at most an eighth. Returns 0 if nothing was counted.
     #[must_use]
     pub fn get(&self, per_mille: u64) -> u64 {
         let wanted = (self.count() * per_mille).div_ceil(1000).max(1);

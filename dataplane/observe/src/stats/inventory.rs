@@ -1,5 +1,5 @@
-//! What exists at this moment: sessions, idle server connections and prepared statements. No statement keeps these up to date; a worker
-//! looks at its sessions and pools when it is asked.
+//! Rows that list the current sessions, idle server connections and prepared statements. The query
+//! path does not maintain these lists: a worker inspects its sessions and pools on request.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,15 +10,14 @@ use quorumsql_io::{Endpoint, Link};
 use quorumsql_types::{HostgroupId, ServerAddress};
 use rustls::ProtocolVersion;
 
-/// Bytes that are shown of a statement.
 const MAX_TEXT: usize = 2048;
 
-/// A digest text as it is shown.
+/// Truncates a text for display in a statistics table.
 pub fn shown(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
 }
 
-/// The TLS version of a connection; empty = none.
+/// The TLS version of a connection; empty for plain text.
 pub fn tls_version(link: &Link) -> &'static str {
     match link.tls().and_then(|tls| tls.protocol_version()) {
         None => "",
@@ -27,64 +26,67 @@ pub fn tls_version(link: &Link) -> &'static str {
     }
 }
 
-/// What is known of a session even while it waits for a server connection.
+/// The part of a session's state that can be inspected even while the session waits for a server
+/// connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SessionSummary {
-    /// The hostgroup that it uses or waits for.
+    /// The hostgroup that the session uses or waits for.
     pub hostgroup: Option<HostgroupId>,
-    /// The class of the statement that a server runs for it.
+    /// The workload class of the statement that is running on a server.
     pub running: Option<quorumsql_config::workload::Class>,
     /// A transaction is open.
     pub in_transaction: bool,
-    /// Session state ties it to its server connection.
+    /// Session state pins the session to its server connection.
     pub is_pinned: bool,
-    /// Its prepared statements.
+    /// The number of the session's prepared statements.
     pub statements: u32,
 }
 
 /// A row of `stats_*_processlist`.
 #[derive(Clone, Debug, Default)]
 pub struct SessionRow {
-    /// Number of its worker.
+    /// The index of the session's worker.
     pub worker: usize,
-    /// Connection id.
+    /// The session's id.
     pub id: u32,
-    /// `None` = it has not logged in.
+    /// The session's user, schema and addresses; `None` before the login.
     pub origin: Option<Arc<Origin>>,
     /// The client's address.
     pub client: Endpoint,
-    /// Time since it connected.
+    /// The time since the client connected.
     pub age: Duration,
-    /// Its TLS version (PostgreSQL). Empty also while it waits for a server connection.
+    /// The client's TLS version (PostgreSQL). Empty for plain text, and while the session waits for
+    /// a server connection.
     pub tls: &'static str,
-    /// Its `application_name`, likewise.
+    /// The client's `application_name` (PostgreSQL). Empty while the session waits for a server
+    /// connection.
     pub application_name: String,
-    /// Hostgroup and transaction.
+    /// The session's hostgroup and transaction state.
     pub summary: SessionSummary,
-    /// The server connection that it holds.
+    /// The server connection that the session holds.
     pub server: Option<ConnectionEnds>,
-    /// What it does, in ProxySQL's words.
+    /// The session's activity, as ProxySQL names it.
     pub command: &'static str,
-    /// For how long.
+    /// The time spent in the current activity.
     pub time: Duration,
-    /// For how long it has held its server connection.
+    /// How long the session has held its server connection.
     pub held: Duration,
-    /// The age of its transaction.
+    /// The age of the open transaction.
     pub transaction_time: Option<Duration>,
     /// Digest text of the running statement.
     pub statement: Option<String>,
-    /// Why it keeps its connection, in ProxySQL's bits.
+    /// The reasons why the session keeps its connection, as ProxySQL's status bits.
     pub status_flags: Option<u32>,
-    /// The same in words, each with the digest that caused it.
+    /// The same reasons by name, each with the digest of the statement that caused it.
     pub pins: Vec<(&'static str, u64)>,
 }
 
-/// By what a server connection is found on its server.
+/// The addresses and id that identify a server connection on its server.
 #[derive(Clone, Debug)]
 pub struct ConnectionEnds {
-    /// The server.
+    /// The server's address.
     pub address: ServerAddress,
-    /// Our end.
+    /// The proxy's end of the socket.
     pub local: Endpoint,
     /// The server's thread id or process id.
     pub id: Option<u32>,
@@ -93,52 +95,53 @@ pub struct ConnectionEnds {
 /// A row of `stats_*_free_connections`.
 #[derive(Clone, Debug)]
 pub struct IdleRow {
-    /// File descriptor.
+    /// The socket's file descriptor.
     pub descriptor: i32,
-    /// The hostgroup on whose account it is.
+    /// The hostgroup that the connection counts against.
     pub hostgroup: HostgroupId,
-    /// Its ends.
+    /// The connection's addresses and id.
     pub ends: ConnectionEnds,
-    /// As whom it has logged in.
+    /// The user that the connection is logged in as.
     pub user: String,
     /// Schema or database.
     pub schema: String,
-    /// What ran after its login.
+    /// The `init_connect` that ran after the login.
     pub init_connect: Option<String>,
-    /// `None` = the server's default.
+    /// The connection's `time_zone`; `None` for the server's default.
     pub time_zone: Option<String>,
-    /// `None` = the server's default.
+    /// The connection's `sql_mode`; `None` for the server's default.
     pub sql_mode: Option<String>,
     /// MySQL's `autocommit`.
     pub autocommit: bool,
-    /// Time since its last use.
+    /// The time since the connection was last used.
     pub idle: Duration,
-    /// Time since it was opened.
+    /// The time since the connection was opened.
     pub age: Duration,
 }
 
 /// A statement that clients of one worker have prepared.
 #[derive(Clone, Debug, Default)]
 pub struct PreparedRow {
-    /// Whose it is.
+    /// The user that prepared the statement.
     pub user: String,
     /// Schema or database.
     pub schema: String,
-    /// Its digest.
+    /// The hash of the digest text.
     pub digest: u64,
-    /// Its digest text.
+    /// The digest text.
     pub text: String,
-    /// Columns of its result (MySQL).
+    /// The number of result columns (MySQL).
     pub columns: u16,
-    /// Parameters; PostgreSQL: those whose types the client has named.
+    /// The number of parameters. PostgreSQL counts only the parameters whose types the client gave.
     pub parameters: usize,
-    /// Handles that clients have.
+    /// The number of handles that clients hold.
     pub clients: u64,
-    /// Handles on server connections.
+    /// The number of handles on server connections.
     pub servers: u64,
 }
 
-/// Handles of prepared statements, by the hash of the pool key and the key of the statement.
+/// Counts the client and server handles of prepared statements, keyed by the hash of the pool key
+/// and the hash of the statement.
 #[derive(Debug, Default)]
 pub struct PreparedHandles {
     clients: HashMap<(u64, u64), PreparedRow>,
@@ -146,6 +149,7 @@ pub struct PreparedHandles {
 }
 
 impl PreparedHandles {
+    /// Counts one client handle. Calls `describe` for the first handle of a statement.
     pub fn add_client(
         &mut self,
         pool: u64,
@@ -158,10 +162,12 @@ impl PreparedHandles {
             .clients += 1;
     }
 
+    /// Counts the statements that are prepared on one server connection.
     pub fn add_server(&mut self, pool: u64, statements: impl Iterator<Item = u64>) {
         statements.for_each(|statement| *self.servers.entry((pool, statement)).or_default() += 1);
     }
 
+    /// Returns a row for each statement that a client holds.
     pub fn rows(self) -> Vec<PreparedRow> {
         self.clients
             .into_iter()
@@ -180,9 +186,9 @@ pub struct WorkerGauges {
     pub transactions: u64,
     /// Sessions that hold a server connection or wait for one.
     pub busy: u64,
-    /// Those of them that wait.
+    /// Sessions that wait for a server connection.
     pub waiting: u64,
-    /// Sessions that their state ties to a server connection.
+    /// Sessions that are pinned to a server connection.
     pub pinned: u64,
     /// Prepared statements of clients.
     pub statements: u64,

@@ -1,4 +1,7 @@
-//! Counters of the data plane: cells per worker, summed when they are read.
+//! The data plane's statistics. Each worker counts in its own cells, and readers sum them.
+//!
+//! Sessions and pooled connections are listed only on request ([`inventory`]). `node/stats` turns
+//! the sums into tables and metrics.
 
 mod cells;
 pub mod classes;
@@ -20,27 +23,28 @@ pub use errors::{ErrorKey, ErrorRow, ErrorSource};
 pub use histogram::Percentiles;
 pub(crate) use histogram::WideHistogram;
 
-/// The statements of a hostgroup that found no idle connection, and opened one or waited.
+/// The waits of a hostgroup's statements that found no idle connection, and so opened one or
+/// queued.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectionWaits {
-    /// How long that took.
+    /// The distribution of the wait times.
     pub times: Percentiles,
-    /// The sum of those times.
+    /// The sum of the wait times, in microseconds.
     pub sum_micros: u64,
-    /// Those that got none.
+    /// Statements that got no connection.
     pub failed: u64,
 }
 
 /// A row of `stats_*_connection_pool`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PoolRow {
-    /// Which data plane.
+    /// The server's protocol.
     pub protocol: Protocol,
     /// The server's hostgroup.
     pub hostgroup: HostgroupId,
-    /// The server.
+    /// The server's address.
     pub address: ServerAddress,
-    /// Its status, combined with shunning by this data plane.
+    /// The server's status, including shunning by this node.
     pub status: ServerStatus,
     /// Connections that sessions hold now.
     pub used: u64,
@@ -48,34 +52,36 @@ pub struct PoolRow {
     pub free: u64,
     /// Connections that were opened.
     pub ok: u64,
-    /// Attempts that failed.
+    /// Failed attempts to open a connection.
     pub err: u64,
-    /// Most connections used at once (sum of the workers' own maxima).
+    /// The peak number of connections in use, as the sum of the workers' own peaks.
     pub max_used: u64,
-    /// Statements that were sent to it.
+    /// Statements sent to the server.
     pub queries: u64,
-    /// Bytes sent to it.
+    /// Bytes sent to the server.
     pub bytes_sent: u64,
-    /// Bytes received from it.
+    /// Bytes received from the server.
     pub bytes_recv: u64,
-    /// Last monitor ping in microseconds; 0 = unknown.
+    /// The monitor's last ping time in microseconds; 0 if unknown.
     pub latency_us: u64,
 }
 
-/// All counters of the data plane at one moment (not one instant: workers go on while they are summed).
+/// A snapshot of the data plane's counters. It is not atomic: workers keep counting while their
+/// cells are summed.
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
-    /// MySQL's and PostgreSQL's rules in evaluation order.
+    /// The hit counters of MySQL's and PostgreSQL's rules, in evaluation order.
     pub rules: [Vec<RuleHits>; 2],
     /// Rows of the connection pools, both protocols.
     pub pool: Vec<PoolRow>,
-    /// Rows that have left the configuration. Totals include them, so that they do not fall when a server moves.
+    /// Pool rows that are no longer configured. Totals include them, so that totals do not fall
+    /// when a server moves.
     pub former_pool: Vec<PoolRow>,
-    /// MySQL's and PostgreSQL's sessions.
+    /// The session counters of MySQL and PostgreSQL.
     pub sessions: [SessionStats; 2],
-    /// MySQL's and PostgreSQL's query cache.
+    /// The query cache sizes of MySQL and PostgreSQL.
     pub caches: [CacheStats; 2],
-    /// Sessions that each worker has.
+    /// The number of sessions on each worker.
     pub workers: Vec<usize>,
     /// Session tasks that ended by a panic.
     pub panics: u64,
@@ -94,6 +100,7 @@ impl Stats {
         &self.rules[protocol.index()]
     }
 
+    /// Adds one worker's session counters and panics to the totals.
     pub fn add_worker(&mut self, cells: &WorkerCells) {
         self.panics += cells.panics.get();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
@@ -102,12 +109,12 @@ impl Stats {
     }
 }
 
-/// What the cache of one protocol holds.
+/// The size of one protocol's query cache.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CacheStats {
-    /// Results now.
+    /// The number of cached results.
     pub entries: u64,
-    /// Their bytes, with keys and bookkeeping.
+    /// The memory that the results use, including keys and bookkeeping.
     pub bytes: u64,
     /// Results that have expired, or were replaced, evicted or flushed.
     pub purged: u64,

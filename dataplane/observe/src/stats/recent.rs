@@ -1,25 +1,25 @@
-//! A table of statistics whose keys come from clients, and which therefore forgets.
+//! A bounded statistics table, for keys that clients can choose freely.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::time::SystemTime;
 
-/// Most rows of a node's table.
+/// The maximum number of rows of one table, over all workers.
 const MAX_ROWS: usize = 10_000;
-/// Most bytes of a text in a row.
+/// Texts in a row are truncated to this many bytes.
 const MAX_TEXT: usize = 2048;
 
-/// One worker's rows. When it is full, the tenth that was used longest ago goes.
+/// One worker's rows. A full table evicts the least recently used tenth.
 #[derive(Debug)]
 pub struct RecentRows<K, V> {
-    /// Each with the number of its last use.
+    /// Each row has the value of `uses` at its last use.
     rows: HashMap<K, (u64, V)>,
     uses: u64,
     limit: usize,
 }
 
 impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
-    /// The share of one of `workers`.
+    /// Creates one worker's table. The node's row limit is divided among `workers`.
     pub fn new(workers: usize) -> Self {
         Self {
             rows: HashMap::new(),
@@ -28,7 +28,7 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
         }
     }
 
-    /// The row of `key`, made at its first use.
+    /// Returns the row for `key`, and creates it with `make` if needed.
     pub fn row(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
         if self.rows.len() >= self.limit && !self.rows.contains_key(&key) {
             let mut uses: Vec<_> = self.rows.values().map(|(used, _)| *used).collect();
@@ -41,7 +41,7 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
         row
     }
 
-    /// All rows; `take` empties the table.
+    /// Returns all rows. With `take`, also empties the table.
     pub fn list(&mut self, take: bool) -> Vec<(K, V)> {
         let copy = |(key, (_, row)): (&K, &(u64, V))| (key.clone(), row.clone());
         let rows = self.rows.iter().map(copy).collect();
@@ -52,11 +52,12 @@ impl<K: Clone + Eq + Hash, V: Clone> RecentRows<K, V> {
     }
 }
 
-/// A client's or a server's text, as a row keeps it.
+/// Truncates a text from a client or a server for storage in a row.
 pub fn excerpt(text: &[u8]) -> String {
     String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
 }
 
+/// The current time in seconds since the Unix epoch.
 pub fn unix_seconds() -> u64 {
     SystemTime::UNIX_EPOCH
         .elapsed()

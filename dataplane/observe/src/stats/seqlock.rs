@@ -1,8 +1,8 @@
-//! A sequence lock, for counters that make sense only together.
+//! A sequence lock, for counters that must be read as a consistent set.
 
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
-/// Lets any thread read several counters as of one instant. Their one writer never waits.
+/// Lets any thread take a consistent snapshot of several counters. The single writer never waits.
 #[derive(Debug, Default)]
 pub(super) struct SeqLock {
     /// Odd during a write.

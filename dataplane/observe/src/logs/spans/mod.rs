@@ -1,7 +1,8 @@
-//! Which statements become spans of a distributed trace.
+//! Samples statements and turns them into spans of a distributed trace.
 //!
-//! A span is made when its statement has ended, of the same times as the slow log. The data plane
-//! knows no exporter: the node gives it a function that takes spans and never waits.
+//! A span is built when its statement ends, from the same timings as the slow log. The data plane
+//! knows no exporter: the node supplies a function that takes spans and never blocks. That function
+//! passes them through a bounded queue to the `otlp` thread, and drops them if the queue is full.
 
 mod text;
 mod traceparent;
@@ -18,60 +19,61 @@ use crate::stats::commands;
 
 pub use traceparent::TraceParent;
 
-/// Most bytes of a statement that a span is made of.
+/// A span uses at most this many bytes of the statement.
 const MAX_TEXT: usize = 2048;
 
-/// Which statements get spans, and what these show.
+/// The sampling and content settings for spans.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct SpanSettings {
-    /// A statement with a `traceparent` is sampled if its caller is.
+    /// A statement with a `traceparent` follows the caller's sampling decision.
     pub follows_parent: bool,
     /// The share of the other statements that is sampled, from 0 to 1.
     pub ratio: f64,
     /// A statement without a `traceparent` is also sampled if it exceeds `long_query_time`.
     pub keeps_slow: bool,
-    /// Most statements a second, of all workers together.
+    /// The maximum number of spans per second, over all workers.
     pub max_per_second: u32,
-    /// Texts are shown as they were sent.
+    /// Spans show statements with their literals instead of masking them.
     pub literals: bool,
 }
 
 /// A sampled statement that has ended.
 #[derive(Clone, Debug)]
 pub struct StatementSpan {
-    /// Its protocol.
+    /// The session's protocol.
     pub protocol: Protocol,
-    /// `None` = it begins a trace.
+    /// The caller's span; `None` if the statement starts a new trace.
     pub parent: Option<TraceParent>,
-    /// Its class in `stats_*_commands_counters`.
+    /// The statement's class in `stats_*_commands_counters`.
     pub command: &'static str,
-    /// Its text as far as that may be shown.
+    /// The statement text, truncated, and with literals masked unless they may be shown.
     pub text: String,
-    /// Its session, server, times and outcome. The text in here is empty.
+    /// The session, server, timings and outcome. The event's own `text` is empty.
     pub event: QueryEvent,
 }
 
-/// Where a node's spans go.
+/// The exporter of a node's spans, with the sampling settings.
 pub struct SpanSink {
     settings: SpanSettings,
     export: Box<dyn Fn(StatementSpan) + Send + Sync>,
-    /// For [`admits`].
+    /// The state of the rate limit; see [`within_rate`].
     rate: AtomicU64,
 }
 
-/// What is kept of a statement that may get a span.
+/// The data that is kept for a running statement that may get a span.
 pub(super) struct Candidate {
     parent: Option<TraceParent>,
-    /// `false` = only if it turns out slow.
+    /// If `false`, the statement gets a span only if it turns out to be slow.
     is_sampled: bool,
     text: Box<[u8]>,
     shows_literals: bool,
 }
 
 impl SpanSettings {
-    /// `random` decides for a statement that begins a trace.
+    /// Whether to sample a statement. `random` decides if there is no `parent`.
     fn samples(&self, parent: Option<TraceParent>, random: u64) -> bool {
-        // As in OpenTelemetry's SDKs, so that services with one ratio keep the same traces.
+        // The same formula as in OpenTelemetry's SDKs, so that services with the same ratio keep
+        // the same traces.
         let is_within = |bits: u64| bits >> 1 < (self.ratio * (1_u64 << 63) as f64) as u64;
         match parent {
             Some(parent) if self.follows_parent => parent.is_sampled,
@@ -82,6 +84,7 @@ impl SpanSettings {
 }
 
 impl SpanSink {
+    /// Creates a sink. Workers call `export`, so it must not block.
     pub fn new(settings: SpanSettings, export: Box<dyn Fn(StatementSpan) + Send + Sync>) -> Self {
         Self {
             settings,
@@ -98,7 +101,8 @@ impl WorkerLogs {
         self.shared.spans.get().is_some()
     }
 
-    /// `None` = `sql` gets no span, however it ends.
+    /// Makes the sampling decision for `sql`. Returns `None` if the statement gets no span, however
+    /// it ends.
     pub(super) fn span_candidate(
         &self,
         sql: &[u8],

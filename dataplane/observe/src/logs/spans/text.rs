@@ -1,13 +1,15 @@
-//! A statement's text without its values, for readers outside the database's own circle.
+//! Masks the literals of a statement, because spans go to systems that must not see the database's
+//! data.
 //!
-//! The digest text will not do. Like ProxySQL's, it keeps what stands in `/*! … */`, and takes a
-//! quote within a quoted name for the start of a string.
+//! The digest text is not safe for this. Like ProxySQL's, it keeps the contents of `/*! … */`, and
+//! mistakes a quote inside a quoted identifier for the start of a string.
 
 use quorumsql_config::Protocol;
 use quorumsql_wire::sql::{Dialect, LexemeKind, lexemes};
 
-/// Has `?` for each string and number, and no comments. It ends early where only the session's
-/// mode or character set could tell the values from the rest.
+/// Replaces each string and number with `?`, and drops comments. Stops at an escaped quote or at
+/// invalid UTF-8, because from there on the session's SQL mode or character set decides where a
+/// literal ends.
 pub(super) fn without_literals(protocol: Protocol, sql: &[u8]) -> String {
     let dialect = match protocol {
         Protocol::Mysql => Dialect::Mysql,

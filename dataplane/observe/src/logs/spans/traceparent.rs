@@ -1,24 +1,25 @@
-//! The W3C `traceparent` in a comment before or behind a statement, as sqlcommenter writes it.
+//! Finds the W3C `traceparent` in a comment before or after a statement, as sqlcommenter writes it.
 
 /// Bytes at each end of a statement that are searched.
 const WINDOW: usize = 4096;
 const KEY: &[u8] = b"traceparent";
-/// `00-`, the trace, `-`, the span, `-`, the flags.
+/// The length of `version-traceid-spanid-flags`, with 2, 32, 16 and 2 hex digits.
 const VALUE_LEN: usize = 55;
 
-/// The span of the caller.
+/// The caller's trace context, from a W3C `traceparent`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TraceParent {
-    /// Never 0.
+    /// The id of the trace; never 0.
     pub trace_id: u128,
-    /// Never 0.
+    /// The id of the caller's span; never 0.
     pub span_id: u64,
     /// The caller records this trace.
     pub is_sampled: bool,
 }
 
 impl TraceParent {
-    /// Comments within the statement are not read: only a lexer tells those from strings.
+    /// Searches the trailing and leading comments of `sql`. Comments in the middle are ignored,
+    /// because only a lexer could tell them from strings.
     pub(super) fn find(sql: &[u8]) -> Option<Self> {
         let head = &sql[..sql.len().min(WINDOW)];
         let tail = &sql[sql.len().saturating_sub(WINDOW)..];
@@ -58,7 +59,7 @@ impl TraceParent {
     }
 }
 
-/// At most 32 digits, in lower case.
+/// Parses at most 32 lower-case hex digits.
 fn hex(digits: &[u8]) -> Option<u128> {
     digits.iter().try_fold(0, |number, digit| {
         let value = match digit {
@@ -80,7 +81,7 @@ fn leading(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The contents of those with which it ends, the last one first.
+/// The contents of the comments with which `text` ends, last comment first.
 fn trailing(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let is_filler = |byte: &u8| byte.is_ascii_whitespace() || *byte == b';';

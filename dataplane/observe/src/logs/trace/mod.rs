@@ -1,11 +1,12 @@
-//! A session's statements from their plan to their end, while a log needs that.
+//! Traces a session's statements from planning to completion, and splits their time into queue,
+//! connect, server and client. A trace exists only while a log, spans or `ctl tail` need it.
 //!
 //! ```text
 //! plan ─► planned ─ start ─► open (in the order of their answers) ─ finish, fail ─► the logs
 //!            └─ answered here, or refused ───────────────────────────────────────────┘
 //! ```
-//! MySQL has one statement open at a time. A PostgreSQL batch has many, and executes one planned
-//! statement any number of times.
+//! A MySQL session has one open execution at a time. A PostgreSQL batch has many, and may execute
+//! one planned statement any number of times.
 
 mod statement;
 mod stopwatch;
@@ -26,18 +27,18 @@ use stopwatch::{Reading, Stopwatch};
 pub use statement::{Client, Statement};
 pub use stopwatch::Phase;
 
-/// Statements in flight beyond which a session keeps shorter texts.
+/// With more open executions than this, a session truncates statement texts further to save memory.
 const LONG_PIPELINE: usize = 16;
 
-/// A session's part in the logs. Without a trace, each call costs one branch.
+/// A session's logging state. While no trace is active, each call costs one branch.
 pub struct SessionLog {
-    /// When the client connected, of [`micros`].
+    /// The time at which the client connected, from [`micros`].
     opened: u64,
     is_tracing: Cell<bool>,
     trace: RefCell<Option<Box<Trace>>>,
 }
 
-/// The statements of a session that is not idle.
+/// The planned statement and the open executions of a session that is not idle.
 pub struct Trace {
     logs: Rc<WorkerLogs>,
     watch: Stopwatch,
@@ -48,7 +49,7 @@ pub struct Trace {
 /// The statement that went through the pipeline last.
 struct Planned {
     statement: Statement,
-    /// When that was, until an execution has accounted for the wait.
+    /// The time of planning. Cleared once an execution has been charged with the wait since then.
     at: Option<Reading>,
     state: PlannedState,
 }
@@ -56,13 +57,14 @@ struct Planned {
 #[derive(Clone, Copy)]
 enum PlannedState {
     Waiting,
-    /// No server gets it. An error may still follow.
+    /// The proxy has answered the statement itself. An error may still follow.
     Answered(RowCounts),
-    /// It is open, or logged.
+    /// The statement has an open execution, or has been logged.
     Taken,
 }
 
 impl SessionLog {
+    /// Creates the state for a client that has just connected.
     pub fn new() -> Self {
         Self {
             opened: micros(),
@@ -71,12 +73,13 @@ impl SessionLog {
         }
     }
 
+    /// Whether a trace is active.
     #[inline]
     pub fn is_tracing(&self) -> bool {
         self.is_tracing.get()
     }
 
-    /// Works on the trace, if there is one.
+    /// Calls `work` with the trace, if one is active.
     #[inline]
     pub fn with(&self, work: impl FnOnce(&mut Trace)) {
         if self.is_tracing() {
@@ -92,19 +95,19 @@ impl SessionLog {
         }
     }
 
-    /// From now on the session's time goes to `phase`.
+    /// Charges the session's time to `phase` from now on.
     #[inline]
     pub fn enter(&self, phase: Phase) {
         self.with(|trace| trace.watch.enter(phase));
     }
 
-    /// The client has not taken all that was sent to it, or now has.
+    /// Notes whether the session is waiting for the client to read its output.
     #[inline]
     pub fn note_client(&self, is_slow: bool) {
         self.with(|trace| trace.watch.note_client(is_slow));
     }
 
-    /// A statement has gone through the pipeline.
+    /// Records a statement that the pipeline has planned, and starts a trace if none is active.
     pub fn plan(&self, logs: &Rc<WorkerLogs>, mut statement: Statement) {
         self.is_tracing.set(true);
         let mut trace = self.trace.borrow_mut();
@@ -129,14 +132,15 @@ impl SessionLog {
         });
     }
 
-    /// The session ends: its open statements are logged with `error`. Returns its age in microseconds.
+    /// Ends the session, and logs its unfinished statements with `error`. Returns the session's age
+    /// in microseconds.
     pub fn close(&self, error: impl FnOnce() -> EventError) -> u64 {
         self.with(|trace| trace.lose(&error()));
         self.rest();
         micros().saturating_sub(self.opened)
     }
 
-    /// The session is idle: what is left is logged, and the trace ends.
+    /// Logs all remaining statements and ends the trace. Called when the session becomes idle.
     #[cold]
     pub fn rest(&self) {
         self.is_tracing.set(false);
@@ -150,7 +154,7 @@ impl SessionLog {
 }
 
 impl Trace {
-    /// The planned statement, to be sent in this way.
+    /// A copy of the planned statement with the event kind `kind`.
     pub fn planned(&self, kind: EventKind) -> Option<Statement> {
         Some(self.planned.as_ref()?.statement.sent_as(kind))
     }
@@ -166,13 +170,13 @@ impl Trace {
         self.open.push_back(Execution::new(statement, began));
     }
 
-    /// Opens an execution of the planned statement; `false` = there is none.
+    /// Opens an execution of the planned statement. Returns `false` if none is planned.
     pub fn start_planned(&mut self, kind: EventKind) -> bool {
         let statement = self.planned(kind);
         statement.map(|statement| self.start(statement)).is_some()
     }
 
-    /// The newest execution has gone to this server.
+    /// Notes that the newest execution was sent to `server`, and starts the server phase.
     pub fn sent_to(&mut self, hostgroup: HostgroupId, server: &ServerAddress) {
         self.watch.enter(Phase::Server);
         if let Some(newest) = self.open.back_mut() {
@@ -192,7 +196,8 @@ impl Trace {
         }
     }
 
-    /// The oldest execution is answered. It is logged when its session is done with it.
+    /// Stops the clock of the oldest execution, whose response is complete. The execution stays
+    /// open until [`Self::finish`] logs it.
     pub fn stop(&mut self, rows: RowCounts) {
         let now = self.watch.read();
         if let Some(oldest) = self.oldest() {
@@ -201,12 +206,13 @@ impl Trace {
         }
     }
 
-    /// Logs the oldest execution.
+    /// Logs and removes the oldest execution.
     pub fn finish(&mut self) {
         let Some(oldest) = self.open.pop_front() else {
             return;
         };
-        // A server answers a Parse together with the Execute behind it, which has all that time.
+        // A server answers a Parse together with the Execute that follows it. The time is charged
+        // to the Execute, so the Parse does not count as slow.
         let is_prepare = oldest.kind() == EventKind::Prepare;
         let may_be_slow = !is_prepare || self.open.is_empty();
         if !is_prepare {
@@ -215,14 +221,16 @@ impl Trace {
         oldest.log(&self.logs, self.watch.read(), may_be_slow);
     }
 
-    /// The session waits for its client; that time is no statement's.
+    /// Keeps the time since planning from being charged to the next execution, for example because
+    /// the session waits for its client.
     pub fn forget_wait(&mut self) {
         if let Some(planned) = &mut self.planned {
             planned.at = None;
         }
     }
 
-    /// The server has answered with an error, and skips the executions behind the oldest.
+    /// Logs the oldest execution with the server's `error`, and drops the later executions, which
+    /// the server skips.
     pub fn fail(&mut self, error: EventError) {
         self.open.truncate(1);
         if let Some(oldest) = self.oldest() {
@@ -231,7 +239,8 @@ impl Trace {
         self.finish();
     }
 
-    /// The open executions do not run, or will be sent again.
+    /// Drops the open executions without logging them. With `runs_again`, the planned statement
+    /// waits to be sent again.
     pub fn take_back(&mut self, runs_again: bool) {
         self.open.clear();
         if let Some(planned) = self.planned.as_mut().filter(|_| runs_again) {
@@ -239,7 +248,8 @@ impl Trace {
         }
     }
 
-    /// Nobody will learn how the statements end that have not ended yet.
+    /// Logs all open executions and a waiting planned statement, because their responses will never
+    /// arrive. Unfinished ones get `error`.
     pub fn lose(&mut self, error: &EventError) {
         while let Some(oldest) = self.oldest() {
             if oldest.ended.is_none() {
@@ -253,7 +263,7 @@ impl Trace {
         }
     }
 
-    /// The session answers the planned statement itself.
+    /// Notes that the proxy answers the planned statement itself.
     pub fn answer(&mut self, rows: RowCounts) {
         self.log_answered();
         if let Some(planned) = &mut self.planned {
@@ -261,12 +271,12 @@ impl Trace {
         }
     }
 
-    /// The planned statement gets an error in place of a server, unless it has had its execution.
+    /// Logs the planned statement as refused with `error`, unless it was already sent or logged.
     pub fn refuse(&mut self, kind: Option<EventKind>, error: EventError) {
         self.log_unsent(kind, |execution| execution.error = Some(error));
     }
 
-    /// Logs the planned statement if the session has answered it.
+    /// Logs the planned statement if the proxy has answered it.
     pub fn log_answered(&mut self) {
         let state = self.planned.as_ref().map(|planned| planned.state);
         if let Some(PlannedState::Answered(rows)) = state {

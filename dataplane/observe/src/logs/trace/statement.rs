@@ -1,4 +1,4 @@
-//! What is kept of a statement until it ends, and the records that are made of it.
+//! The data that a trace keeps for a running statement, and its conversion into log records.
 
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
@@ -18,24 +18,24 @@ use crate::logs::tail::Ended;
 use crate::statement::KnownStatement;
 use crate::stats::digests::RowCounts;
 
-/// Most bytes of a text that are logged.
+/// Logged statement texts are truncated to this many bytes.
 const MAX_TEXT: usize = 1 << 20;
-/// The same in a long pipeline, all of whose texts are kept at once.
+/// The lower limit in a long pipeline, whose texts are all in memory at once.
 const MAX_PIPELINED_TEXT: usize = 64 << 10;
 
-/// The session that sends a statement, as the logs name it.
+/// The identity of a session in log records.
 pub struct Client {
     /// The protocol of the session.
     pub protocol: Protocol,
     /// The session's id.
     pub session: u32,
-    /// The client's end of the socket.
+    /// The client's address.
     pub address: Endpoint,
     /// The session's user and schema.
     pub origin: Arc<Origin>,
 }
 
-/// A statement under the settings in force when it was planned.
+/// A traced statement, with the log settings that were in effect when it was planned.
 #[derive(Clone)]
 pub struct Statement {
     kind: EventKind,
@@ -47,21 +47,22 @@ pub struct Statement {
     /// `long_query_time` in microseconds.
     slow_after: u64,
     facts: Rc<KnownStatement>,
-    /// It goes to the event log.
+    /// The statement is selected for the event log.
     is_selected: bool,
-    /// Somebody reads the tail.
+    /// `ctl tail` has a reader.
     is_tailed: bool,
-    /// `None` = no log may have its literals.
+    /// The full text; `None` if no log needs it, or if it may contain a password.
     text: Option<Rc<[u8]>>,
     /// MySQL: the client's id of a prepared statement.
     pub id: Option<u32>,
     parameters: Option<Rc<str>>,
-    /// `None` = it gets no span.
+    /// `None` if the statement gets no span.
     span: Option<Rc<Candidate>>,
 }
 
 impl Statement {
-    /// `rule` is the column `log` of its rules. `None` = nothing follows statements.
+    /// Captures a statement for tracing. `rule` is the `log` column of its query rules. Returns
+    /// `None` if no log, span or tail reader needs traces.
     pub fn new(
         logs: &WorkerLogs,
         client: Client,
@@ -97,13 +98,13 @@ impl Statement {
         })
     }
 
-    /// Whether anything needs its times.
+    /// Whether any log, span, tail reader or counter needs this statement's timings.
     pub fn is_wanted(&self) -> bool {
         let may_be_logged = self.is_selected || self.settings.judges_outcome();
         may_be_logged || self.is_tailed || self.span.is_some() || self.settings.times_servers
     }
 
-    /// Notes the values of its parameters, if they are to be logged.
+    /// Stores the bound parameter values, if they are to be logged.
     pub fn bind(&mut self, values: impl FnOnce() -> Option<String>) {
         if self.settings.parameters && self.text.is_some() {
             self.parameters = values().map(Rc::from);
@@ -135,16 +136,19 @@ fn may_have_password(class: StatementClass, sql: &[u8]) -> bool {
     !matches!(class, Read | LockingRead | Write) && (has(b"password") || has(b"identified"))
 }
 
-/// One run of a statement.
+/// One execution of a traced statement.
 pub struct Execution {
     statement: Statement,
     began: Reading,
-    /// `None` = it ends when it is logged.
+    /// If `None`, the execution ends at the time when it is logged.
     pub(super) ended: Option<Reading>,
     pub(super) server: Option<(HostgroupId, String)>,
     rows: RowCounts,
+    /// The generated insert id, or 0.
     pub insert_id: u64,
+    /// The number of warnings in the response.
     pub warnings: u16,
+    /// The error, if the execution failed.
     pub error: Option<EventError>,
 }
 
@@ -171,7 +175,7 @@ impl Execution {
         self.rows.sent += rows.sent;
     }
 
-    /// Gives it to the logs that want it.
+    /// Passes the execution to every log, span and tail reader that wants it.
     pub(super) fn log(self, logs: &WorkerLogs, now: Reading, may_be_slow: bool) {
         let statement = &self.statement;
         let (protocol, settings) = (statement.protocol, &*statement.settings);
@@ -209,13 +213,15 @@ impl Execution {
             let tail = &logs.shared.tail;
             tail.offer(&ended, micros(), || self.event(now, false));
         }
-        // At random, because every tenth statement of a loop may always be the same one.
+        // Sample at random: taking every nth event could pick the same statement of a loop each
+        // time.
         if statement.is_selected && logs.random.draw().is_multiple_of(settings.one_in.max(1)) {
             logs.log_event(protocol, settings, self.event(now, true));
         }
     }
 
-    /// Without literals it has the digest text, and neither parameters nor an error's message.
+    /// Builds the log record. Without literals it has the digest text, no parameters and no error
+    /// message.
     fn event(&self, now: Reading, with_literals: bool) -> QueryEvent {
         let (statement, ended) = (&self.statement, self.ended.unwrap_or(now));
         let text = statement.text.as_deref().filter(|_| with_literals);

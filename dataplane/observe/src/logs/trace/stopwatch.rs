@@ -1,26 +1,30 @@
-//! Divides a session's time among the things that it waits for.
+//! Splits a session's time into the phases queue, connect, server and client.
 
 use quorumsql_io::ticker::micros;
 
 use crate::logs::Times;
 
-/// What a session waits for: the parts of [`Times`].
+/// The phase that a session's time is charged to. Each phase is a field of [`Times`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
+    /// In the proxy, mostly waiting for a connection.
     Queue,
+    /// Opening a connection and applying the session's state to it.
     Connect,
+    /// Waiting for the server's response.
     Server,
+    /// Waiting for the client to read the response.
     Client,
 }
 
-/// Microseconds by [`Phase`] since a stopwatch was started.
+/// The microseconds spent in each [`Phase`] since the stopwatch started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reading([u64; 4]);
 
 pub(super) struct Stopwatch {
     totals: Reading,
     phase: Phase,
-    /// When `phase` began, of [`micros`].
+    /// The time, from [`micros`], up to which `totals` is complete.
     since: u64,
 }
 
@@ -47,7 +51,8 @@ impl Stopwatch {
         }
     }
 
-    /// A client that does not read stops its server, but not a wait for a connection.
+    /// Switches between the server and client phases. A slow client stalls the server's response,
+    /// but does not prolong a wait for a connection.
     pub(super) fn note_client(&mut self, is_slow: bool) {
         match self.phase {
             Phase::Server if is_slow => self.enter(Phase::Client),
