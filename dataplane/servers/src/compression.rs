@@ -1,4 +1,4 @@
-//! MySQL's compressed protocol on a link, towards a client or a server.
+//! MySQL's compressed protocol as a codec of a [`Link`], for client and server connections alike.
 
 use std::io;
 
@@ -11,7 +11,7 @@ struct Compression {
     peer: Endpoint,
 }
 
-/// Right behind a login: compresses from now on, if the agreed `capabilities` say so.
+/// Turns compression on if the negotiated `capabilities` include it. Call it right after the login.
 pub fn start(link: &mut Link, role: Role, capabilities: Capabilities, level: u32) {
     if let Some(algorithm) = Algorithm::of(capabilities) {
         let (frames, peer) = (Frames::new(role, algorithm, level), *link.peer_addr());

@@ -1,4 +1,4 @@
-//! The state that all logins to servers share, whether a pool, the monitor or a lookup opens them.
+//! The state shared by all logins to servers: those of the pools, the monitor and user lookups.
 
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
@@ -10,11 +10,12 @@ use crate::hashing::Hashing;
 use crate::known_servers::KnownServers;
 use crate::versions::ServerVersions;
 
-/// What a node needs to open a server connection, and what it has learned from earlier ones.
+/// The caches that a node uses to open server connections, and the facts learned from earlier
+/// logins.
 #[derive(Default)]
 pub struct Dialer {
-    /// Derives password proofs for servers. It is apart from the clients' hashing, so that a flood
-    /// of logins delays no server connection.
+    /// Computes password proofs for servers. Client logins have a separate queue, so that a flood
+    /// of them delays no server connection.
     pub(crate) hashing: Hashing,
     /// SCRAM keys that were derived for PostgreSQL servers.
     pub(crate) keys: Arc<Mutex<KnownKeys>>,
@@ -26,7 +27,8 @@ pub struct Dialer {
     pub versions: ServerVersions,
     /// The largest `max_allowed_packet` that a MySQL server has reported.
     pub max_packet: AtomicU32,
-    /// Goes up when older server connections no longer suit new sessions: PostgreSQL's defaults have
-    /// changed (`ALTER ROLE … SET`), or a catalog has shown code that leaves session state.
+    /// Incremented when existing server connections no longer suit new sessions: PostgreSQL's
+    /// defaults have changed (`ALTER ROLE … SET`), or a catalog has shown stored code that leaves
+    /// session state.
     pub new_defaults: AtomicU64,
 }

@@ -1,5 +1,7 @@
-//! Addresses of servers' host names (`*-monitor_local_dns_cache_*`). Clients' connections and the monitor's share them, so that the
-//! machine that is probed is the one that gets the statements.
+//! The DNS cache for server host names (`*-monitor_local_dns_cache_*`).
+//!
+//! The pools and the monitor share the cache, so that the monitor probes the same machine that gets
+//! the statements.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,14 +14,16 @@ use parking_lot::Mutex;
 use quorumsql_config::{ServerAddress, Variables};
 use quorumsql_io::{ChunkPool, Link, connect};
 
-/// A name at whose addresses nobody answers is looked up this often: the server may have moved.
+/// Lookup interval for a name whose addresses accept no connection: the server may have moved.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Without the cache every connection looks its name up, and the answers may rotate. An address has
-/// left the name when no answer has had it for this long.
+/// With the cache disabled, an address counts as removed from its name only after it has been
+/// missing from all answers for this long. Every connection then does its own lookup, and DNS
+/// answers may rotate.
 const ABSENCE: Duration = Duration::from_secs(10);
 
-/// Tells the connections to one address of a name when the name no longer has that address.
+/// A flag shared by the connections to one IP address. It is set when the server's host name no
+/// longer resolves to that address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AddressWatch(Arc<AtomicBool>);
 
@@ -33,19 +37,19 @@ impl AddressWatch {
     }
 }
 
-/// The names of one protocol's servers.
+/// The DNS cache for the servers of one protocol.
 #[derive(Default)]
 pub struct NameCache(Mutex<Names>);
 
 #[derive(Default)]
 struct Names {
-    /// Between two lookups of a name.
+    /// Interval between two lookups of a name.
     refresh: Duration,
-    /// For how long addresses are used while lookups fail; zero = there is no cache.
+    /// How long cached addresses stay in use while lookups fail. Zero disables the cache.
     ttl: Duration,
     keepalive: connect::Keepalive,
     entries: HashMap<ServerAddress, CachedName>,
-    /// The addresses that have connections, each with the time of the last answer that had it.
+    /// The addresses that have connections, each with the time of the last answer that listed it.
     watched: HashMap<ServerAddress, HashMap<IpAddr, (AddressWatch, Instant)>>,
 }
 
@@ -61,12 +65,12 @@ struct CachedName {
     resolved: Instant,
     /// When the last lookup began.
     asked: Instant,
-    /// No attempt to connect has succeeded since the last one began.
+    /// The latest connection attempt has failed or is still running.
     in_doubt: bool,
 }
 
 impl NameCache {
-    /// Takes over the variables, and forgets what has expired.
+    /// Applies the DNS and keepalive variables, and drops expired entries.
     pub fn configure(&self, variables: &Variables) {
         let mut names = self.0.lock();
         let ttl = if variables.dns_refresh_interval.is_zero() {
@@ -101,14 +105,15 @@ impl NameCache {
                 connect::addresses(&server.host, server.port),
             )
             .await?;
-        // Set beforehand, as an attempt that times out is dropped.
+        // Set before the attempt, because a timeout drops this future.
         self.doubt(server, true);
         let link = connect::connect_to(&addresses, keepalive, chunks).await?;
         self.doubt(server, false);
         Ok(link)
     }
 
-    /// One caller waits for a lookup that is due; the others go on with the old addresses meanwhile.
+    /// Returns the cached addresses, or runs `lookup` if they are due for a refresh. Only one
+    /// caller waits for a refresh; the others keep using the old addresses.
     async fn addresses(
         &self,
         server: &ServerAddress,
@@ -143,8 +148,8 @@ impl NameCache {
         lookup.await.inspect(keep).or_else(|error| old.ok_or(error))
     }
 
-    /// Looks a name up if that is due, although no connection is opened. If it is `urgent`, a
-    /// lookup is due every second.
+    /// Refreshes a name that is due, without opening a connection. If `urgent`, a lookup is due
+    /// every second.
     pub(crate) async fn refresh(&self, server: &ServerAddress, urgent: bool) {
         let now = Instant::now();
         {
@@ -165,7 +170,7 @@ impl NameCache {
         }
     }
 
-    /// Takes the answer to a lookup that began at `now`.
+    /// Caches the result of a lookup that began at `now`, and updates the name's watches.
     fn keep(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
         let names = &mut *self.0.lock();
         let entry = CachedName {
@@ -191,7 +196,7 @@ impl NameCache {
         }
     }
 
-    /// The watch for a new connection; `None` = the server has no host name.
+    /// Returns the watch for a new connection, or `None` if the server has no host name.
     pub(crate) fn watch(&self, server: &ServerAddress, link: &Link) -> Option<AddressWatch> {
         let address = link.peer_addr().ip().filter(|_| is_name(server))?;
         Some(self.watch_address(server, address, Instant::now()))
@@ -199,14 +204,14 @@ impl NameCache {
 
     fn watch_address(&self, server: &ServerAddress, address: IpAddr, now: Instant) -> AddressWatch {
         let mut names = self.0.lock();
-        // The name may have moved during the login.
+        // The name may have changed its address during the login.
         let has_left = !names.ttl.is_zero() && names.has_left(server, address);
         let watched = names.watched.entry(server.clone()).or_default();
         let new = || (AddressWatch(Arc::new(has_left.into())), now);
         watched.entry(address).or_insert_with(new).0.clone()
     }
 
-    /// Whether the last lookup of a name did not give `address`.
+    /// Whether `address` was missing from the last lookup of the server's name.
     pub(crate) fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
         self.0.lock().has_left(server, address)
     }
@@ -218,7 +223,7 @@ impl NameCache {
     }
 }
 
-/// Whether it is neither an IP address nor a Unix socket.
+/// Whether the server has a host name, as opposed to an IP address or a Unix socket.
 fn is_name(server: &ServerAddress) -> bool {
     server.port != 0 && server.host.parse::<IpAddr>().is_err()
 }
@@ -234,7 +239,7 @@ mod tests {
             port: 1,
         };
         let address = |last: u8| SocketAddr::from(([127, 0, 0, last], 1));
-        // Seconds and the addresses that a lookup gives; whether the first has left then.
+        // Each case: the time in seconds, the lookup's result, and whether address 1 has left.
         let cached: &[(u64, &[u8], bool)] =
             &[(1, &[2, 1], false), (2, &[2], true), (3, &[1], false)];
         let uncached: &[(u64, &[u8], bool)] =

@@ -1,4 +1,9 @@
-//! What a node refuses when it has lost contact with the cluster, which may have chosen another writer.
+//! Fencing: the statements that a node refuses after losing contact with the cluster, which may
+//! have promoted another writer in the meantime.
+//!
+//! The leader renews a node's route lease with its answer to each of the node's reports. Sessions
+//! check the lease when they send a statement, and again before they pass a commit's success on to
+//! the client.
 
 use std::time::Duration;
 
@@ -6,13 +11,13 @@ use quorumsql_types::{HostgroupId, Protocol};
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 use rustix::time::{ClockId, clock_gettime};
 
-/// A moment on a monotonic clock that, unlike `Instant`, keeps running while the machine is suspended, and is the same
-/// for all its processes.
+/// A time on a monotonic clock that is the same for all processes of the machine. Unlike `Instant`,
+/// the clock keeps running while the machine is suspended.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct BootTime(pub Duration);
 
 impl BootTime {
-    /// The present moment.
+    /// Reads the clock.
     #[must_use]
     pub fn now() -> Self {
         #[cfg(target_os = "linux")]
@@ -32,34 +37,36 @@ impl BootTime {
     }
 }
 
-/// The route lease of a domain whose minority policy is not `serve_last_known`.
+/// The route lease of a failover domain whose minority policy is not `serve_last_known`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fence {
     /// The domain's protocol.
     pub protocol: Protocol,
-    /// Its writer hostgroup.
+    /// The domain's writer hostgroup.
     pub writer: HostgroupId,
-    /// All its hostgroups. Writes are fenced in each: the old writer may be a reader too.
+    /// All hostgroups of the domain. Writes are fenced in each, because the old writer may also be
+    /// a reader.
     pub hostgroups: Vec<HostgroupId>,
-    /// What is refused without a lease.
+    /// The statements that are refused once the lease has expired.
     pub scope: FenceScope,
-    /// When the last request that the leader granted was sent; `None` = none has been granted.
+    /// When this node sent the last renewal request that the leader granted; `None` before the
+    /// first grant.
     pub renewed: Option<BootTime>,
-    /// `route_lease_ms`.
+    /// The length of the lease (`route_lease_ms`).
     pub lease: Duration,
 }
 
-/// What is refused without a lease.
+/// The statements that a node refuses without a valid route lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FenceScope {
-    /// `fence_writes`: everything that is not known to be a read.
+    /// `fence_writes`: every statement that is not known to be a read.
     Writes,
-    /// `fence_all`.
+    /// `fence_all`: every statement.
     All,
 }
 
 impl Fence {
-    /// What is left of the lease; zero = the domain is fenced.
+    /// The time left on the lease. Zero means that the domain is fenced.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.renewed.map_or(Duration::ZERO, |renewed| {
@@ -67,7 +74,7 @@ impl Fence {
         })
     }
 
-    /// The error text for a statement that must not be sent to `hostgroup` now.
+    /// Returns the error message if this fence blocks a statement to `hostgroup`.
     #[inline(never)]
     pub(crate) fn refusal(
         &self,
@@ -94,8 +101,11 @@ pub const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
     .with(Effects::XA)
     .with(Effects::HIDDEN);
 
-/// Whether a statement is a write to a fence: all but what is known to change no data. `in_write_transaction` = the open transaction
-/// has had such a statement, which a BEGIN that is not READ ONLY is, too.
+/// Whether fencing treats a statement as a write. Only statements known to change no data are
+/// exempt.
+///
+/// `in_write_transaction` means that the open transaction has already run such a write. A `BEGIN`
+/// without `READ ONLY` counts as one.
 pub fn may_write(class: StatementClass, effects: Effects, in_write_transaction: bool) -> bool {
     let reads = class.is_plain_read() || class.is_neutral() || class == StatementClass::Set;
     !reads

@@ -2,12 +2,12 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A number of things that exist, with a limit that the taker names.
+/// An atomic count of resources in use. The caller supplies the limit with each increment.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU32);
 
 impl Gauge {
-    /// Counts one more unless `max` are counted already.
+    /// Increments the count unless it has reached `max`. Returns whether it did.
     pub fn try_take(&self, max: u32) -> bool {
         self.0
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |held| {
@@ -16,11 +16,13 @@ impl Gauge {
             .is_ok()
     }
 
+    /// Undoes one successful [`Self::try_take`].
     pub fn put_back(&self) {
         let before = self.0.fetch_sub(1, Ordering::SeqCst);
         debug_assert!(before > 0, "more was put back than taken");
     }
 
+    /// The current count.
     pub fn get(&self) -> u32 {
         self.0.load(Ordering::SeqCst)
     }

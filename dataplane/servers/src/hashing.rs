@@ -1,4 +1,5 @@
-//! A thread for work that would hold up a worker, such as hashing a password.
+//! Runs CPU-heavy work, such as hashing a password, on a short-lived `hashing` thread so that it
+//! does not block a worker.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,21 +8,25 @@ use std::thread;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turn, oneshot};
 
-/// Askers that are remembered before those who have gone are forgotten.
+/// Number of per-caller queues at which the unused ones are dropped.
 const MANY: usize = 1000;
 
-/// Hashes one password at a time. Those who ask take turns, so that one who asks a thousand times keeps nobody else waiting; what nobody waits
-/// for any more is not done.
+/// A fair queue that hashes one password at a time.
+///
+/// Callers take turns, so a caller with a thousand requests does not starve the others. A request
+/// that is cancelled before its turn never runs.
 #[derive(Debug, Default)]
 pub struct Hashing {
     turn: Arc<Turn<()>>,
-    /// Each waits for one turn at a time.
+    /// A lock for each caller, so that only one of its requests at a time waits for `turn`.
     askers: Mutex<HashMap<Box<str>, Arc<Turn<()>>>>,
 }
 
 impl Hashing {
-    /// Runs `work` when it is `asker`'s turn: the address of a client or server. `None` = it panicked, or the system has no thread left.
-    /// Works on any runtime; who stops waiting gives up its turn.
+    /// Runs `work` when it is the turn of `caller`, the address of a client or server. Returns
+    /// `None` if `work` panicked or no thread could be started.
+    ///
+    /// Works on any runtime. Dropping the future gives up the place in the queue.
     pub async fn run<T: Send + 'static>(
         &self,
         asker: &str,
@@ -38,7 +43,7 @@ impl Hashing {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let (tell, told) = oneshot::channel();
         let hashing = move || {
-            // Whoever has stopped waiting meanwhile needs no answer.
+            // The send fails if the caller has stopped waiting.
             let _ = tell.send(work());
             drop(turn);
         };

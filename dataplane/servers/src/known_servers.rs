@@ -1,8 +1,10 @@
-//! Servers that may read a password: those that have been seen before.
+//! Trust on first use for servers that get to see a password, like ssh's `known_hosts`.
 //!
-//! Some logins reveal the password to the server itself: MySQL's `caching_sha2_password` encrypts it with a key that the server names, or
-//! sends it in clear within TLS; PostgreSQL's `password` does the latter. Where no authority vouches for the server, its key or certificate
-//! is remembered when it is first seen, and another one gets no password (as ssh does with hosts).
+//! Some logins reveal the password to the server. MySQL's `caching_sha2_password` encrypts it with
+//! a key that the server supplies, or sends it in clear text inside TLS; PostgreSQL's `password`
+//! method does the latter. If no certificate authority vouches for the server, the node records the
+//! key or certificate that it sees first. A server that later presents a different one gets no
+//! password.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +23,8 @@ use sha2::{Digest as _, Sha256};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fingerprint([u8; 32]);
 
-/// The servers of one node. What is added to its file by hand counts as soon as it is needed.
+/// The fingerprints that this node trusts. The file is read again whenever a fingerprint is
+/// unknown, so manual additions need no restart.
 #[derive(Debug, Default)]
 pub struct KnownServers {
     state: Mutex<ServerKeys>,
@@ -30,11 +33,11 @@ pub struct KnownServers {
 #[derive(Debug, Default)]
 struct ServerKeys {
     file: Option<PathBuf>,
-    /// By `host:port`. A server behind a moving address may have several.
+    /// By `host:port`. An address that moves between machines may have several fingerprints.
     servers: BTreeMap<String, Vec<Fingerprint>>,
 }
 
-/// A server that is known under another key or certificate.
+/// A server presented a key or certificate other than those recorded for its address.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "{server} shows the key or certificate {seen}, and was known by {}: it got no password. If it is the right server, run on this node: \
@@ -56,13 +59,13 @@ fn join(known: &[Fingerprint]) -> String {
 }
 
 impl Fingerprint {
-    /// Of a certificate.
+    /// The fingerprint of a DER certificate.
     #[must_use]
     pub fn of_certificate(der: &[u8]) -> Self {
         Self(Sha256::digest(der).into())
     }
 
-    /// Of a public key as MySQL servers send it; `None` = it is none.
+    /// The fingerprint of a PEM public key as MySQL servers send it, or `None` if it is malformed.
     #[must_use]
     pub fn of_key(pem: &[u8]) -> Option<Self> {
         let end = pem
@@ -81,7 +84,7 @@ impl fmt::Display for Fingerprint {
     }
 }
 
-/// A text that is no fingerprint.
+/// The text is not a valid fingerprint.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("expected SHA256: and 64 hexadecimal digits")]
 pub struct NoFingerprint;
@@ -89,7 +92,7 @@ pub struct NoFingerprint;
 impl FromStr for Fingerprint {
     type Err = NoFingerprint;
 
-    /// With or without `SHA256:`, and with or without the colons that openssl puts between bytes.
+    /// The prefix `SHA256:` and the colons that openssl puts between bytes are optional.
     fn from_str(text: &str) -> Result<Self, NoFingerprint> {
         let digits: Vec<u8> = text
             .trim_start_matches("SHA256:")
@@ -113,10 +116,10 @@ impl FromStr for Fingerprint {
 }
 
 impl KnownServers {
-    /// Remembers in `file` from now on, and knows what is in it.
+    /// Loads the fingerprints in `file`, and appends new ones to it from then on.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The file exists but cannot be read.
     pub fn keep_in(&self, file: PathBuf) -> io::Result<()> {
         let mut state = self.state.lock();
         state.servers = read(&file)?;
@@ -124,7 +127,8 @@ impl KnownServers {
         Ok(())
     }
 
-    /// Whether a server that shows `seen` may read a password. The first one at an address is remembered.
+    /// Checks that a server presenting `seen` may be sent a password. The first fingerprint seen at
+    /// an address is recorded and trusted.
     pub(crate) fn check(
         &self,
         address: &ServerAddress,
@@ -139,7 +143,7 @@ impl KnownServers {
         {
             return Ok(());
         }
-        // Somebody may have accepted it, or forgotten the old one, since the file was read.
+        // An operator may have added this fingerprint or removed the old one since the last read.
         if let Some(Ok(servers)) = state.file.as_deref().map(read) {
             state.servers = servers;
         }
@@ -166,17 +170,17 @@ impl KnownServers {
     }
 }
 
-/// Adds a server to a node's file.
+/// Appends a trusted fingerprint to a node's file of known servers.
 ///
 /// # Errors
-/// It cannot be written.
+/// The file cannot be written.
 pub fn accept(file: &Path, server: &str, fingerprint: Fingerprint) -> io::Result<()> {
     let mut file = OpenOptions::new().create(true).append(true).open(file)?;
     file.write_all(format!("{server} {fingerprint}\n").as_bytes())?;
     file.sync_all()
 }
 
-/// Lines `host:port SHA256:…`; others are passed over.
+/// Parses lines of the form `host:port SHA256:…`, and skips all others.
 fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Fingerprint>>> {
     #[expect(clippy::disallowed_methods, reason = "the data plane's own file")]
     let text = match fs::read_to_string(file) {
@@ -221,7 +225,7 @@ mod tests {
             Ok(()),
             "each address has its own"
         );
-        // As after a restart.
+        // Simulate a restart.
         let known = KnownServers::default();
         known.keep_in(file.clone()).unwrap();
         let refused = known.check(&address("db1"), new).unwrap_err().to_string();

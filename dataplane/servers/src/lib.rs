@@ -3,11 +3,14 @@
 //! ```text
 //! consistency, sharing ─► probe ─► backend ─► pool ─► dialer ─► dns, known_servers, versions
 //! ```
-//! [`pool`] lends connections and [`backend`] speaks each protocol on them. [`probe`] asks servers
-//! questions of the node's own. [`consistency`] follows replication positions, and [`sharing`] reads
-//! stored code from catalogs. Nothing here knows a client's socket or a session.
+//! [`pool`] lends connections to sessions, and [`backend`] speaks each protocol on them. [`probe`]
+//! runs the node's own queries on servers. [`consistency`] tracks replication positions, and
+//! [`sharing`] reads stored code from the servers' catalogs. [`pins`] records why a session must
+//! keep its connection, and [`fence`] blocks statements on a node that is cut off from the cluster.
+//! This crate knows neither client sockets nor sessions.
 //!
-//! Dropping a server connection instead of releasing it is always right: its slot and its counters follow.
+//! Dropping a server connection instead of releasing it is always safe: the drop frees its slot and
+//! updates its counters.
 #![forbid(unsafe_code)]
 
 pub mod backend;

@@ -1,8 +1,10 @@
-//! Which client has sent a PostgreSQL notification. The server names its own process, which serves one client after the other, and it may
-//! deliver the notification long after it was sent.
+//! Finds the client session that sent a PostgreSQL notification.
 //!
-//! A wrong name is worse than none, because applications ignore what they have sent themselves. So a client is named only if nobody else has
-//! written on that connection since the listener's first LISTEN. The clock for this is the number of listeners so far.
+//! A notification carries the pid of a server process, but that process serves many clients in
+//! turn, and the notification may arrive long after it was sent. Reporting the wrong sender is
+//! worse than reporting none, because applications ignore their own notifications. A session is
+//! therefore reported only if no other session has written on that connection since the listener's
+//! first `LISTEN`. Events are ordered by a logical clock: the number of listeners so far.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,29 +13,31 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use quorumsql_config::ServerAddress;
 
-/// A server's process.
+/// A server's address and the pid of a backend process on it.
 type ProcessId = (ServerAddress, u32);
 
-/// The [`Notifier`]s of all workers. Locked at a connection's first write, at its end, and for a notification.
+/// The registry of all workers' [`Notifier`]s. It is locked at a connection's first write, when the
+/// connection closes, and for each notification.
 #[derive(Default)]
 pub struct Notifiers {
     clock: AtomicU64,
     turns: Mutex<HashMap<ProcessId, Arc<Mutex<NotifierTurn>>>>,
 }
 
-/// Who writes on a connection, and when the session before it was done.
+/// The latest session to write on a connection, and the logical time at which the previous
+/// session's last write ended.
 #[derive(Clone, Copy, Default)]
 struct NotifierTurn {
     session: u32,
     since: u64,
 }
 
-/// When a session began to listen.
+/// The logical time of a session's first `LISTEN`.
 #[derive(Clone, Copy)]
 pub struct ListenStart(u64);
 
 impl Notifiers {
-    /// Adds a connection, until the result is dropped.
+    /// Registers a server connection until the returned [`Notifier`] is dropped.
     pub fn register(self: &Arc<Self>, server: &ServerAddress, pid: u32) -> Notifier {
         let (process, turn) = ((server.clone(), pid), Arc::default());
         self.turns.lock().insert(process.clone(), Arc::clone(&turn));
@@ -45,29 +49,30 @@ impl Notifiers {
         }
     }
 
-    /// A session sends its first LISTEN.
+    /// Advances the clock for a session that sends its first `LISTEN`.
     pub fn listen(&self) -> ListenStart {
         ListenStart(self.clock.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    /// The session of this node that has surely sent a notification of this process.
+    /// The id of the local session that sent a notification from process `pid`, if that is certain
+    /// for a listener that began at `start`.
     pub fn sender(&self, start: ListenStart, server: &ServerAddress, pid: u32) -> Option<u32> {
         let turn = *self.turns.lock().get(&(server.clone(), pid))?.lock();
         (turn.session != 0 && turn.since < start.0).then_some(turn.session)
     }
 }
 
-/// A connection on which something has run that may notify.
+/// Tracks the writers on a server connection that has run a statement that may notify.
 pub struct Notifier {
     all: Arc<Notifiers>,
     process: ProcessId,
     turn: Arc<Mutex<NotifierTurn>>,
-    /// When its last such statement ended.
+    /// The logical time at which the last such statement ended.
     ended: u64,
 }
 
 impl Notifier {
-    /// A statement of `session` begins.
+    /// Records that `session` starts a statement that may notify.
     pub fn begin(&self, session: u32) {
         let mut turn = self.turn.lock();
         if turn.session != session {
@@ -78,7 +83,7 @@ impl Notifier {
         }
     }
 
-    /// It has ended.
+    /// Records that the statement has ended.
     pub fn end(&mut self) {
         self.ended = self.all.clock.load(Ordering::SeqCst);
     }

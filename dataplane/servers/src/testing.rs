@@ -16,7 +16,7 @@ use quorumsql_config::{
 use quorumsql_io::driver::{Driver, DriverKind};
 use quorumsql_io::{ChunkPool, Link};
 
-/// A server of hostgroup `hostgroup`.
+/// A server row for `host`, port 1, in `hostgroup`.
 pub fn server(hostgroup: u32, host: &str, max_connections: u32) -> Server {
     Server::new(
         HostgroupId(hostgroup),
@@ -28,7 +28,7 @@ pub fn server(hostgroup: u32, host: &str, max_connections: u32) -> Server {
     )
 }
 
-/// A configuration, and these MySQL servers.
+/// A runtime state at log index `index` with these MySQL servers and no maximum connection age.
 pub fn config(index: u64, servers: &[Server]) -> RuntimeState {
     let variables = Arc::new(Variables {
         connection_max_age: Duration::ZERO,
@@ -49,12 +49,13 @@ pub fn config(index: u64, servers: &[Server]) -> RuntimeState {
     }
 }
 
-/// Polls once without a wake-up to follow.
+/// Polls a future once, with a waker that does nothing.
 pub fn poll_once<F: Future + ?Sized>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Ready when the sockets have been looked at once more: what was there before has been told by then.
+/// Completes after the driver has polled its sockets again, and so has delivered all earlier
+/// events.
 pub async fn next_turn() {
     let (mut one, other) = UnixStream::pair().unwrap();
     other.set_nonblocking(true).unwrap();
@@ -66,7 +67,7 @@ pub async fn next_turn() {
         .unwrap();
 }
 
-/// Runs a future on a driver of its own.
+/// Runs a future to completion on a new driver.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     Driver::new(DriverKind::of_environment())
         .unwrap()

@@ -1,4 +1,5 @@
-//! What MySQL and MariaDB servers say of themselves in their greetings, noted at every login: the monitor's and the pools'.
+//! The versions and capabilities that MySQL and MariaDB servers announce in their greetings. Every
+//! login of the monitor or a pool updates them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,26 +9,30 @@ use quorumsql_types::ServerAddress;
 use quorumsql_wire::mysql::handshake::Greeting;
 use quorumsql_wire::mysql::{Capabilities, Status};
 
-/// Servers that are remembered.
+/// Number of recorded servers at which all are forgotten.
 const MAX_SERVERS: usize = 100_000;
-/// Characters of a version that are kept.
+/// Version strings are truncated to this many characters.
 const MAX_TEXT: usize = 100;
-/// MariaDB 10 puts it before its version, and drivers take it off.
+/// MariaDB 10 puts this prefix before its version, and drivers strip it.
 pub const MARIADB_PREFIX: &str = "5.5.5-";
 
-/// One server's greeting.
+/// The facts from one server's greeting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ServerVersion {
-    /// As the server has sent it.
+    /// The version string as the server sent it.
     pub text: String,
+    /// The id of the server's default collation.
     pub collation: u8,
+    /// The server offers MariaDB's extended column metadata.
     pub has_extended_metadata: bool,
+    /// The server offers MariaDB's bulk execution of prepared statements.
     pub has_bulk: bool,
-    /// Its global `sql_mode` has NO_BACKSLASH_ESCAPES.
+    /// The server's global `sql_mode` includes `NO_BACKSLASH_ESCAPES`.
     pub no_backslash_escapes: bool,
 }
 
 impl ServerVersion {
+    /// A version without bulk execution and without `NO_BACKSLASH_ESCAPES`.
     pub fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
         Self {
             text: text.chars().take(MAX_TEXT).collect(),
@@ -38,7 +43,7 @@ impl ServerVersion {
         }
     }
 
-    /// Major, minor and patch.
+    /// The major, minor and patch numbers, as far as the version string has them.
     pub fn numbers(&self) -> Vec<u32> {
         numbers(&self.text)
     }
@@ -62,7 +67,7 @@ pub(crate) fn has_0900_collations(version: &str) -> bool {
         }
 }
 
-/// Whether a version is one of MariaDB.
+/// Whether a version string is MariaDB's.
 pub fn is_mariadb(version: &str) -> bool {
     version.contains("MariaDB")
 }
@@ -70,7 +75,7 @@ pub fn is_mariadb(version: &str) -> bool {
 /// The last greeting of each server.
 #[derive(Debug, Default)]
 pub struct ServerVersions {
-    /// `None` = it was tried, and has never greeted.
+    /// `None` marks a server that was tried but has never sent a greeting.
     known: Mutex<HashMap<ServerAddress, Option<ServerVersion>>>,
     changes: AtomicU64,
 }
@@ -94,7 +99,7 @@ impl ServerVersions {
         }
     }
 
-    /// A server has not greeted: nobody needs to wait for its version any more.
+    /// Records that a server sent no greeting, so that clients stop waiting for its version.
     pub fn note_silent(&self, address: &ServerAddress) {
         self.entry(address, |_| ());
     }
@@ -111,21 +116,23 @@ impl ServerVersions {
         act(known.entry(address.clone()).or_default())
     }
 
-    /// Whether the server has greeted, or was found silent.
+    /// Whether the server has sent a greeting or was found silent.
     pub fn was_tried(&self, address: &ServerAddress) -> bool {
         self.known.lock().contains_key(address)
     }
 
+    /// The server's last greeting, if it has sent one.
     pub fn of(&self, address: &ServerAddress) -> Option<ServerVersion> {
         self.known.lock().get(address)?.clone()
     }
 
-    /// Grows whenever a server greets otherwise than before.
+    /// A counter that grows whenever a server's greeting differs from its previous one.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 
-    /// The warning for default hostgroups with these servers, if MariaDB and MySQL are among them.
+    /// Returns a warning if `servers`, those of the users' default hostgroups, mix MariaDB and
+    /// MySQL.
     pub fn mixed(&self, servers: &[ServerAddress]) -> Option<String> {
         let find = |mariadb| {
             servers.iter().find(|address| {

@@ -1,4 +1,4 @@
-//! Taking a connection for a read that may have to wait for a replica, or move to the writer.
+//! Acquires a connection for a read that may have to wait for a replica or fall back to the writer.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -10,22 +10,25 @@ use super::{ReaderChoice, Readers, outlook};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection};
 
-/// What the step has decided beside the hostgroup.
+/// The planner's decisions about a read, apart from its hostgroup: how fresh the reader must be,
+/// and where the read goes if no reader can serve it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReadRoute {
-    /// The writer hostgroup, if the statement goes to its readers.
+    /// The writer hostgroup, if the statement is routed to that writer's readers.
     pub writer: Option<HostgroupId>,
-    /// Where it goes if the destination of its workload route loses its last server meanwhile.
+    /// The hostgroup to use if the destination of the statement's workload route loses its last
+    /// server in the meantime.
     pub fallback: Option<HostgroupId>,
-    /// The reader must have what the writer had committed at this time; 0 = any reader will do.
+    /// The reader must have applied everything that the writer had committed at this time, in
+    /// microseconds of the node's clock. With 0, any reader will do.
     pub since: u64,
-    /// The value of `since` if a limit diverts the statement.
+    /// The value of `since` if a workload limit diverts the statement.
     pub since_if_diverted: u64,
-    /// No reader is known to have `since` yet.
+    /// No reader is known to have reached `since` yet.
     pub must_wait: bool,
-    /// If the reader refuses the statement, it runs on the writer.
+    /// If the reader rejects the statement, it may run again on the writer.
     pub may_rerun: bool,
-    /// A reader has refused it, so it may write whatever its text says.
+    /// A reader has rejected the statement, so it may write even though its text looks like a read.
     pub may_write: bool,
 }
 
@@ -38,15 +41,17 @@ impl ReadRoute {
         }
     }
 
-    /// The hostgroup where the statement runs if its reader refuses it.
+    /// The hostgroup that runs the statement again if a reader rejects it.
     pub fn after_refusal(self) -> Option<HostgroupId> {
         self.writer.filter(|_| self.may_rerun)
     }
 }
 
 impl Readers {
-    /// `acquire` for a statement that may need a connection that `is_new`. That takes the place of
-    /// the one that the pool gives, so that no client can make the pool grow.
+    /// Acquires a connection for a statement with the route `read`.
+    ///
+    /// With `is_new`, the statement needs a newly opened connection. That connection replaces the
+    /// one that the pool hands out, so that a client cannot make the pool grow.
     pub async fn acquire_for<D: Dialect>(
         &self,
         pool: &Rc<Pool<D>>,
@@ -67,10 +72,12 @@ impl Readers {
         Box::pin(pool.acquire_instead(config, request, found)).await
     }
 
-    /// [`Pool::acquire`] for a statement with this route. The connection is the writer's if no reader
-    /// catches up in time, if those that have go out of service, or if one refuses the login: a new
-    /// database or account may not have arrived there yet. It is of the route's fallback, if it has one
-    /// and no server can be reached.
+    /// Calls [`Pool::acquire`], with the fallbacks of a read.
+    ///
+    /// The read moves to the writer if no reader catches up in time, if the readers that have
+    /// caught up go out of service, or if a reader refuses the login (a new database or account may
+    /// not have been replicated yet). If the route has a fallback hostgroup and no server can be
+    /// reached, the read moves there.
     async fn acquire<D: Dialect>(
         &self,
         pool: &Rc<Pool<D>>,
@@ -117,15 +124,15 @@ impl Readers {
         Box::pin(pool.acquire(config, request)).await
     }
 
-    /// Waits until a reader has applied `since`, or none is expected to. The watcher says so sooner
-    /// than the limit here, unless a server does not answer it.
+    /// Waits until a reader has applied `since`, or none is expected to in time. The watcher
+    /// decides that before the timeout here, unless a server does not answer it.
     async fn wait_for_reader(&self, protocol: Protocol, pair: ReplicationPair, since: u64) {
         let Some(domain) = self.domains.find(protocol, pair.writer) else {
             return;
         };
         let decided = pin!(async {
             loop {
-                // Made before the look, so that no progress in between is missed.
+                // Subscribe before checking, so that no progress in between is missed.
                 let progress = domain.progress.notified();
                 let outlook = outlook(self.worker.candidates().of(protocol, pair.reader), since);
                 if !matches!(outlook, ReaderChoice::Awaited(_)) {

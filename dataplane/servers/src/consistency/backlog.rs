@@ -1,48 +1,51 @@
-//! The positions of the writer that one reader is not known to have yet. Times are microseconds.
+//! The writer positions that one reader is not yet known to have applied. Times are in
+//! microseconds.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::position::Position;
 
-/// Where positions cannot be compared, a reader is taken to have what is this old.
+/// The replication lag that is assumed when positions cannot be compared.
 const ASSUMED_LAG: u64 = 5_000_000;
-/// No read waits for a reader that lags by more.
+/// Reads do not wait for a reader that lags by more than this.
 const LONGEST_WAIT: u64 = 50_000;
-/// Bounds of the pause between two questions to a reader that lags.
+/// Shortest and longest pause between two polls of a lagging reader.
 const PAUSE: (u64, u64) = (1_000, 250_000);
-/// Marks that are kept. Beyond it the newest is replaced, so that the oldest are still reached.
+/// Most samples in a backlog. When it is full the newest sample is replaced, so that a lagging
+/// reader can still reach the oldest.
 const LIMIT: usize = 256;
 
-/// What the writers had committed at a time.
+/// The positions that the writers had committed at one time.
 #[derive(Clone, Debug)]
 pub(super) struct Mark {
-    /// When the question was about to be sent.
+    /// The time just before the writers were queried.
     pub(super) time: u64,
-    /// One for each writer.
+    /// One position for each writer.
     pub(super) positions: Rc<[Position]>,
 }
 
 impl Mark {
-    /// Whether a reader has it; `None` = that cannot be told.
+    /// Whether `reader` has applied all these positions; `None` if they cannot be compared.
     fn is_in(&self, reader: &Position) -> Option<bool> {
         let mut writers = self.positions.iter();
         writers.try_fold(true, |all, writer| Some(reader.contains(writer)? && all))
     }
 }
 
-/// What follows from a reader's position.
+/// The result of comparing a reader's position with its backlog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Standing {
-    /// It has all that the writer had committed at this time; 0 = nothing new is known.
+    /// The reader has applied everything that the writer had committed at this time; 0 if nothing
+    /// new is known.
     pub(super) applied: u64,
-    /// No read should wait for it.
+    /// Reads should not wait for this reader.
     pub(super) is_late: bool,
     /// `applied` follows from [`ASSUMED_LAG`], not from positions.
     pub(super) is_assumed: bool,
 }
 
-/// The marks of one reader, the oldest first.
+/// The writer samples that one reader has yet to reach, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Backlog(VecDeque<Mark>);
 
@@ -58,18 +61,19 @@ impl Backlog {
         self.0.is_empty()
     }
 
-    /// Whether a reader at this position has all marks.
+    /// Whether a reader at this position has reached all samples.
     pub(super) fn is_met_by(&self, reader: &Position) -> bool {
         self.0.back().and_then(|mark| mark.is_in(reader)) == Some(true)
     }
 
-    /// Whether the reader's position can tell anything.
+    /// Whether the newest sample has a position for every writer. If not, polling the reader is
+    /// useless.
     pub(super) fn has_positions(&self) -> bool {
         let is_whole = |mark: &Mark| !mark.positions.contains(&Position::Absent);
         self.0.back().is_some_and(is_whole)
     }
 
-    /// Drops the marks that a reader at this position has.
+    /// Drops the samples that a reader at this position has reached, and reports how current it is.
     pub(super) fn settle(&mut self, reader: &Position, now: u64) -> Standing {
         let is_assumed = self
             .0
@@ -90,7 +94,8 @@ impl Backlog {
         }
     }
 
-    /// The time until the reader is asked again: short while a read may wait for the answer.
+    /// The time until the next poll of the reader. It is short while the newest sample is young,
+    /// because a read may be waiting for the answer.
     pub(super) fn pause(&self, now: u64) -> u64 {
         let age = |mark: &Mark| now.saturating_sub(mark.time);
         self.0.back().map_or(0, age).clamp(PAUSE.0, PAUSE.1)

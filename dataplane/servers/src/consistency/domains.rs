@@ -1,4 +1,5 @@
-//! The servers whose positions are watched, and the signals between workers and the watcher.
+//! The domains whose replication positions are tracked, and the signals between workers and the
+//! watcher thread. A *domain* here is one writer hostgroup with its readers and followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,29 +18,29 @@ use super::survey::{self, Survey};
 use crate::pool::{Progress, ServerRow, ServerRows};
 use crate::probe::{Identity, ProbedServer};
 
-/// How soon the writer's position is needed.
+/// How urgently the writer's position is needed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Demand {
-    /// A session has written, or reads on the writer meanwhile.
+    /// A session has written, or is reading from the writer until a reader catches up.
     Soon = 1,
-    /// A read waits for it.
+    /// A read is waiting for the position.
     Now = 2,
 }
 
-/// All writer hostgroups with their readers.
+/// All writer hostgroups with their readers, shared by the workers and the watcher thread.
 #[derive(Debug, Default)]
 pub struct Domains {
     pub(super) all: ArcSwap<Vec<Arc<Domain>>>,
-    /// Told when `all` has a new one.
+    /// Notified when `all` is replaced.
     pub(super) changed: Notify,
     inputs: Mutex<Inputs>,
-    /// By protocol: told when identities are needed.
+    /// By protocol: notified when the servers' identities are needed.
     survey_demands: [Notify; 2],
-    /// By protocol: the time from which a statement may demand the next survey.
+    /// By protocol: the earliest time at which a statement may request the next survey.
     survey_due: [AtomicU64; 2],
 }
 
-/// All that the domains are derived from.
+/// The data from which the domains are derived.
 #[derive(Debug, Default)]
 struct Inputs {
     state: RuntimeState,
@@ -47,37 +48,42 @@ struct Inputs {
     surveys: [Survey; 2],
 }
 
-/// One writer hostgroup, for as long as the same servers are in service in it and as its readers.
+/// One writer hostgroup with its readers. A new `Domain` replaces it when the set of online servers
+/// changes.
 #[derive(Debug)]
 pub(super) struct Domain {
     pub(super) members: Members,
     /// The rows of `members.readers`.
     pub(super) rows: Vec<Arc<ServerRow>>,
-    /// The highest [`Demand`] since the writer was last asked; 0 = none.
+    /// The highest [`Demand`] since the writer was last queried; 0 if there is none.
     demand: AtomicU8,
     demanded: Notify,
-    /// Told when something is learned of a reader.
+    /// Notified when the status of a reader is updated.
     pub(super) progress: Notify,
-    /// `true` = another has taken its place.
+    /// Becomes `true` when the domain is replaced, which ends its watcher tasks.
     pub(super) is_over: watch::Sender<bool>,
 }
 
-/// Whom the watcher asks, and as whom.
+/// The servers that the watcher queries for one domain, and the account that it uses.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct Members {
     pub(super) protocol: Protocol,
     pub(super) hostgroup: HostgroupId,
-    /// The hostgroups outside the pairs that serve its reads.
+    /// The hostgroups outside the replication pairs that serve this writer's reads.
     followers: BTreeSet<HostgroupId>,
     pub(super) writers: Vec<ProbedServer>,
-    /// With the hostgroups of their rows; not the only writer, which lacks nothing.
+    /// The readers, each with its hostgroup. A sole writer that is also listed as a reader is left
+    /// out, because it cannot lag.
     pub(super) readers: Vec<(HostgroupId, ProbedServer)>,
     pub(super) account: Option<Arc<ProbeAccount>>,
 }
 
 impl Domains {
-    /// Brings the domains, and what is known of their readers, to `state`. Call it before that is
-    /// published, so that no position of a former writer vouches for a write to the next.
+    /// Rebuilds the domains for `state`, and resets the progress of readers whose writer hostgroup
+    /// has changed.
+    ///
+    /// Call this before publishing `state`, so that a position of the former writer is never taken
+    /// as proof that a write to the new writer has been applied.
     pub fn follow(&self, state: &RuntimeState, rows: &ServerRows) {
         let mut inputs = self.inputs.lock();
         inputs.state = state.clone();
@@ -95,7 +101,7 @@ impl Domains {
         }
     }
 
-    /// Takes over the servers' identities.
+    /// Rebuilds the domains with newly surveyed server identities.
     pub(super) fn learn(&self, protocol: Protocol, survey: Survey, rows: &ServerRows) {
         let mut inputs = self.inputs.lock();
         inputs.surveys[protocol.index()] = survey;
@@ -131,7 +137,7 @@ impl Domains {
                 former.is_over.send_replace(true);
             }
         }
-        // A row's progress holds only for the writer hostgroup against which it was measured.
+        // A row's progress is valid only for the writer hostgroup against which it was measured.
         let measured: BTreeSet<_> = rows_with_writers(&before).collect();
         let watched = rows_with_writers(&all).filter(|row| measured.contains(row));
         let mut watched: Vec<u64> = watched.map(|(row, _)| row).collect();
@@ -149,8 +155,8 @@ impl Domains {
         self.changed.notify_one();
     }
 
-    /// Whether the positions of `pair.reader`, a hostgroup outside the pairs, are compared with
-    /// those of `pair.writer`.
+    /// Whether `pair.reader`, a hostgroup outside the replication pairs, is known to follow
+    /// `pair.writer`, so that their positions are compared. Requests a survey if one is due.
     pub fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
         let has_both = |domain: &Arc<Domain>| {
             domain.is(protocol, pair.writer) && domain.members.followers.contains(&pair.reader)
@@ -159,7 +165,7 @@ impl Domains {
         self.all.load().iter().any(has_both)
     }
 
-    /// Has the servers' identities renewed if they are old, or if a row `is_new`.
+    /// Requests a survey of the servers' identities if the last one is old, or if a row `is_new`.
     pub(super) fn demand_survey(&self, protocol: Protocol, is_new: bool) {
         let (due, now) = (&self.survey_due[protocol.index()], micros());
         if is_new || now >= due.load(Ordering::Relaxed) {
@@ -168,7 +174,7 @@ impl Domains {
         }
     }
 
-    /// Waits for such a demand, and returns the newest state.
+    /// Waits until a survey is requested, and returns the newest runtime state.
     pub(super) async fn survey_demanded(&self, protocol: Protocol) -> RuntimeState {
         self.survey_demands[protocol.index()].notified().await;
         self.inputs.lock().state.clone()
@@ -180,8 +186,8 @@ impl Domains {
         found.cloned()
     }
 
-    /// Has the writer asked for its position after this call. Writes to shared memory only for the
-    /// first demand behind a question.
+    /// Makes the watcher query the writer's position after this call. Only the first demand of each
+    /// urgency after a query writes to shared memory.
     pub(super) fn demand(&self, protocol: Protocol, writer: HostgroupId, demand: Demand) {
         let all = self.all.load();
         if let Some(domain) = all.iter().find(|domain| domain.is(protocol, writer))
@@ -233,7 +239,8 @@ impl Inputs {
         )
     }
 
-    /// Notes which rows cannot lag. That expires, because a primary may be made a replica.
+    /// Marks the rows whose servers replicate from no other and so cannot lag. The mark expires,
+    /// because a primary can be turned into a replica.
     fn mark_sole_writers(
         &self,
         protocol: Protocol,
@@ -255,7 +262,8 @@ impl Inputs {
 }
 
 impl Domain {
-    /// Adds to `writers_rows` the rows that its only writer has as a reader.
+    /// Builds the domain of `hostgroup`. Reader rows whose server is the domain's only writer go
+    /// into `writers_rows` instead of the domain.
     fn new(
         inputs: &Inputs,
         rows: &ServerRows,
@@ -280,7 +288,7 @@ impl Domain {
                 readers_rows.push(row);
             }
         }
-        // Sessions may have written before a follower was known.
+        // Start with a demand, because sessions may have written before the follower was known.
         let is_wanted = !followers.is_empty()
             && side.variables.read_consistency != super::ReadConsistency::Eventual;
         Self {
@@ -300,7 +308,7 @@ impl Domain {
         }
     }
 
-    /// Whether `hostgroup` is its writer hostgroup or a follower of that.
+    /// Whether `hostgroup` is this domain's writer hostgroup or one of its followers.
     fn is(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
         let own = &self.members;
         own.protocol == protocol
@@ -311,19 +319,19 @@ impl Domain {
         self.demand.load(Ordering::SeqCst) >= least as u8
     }
 
-    /// Ready when there is such a demand.
+    /// Waits for a demand that is at least as urgent as `least`.
     pub(super) async fn demanded(&self, least: Demand) {
         while !self.has_demand(least) {
             self.demanded.notified().await;
         }
     }
 
-    /// The writer is about to be asked, which serves all demands so far.
+    /// Clears the demand. The query that is about to be sent serves all demands so far.
     pub(super) fn take_demand(&self) {
         self.demand.store(0, Ordering::SeqCst);
     }
 
-    /// Lets no read wait for a reader until the watcher finds that reader up to date again.
+    /// Stops reads from waiting for any reader until the watcher finds that reader current again.
     pub(super) fn give_up_waiting(&self) {
         for row in &self.rows {
             row.progress.is_late.store(true, Ordering::Relaxed);

@@ -1,7 +1,9 @@
-//! Finds the writer of each *follower*: a hostgroup outside the pairs that serves a writer's reads.
+//! Finds the writer of each *follower*: a hostgroup outside the replication pairs that serves a
+//! writer's reads.
 //!
-//! A workload route or a `divert` names both hostgroups. A rule does not say whether its
-//! destination has replicas or is another shard, so there the servers' identities decide.
+//! A workload route or a `divert` names both hostgroups. A query rule does not say whether its
+//! destination holds replicas or another shard, so in that case the servers' identities
+//! ([`Identity`]) decide.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +12,12 @@ use quorumsql_config::{HostgroupId, ProtocolConfig};
 
 use crate::probe::{Identity, Replication};
 
-/// The identities of each hostgroup's online servers; `None` = not known.
+/// The identities of each hostgroup's online servers; `None` for a server that has not been
+/// identified.
 pub(super) type Hostgroups<'a> = BTreeMap<HostgroupId, Vec<Option<&'a Identity>>>;
 
-/// The source, if one is named, and the destination of each route and `divert` that leaves the pairs.
+/// The source (if named) and the destination of each workload route and `divert` whose destination
+/// is outside the replication pairs.
 pub(super) fn moves(side: &ProtocolConfig) -> Vec<(Option<HostgroupId>, HostgroupId)> {
     let Some(workload) = &side.workload else {
         return Vec::new();
@@ -35,7 +39,8 @@ pub(super) fn moves(side: &ProtocolConfig) -> Vec<(Option<HostgroupId>, Hostgrou
         .collect()
 }
 
-/// The writer hostgroup of each follower among the `cached` hostgroups and those of [`moves`].
+/// Maps each follower to its writer hostgroup. The possible followers are the hostgroups of
+/// [`moves`] and the `cached` ones, which have supplied results to the query cache.
 pub(super) fn writers(
     side: &ProtocolConfig,
     servers: &Hostgroups<'_>,
@@ -56,7 +61,7 @@ pub(super) fn writers(
     };
     let source = |id| Some((id, by_moves(id).or_else(|| by_identity(side, servers, id))?));
     let sources: BTreeMap<_, _> = wanted.into_iter().filter_map(source).collect();
-    // A source may be a follower itself. A circle has no writer.
+    // A source may itself be a follower, so walk the chain to its end. A cycle has no writer.
     let root = |follower: &HostgroupId| {
         let chain = std::iter::successors(Some(follower), |id| sources.get(id));
         let writer = chain
@@ -71,7 +76,8 @@ fn known<'a>(servers: &'a Hostgroups<'a>, id: HostgroupId) -> impl Iterator<Item
     servers.get(&id).into_iter().flatten().flatten().copied()
 }
 
-/// WAL positions of different PostgreSQL clusters look alike, and must not be compared.
+/// Whether `follower` has a standby of another PostgreSQL cluster than `writer`. WAL positions of
+/// different clusters look alike but must not be compared.
 fn has_foreign_standby(
     servers: &Hostgroups<'_>,
     follower: HostgroupId,
@@ -84,7 +90,8 @@ fn has_foreign_standby(
         .any(|id| writers().any(|other| other != id))
 }
 
-/// The hostgroup whose writes all servers of `follower` get, if only one server or cluster fits.
+/// The hostgroup whose writes reach all servers of `follower`, provided that only one server or
+/// cluster matches.
 fn by_identity(
     side: &ProtocolConfig,
     servers: &Hostgroups<'_>,
@@ -97,7 +104,7 @@ fn by_identity(
         .collect::<Option<_>>()?;
     let is_primary = |one: &Identity| one.replication == Replication::Primary;
     let has_replica = !own.iter().copied().all(is_primary);
-    // A replica that takes writes of its own is a writer to those behind it.
+    // A writable replica is the writer for the hostgroups that are routed from it.
     let is_source = moves(side).iter().any(|(from, _)| *from == Some(follower));
     if is_source && own.iter().any(|one| !is_primary(one) && !one.is_read_only) {
         return None;
@@ -116,7 +123,8 @@ fn by_identity(
         .filter_map(|id| Some((id, known(servers, id).find(|writer| feeds(writer))?)))
         .collect();
     let (id, writer) = fitting.iter().min_by_key(|(id, _)| !side.is_writer(*id))?;
-    // A restored backup has the id of its original, which may be a writer that has not answered.
+    // A restored backup has the id of its original, and the original may be a writer that has not
+    // answered the survey.
     let is_known = |id| known(servers, id).next().is_some();
     let is_sure = side.is_writer(*id) || side.pairs.iter().all(|pair| is_known(pair.writer));
     (is_sure && fitting.iter().all(|(_, other)| other.is_peer_of(writer))).then_some(*id)
@@ -131,8 +139,8 @@ mod tests {
 
     use super::*;
 
-    /// Finds the writer of hostgroup 30 beside the pair 10/20. A server is a machine and a system
-    /// identifier; capitals are primaries, and `?` has not answered.
+    /// Finds the writer of hostgroup 30, given the pair 10/20. A server is written as a letter (the
+    /// machine) and a digit (the system identifier). Capitals are primaries; `?` has not answered.
     fn writer(servers: &[(u32, &str)], routes: &[(u32, u32)]) -> Option<u32> {
         let route = |&(from, to): &(u32, u32)| Route {
             class: Class::Vector,

@@ -7,27 +7,26 @@ use quorumsql_io::ticker::micros;
 
 use super::domains::{Demand, Domains};
 
-/// When and where a session has written.
+/// When a session last wrote, and to which hostgroup.
 #[derive(Debug, Default)]
 pub struct LastWrite {
-    /// 0 = never.
     time: Cell<u64>,
     hostgroup: Cell<Option<HostgroupId>>,
 }
 
 impl LastWrite {
-    /// The time, of [`micros`].
+    /// The time of the last write, on the clock of [`micros`]; 0 if the session has not written.
     pub fn time(&self) -> u64 {
         self.time.get()
     }
 
-    /// The hostgroup of all its writes; `None` = there were several, or none.
+    /// The hostgroup that got all of the session's writes; `None` if there were several or none.
     pub fn hostgroup(&self) -> Option<HostgroupId> {
         self.hostgroup.get()
     }
 
-    /// A server of `hostgroup` has answered a statement that may have written. `own` is the read
-    /// consistency of the session's user, if that has one.
+    /// Records that a server of `hostgroup` has answered a statement that may have written. `own`
+    /// is the user's read consistency, which overrides the global variable.
     #[inline(never)]
     pub fn note(
         &self,

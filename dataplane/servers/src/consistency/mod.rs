@@ -1,13 +1,18 @@
-//! Read consistency: a read uses a reader only if that has applied what the read must see.
+//! Read consistency: a read uses a replica only if the replica has applied the commits that the
+//! read must see.
 //!
 //! ```text
-//! session: wrote at t ─► choose ─► a reader has applied t ─► the pool takes only such readers
-//!                          └─ none has ─► the writer, and a demand for positions
-//! watcher: asks the writer at time T ─► asks each reader until it has that position ─► applied = T
+//! session: wrote at t ─► choose ─► a reader has applied t ─► the pool picks only such readers
+//!                          └─ none has ─► use the writer, and ask the watcher for positions
+//! watcher: gets the writer's position at T ─► polls each reader until it is there ─► applied = T
 //! ```
-//! Workers compare only times of this node's clock ([`micros`]); positions stay with the watcher.
-//! A reader that has the position which the writer reported after T has every commit that was
-//! acknowledged before T, through whichever node.
+//! Workers compare only timestamps of this node's clock ([`micros`]). Replication positions (GTIDs,
+//! LSNs) stay with the [`PositionWatcher`]. A reader that has reached the position which the writer
+//! reported after time T has every commit acknowledged before T, through any node.
+//!
+//! A *pair* is a configured writer hostgroup and its reader hostgroup. A *follower* is a hostgroup
+//! outside the pairs that also serves a writer's reads. [`Refusals`] remembers the statements that
+//! readers have rejected.
 
 mod acquire;
 mod backlog;
@@ -39,12 +44,12 @@ pub use last_write::LastWrite;
 pub use refusals::Refusals;
 pub use watcher::PositionWatcher;
 
-/// Where a read can see what it must.
+/// Where a read can run and still see the commits that it must.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReaderChoice {
-    /// On a reader that has applied this time.
+    /// On a reader that has applied the commits up to this time.
     Ready(u64),
-    /// The same, after a wait for the positions.
+    /// On a reader, after waiting for it to apply the commits up to this time.
     Awaited(u64),
     /// Only on the writer.
     Writer,
@@ -57,14 +62,15 @@ pub struct Readers {
 }
 
 impl Readers {
-    /// `domains` is shared by all workers.
+    /// Creates a worker's view of `domains`, which all workers share.
     #[must_use]
     pub fn new(worker: Rc<WorkerResources>, domains: Arc<Domains>) -> Self {
         Self { worker, domains }
     }
 
-    /// The time up to which a result that `row` gives now surely has its writer's commits. If that is
-    /// before `needed`, the watcher is asked to find out more for the next result.
+    /// The time up to which a result read from `row` is proven to include the writer's commits. If
+    /// that is before `needed`, the watcher is asked for newer positions, which benefit the next
+    /// result.
     pub fn proven_time(
         &self,
         (protocol, side): (Protocol, &ProtocolConfig),
@@ -90,7 +96,8 @@ impl Readers {
         proven
     }
 
-    /// Whether no server of a follower is its writer, so that a read there has written nothing.
+    /// Whether `pair.reader` follows `pair.writer` and does not contain the writer itself, so that
+    /// a read there cannot have written.
     pub fn has_only_replicas(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
         let is_writer = |server: &Candidate| server.row.progress.has(Progress::WRITER);
         self.domains.is_followed(protocol, pair)
@@ -102,7 +109,8 @@ impl Readers {
                 .any(is_writer)
     }
 
-    /// Decides where a read runs that must see the time `since`. `level` is not `Eventual`.
+    /// Decides where to run a read that must see all commits up to `since`. `level` must not be
+    /// `Eventual`.
     pub fn choose(
         &self,
         protocol: Protocol,
@@ -115,7 +123,7 @@ impl Readers {
         match outlook(self.worker.candidates().of(protocol, pair.reader), since) {
             ready @ ReaderChoice::Ready(_) => {
                 if is_strong {
-                    // Reads that allow some lag keep finding a reader only if the positions move on.
+                    // Keep the positions fresh, or reads that allow some lag stop finding a reader.
                     domains.demand(protocol, pair.writer, Demand::Soon);
                 }
                 ready
@@ -126,7 +134,8 @@ impl Readers {
             }
             _ => {
                 domains.demand(protocol, pair.writer, Demand::Soon);
-                // A read that a follower cannot serve stays in its source, which may be a reader.
+                // Count only the pairs' readers. A read that a follower cannot serve stays in its
+                // source hostgroup, which need not be the writer.
                 if self
                     .worker
                     .config()
@@ -140,7 +149,8 @@ impl Readers {
         }
     }
 
-    /// Whether a server of `pair.reader` has applied the time `since` now.
+    /// Whether a server of `pair.reader` has applied all commits up to `since`. If none has, the
+    /// watcher is asked for newer positions.
     pub fn has_caught_up(&self, protocol: Protocol, pair: ReplicationPair, since: u64) -> bool {
         let is_ready = outlook(self.worker.candidates().of(protocol, pair.reader), since)
             == ReaderChoice::Ready(since);
@@ -160,8 +170,9 @@ impl Readers {
     }
 }
 
-/// What `readers` offer a read that must see the time `since`. The writer counts as a reader only
-/// where it is the only one: it would otherwise take every read that has to wait.
+/// Whether one of `readers` can serve a read that must see all commits up to `since`, at once or
+/// after a wait. The writer counts as a reader only if there is no other; otherwise it would take
+/// every read that has to wait.
 fn outlook(readers: &[Candidate], since: u64) -> ReaderChoice {
     let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
     for reader in readers.iter().filter(|reader| reader.takes_work()) {

@@ -1,19 +1,19 @@
-//! How far a server has come in the history of its writer.
+//! Replication positions of MySQL, MariaDB, Galera and PostgreSQL, and their comparison.
 
 use std::collections::BTreeMap;
 
-/// First and last numbers of runs of transactions, by their origin: a UUID with its tag, or a
-/// replication domain.
+/// Inclusive ranges of transaction numbers by origin: a server UUID with its tag (MySQL), or a
+/// replication domain (MariaDB).
 type Runs = BTreeMap<String, Vec<(u64, u64)>>;
 
-/// What a writer has committed, or a reader has applied.
+/// How far a writer has committed, or a reader has applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Position {
-    /// The server cannot tell.
+    /// The server cannot report a position.
     Absent,
-    /// PostgreSQL. `timeline` is `None` where the account may not see it.
+    /// PostgreSQL's WAL position. `timeline` is `None` if the account may not see it.
     Lsn { timeline: Option<u32>, lsn: u64 },
-    /// A PostgreSQL standby that receives nothing. It may be on a timeline that was left.
+    /// A PostgreSQL standby without a WAL receiver. It may be on an abandoned timeline.
     Detached,
     /// MySQL's GTID set.
     GtidSet(Runs),
@@ -24,7 +24,7 @@ pub(super) enum Position {
 }
 
 impl Position {
-    /// Of `uuid:1-5:7:tag:1-2,uuid:1-9`.
+    /// Parses a MySQL GTID set such as `uuid:1-5:7:tag:1-2,uuid:1-9`.
     pub(super) fn gtid_set(text: &str) -> Self {
         let mut runs = Runs::new();
         for (uuid, parts) in text.split(',').filter_map(|set| set.trim().split_once(':')) {
@@ -40,7 +40,7 @@ impl Position {
         Self::GtidSet(runs)
     }
 
-    /// Of `domain-server-sequence,…`.
+    /// Parses a MariaDB GTID list: `domain-server-sequence,…`.
     pub(super) fn gtid_list(text: &str) -> Self {
         let run = |gtid: &str| {
             let (domain, sequence) = (gtid.split_once('-')?.0, gtid.rsplit_once('-')?.1);
@@ -49,8 +49,8 @@ impl Position {
         Self::GtidList(text.split(',').filter_map(run).collect())
     }
 
-    /// Whether a reader that is here has all that `writer` stands for; `None` = the two cannot be
-    /// compared.
+    /// Whether a reader at this position has applied everything up to `writer`; `None` if the two
+    /// cannot be compared.
     pub(super) fn contains(&self, writer: &Self) -> Option<bool> {
         match (self, writer) {
             (

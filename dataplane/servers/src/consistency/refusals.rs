@@ -1,4 +1,5 @@
-//! What readers have refused for being readers. It goes to the writer from then on.
+//! Digests and accounts that a replica has rejected because it is a replica. Their later statements
+//! go to the writer.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,39 +9,41 @@ use quorumsql_config::origin::Origin;
 use quorumsql_io::ticker::micros;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Refusals that are remembered; with one more, all are learned anew.
+/// Most refusals that are remembered. One more clears them all, and they are learned again.
 const LIMIT: usize = 4096;
-/// How long an account counts as serializable, in microseconds: its default may be changed.
+/// How long an account is treated as serializable, in microseconds. The entry expires because the
+/// account's default isolation level may change.
 const ACCOUNT_TIME: u64 = 60_000_000;
 
-/// The refusals of one protocol, shared by the workers.
+/// The statements and accounts that replicas have rejected, for one protocol. All workers share it.
 #[derive(Debug, Default)]
 pub struct Refusals {
-    /// Spares most nodes the look into `until`.
+    /// Skips the lookup in `until` on the many nodes that have no refusals.
     has_any: AtomicBool,
-    /// When each ends, by a hash of what was refused.
+    /// The expiry time of each refusal, by a hash of the statement or account.
     until: ArcSwap<HashMap<u64, u64>>,
 }
 
 impl Refusals {
-    /// Whether readers refuse this digest in the origin's schema.
+    /// Whether a reader has rejected this digest in the origin's schema.
     #[inline]
     pub fn has_statement(&self, origin: &Origin, digest: u64) -> bool {
         self.has_any.load(Ordering::Relaxed) && self.has(key(origin, digest))
     }
 
-    /// Whether they refuse all reads of the origin's account, which is serializable by default.
+    /// Whether readers reject all reads of the origin's account, because its default isolation
+    /// level is serializable.
     #[inline]
     pub fn has_account(&self, origin: &Origin) -> bool {
         self.has_any.load(Ordering::Relaxed) && self.has(account_key(origin))
     }
 
-    /// A reader has refused this digest.
+    /// Records that a reader has rejected this digest in the origin's schema.
     pub fn add_statement(&self, origin: &Origin, digest: u64) {
         self.add(key(origin, digest), u64::MAX);
     }
 
-    /// A reader has refused the isolation level of this account.
+    /// Records that a reader has rejected the isolation level of the origin's account.
     pub fn add_account(&self, origin: &Origin) {
         self.add(account_key(origin), micros() + ACCOUNT_TIME);
     }
@@ -63,7 +66,7 @@ impl Refusals {
     }
 }
 
-/// The same text means other tables in another schema.
+/// The key includes the schema, because the same text names other tables in another schema.
 fn key(origin: &Origin, digest: u64) -> u64 {
     xxh3_64_with_seed(origin.schema.as_bytes(), digest)
 }

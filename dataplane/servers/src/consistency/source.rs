@@ -1,4 +1,4 @@
-//! Asking one server for its position, as the monitor's account.
+//! Queries one server for its replication position, using the monitor's account.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,38 +12,39 @@ use super::position::Position;
 use crate::pool::{ConnectError, DatabaseUse, Fault, Gate};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 
-/// Time for a question, with its login.
+/// Timeout for one query, including the login.
 const LIMIT: Duration = Duration::from_secs(3);
-/// How long a server that has no position is not asked again, in microseconds.
+/// How long to wait before querying a server again that has no position, in microseconds.
 const ABSENT_TIME: u64 = 10_000_000;
 
 const MARIADB_WRITER: &str = "SELECT @@global.log_bin is_on, @@global.gtid_current_pos gtids";
-/// Not `gtid_current_pos`, which a write on the replica itself would push ahead.
+/// Avoids `gtid_current_pos`, which a local write on the replica would advance.
 const MARIADB_READER: &str = "SELECT 1 is_on, @@global.gtid_slave_pos gtids";
 const MYSQL: &str = "SELECT @@global.gtid_mode = 'ON' is_on, @@global.gtid_executed gtids";
 const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
     ('wsrep_cluster_state_uuid', 'wsrep_last_committed')";
-/// `wsrep_last_committed` trails a commit while an earlier one is still being applied. With this,
-/// SHOW waits for all that the cluster has ordered so far.
+/// `wsrep_last_committed` lags behind a commit while an earlier one is still being applied. This
+/// setting makes `SHOW` wait for every transaction that the cluster has ordered so far.
 const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
 const GALERA_READER_SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
-/// Without `pg_monitor`, all of the receiver's row but `pid` is NULL.
+/// Without the role `pg_monitor`, all columns of `pg_stat_wal_receiver` except `pid` are NULL.
 const PGSQL_READER: &str = "SELECT in_recovery, pg_last_wal_replay_lsn() AS replayed, pid, \
     received_tli FROM pg_is_in_recovery() AS in_recovery LEFT JOIN pg_stat_wal_receiver ON true";
-/// The insert position, because a commit with `synchronous_commit = off` is not flushed yet.
+/// Reads the insert position, because a commit with `synchronous_commit = off` may not be flushed
+/// yet.
 const PGSQL_WRITER: &str = "SELECT pg_current_wal_insert_lsn() AS lsn, \
     pg_current_wal_flush_lsn() AS flushed, pg_walfile_name(pg_current_wal_lsn()) AS wal_file, \
     txid_current_snapshot() AS snapshot, \
     extract(epoch FROM current_setting('wal_writer_delay')::interval) AS wal_writer_delay";
 
-/// What a server is asked as.
+/// Whether a server is queried for what it has committed or for what it has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     Writer,
     Reader,
 }
 
-/// What kind of position a server has.
+/// The kind of server, which determines the query and the format of the position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {
     Mariadb,
@@ -52,7 +53,7 @@ enum Kind {
     Pgsql,
 }
 
-/// One server in one role, with a connection that is opened when it is needed.
+/// Reads the position of one server in one role. The connection is opened on first use.
 pub(super) struct PositionSource {
     connector: Rc<ProbeConnector>,
     gate: Arc<Gate>,
@@ -88,7 +89,7 @@ impl PositionSource {
         self.open = None;
     }
 
-    /// Waits until a pause wants the open connection closed.
+    /// Waits until a `PAUSE` of the monitor's database requires the open connection to be closed.
     pub(super) async fn must_close(&self) {
         match self.account.as_ref().filter(|_| self.is_open()) {
             Some(account) => self.gate.pause_begun(&account.database).await,
@@ -100,7 +101,8 @@ impl PositionSource {
         self.open.is_some()
     }
 
-    /// The position now. An error may pass; what does not is [`Position::Absent`].
+    /// Queries the current position. Errors are transient; a permanent failure is reported as
+    /// [`Position::Absent`].
     pub(super) async fn ask(&mut self) -> Result<Position, ConnectError> {
         if micros() < self.absent_until {
             return Ok(Position::Absent);
@@ -129,7 +131,8 @@ impl PositionSource {
     }
 
     async fn ask_on_any_connection(&mut self) -> Result<Position, ConnectError> {
-        // An old connection may have been closed for reasons that say nothing about the server.
+        // Retry on a new connection: the old one may have been closed although the server is
+        // healthy.
         if let Some(open) = self.open.take().filter(|(open, _)| !open.has_left())
             && let Ok(position) = self.ask_on(open).await
         {
@@ -163,7 +166,7 @@ impl PositionSource {
         Ok((connection, kind))
     }
 
-    /// Keeps the connection if it has answered.
+    /// Runs the position query, and keeps the connection if the query succeeds.
     async fn ask_on(
         &mut self,
         (mut connection, kind): (ProbeConnection, Kind),
@@ -191,12 +194,13 @@ impl PositionSource {
     }
 }
 
-/// Whether the account cannot log in, or the server lacks or forbids what it was asked.
+/// Whether retrying is useless: the account cannot log in, or the server does not support or permit
+/// the query.
 fn is_lasting(error: &ConnectError) -> bool {
     const UNKNOWN_VARIABLE: u16 = 1193;
     match error {
         ConnectError::Server { error, fault } if error.code == 0 => {
-            // Class 55 is what a writer says that has just become a standby.
+            // A writer that has just become a standby answers with SQLSTATE class 55.
             *fault == Fault::Client && !error.sqlstate.starts_with(b"55")
         }
         ConnectError::Server { error, .. } => {
@@ -227,7 +231,7 @@ fn galera(answer: &QueryRows) -> Position {
         })
     };
     let cluster = status("wsrep_cluster_state_uuid").filter(|uuid| !uuid.is_empty());
-    // A node that has not joined yet says -1, signed or not.
+    // A node that has not joined the cluster yet reports -1, signed or unsigned.
     let number = status("wsrep_last_committed").and_then(|number| number.parse::<i64>().ok());
     cluster.map_or(Position::Absent, |cluster| Position::Seqno {
         cluster: cluster.to_owned(),
@@ -235,7 +239,7 @@ fn galera(answer: &QueryRows) -> Position {
     })
 }
 
-/// `None` = it is no physical standby.
+/// The position of a PostgreSQL standby, or `None` if the server is not a physical standby.
 fn standby(answer: &QueryRows) -> Option<Position> {
     let lsn = lsn(answer, "replayed").filter(|_| value(answer, "in_recovery") == Some("t"))?;
     let timeline = value(answer, "received_tli").and_then(|number| number.parse().ok());
@@ -245,21 +249,22 @@ fn standby(answer: &QueryRows) -> Option<Position> {
     })
 }
 
-/// Where the commits of a PostgreSQL primary end.
+/// Tracks the LSN at which the commits of a PostgreSQL primary end.
 ///
-/// The insert position also counts records that are no commits, which a quiet server neither
-/// flushes nor sends for many seconds. But while the snapshot stays the same no transaction has
-/// ended, and every commit is flushed after three times `wal_writer_delay`.
+/// The insert position also covers WAL records other than commits, which a quiet server neither
+/// flushes nor sends for many seconds. Readers need not reach those records: while the transaction
+/// snapshot is unchanged no transaction has ended, and every commit is flushed within three times
+/// `wal_writer_delay`.
 #[derive(Debug, Default)]
 struct LastCommits {
     snapshot: Option<String>,
-    /// When that snapshot was first answered.
+    /// When the server first reported `snapshot`.
     seen: u64,
     lsn: u64,
 }
 
 impl LastCommits {
-    /// By the answer to a question that was sent at `asked` and answered at `now`.
+    /// Derives the position from the result of a query sent at `asked` and answered at `now`.
     fn position(&mut self, answer: &QueryRows, asked: u64, now: u64) -> Option<Position> {
         let snapshot = value(answer, "snapshot");
         if snapshot.is_none() || snapshot != self.snapshot.as_deref() {

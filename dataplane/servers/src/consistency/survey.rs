@@ -1,4 +1,5 @@
-//! The task that asks servers for their identities, while reads go to hostgroups outside the pairs.
+//! The survey: a task that queries servers for their replication identities. It runs only while
+//! reads go to hostgroups outside the replication pairs, whose writers must be discovered.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -13,16 +14,16 @@ use super::Domains;
 use crate::pool::{ConnectError, ServerRows};
 use crate::probe::{Identity, ProbeConnector, ProbedServer};
 
-/// Time for one server's answer, with the login.
+/// Timeout for one server's answer, including the login.
 const LIMIT: Duration = Duration::from_secs(3);
-/// Least time between two questions to a server, in microseconds.
+/// Minimum interval between two queries to a server, in microseconds.
 pub(super) const INTERVAL: u64 = 10_000_000;
 
-/// The last answer of a server.
+/// The result of the last survey of one server.
 #[derive(Clone, Debug)]
 pub(super) struct Surveyed {
     pub(super) time: u64,
-    /// `None` = it gave none.
+    /// `None` if the query failed.
     pub(super) identity: Option<Identity>,
 }
 
@@ -69,7 +70,7 @@ pub(super) async fn run(
     }
 }
 
-/// The online servers but for the pairs' readers, whose writer is configured.
+/// The servers to survey: all online ones except the pairs' readers, whose writer is configured.
 fn servers(state: &RuntimeState, protocol: Protocol) -> HashMap<ServerAddress, ProbedServer> {
     let side = state.config.side(protocol);
     let all = state.placement.servers(protocol).iter();

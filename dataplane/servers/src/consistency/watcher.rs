@@ -1,5 +1,8 @@
-//! The tasks that ask for positions: one for the writers of each domain, one for each reader.
-//! They ask only on demand, and hold no connection while there is none.
+//! The `positions` thread, which polls servers for their replication positions.
+//!
+//! Each domain has one task for its writers and one for each reader. The tasks query only on
+//! demand, and close their connections when there is none. Strong reads wait for these queries,
+//! which must not delay health checks, so the thread is separate from the monitor's `prober`.
 
 use std::cell::RefCell;
 use std::io;
@@ -23,26 +26,26 @@ use crate::dialer::Dialer;
 use crate::pool::{ConnectError, ServerRow, ServerRows};
 use crate::probe::{ProbeConnector, ProbedServer, Prober};
 
-/// Least time between two questions to a writer for which no read waits.
+/// Minimum interval between two queries to a writer, unless a read is waiting.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Pause behind a question that has failed.
+/// Pause after a failed query.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// A connection is closed after this time without a question.
+/// A connection is closed after this time without a query.
 const IDLE_TIME: Duration = Duration::from_secs(30);
-/// How long a reader's last answer may stand in for a new one, in microseconds.
+/// How long a reader's last position may be reused without a new query, in microseconds.
 const ANSWER_TIME: u64 = 1_000_000;
 
-/// The thread that asks servers for their positions. It ends when this is dropped.
+/// Owns the thread that polls servers for their replication positions. Dropping it ends the thread.
 #[derive(Debug)]
 pub struct PositionWatcher {
     _thread: Prober,
 }
 
-/// What the task of the writers shares with that of one reader.
+/// The state that the writers' task shares with the task of one reader.
 struct ReaderWatch {
     row: Arc<ServerRow>,
     backlog: RefCell<Backlog>,
-    /// Told of each new mark.
+    /// Notified when a sample is added to the backlog.
     marked: Notify,
 }
 
@@ -122,7 +125,8 @@ fn spawn_for(domain: &Domain, task: impl Future<Output = ()> + 'static) {
     });
 }
 
-/// Gives the readers a mark for each demand. One question serves all demands before it.
+/// On demand, samples the writers' positions and adds them to each reader's backlog. One query
+/// serves all demands made before it.
 async fn watch_writers(
     domain: Arc<Domain>,
     mut writers: Vec<PositionSource>,
@@ -138,7 +142,7 @@ async fn watch_writers(
             sleep(RETRY_PAUSE).await;
             continue;
         };
-        // Asked before a failover was known, the answer says nothing of the next writer.
+        // A sample taken before a failover was known says nothing about the new writer.
         if *domain.is_over.borrow() {
             return;
         }
@@ -151,7 +155,7 @@ async fn watch_writers(
     }
 }
 
-/// Waits for `demand`. Meanwhile, a pause or a long wait closes the connections.
+/// Waits for `demand`. A `PAUSE` or a wait of [`IDLE_TIME`] closes the connections meanwhile.
 async fn idle_until<T>(sources: &mut [PositionSource], demand: impl Future<Output = T>) -> T {
     let mut demand = std::pin::pin!(demand);
     if let Some(open) = sources.iter().find(|source| source.is_open()) {
@@ -175,7 +179,7 @@ async fn ask_all(writers: &mut [PositionSource], log: &mut FailureLog) -> Option
     Some(positions.into())
 }
 
-/// Asks a reader for as long as it has a backlog.
+/// Polls a reader while it has a backlog, and publishes its progress.
 async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: PositionSource) {
     let (mut position, mut answered) = (Position::Absent, 0);
     let (mut log, mut was_assumed) = (FailureLog::default(), false);
@@ -210,7 +214,7 @@ async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: 
 }
 
 impl ReaderWatch {
-    /// Whether a new answer can tell more than `position`, which was `answered` at that time.
+    /// Whether a new query could prove more than `position`, which was read at the time `answered`.
     fn must_ask(&self, position: &Position, answered: u64) -> bool {
         let backlog = self.backlog.borrow();
         let is_enough = micros() - answered < ANSWER_TIME && backlog.is_met_by(position);
@@ -231,7 +235,7 @@ impl ReaderWatch {
         domain.progress.notify_waiters();
     }
 
-    /// The reader does not answer. The next demand has it asked again.
+    /// Clears the backlog of a reader that does not answer. The next demand polls it again.
     fn lose_track(&self, domain: &Domain) {
         self.backlog.take();
         self.row.progress.is_late.store(true, Ordering::Relaxed);
@@ -249,7 +253,7 @@ fn warn_of_assumed_lag(domain: &Domain, reader: &ProbedServer) {
     );
 }
 
-/// Logs the first of a row of failures.
+/// Logs only the first of several consecutive failures.
 #[derive(Default)]
 struct FailureLog {
     has_failed: bool,

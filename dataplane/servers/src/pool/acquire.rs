@@ -1,4 +1,5 @@
-//! Getting a connection: choose a server, take an idle connection, open one, or wait for one.
+//! Acquires a connection: picks a server, then takes an idle connection of this worker, opens a new
+//! one within the server's limit, or waits for one.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -21,41 +22,45 @@ use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
 use super::{Dialect, Pool};
 
-/// Who wants a connection, and of what kind.
+/// A session's request for a server connection.
 pub struct ConnectionRequest<'a, D: Dialect> {
-    /// Where the session notes the row whose connection it holds.
+    /// The session's cell for the id of the [`ServerRow`] whose connection it holds (0 for none).
+    /// The cell's address also identifies the session.
     pub holder: &'a Rc<Cell<u64>>,
-    /// What the connection must be like.
+    /// The user, database and options that the connection must have been opened with.
     pub key: &'a PoolKey,
-    /// What a new connection needs to log in, and what an idle one must fit.
+    /// The credentials for a new connection. An idle one must match them ([`Dialect::fits`]).
     pub login: &'a D::Login,
-    /// Where.
+    /// The hostgroup from which to pick a server.
     pub hostgroup: HostgroupId,
-    /// The server that has just failed the statement.
+    /// The server on which the statement has just failed.
     pub avoid: Option<Avoid>,
-    /// The server must have what its writer had committed at this time; 0 = any will do.
+    /// The server must have applied everything that its writer had committed at this time. With 0,
+    /// any server will do.
     pub since: u64,
-    /// Where the wait is divided into queueing and connecting, for the slow log.
+    /// Records how much of the wait was queueing and how much connecting, for the slow log.
     pub log: Option<&'a SessionLog>,
 }
 
-/// Most ticks between two attempts at a server that is coming up or full (one second); the first waits for one, each for one more than the last.
+/// Longest pause, in ticks (one second), between two attempts at a server that is starting or full.
+/// The pause begins at one tick and grows by one with each attempt.
 const PATIENCE: u64 = 10;
 
-/// What a hostgroup offers at this moment.
+/// The result of one attempt to get a connection from a hostgroup without waiting.
 pub(super) enum Offer<D: Dialect> {
     /// An idle connection.
     Connection(Box<ServerConnection<D>>),
-    /// The right to open one.
+    /// The right to open a new connection.
     Slot(Slot, Arc<Server>),
-    /// All candidates are at their limit; wait for this one.
+    /// All usable servers are at their limit; the caller should queue at this one.
     Full(Arc<ServerRow>, Arc<Server>),
-    /// No server is ONLINE and may be dialled.
+    /// The hostgroup has no ONLINE server that the request may use.
     Nothing,
 }
 
 impl<D: Dialect> Pool<D> {
-    /// An idle connection for a statement; `None` = `acquire` has to open one or to wait. Neither waits nor allocates.
+    /// Takes an idle connection without waiting or allocating. On `None`, call [`Self::acquire`],
+    /// which opens one or waits.
     pub fn acquire_now(
         self: &Rc<Self>,
         config: &Snapshot,
@@ -85,8 +90,10 @@ impl<D: Dialect> Pool<D> {
         candidates.of(D::PROTOCOL, hostgroup).iter().any(has_spare)
     }
 
-    /// A connection for a statement. Ready at once if an idle one is there; otherwise opens one or waits, for
-    /// `connect_timeout_server_max` in all; the session counts what fails. Dropping the future gives up its place in a queue, its slot or the half-open connection.
+    /// Takes an idle connection, opens a new one, or waits, for at most
+    /// `connect_timeout_server_max` in total. The caller counts failures.
+    ///
+    /// Dropping the future gives up its place in the queue, its slot or its half-open connection.
     pub async fn acquire(
         self: &Rc<Self>,
         config: &Snapshot,
@@ -98,8 +105,8 @@ impl<D: Dialect> Pool<D> {
         self.acquire_later(config, request, None).await
     }
 
-    /// As [`Self::acquire`], for a session that has had its turn and cannot use the connection that
-    /// it got. That is closed; the session keeps its slot, and does not queue again.
+    /// Like [`Self::acquire`], for a session that cannot use the connection that it was given.
+    /// Closes `unfit` and reuses its slot, so that the session does not queue again.
     pub async fn acquire_instead(
         self: &Rc<Self>,
         config: &Snapshot,
@@ -139,7 +146,7 @@ impl<D: Dialect> Pool<D> {
                 Err(expired) if !self.is_paused(request.key) => break Err(expired),
                 _ => {}
             }
-            // Nothing fails during a pause, and the limit begins anew after it.
+            // Requests do not fail during a `PAUSE`, and the timeout restarts after it.
             while self.is_paused(request.key) {
                 ticker.next_tick().await;
             }
@@ -188,7 +195,8 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Opens and waits until there is a connection or no sense in going on; `None` = its database is paused.
+    /// Connects and waits until it has a connection or retrying is useless. Returns `None` if the
+    /// database is paused.
     async fn search(
         &self,
         request: &ConnectionRequest<'_, D>,
@@ -214,7 +222,8 @@ impl<D: Dialect> Pool<D> {
                     let mut pause = 1;
                     if row.health.may_dial(Instant::now()) && self.passes_throttle(&server, cause) {
                         enter(Phase::Connect);
-                        // In a box: most searches only wait, and are copied with all that they hold.
+                        // Boxed to keep this future small: most searches only wait, and the future
+                        // is copied whole.
                         let opening = Box::pin(self.open(
                             slot,
                             &server,
@@ -226,13 +235,15 @@ impl<D: Dialect> Pool<D> {
                             biased;
                             () = self.out_of_service(&row) => continue,
                             opened = opening => match opened {
-                                // A pause that begins later finds the connection in the ledger.
+                                // A `PAUSE` that begins after this check finds the connection in
+                                // the ledger.
                                 Ok(opened) if self.is_paused(request.key) => {
                                     drop(opened.close());
                                     return Ok(None);
                                 }
                                 Ok(opened) if !self.awaits_probe(&server, &row) => {
-                                    // A login that not even a new connection fits wants one of its own.
+                                    // A login that even a new connection does not fit wants a
+                                    // dedicated one, so no minimum is kept for it.
                                     if opened.has_minimum && D::fits(&opened.backend, request.login) {
                                         self.note_demand(request);
                                     }
@@ -248,7 +259,8 @@ impl<D: Dialect> Pool<D> {
                             },
                         };
                         *cause.borrow_mut() = Cause::Text(format!("{}: {error}", server.address));
-                        // In a domain another server may take its place at any moment.
+                        // In a failover domain, wait out an outage: another server may take over at
+                        // any moment.
                         let is_awaited = error.fault() == Fault::Starting
                             || error.is_outage() && side.is_in_domain(request.hostgroup);
                         failures += u32::from(!is_awaited);
@@ -293,15 +305,17 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Ready when a placement has taken the row out of service: a login at a frozen server is not waited for then.
+    /// Completes when a placement takes the row out of service, which aborts a login that hangs on
+    /// a frozen server.
     async fn out_of_service(&self, row: &ServerRow) {
         while row.is_online() {
             self.worker.placed.notified().await;
         }
     }
 
-    /// Chooses a server and takes what it has; servers at their limit leave the choice to the others. Those that are `avoided`
-    /// come last, and not before their time.
+    /// Picks a server and takes an idle connection or a slot from it. If that server is at its
+    /// limit, picks among the others. Servers in `avoided` come last, and only once their time is
+    /// up.
     fn offer(
         &self,
         config: &Snapshot,
@@ -359,7 +373,7 @@ impl<D: Dialect> Pool<D> {
                     .or_else(|| self.choose(choice, candidates, &weight, random)),
             };
             let Some(index) = picked else { break };
-            // Only the first attempt of a statement warms the pool: if that fails, an idle connection will do.
+            // Only a statement's first attempt warms the pool; a retry takes an idle connection.
             if candidates[index].server.attributes.warming
                 && avoided.is_empty()
                 && let Some(offer) = self.warm(&candidates[index], config)
@@ -371,7 +385,8 @@ impl<D: Dialect> Pool<D> {
                 offer => return offer,
             }
         }
-        // Idle connections of other workers or users end the wait at once.
+        // Prefer a server with idle connections of other workers or users: they end the wait at
+        // once.
         let has_idle = |index: &&usize| candidates[**index].row.idle_connections() > 0;
         if let Some(&first) = full.iter().find(has_idle).or(full.first()) {
             return Offer::Full(
@@ -379,14 +394,14 @@ impl<D: Dialect> Pool<D> {
                 Arc::clone(&candidates[first].server),
             );
         }
-        // No candidate is left: those that this data plane has shunned are tried, as often as their back-off allows.
+        // No healthy server is left, so try a shunned one, as often as its back-off allows.
         candidates
             .iter()
             .find(|candidate| is_open(candidate))
             .map_or(Offer::Nothing, |candidate| self.take(candidate, request))
     }
 
-    /// Chooses among the candidates whose `weight` is not 0, as their hostgroup asks.
+    /// Applies the hostgroup's balancing settings to the candidates whose `weight` is not 0.
     #[inline(never)]
     fn choose(
         &self,
@@ -410,7 +425,8 @@ impl<D: Dialect> Pool<D> {
         super::choice::choose(choice, contenders.collect(), random)
     }
 
-    /// `connection_warming`: a slot, while this worker has fewer connections to the candidate than may be idle.
+    /// Implements `connection_warming`: takes a slot for a new connection, although an idle one
+    /// exists, while this worker has fewer connections to the server than its idle quota.
     #[cold]
     fn warm(
         &self,
@@ -426,7 +442,7 @@ impl<D: Dialect> Pool<D> {
         ))
     }
 
-    /// `throttle_connections_per_sec`: whether a connection may be opened now.
+    /// Whether `throttle_connections_per_sec` allows another connection; counts it if so.
     pub(super) fn throttle_admits(&self, server: &Server) -> bool {
         self.worker.rows.throttle.lock().admits(
             (D::PROTOCOL, server.hostgroup),
@@ -435,7 +451,8 @@ impl<D: Dialect> Pool<D> {
         )
     }
 
-    /// The same for a statement, which is told why it waits.
+    /// Like [`Self::throttle_admits`], but counts a refusal and records it as the cause of the
+    /// wait.
     fn passes_throttle(&self, server: &Server, cause: &RefCell<Cause>) -> bool {
         let limit = server.attributes.connections_per_second;
         let passes = self.throttle_admits(server);
@@ -447,7 +464,7 @@ impl<D: Dialect> Pool<D> {
         passes
     }
 
-    /// An idle connection of the candidate, or a slot.
+    /// Takes an idle connection to the candidate, or else a slot, unless other sessions are queued.
     fn take(&self, candidate: &Candidate, request: &ConnectionRequest<'_, D>) -> Offer<D> {
         let Candidate { server, row, .. } = candidate;
         let full = || Offer::Full(Arc::clone(row), Arc::clone(server));
@@ -460,7 +477,8 @@ impl<D: Dialect> Pool<D> {
                 continue;
             }
             if idle.slot.id != row.id {
-                // The same server in another hostgroup: the connection moves over to this row's account, if that has room.
+                // The connection belongs to the same server's row in another hostgroup. Move it to
+                // this row, if this row has a free slot.
                 let Some(mut slot) = Slot::take(row) else {
                     self.give_back(idle);
                     return full();
@@ -490,7 +508,8 @@ impl<D: Dialect> Pool<D> {
     }
 }
 
-/// Why no server can be taken: how each is, with the monitor's or else the last attempt's error.
+/// Explains why a hostgroup has no usable server: the status of the first few, each with the
+/// monitor's error or else the last connect error.
 pub(super) fn describe(candidates: &[Candidate]) -> String {
     const NAMED: usize = 4;
     let lack = if candidates.iter().any(Candidate::is_open) {

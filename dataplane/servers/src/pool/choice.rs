@@ -1,9 +1,9 @@
-//! The choice of a server where a hostgroup asks for more than weights. Pure.
+//! Server selection for hostgroups that balance by more than weight. The functions are pure.
 //!
 //! ```text
 //! usable servers ─► slow start ─► the node's zone ─► least connections or latency ─► by weight
 //! ```
-//! Each step keeps the best of what the one before has left, so it never leaves nothing.
+//! Each step keeps the best of the servers that the previous step left, and never removes all.
 
 use std::time::Duration;
 
@@ -11,26 +11,27 @@ use quorumsql_config::{Balance, ServerChoice};
 
 use super::pick::pick;
 
-/// [`Contender::warmth`] of a server that gets its full share.
+/// The [`Contender::warmth`] of a server that has finished its slow start.
 const WARM: u64 = 1024;
 
-/// A usable server at this moment.
+/// The current figures of one usable server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contender {
-    /// Its place among the hostgroup's servers.
+    /// The server's index among the hostgroup's candidates.
     pub(super) index: usize,
     pub(super) weight: u32,
-    /// Time since it came back into use.
+    /// Time since the server came back into service.
     pub(super) back_for: Duration,
+    /// The server is in this node's zone.
     pub(super) is_near: bool,
     /// This node's connections that are in use or being opened.
     pub(super) busy: u64,
-    /// 0 = unknown.
+    /// The monitor's last ping time; 0 if unknown.
     pub(super) latency_us: u64,
 }
 
 impl Contender {
-    /// How much of its share it gets, up to [`WARM`].
+    /// The progress of the server's slow start, from 0 to [`WARM`].
     fn warmth(&self, slow_start: Duration) -> u64 {
         let part =
             (self.back_for.as_micros() * u128::from(WARM)).checked_div(slow_start.as_micros());
@@ -38,14 +39,14 @@ impl Contender {
     }
 }
 
-/// The index of one of `servers`. `random` is evenly distributed over all 64-bit numbers.
+/// Returns the `index` of the chosen server. `random` must be uniform over all 64-bit numbers.
 pub(super) fn choose(
     choice: &ServerChoice,
     mut servers: Vec<Contender>,
     random: u64,
 ) -> Option<usize> {
-    // A server that is a quarter warm takes part in a quarter of the choices. Where all are
-    // cold, as after a start, that keeps all or none of them.
+    // A server that is a quarter warm takes part in a quarter of the choices. If all are equally
+    // cold, as after a start, the shared threshold treats them alike.
     let threshold = random % WARM;
     prefer(&mut servers, |one| {
         one.warmth(choice.slow_start) > threshold
@@ -85,7 +86,7 @@ fn prefer(servers: &mut Vec<Contender>, wanted: impl Fn(&Contender) -> bool) {
 mod tests {
     use super::*;
 
-    /// Weight, seconds since its return, in the node's zone, busy connections, latency.
+    /// Weight, seconds back in service, whether in the node's zone, busy connections, latency.
     type Row = (u32, u64, bool, u64, u64);
 
     /// Each server's share of all choices, in percent.

@@ -1,28 +1,29 @@
-//! Closes a PostgreSQL connection, and waits until its server has done so, too.
+//! Closes a PostgreSQL connection, and waits until the server has closed its side too.
 //!
-//! A server runs a statement to its end though its client has gone, and closes the socket only when
-//! the process exits. Until then the connection counts for PAUSE.
+//! A server finishes a running statement even after its client has gone, and closes the socket only
+//! when the backend process exits. Until then, `PAUSE` must count the connection as open.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorumsql_io::{Link, driver};
 
-/// Time for a server to end a connection on which nothing runs.
+/// How long to wait for a server to close a connection that runs no statement.
 const GOODBYE_LIMIT: Duration = Duration::from_secs(2);
-/// Connections that one thread waits for. Further ones are just closed.
+/// Most connections that one thread waits for. Further ones are closed without waiting.
 const MAX_CLOSING: usize = 256;
-/// Bytes of an abandoned answer that are read. Then the socket is closed, which ends a server
-/// process that keeps writing.
+/// Most bytes of an abandoned response that are read and discarded. After that the socket is
+/// closed, which ends a server process that keeps writing.
 const MAX_DISCARDED: usize = 1 << 20;
 
 thread_local! {
-    /// Each waiting task has a clone.
+    /// Counts the waiting tasks: each holds a clone.
     static CLOSING: Rc<()> = Rc::default();
 }
 
-/// Keeps `owner` until the server has closed its `link`. After [`GOODBYE_LIMIT`], the wait goes on
-/// only while a statement `may_run`.
+/// Shuts down the output of `link`, and keeps `owner` alive in a background task until the server
+/// closes the socket. After two seconds, the wait continues only while `may_run` says that a
+/// statement may still be running.
 #[cold]
 pub fn close_and_wait<T: 'static>(
     mut owner: T,

@@ -1,4 +1,4 @@
-//! A server connection in a session's hands, and the ways back.
+//! A pooled server connection, the guard through which a session holds it, and its release.
 
 use std::cell::Cell;
 use std::fmt;
@@ -21,41 +21,45 @@ use super::slots::Slot;
 use super::{Dialect, Pool, close_and_wait};
 use crate::dns::AddressWatch;
 
-/// A connection with what the pool knows of it. Times are ticks of the worker's clock.
+/// A server connection with the pool's bookkeeping. Times are ticks of the worker's clock.
 pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
     pub(super) backend: B,
     pub(super) record: Registration,
-    /// Derefs to the server's row. Behind the backend, so that a connection has ended before its slot is free.
+    /// Derefs to the server's row. Declared after `backend`, so that the socket is closed before
+    /// the slot is freed.
     pub(super) slot: Slot,
     pub(super) tls: ServerTls,
     pub(super) key: PoolKey,
     pub(super) setup: Option<Arc<ConnectionSetup>>,
-    /// It was opened for a hostgroup without multiplexing, and never serves a second session.
+    /// The connection was opened for a hostgroup without multiplexing, and serves only one session.
     pub(super) is_reserved: bool,
     pub(super) born: u64,
-    /// Its hostgroup had a `min_pool_size` when it was opened.
+    /// The hostgroup had a `min_pool_size` when the connection was opened.
     pub(super) has_minimum: bool,
-    /// The last epoch of the gate that has not retired it.
+    /// The latest epoch of the gate at which the connection was known not to be retired.
     pub(super) epoch: Cell<u64>,
-    /// By how many 1024ths of the greatest age it ends earlier, so that connections that were opened together do not end together.
+    /// Shortens `connection_max_age` by this many 1024ths, so that connections opened together do
+    /// not expire together.
     pub(super) age_jitter: u64,
-    /// When a session had it last; while one has it, since when.
+    /// When a session last released the connection or, while one holds it, when that session took
+    /// it.
     pub(super) last_used: u64,
-    /// When its server was last known to be well.
+    /// When the connection was last known to work.
     pub(super) last_heard: u64,
-    /// It is counted in `writes_waiting`.
+    /// A write is in flight and counted in `writes_waiting`.
     pub(super) is_writing: bool,
-    /// Its session has sent a write since the last COMMIT.
+    /// The session has sent a write since the last `COMMIT`.
     pub(super) has_written: bool,
-    /// Its server is the writer, and has refused its transaction as read-only.
+    /// The server is the writer, yet has rejected the transaction as read-only.
     pub(super) is_refused: bool,
-    /// `None` = its server has no host name.
+    /// `None` if the server has no host name.
     pub(super) address: Option<AddressWatch>,
     pub(super) dialect: PhantomData<fn() -> D>,
 }
 
 impl<D: Dialect, B> ServerConnection<D, B> {
-    /// The same with its backend in another form. If that fails, only the slot is left.
+    /// Converts the backend, to detach it from one worker or attach it to another. If that fails,
+    /// the connection is lost and only its slot is returned.
     pub(super) fn convert<T>(
         self,
         convert: impl FnOnce(B) -> io::Result<T>,
@@ -91,10 +95,11 @@ impl<D: Dialect, B> ServerConnection<D, B> {
 }
 
 impl<D: Dialect> ServerConnection<D> {
-    /// Below this is [`Self::age_jitter`]: a quarter.
+    /// Exclusive upper bound of [`Self::age_jitter`]: a quarter of the maximum age.
     pub(super) const MAX_JITTER: u64 = 256;
 
-    /// Whether a new connection to `server` would be made in the same way.
+    /// Whether the connection still matches `server` in IP address, TLS settings, `init_connect`
+    /// and multiplexing.
     pub(super) fn is_made_for(&self, server: &Server) -> bool {
         !self.has_left()
             && self.tls == server.tls
@@ -102,17 +107,17 @@ impl<D: Dialect> ServerConnection<D> {
             && self.is_reserved != server.attributes.multiplex
     }
 
-    /// Whether its address has left its server's name.
+    /// Whether the server's host name no longer resolves to this connection's address.
     pub(super) fn has_left(&self) -> bool {
         self.address.as_ref().is_some_and(AddressWatch::has_left)
     }
 
-    /// Whether it is older than connections may become.
+    /// Whether the connection has reached `max_age`, less its jitter.
     pub(super) fn is_too_old(&self, now: u64, max_age: u64) -> bool {
         now.saturating_sub(self.born) >= max_age - max_age.saturating_mul(self.age_jitter) / 1024
     }
 
-    /// Whether the server is still there and silent (or said what the dialect accepts).
+    /// Whether the idle socket is still open, and has received nothing that the dialect rejects.
     pub(super) fn is_alive(&mut self) -> bool {
         loop {
             match D::link(&mut self.backend).check_idle() {
@@ -124,7 +129,7 @@ impl<D: Dialect> ServerConnection<D> {
         }
     }
 
-    /// Says good-bye and closes; returns the slot.
+    /// Sends the protocol's quit message, closes the connection and returns its slot.
     #[cold]
     pub(super) fn close(mut self) -> Slot {
         D::link(&mut self.backend).send_bytes(D::goodbye());
@@ -138,7 +143,7 @@ impl<D: Dialect> ServerConnection<D> {
         drop(self.end(move || !row.is_cut()));
     }
 
-    /// The connection stays in the ledger until its server has ended it.
+    /// Closes the socket. A PostgreSQL connection stays in the ledger until its server closes too.
     fn end(self, may_run: impl Fn() -> bool + 'static) -> Slot {
         if D::PROTOCOL == Protocol::Pgsql {
             let (link, _) = D::into_parts(self.backend);
@@ -148,19 +153,20 @@ impl<D: Dialect> ServerConnection<D> {
     }
 }
 
-/// A connection that a session holds; derefs to the dialect's backend.
+/// A server connection that a session holds. Derefs to the dialect's backend.
 ///
-/// `release` makes it idle again if it is proven clean ([`super::Evidence`]). Dropping it closes the connection.
+/// [`Self::release`] returns it to the pool if it is proven clean ([`super::Evidence`]). Dropping
+/// it closes the connection.
 pub struct PooledConnection<D: Dialect> {
-    /// `None` only while it is being released.
+    /// `None` only while the connection is being released.
     pub(super) connection: Option<Box<ServerConnection<D>>>,
     pub(super) pool: Rc<Pool<D>>,
-    /// Where the session notes the row whose connection it holds.
+    /// See [`super::ConnectionRequest::holder`].
     holder: Rc<Cell<u64>>,
 }
 
 impl<D: Dialect> PooledConnection<D> {
-    /// Takes a connection that is counted nowhere.
+    /// Wraps a connection that is counted as neither used nor idle, and counts it as used.
     pub(super) fn new(
         pool: Rc<Pool<D>>,
         holder: Rc<Cell<u64>>,
@@ -183,55 +189,59 @@ impl<D: Dialect> PooledConnection<D> {
         D::link(self)
     }
 
-    /// What all workers know of its server.
+    /// The state that all workers share about the connection's server.
     pub fn row(&self) -> &Arc<ServerRow> {
         &self.inner().slot
     }
 
-    /// The hostgroup by which it was chosen.
+    /// The hostgroup from which the server was picked.
     #[must_use]
     pub fn hostgroup(&self) -> HostgroupId {
         self.row().hostgroup()
     }
 
-    /// The server.
+    /// The server's address.
     #[must_use]
     pub fn address(&self) -> &ServerAddress {
         self.row().address()
     }
 
-    /// This worker's counters of the server's row: queries and bytes are the session's to count.
+    /// This worker's counters for the server's row. The session counts queries and bytes in them.
     #[must_use]
     pub fn cells(&self) -> &RowCells {
         self.pool.worker.row_cells(self.row())
     }
 
-    /// Its own counters, which add up to those of its database (PostgreSQL).
+    /// The connection's own counters, which are summed up by database (PostgreSQL).
     pub fn traffic(&self) -> &TrafficCells {
         &self.inner().record.traffic
     }
 
-    /// Whether the server is ONLINE: a pinned connection of another one should be given up as soon as its state allows.
+    /// Whether the server is ONLINE, not shunned, and still at this IP address. If not, a session
+    /// should give up a pinned connection as soon as its state allows.
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.row().keeps_connections() && !self.inner().has_left()
     }
 
-    /// Whether it is closed when it comes back, for its age or by an operator's command. A session
-    /// that only finds it handy must not keep it: what its login was given may be outdated.
+    /// Whether the connection will be closed on release: it is too old, an operator has retired it,
+    /// or the server has since refused its user. A session must not keep such a connection merely
+    /// for convenience, because the privileges and defaults of its login may be outdated.
     #[must_use]
     pub fn is_retired(&self) -> bool {
         let now = self.pool.worker.ticker().now();
         !self.inner().is_reserved && self.pool.is_retired(self.inner(), now)
     }
 
-    /// Whether its server is out of service for running work, too: a session asks before each statement on a connection that it has kept.
+    /// Whether even running work must leave this server. A session checks this before each
+    /// statement on a connection that it has kept.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.row().is_cut() || self.inner().has_left() && self.is_of_writer()
     }
 
-    /// The server, as another login to it needs it. It may have left the placement.
+    /// The address and TLS settings for a second login to the same server, which may no longer be
+    /// in the placement.
     pub fn server(&self) -> Server {
         Server {
             tls: self.inner().tls.clone(),
@@ -239,7 +249,8 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// Of the session's connections, this is the one in use again.
+    /// Records this connection's row as the one in use, for a session that holds several
+    /// connections.
     pub fn claim(&self) {
         self.holder.set(self.row().id);
     }
@@ -249,19 +260,22 @@ impl<D: Dialect> PooledConnection<D> {
         self.inner().is_reserved
     }
 
-    /// For how long its session has had it.
+    /// How long the session has held the connection.
     pub fn held_for(&self) -> Duration {
         self.pool.worker.ticker().since(self.inner().last_used)
     }
 
-    /// Whether somebody waits for a connection of its server.
+    /// Whether another session is waiting for a connection to this server.
     #[must_use]
     pub fn is_wanted(&self) -> bool {
         self.row().slots.has_waiters()
     }
 
-    /// Changes to an idle connection of the same kind that is `wanted`, the youngest first, and leaves this one in its place. `false` =
-    /// there is none among the youngest few, or this one is not clean. No wait, no allocation.
+    /// Swaps this connection for the most recently used idle one that has the same key and
+    /// satisfies `wanted`. Neither waits nor allocates.
+    ///
+    /// Returns `false` if this connection is not clean, or if none of the few most recent ones
+    /// matches.
     pub fn prefer(&mut self, wanted: impl Fn(&D::Backend) -> bool) -> bool {
         if self.inner().is_reserved || D::evidence(self).judge().is_err() {
             return false;
@@ -276,7 +290,7 @@ impl<D: Dialect> PooledConnection<D> {
         };
         let mut idle = pool.idle.borrow_mut();
         let others = idle.youngest(mine.slot.peer, &mine.tls, &mine.key);
-        // Of the same row, so that its counters stay right.
+        // Swap only within one row, so that the row's counters stay right.
         let found = others.iter().rposition(|other| {
             let is_alike = other.slot.id == mine.slot.id && other.setup == mine.setup;
             is_alike && !other.has_left() && wanted(&other.backend)
@@ -292,8 +306,10 @@ impl<D: Dialect> PooledConnection<D> {
         true
     }
 
-    /// Makes the connection idle, or gives it to the first who waits for its server, if it is clean. Else it is closed, as when its server is
-    /// not ONLINE any more or has too many connections, or when it is too old.
+    /// Returns a clean connection to the pool, or passes it to a waiting session.
+    ///
+    /// Closes the connection instead if it is not clean or is retired, or if its server is no
+    /// longer ONLINE or has too many connections.
     pub fn release(mut self) {
         let verdict = if self.link().unsent() > 0 {
             Err("bytes wait to be sent")
@@ -323,7 +339,7 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// The connection, which the session does not hold any more.
+    /// Takes the connection out of the guard, and stops counting it as used.
     pub(super) fn take(&mut self) -> Option<Box<ServerConnection<D>>> {
         let mut connection = self.connection.take()?;
         let cells = self.pool.worker.row_cells(&connection.slot);
@@ -379,7 +395,7 @@ impl<D: Dialect> fmt::Debug for PooledConnection<D> {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Whether a connection should not become or stay idle.
+    /// Whether a connection should be closed instead of being kept idle.
     pub(super) fn is_unwanted(&self, connection: &ServerConnection<D>, now: u64) -> bool {
         let row = &connection.slot;
         !row.keeps_connections()
@@ -388,7 +404,7 @@ impl<D: Dialect> Pool<D> {
             || self.is_retired(connection, now)
     }
 
-    /// Whether a new login must take its place.
+    /// Whether a new login must replace the connection; see [`PooledConnection::is_retired`].
     fn is_retired(&self, connection: &ServerConnection<D>, now: u64) -> bool {
         let gate = self.worker.rows.gate(D::PROTOCOL);
         connection.is_too_old(now, self.max_age.get())

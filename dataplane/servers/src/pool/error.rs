@@ -1,4 +1,4 @@
-//! Why no server connection could be had.
+//! The errors of opening and acquiring a server connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use quorumsql_config::{HostgroupId, Server};
 
 use crate::known_servers::UnknownServer;
 
-/// An error that a server answered to a login, as it sent it.
+/// The error with which a server rejected a login.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct ServerError {
@@ -17,64 +17,68 @@ pub struct ServerError {
     pub code: u16,
     /// SQLSTATE.
     pub sqlstate: [u8; 5],
-    /// Text.
+    /// The error message.
     pub message: String,
     /// The ERR packet's payload or the ErrorResponse's body, to pass on verbatim.
     pub raw: Vec<u8>,
 }
 
-/// Whose fault a server's refusal is; the dialect judges by the code.
+/// Who is to blame for a failed login. The dialect decides by the server's error code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// The server's (shutting down, broken): tried again, counts for shunning.
+    /// The server is broken or shutting down. The login is retried, and counts towards shunning.
     Server,
-    /// Nobody's: the server says that it is coming up. It is waited for, never shunned.
+    /// The server is starting up. The pool waits for it and never shuns it.
     Starting,
-    /// Nobody's: the server, or the user on it, has too many connections. Tried again after a pause, never shuns.
+    /// The server, or the user on it, has too many connections. The login is retried after a pause,
+    /// and never causes shunning.
     Full,
-    /// The client's (wrong password, unknown schema): told to the client at once, never shuns.
+    /// The client is wrong (bad password, unknown schema). It gets the error at once, and the
+    /// server is never shunned for it.
     Client,
 }
 
 /// One attempt to open a connection failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// Socket or name resolution.
+    /// A socket operation or the name resolution failed.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// `connect_timeout_server` passed.
+    /// `connect_timeout_server` expired.
     #[error("connect timeout")]
     Timeout,
     /// The server answered with an error.
     #[error("{error}")]
     Server {
-        /// Its answer.
+        /// The server's error.
         error: ServerError,
-        /// Whose fault it is.
+        /// Who is to blame.
         fault: Fault,
     },
-    /// The server does not speak the protocol, or closed in the middle of the login.
+    /// The server violated the protocol, or closed the connection during the login.
     #[error("{0}")]
     Protocol(String),
-    /// TLS was wanted and there is none: the server does not offer it, or its certificate is not good. There is no way on in
-    /// plain text; another server may do better.
+    /// TLS is required, but the server does not offer it or its certificate is invalid. There is no
+    /// fallback to plain text; another server may succeed.
     #[error("TLS: {0}")]
     Tls(#[from] TlsError),
-    /// It is not the server that was there before, and would read the password; another server may do better.
+    /// The server would see the password, but its key or certificate has changed. Another server
+    /// may succeed.
     #[error("{0}")]
     UnknownServer(#[from] Box<UnknownServer>),
-    /// This side cannot log in as configured (no usable password): never shuns, not retried.
+    /// The proxy cannot log in as configured, for example without a usable password. The login is
+    /// not retried and never causes shunning.
     #[error("{0}")]
     Unusable(String),
 }
 
 impl ConnectError {
-    /// The operator's mistake, and no fault of the server.
+    /// The error for a failed `init_connect`, which is the operator's mistake and not the server's.
     pub(crate) fn of_init_connect(reason: &str) -> Self {
         Self::Unusable(format!("init_connect fails: {reason}"))
     }
 
-    /// Whose fault it is.
+    /// Who is to blame, which decides about retries and shunning.
     pub fn fault(&self) -> Fault {
         match self {
             Self::Io(_)
@@ -87,13 +91,14 @@ impl ConnectError {
         }
     }
 
-    /// Whether it is what a server does that is down or going down, and no matter of configuration.
+    /// Whether the error suggests that the server is down or going down, not misconfigured.
     pub(super) fn is_outage(&self) -> bool {
         self.fault() == Fault::Server && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
     }
 
-    /// Whether the server keeps the user out: a wrong or expired password, a locked account, a
-    /// failed `init_connect`; class 28 of PostgreSQL, which it also says of a role whose time is over.
+    /// Whether the server has denied the user access: a wrong or expired password, a locked
+    /// account, or a failure of the server's own `init_connect`. PostgreSQL reports SQLSTATE class
+    /// 28, also for an expired role.
     pub(super) fn is_refusal(&self) -> bool {
         let Self::Server { error, .. } = self else {
             return false;
@@ -105,34 +110,34 @@ impl ConnectError {
     }
 }
 
-/// A statement gets no connection. The client's session goes on.
+/// A statement could not get a server connection. The client's session continues.
 #[derive(Debug, thiserror::Error)]
 pub enum AcquireError {
-    /// `connect_timeout_server_max` passed (9001/HY000, 08001). The text is ProxySQL's; `cause` is for logs.
+    /// `connect_timeout_server_max` expired (9001/HY000, 08001). The message is ProxySQL's.
     #[error("Max connect timeout reached while reaching hostgroup {} after {}ms", hostgroup.0, waited.as_millis())]
     Timeout {
-        /// The hostgroup.
+        /// The requested hostgroup.
         hostgroup: HostgroupId,
         /// How long the statement waited.
         waited: Duration,
-        /// What it waited for.
+        /// What the statement was waiting for, for logs.
         cause: String,
     },
-    /// All attempts failed on this side (9002/HY000, 08001).
+    /// The pool gave up connecting, and has no error from a server to pass on (9002/HY000, 08001).
     #[error("Max connect failure while reaching hostgroup {}", hostgroup.0)]
     Failed {
-        /// The hostgroup.
+        /// The requested hostgroup.
         hostgroup: HostgroupId,
         /// The last attempt's error.
         cause: String,
     },
-    /// The server refused: pass `raw` on.
+    /// The server rejected the login. The client gets [`ServerError::raw`] unchanged.
     #[error("{0}")]
     Refused(ServerError),
 }
 
 impl AcquireError {
-    /// What is behind the text that the client sees, for logs.
+    /// The detailed reason, for logs. The client sees only the `Display` text.
     #[must_use]
     pub fn cause(&self) -> &str {
         match self {
@@ -142,11 +147,11 @@ impl AcquireError {
     }
 }
 
-/// Why a search has no connection yet.
+/// Why a request has no connection yet.
 pub(super) enum Cause {
     Unknown,
-    /// So many connections of this server are in use. Every statement may meet that, so it is put
-    /// into words only for one that fails.
+    /// The server is at its limit, with this many connections. That is common, so the text is
+    /// formatted only if the request fails.
     Full(u32, Arc<Server>),
     Text(String),
 }

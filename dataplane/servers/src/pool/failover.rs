@@ -1,4 +1,5 @@
-//! What sessions of both protocols ask and tell through their connection when its server fails or changes its role.
+//! The pool's side of failover: what sessions of both protocols ask and report when their server
+//! fails, stalls or changes its role.
 
 use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::TICK;
@@ -11,15 +12,18 @@ use super::row::ServerRow;
 use super::snapshot::Candidate;
 use super::{Dialect, Pool};
 
-/// What a client reads of a transaction that was lost with its connection.
+/// The error message for a transaction that was lost with its server connection.
 pub const ROLLED_BACK: &str = "transaction rolled back: the connection to its server was lost";
 
-/// Ticks for which a statement stays away from a server that it has lost: other connections to it may be about to end, too.
+/// Ticks for which a retry avoids a server after losing a connection to it. The server's other
+/// connections may be about to fail too.
 const AFTER_LOSS: u64 = 2;
-/// The same if the server has refused it. By then the monitor has taken the server out, if it is read-only or not ready.
+/// Ticks for which a retry avoids a server that rejected the statement. By then the monitor has
+/// taken the server out of service if it is read-only or not ready.
 const AFTER_REFUSAL: u64 = 15;
 
-/// A server that one statement is not sent to before a tick of its worker's clock, and then only if there is no other.
+/// A server that a retried statement skips until a given tick of the worker's clock. After that
+/// tick, the statement uses the server only if there is no other.
 #[derive(Clone, Copy, Debug)]
 pub struct Avoid {
     pub(super) row: u64,
@@ -27,7 +31,8 @@ pub struct Avoid {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Whether a writer's name has moved since the monitor checked it; asks for a check then.
+    /// Whether a writer's host name has changed its address since the monitor checked it. If so,
+    /// requests a new check.
     pub(super) fn awaits_probe(&self, server: &Server, row: &ServerRow) -> bool {
         let names = &self.worker.dialer.names[D::PROTOCOL.index()];
         let has_moved = server
@@ -39,8 +44,8 @@ impl<D: Dialect> Pool<D> {
         has_moved
     }
 
-    /// Why a statement has waited in vain, given what it met last. If an alert leaves the
-    /// hostgroup without a server, that is the cause, whatever came before.
+    /// The cause to report for a timeout. If a failover alert leaves the hostgroup without a
+    /// server, that is the cause; otherwise it is `last`, the last obstacle that the request met.
     #[cold]
     pub(super) fn present_cause(&self, hostgroup: HostgroupId, last: String) -> String {
         let candidates = self.worker.candidates();
@@ -56,36 +61,38 @@ impl<D: Dialect> Pool<D> {
 }
 
 impl<D: Dialect> PooledConnection<D> {
-    /// Whether it was chosen by the writer hostgroup of a domain.
+    /// Whether the connection belongs to the writer hostgroup of a failover domain.
     #[cold]
     pub(super) fn is_of_writer(&self) -> bool {
         let config = self.pool.worker.config();
         config.side(D::PROTOCOL).is_writer(self.hostgroup())
     }
 
-    /// The connection is given up because the writer is read-only.
+    /// Records that the connection is given up because the writer is read-only.
+    /// [`Self::rollback_text`] then says so.
     pub fn note_read_only(&mut self) {
         if let Some(connection) = &mut self.connection {
             connection.is_refused = true;
         }
     }
 
-    /// Asks the monitor for a probe of its server.
+    /// Asks the monitor to probe this connection's server.
     pub fn suspect(&self) {
         self.pool.worker.rows.suspect(self.row());
     }
 
-    /// For a statement that runs again because this connection was lost.
+    /// Keeps a retry away from this server after the connection was lost.
     pub fn avoid_lost(&self) -> Avoid {
         self.avoid(AFTER_LOSS)
     }
 
-    /// For a statement that runs again because this server has refused it.
+    /// Keeps a retry away from this server after it rejected the statement.
     pub fn avoid_refusing(&self) -> Avoid {
         self.avoid(AFTER_REFUSAL)
     }
 
-    /// Half of the statement's wait is left for this server.
+    /// Caps `ticks` at half of `connect_timeout_server_max`, so that the retry has time left to try
+    /// this server again.
     fn avoid(&self, ticks: u64) -> Avoid {
         let limit = self
             .pool
@@ -100,7 +107,7 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// What the client reads of a transaction that ends with this connection.
+    /// The error message for a transaction that ends with this connection.
     pub fn rollback_text(&self) -> String {
         let (hostgroup, inner) = (self.hostgroup().0, self.inner());
         if self.row().is_demoted() || inner.has_left() && self.is_of_writer() {
@@ -112,7 +119,8 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// Whether the cluster may have opened another writer in place of its server: this node is fenced, or knows of a failover.
+    /// Whether the cluster may have promoted another writer in place of this server: this node is
+    /// fenced, or knows of a failover.
     pub fn may_be_replaced(&self) -> bool {
         self.pool
             .worker
@@ -121,7 +129,8 @@ impl<D: Dialect> PooledConnection<D> {
             || self.is_cut() && self.row().handover() == Handover::Deposed
     }
 
-    /// A statement is sent. A write, and the COMMIT behind one, count towards a stall of the server until they are answered.
+    /// Records that a statement is sent. A write, and the `COMMIT` after a write, count towards a
+    /// write stall until the server answers them.
     pub fn begin_write(&mut self, class: StatementClass) {
         let Some(connection) = &mut self.connection else {
             return;
@@ -137,7 +146,7 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// The server has answered what was sent last, be it a write or not.
+    /// Records the answer to the last statement. Does nothing unless that counted as a write.
     pub fn end_write(&mut self, is_storage_full: bool) {
         if self
             .connection
@@ -155,7 +164,8 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
-    /// Whether its session is the one that is to ask the server why writes stall.
+    /// Whether this session should ask the server why writes stall. Only one waiting session gets
+    /// `true` for each inquiry.
     pub fn claim_stall_inquiry(&self) -> bool {
         self.inner().is_writing && std::mem::take(&mut self.row().stall.lock().wants_cause)
     }

@@ -1,9 +1,9 @@
-//! What operators have said about the connections of databases: which are paused, and which are
-//! retired. Databases have the names that clients use.
+//! Operators' commands that pause databases or retire their connections. A *retired* connection is
+//! closed instead of being reused. Databases have the names that clients use.
 //!
-//! Neither costs a statement anything. A pause retires the database's connections, so its clients
-//! find no idle one and meet the pause where they would open another. Whatever keeps a connection
-//! outside the pools holds a [`DatabaseUse`].
+//! Neither slows down a statement's usual path. A pause retires the database's connections, so
+//! clients find no idle one, and only the path that opens a connection checks for the pause. Code
+//! that keeps a connection outside the pools holds a [`DatabaseUse`].
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -17,18 +17,19 @@ use tokio::sync::Notify;
 /// Databases whose last retirement is remembered. One more retires all connections.
 const MAX_RETIRED: usize = 1024;
 
-/// The pauses and retirements of one protocol on this node.
+/// Most databases whose last retirement is remembered. One more retires all connections.
 #[derive(Debug, Default)]
 pub struct Gate {
-    /// Counts retirements. A connection remembers the count at which it was dialled.
+    /// Counts retirements. A connection remembers the count at which it was opened.
     epoch: AtomicU64,
     state: Mutex<State>,
-    /// Told of each PAUSE and RESUME.
+    /// Notified on each `PAUSE` and `RESUME`.
     changed: Notify,
 }
 
-/// A use of a database outside the pools. PAUSE returns only when it is dropped, so its holder
-/// asks [`Self::is_paused`] before connecting, and closes its connection once that holds.
+/// Registers a connection to a database outside the pools. `PAUSE` returns only after this guard is
+/// dropped, so the holder checks [`Self::is_paused`] before connecting, and closes its connection
+/// when the database is paused.
 #[derive(Debug)]
 pub struct DatabaseUse {
     gate: Arc<Gate>,
@@ -40,6 +41,7 @@ impl DatabaseUse {
         &self.database
     }
 
+    /// Whether an operator has paused the database.
     pub fn is_paused(&self) -> bool {
         self.gate.is_paused(&self.database)
     }
@@ -64,8 +66,9 @@ impl Drop for DatabaseUse {
 #[derive(Debug, Default)]
 struct State {
     paused: Paused,
-    /// The epoch that the last retirement of all connections began.
+    /// The epoch that began when all connections were last retired.
     all_retired: u64,
+    /// The epoch that began when each database's connections were last retired.
     retired: HashMap<String, u64>,
     /// The number of [`DatabaseUse`]s by database.
     uses: HashMap<String, usize>,
@@ -76,10 +79,12 @@ impl Gate {
         self.epoch.load(Ordering::Relaxed)
     }
 
+    /// The databases that are paused.
     pub fn paused(&self) -> Paused {
         self.state.lock().paused.clone()
     }
 
+    /// Whether `database` is paused, by name or with all others.
     pub fn is_paused(&self, database: &str) -> bool {
         self.state.lock().paused.covers(database)
     }
@@ -104,6 +109,7 @@ impl Gate {
         }
     }
 
+    /// Registers a use of `database` outside the pools, until the guard is dropped.
     pub fn enter(self: &Arc<Self>, database: &str) -> DatabaseUse {
         *self.state.lock().uses.entry(database.into()).or_default() += 1;
         DatabaseUse {
@@ -112,7 +118,7 @@ impl Gate {
         }
     }
 
-    /// Counts the uses of `database` (`None` = of any).
+    /// Counts the [`DatabaseUse`]s of `database`, or of all databases for `None`.
     pub fn uses(&self, database: Option<&str>) -> usize {
         let uses = &self.state.lock().uses;
         match database {
@@ -121,7 +127,7 @@ impl Gate {
         }
     }
 
-    /// Puts the pauses of a configuration in force.
+    /// Applies a configuration's pauses, and retires the connections of newly paused databases.
     pub(super) fn follow(&self, paused: &Paused) {
         let state = &mut *self.state.lock();
         if state.paused == *paused {
@@ -138,8 +144,8 @@ impl Gate {
         }
     }
 
-    /// No connection to `database` (`None` = to any) that is open, or being opened, is given to
-    /// another client from now on.
+    /// Retires the connections to `database` (to all databases for `None`), including those being
+    /// opened: no further client gets them.
     pub fn retire(&self, database: Option<&str>) {
         self.retire_in(&mut self.state.lock(), database);
     }
@@ -155,8 +161,8 @@ impl Gate {
         }
     }
 
-    /// Whether a retirement since `epoch` concerns `database`. If none does, `epoch` moves to the
-    /// present, so that its connection need not ask again.
+    /// Whether the connections to `database` were retired after `epoch`. If not, advances `epoch`
+    /// to the current one, so that the connection skips this check next time.
     #[cold]
     pub(super) fn has_retired(&self, epoch: &Cell<u64>, database: &str) -> bool {
         let state = self.state.lock();

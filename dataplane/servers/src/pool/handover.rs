@@ -1,24 +1,26 @@
-//! Where a row of a writer hostgroup stands in a change of the writer.
+//! The state of a writer hostgroup's row during a switchover or failover. The old writer drains or
+//! is deposed, and the new writer's connection limit opens step by step.
 
 use std::time::{Duration, Instant};
 
-/// The stages of getting and losing the writer role.
+/// The stages in which a server gains or loses the writer role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Handover {
-    /// Nothing changes.
+    /// No change is in progress.
     None,
-    /// The server has become the writer: its connections may grow by `burst` a second.
+    /// The server has become the writer. Its connection limit grows by `burst` each second.
     Opening { since: Instant, burst: u32 },
-    /// It has lost the role in a planned way: what is open may go on.
+    /// The server has lost the role in a planned switchover. Open work may continue.
     Draining { until: Instant },
-    /// The time for that is over. Only a single statement outside a transaction may still finish.
+    /// The drain time is over. Only a single statement outside a transaction may still finish.
     Drained,
-    /// It has lost the role by a failover: everything ends.
+    /// The server has lost the role in a failover. All work on it is aborted.
     Deposed,
 }
 
 impl Handover {
-    /// After a placement in which the server has no writer role and this `drain`; `None` = it has the role, or needs none.
+    /// The state after a new placement. `drain` is the time that a demoted writer gets to finish
+    /// its work, or `None` if the server is not demoted.
     pub(super) fn placed(self, drain: Option<Duration>, now: Instant) -> Self {
         match (self, drain) {
             (Self::Opening { .. }, None) => self,
@@ -34,7 +36,7 @@ impl Handover {
         }
     }
 
-    /// What time has made of it, in a row with `max_connections`.
+    /// The state at `now`: a drain ends at its deadline, and an opening at `max_connections`.
     pub(super) fn at(self, now: Instant, max_connections: u32) -> Self {
         match self {
             Self::Opening { .. } if self.allowance(now) >= max_connections => Self::None,
@@ -43,7 +45,7 @@ impl Handover {
         }
     }
 
-    /// How many connections it allows.
+    /// The connection limit that the handover imposes at `now`.
     pub(super) fn allowance(self, now: Instant) -> u32 {
         let Self::Opening { since, burst } = self else {
             return u32::MAX;
@@ -51,7 +53,7 @@ impl Handover {
         burst.saturating_mul(u32::try_from((now - since).as_secs() + 1).unwrap_or(u32::MAX))
     }
 
-    /// Whether it will end by itself.
+    /// Whether the state ends by time alone.
     pub(super) const fn is_timed(self) -> bool {
         matches!(self, Self::Opening { .. } | Self::Draining { .. })
     }

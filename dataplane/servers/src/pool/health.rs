@@ -1,5 +1,5 @@
-//! A server that fails to connect too often within a second is dialled less and less often, and shunned if its hostgroup has another
-//! one.
+//! Back-off and shunning. When too many connects to a server fail within a second, the pool tries
+//! it less and less often, and shuns it if the hostgroup has another server.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -10,14 +10,15 @@ use quorumsql_io::ticker::micros;
 
 const WINDOW: Duration = Duration::from_secs(1);
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
-/// One second, with the tick by which a waiting statement may be late.
+/// Leaves room for the tick by which a waiting statement may be late, to total one second.
 const LONGEST_BACKOFF: Duration = Duration::from_millis(900);
 
-/// Connect failures of one server row, seen by all workers of this node. Locked when a connection is opened, and while shunned.
+/// The connect failures of one server row, shared by all workers. The lock is taken only to open a
+/// connection, and while the server is shunned.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     shunned: AtomicBool,
-    /// When the server last came into use, of [`micros`].
+    /// When the server last came into service, on the clock of [`micros`].
     returned: AtomicU64,
     failures: Mutex<Failures>,
 }
@@ -27,10 +28,10 @@ struct Failures {
     window_start: Option<Instant>,
     count: u32,
     last: Option<Instant>,
-    /// Time between two attempts; zero = the server is not failing.
+    /// Time between two attempts; zero if the server is not failing.
     backoff: Duration,
     next_attempt: Option<Instant>,
-    /// Text of the last one.
+    /// The message of the last failure.
     error: String,
 }
 
@@ -39,7 +40,8 @@ impl Health {
         self.shunned.load(Ordering::Relaxed)
     }
 
-    /// Whether a connection may be opened now. While the server is failing, one caller per back-off may.
+    /// Whether a connection may be opened. While the server is failing, only one caller in each
+    /// back-off interval gets `true`.
     pub(crate) fn may_dial(&self, now: Instant) -> bool {
         let mut failures = self.failures.lock();
         let is_due = failures.next_attempt.is_none_or(|next| now >= next);
@@ -50,7 +52,8 @@ impl Health {
         is_due
     }
 
-    /// Counts a failure; returns the failures within the second if that shuns the server now. The last usable one is never shunned.
+    /// Counts a failed connect. If that shuns the server, returns the number of failures in the
+    /// current second. The hostgroup's last usable server (`is_last`) is never shunned.
     pub(crate) fn on_failure(
         &self,
         now: Instant,
@@ -80,12 +83,13 @@ impl Health {
             .then_some(failures.count)
     }
 
-    /// The server has no room for another connection. That is no failure.
+    /// Delays the next attempt because the server has too many connections. This is not a failure.
     pub(crate) fn on_full(&self, now: Instant) {
         self.failures.lock().next_attempt = Some(now + FIRST_BACKOFF);
     }
 
-    /// The server has answered a login that began at `dialled`: it is well, unless it has failed since.
+    /// Ends back-off and shunning because the server has answered a login begun at `dialled`,
+    /// unless a connect has failed since then.
     pub(crate) fn on_answer(&self, dialled: Instant) {
         let mut failures = self.failures.lock();
         if failures.last.is_some_and(|last| last <= dialled) {
@@ -100,12 +104,12 @@ impl Health {
         }
     }
 
-    /// The server comes into use: its slow start begins.
+    /// Records that the server comes into service, which begins its slow start.
     pub(super) fn note_return(&self) {
         self.returned.store(micros(), Ordering::Relaxed);
     }
 
-    /// The time from its last return until `now`, of [`micros`].
+    /// How long the server has been back in service at `now`, a time of [`micros`].
     pub(super) fn back_for(&self, now: u64) -> Duration {
         Duration::from_micros(now.saturating_sub(self.returned.load(Ordering::Relaxed)))
     }
@@ -115,12 +119,12 @@ impl Health {
         self.failures.lock().error = error;
     }
 
-    /// Why the last attempt that failed did; empty = none has.
+    /// The message of the last failed attempt; empty if none has failed.
     pub(crate) fn last_error(&self) -> String {
         self.failures.lock().error.clone()
     }
 
-    /// Takes a shunned server back if enough time has passed since its last failure.
+    /// Ends the shunning if enough time has passed since the server's last failure.
     #[cold]
     pub(crate) fn try_recover(&self, now: Instant, variables: &Variables) -> bool {
         let Some(wait) = recovery_time(variables) else {
@@ -137,8 +141,9 @@ impl Health {
     }
 }
 
-/// `shun_recovery_time_sec`, capped one second below `connect_timeout_server_max` as in ProxySQL, at least one second; `None` = 0 = not
-/// by time.
+/// How long a server stays shunned: `shun_recovery_time_sec`, capped one second below
+/// `connect_timeout_server_max` as in ProxySQL, and at least one second. `None` if the variable is
+/// 0, which disables recovery by time.
 pub(crate) fn recovery_time(variables: &Variables) -> Option<Duration> {
     let second = Duration::from_secs(1);
     let cap =

@@ -1,4 +1,5 @@
-//! Idle connections of one worker, by server and key, and their upkeep: once a second, and at once when the configuration has changed.
+//! One worker's idle connections, listed by server and key, and the sweep that closes or pings
+//! them. The sweep runs once a second, and at once after a configuration change.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -16,17 +17,20 @@ use super::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{Dialect, Pool};
 
-/// Least time for the answer to a ping. With ProxySQL's default of 200 ms, a distant or busy server would lose its connections.
+/// Lower bound of the ping timeout. With ProxySQL's default of 200 ms, a distant or busy server
+/// would lose its connections.
 const MIN_PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection that no session has used for so long ends, whatever its age may be: its user or database may be gone.
+/// A connection that stays idle this long is closed, whatever `connection_max_age` allows: its user
+/// or database may have been dropped.
 pub(super) const UNUSED: Duration = Duration::from_secs(600);
-/// The same beyond `free_connections_pct`. Under load many are idle for a moment, and each that is closed then costs its server a login.
+/// Idle time after which connections beyond `free_connections_pct` are closed. Under load many are
+/// idle for a moment, and closing one of those costs the server another login.
 const SURPLUS: Duration = Duration::from_secs(5);
 
-/// Lists of idle things, last in, first out: few stay hot, the rest ages.
+/// Stacks of idle connections. Reusing the most recent keeps a few busy and lets the rest expire.
 #[derive(Debug)]
 pub(super) struct IdleLists<T> {
-    /// By a hash of what tells lists apart.
+    /// By a hash of server, TLS settings and key.
     lists: HashedMap<Vec<List<T>>>,
 }
 
@@ -48,7 +52,7 @@ impl<T> Default for IdleLists<T> {
 }
 
 impl<T> IdleLists<T> {
-    /// The list of a server, its TLS settings and a key, the youngest last.
+    /// The list for a server, its TLS settings and a key, with the most recently used item last.
     pub(super) fn list(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut Vec<T> {
         let lists = self
             .lists
@@ -69,7 +73,7 @@ impl<T> IdleLists<T> {
         &mut lists[at].items
     }
 
-    /// Takes the youngest of a list that `fits`.
+    /// Removes the most recently used item of a list that `fits`.
     pub(super) fn pop(
         &mut self,
         peer: u64,
@@ -86,7 +90,8 @@ impl<T> IdleLists<T> {
         }
     }
 
-    /// The youngest few of a list, oldest first: a choice among them must not cost more than it saves.
+    /// The few most recently used items of a list, oldest first. Searching more would cost more
+    /// than a better match saves.
     pub(super) fn youngest(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut [T] {
         const FEW: usize = 16;
         let items = self.list(peer, tls, key);
@@ -94,13 +99,13 @@ impl<T> IdleLists<T> {
         &mut items[older..]
     }
 
-    /// Whether one of any list is `wanted`.
+    /// Whether any item of any list is `wanted`.
     pub(super) fn any(&self, wanted: impl FnMut(&T) -> bool) -> bool {
         let lists = self.lists.values().flatten();
         lists.flat_map(|list| &list.items).any(wanted)
     }
 
-    /// Takes all that `unwanted` names, older ones of a list first, and forgets lists that are empty.
+    /// Removes all `unwanted` items, the oldest of each list first, and drops empty lists.
     pub(super) fn take_all(&mut self, mut unwanted: impl FnMut(&mut T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         self.lists.retain(|_, lists| {
@@ -114,17 +119,18 @@ impl<T> IdleLists<T> {
     }
 }
 
-/// Upkeep of a pool, without naming its dialect.
+/// The maintenance of a [`Pool`], with the dialect erased.
 pub(crate) trait Sweep {
-    /// Regular upkeep. `has_client` says whether the worker has a session with a key.
+    /// Runs the periodic maintenance. `has_client` tells whether the worker has a session with a
+    /// given key.
     fn sweep(self: Rc<Self>, config: &Snapshot, has_client: &dyn Fn(&PoolKey) -> bool);
-    /// Gives idle connections to those who wait for their servers. Cheap; called every tick.
+    /// Gives idle connections to sessions that wait for their servers. Cheap; called every tick.
     fn serve_waiters(&self);
     /// Closes idle connections to a PostgreSQL database.
     fn vacate(&self, database: &str);
 }
 
-/// The connections that a sweep is about to close. They still have their slots.
+/// Counts the connections that a sweep has chosen to close, but that still hold their slots.
 #[derive(Default)]
 struct Closing {
     of_row: HashMap<u64, u32>,
@@ -133,14 +139,14 @@ struct Closing {
 }
 
 impl<D: Dialect> Sweep for Pool<D> {
-    /// Closes idle connections whose server is not ONLINE or closed them, that are too old or made with other settings, that nobody
-    /// uses, or that are too many.
+    /// Closes idle connections that are dead, retired, outdated, long unused or surplus, or whose
+    /// server is not ONLINE. Then serves waiters, fills `min_pool_size` and sends pings.
     fn sweep(self: Rc<Self>, config: &Snapshot, has_client: &dyn Fn(&PoolKey) -> bool) {
         let variables = config.variables(D::PROTOCOL);
         self.max_age.set(ticks(variables.connection_max_age));
         let (now, candidates) = (self.worker.ticker().now(), self.worker.candidates());
         for candidate in candidates.all(D::PROTOCOL) {
-            // Statistics tell that a server is back, whether somebody has asked for it or not.
+            // End expired shunning here, so that statistics show it even without traffic.
             candidate.is_healthy(variables);
         }
         let server_of = |one: &ServerConnection<D>| {
@@ -157,7 +163,8 @@ impl<D: Dialect> Sweep for Pool<D> {
             let minimum = server_of(idle).map_or(0, |server| server.attributes.min_pool_size);
             let is_unwanted = self.is_unwanted(idle, now)
                 || is_outdated(idle)
-                // The login that takes its place tells what the minimum is to be filled with.
+                // Opened before the minimum was set: close it, so that the next client's login
+                // shows what to fill the minimum with.
                 || minimum > 0 && !idle.has_minimum && !self.is_in_demand(idle)
                 || !idle.is_alive()
                 || self.is_spare(idle, config, minimum, &closing);
@@ -194,7 +201,7 @@ impl<D: Dialect> Sweep for Pool<D> {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Shows each idle connection to `look`, with its key and with what the pool knows of it.
+    /// Calls `look` with the backend, the key and the statistics row of each idle connection.
     pub fn each_idle(&self, mut look: impl FnMut(&D::Backend, &PoolKey, IdleRow)) {
         let ticker = self.worker.ticker();
         for idle in self
@@ -231,8 +238,8 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Whether a good connection has been idle for too long. The reserve goes first, and the
-    /// `minimum` of its kind stays.
+    /// Whether a healthy connection has been idle for too long. Connections of the reserve pool go
+    /// first, and `minimum` connections with the same key are kept.
     fn is_spare(
         &self,
         idle: &ServerConnection<D>,
@@ -258,7 +265,7 @@ impl<D: Dialect> Pool<D> {
                 || self.worker.row_cells(row).free.get() > self.share(row, config))
     }
 
-    /// `free_connections_pct`: this worker's share of what may be idle.
+    /// This worker's share of the idle connections that `free_connections_pct` allows.
     pub(super) fn share(&self, row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
         let percent = side
@@ -270,7 +277,7 @@ impl<D: Dialect> Pool<D> {
         all.div_ceil(row.cells.len() as u64).max(1)
     }
 
-    /// Takes all that are `unwanted`, older ones of a list first.
+    /// Removes all `unwanted` connections, and stops counting them as idle.
     fn take_all_idle(
         &self,
         mut unwanted: impl FnMut(&mut ServerConnection<D>) -> bool,
@@ -284,7 +291,8 @@ impl<D: Dialect> Pool<D> {
         })
     }
 
-    /// Pings what has been silent for `interval`, each in a task of its own; meanwhile it counts as used, and is closed unless it answers.
+    /// Pings the connections that have been silent for `interval` ticks, each in its own task. A
+    /// connection counts as used during its ping, and is closed unless it answers.
     fn ping(self: Rc<Self>, interval: u64, timeout: Duration) {
         let now = self.worker.ticker().now();
         for silent in self.take_all_idle(|idle| now - idle.last_heard >= interval) {
@@ -313,12 +321,13 @@ impl<D: Dialect> Pool<D> {
 
 impl<D: Dialect> Drop for Pool<D> {
     fn drop(&mut self) {
-        // They count in their servers' rows, which live on.
+        // Take the connections off the counters of the server rows, which outlive this pool.
         drop(self.take_all_idle(|_| true));
         self.close_reserved(|_| true);
     }
 }
 
+/// Converts a time limit to ticks. Zero means no limit.
 pub(super) fn ticks(duration: Duration) -> u64 {
     if duration.is_zero() {
         u64::MAX

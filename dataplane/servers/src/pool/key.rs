@@ -1,4 +1,4 @@
-//! What makes two server connections interchangeable for a client.
+//! The pool key: the properties that make two connections to one server interchangeable.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -7,30 +7,33 @@ use std::sync::Arc;
 use quorumsql_config::intern::Interner;
 use quorumsql_config::mapping::Mapping;
 
-/// Everything but the server itself that connections of one list have in common. Schema and variables of a session
-/// are aligned before a statement and are no part of it.
+/// The login properties that a pooled connection must share with the session that uses it.
+///
+/// A session's variables and its MySQL schema are not part of the key, because they are set on the
+/// connection before each statement.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct KeyParts {
-    /// User.
+    /// The user name on the server.
     pub user: String,
-    /// Database (PostgreSQL; a MySQL connection changes it with one command).
+    /// The database on the server (PostgreSQL only; a MySQL connection can change its schema).
     pub database: String,
-    /// Start-up parameters that connections are opened with, in the order of their names (PostgreSQL).
+    /// The start-up parameters of the connection, sorted by name (PostgreSQL).
     pub startup: Vec<(String, String)>,
     /// Capability bits that change results (MySQL).
     pub capabilities: u64,
-    /// Collation id of the handshake (MySQL). Only the server knows what a login with it gets.
+    /// The collation id of the handshake (MySQL). Only the server knows which settings result from
+    /// it.
     pub collation: u8,
     /// The target of a private session; empty for others.
     pub target: String,
-    /// User and database as the client names them, where a mapping applies.
+    /// The user and database as the client names them, if a mapping applies.
     pub client: Option<Box<(String, String)>>,
-    /// Of a looked-up user, a hash of its password; 0 for others.
+    /// A hash of the password of a user that was looked up on a server; 0 for other users.
     pub credential: u64,
 }
 
 impl KeyParts {
-    /// Replaces the client's own user and database by those that `mapping` gives the servers.
+    /// Replaces the client's user and database with the names that `mapping` uses on the servers.
     #[must_use]
     pub fn mapped(mut self, mapping: &Mapping<'_>) -> Self {
         self.credential = mapping.credential;
@@ -46,7 +49,8 @@ impl KeyParts {
     }
 }
 
-/// Shared [`KeyParts`] with their hash. Take one per session from its pool, clone it freely. Two that share are equal at a glance.
+/// Shared [`KeyParts`] with a precomputed hash. A session gets one from its pool, and clones are
+/// cheap. Keys that share an allocation are compared by pointer.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PoolKey(Arc<HashedParts>);
 
@@ -68,29 +72,29 @@ impl HashedParts {
 }
 
 impl PoolKey {
-    /// Computes the hash once.
+    /// Creates a key that shares its allocation with no other. Sessions use [`super::Pool::key`].
     #[must_use]
     pub fn new(parts: KeyParts) -> Self {
         Self(Arc::new(HashedParts::new(parts)))
     }
 
-    /// The one of a worker that has these values.
+    /// Returns the worker's shared key for `parts`.
     pub(super) fn interned(parts: KeyParts, known: &mut Interner<HashedParts>) -> Self {
         Self(known.intern(HashedParts::new(parts)))
     }
 
-    /// The values.
+    /// The properties that make up the key.
     #[must_use]
     pub fn parts(&self) -> &KeyParts {
         &self.0.parts
     }
 
-    /// User and database, by which a server knows who logs in.
+    /// The user and database as the server knows them.
     pub(super) fn account(&self) -> (String, String) {
         (self.parts().user.clone(), self.parts().database.clone())
     }
 
-    /// User and database, as clients name them.
+    /// The user and database as the client names them.
     pub fn client(&self) -> (&str, &str) {
         match self.parts().client.as_deref() {
             Some((user, database)) => (user, database),
@@ -98,12 +102,13 @@ impl PoolKey {
         }
     }
 
-    /// Those whom a server's refusal concerns. A target has a password of its own, so its wrong one
-    /// says nothing about the user of the same name.
+    /// The target and account to which a refused login applies. A target has its own password, so a
+    /// wrong one says nothing about the ordinary user of the same name.
     pub(super) fn credentials(&self) -> (String, (String, String)) {
         (self.parts().target.clone(), self.account())
     }
 
+    /// The precomputed hash of the parts.
     pub fn hash(&self) -> u64 {
         self.0.hash
     }

@@ -1,5 +1,8 @@
-//! Every pooled connection of a protocol from its dialling to its end, wherever it is, and what
-//! the connections of each database have carried. Locked when one begins and ends, and by readers.
+//! The ledger: a node-wide list of one protocol's pooled connections, with traffic totals by
+//! database.
+//!
+//! A connection is listed from the start of its login until it is closed, whichever worker or
+//! session has it. The ledger is locked only when a connection opens or closes, and for statistics.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Deref;
@@ -14,20 +17,21 @@ use quorumsql_types::Counter;
 use super::gate::Gate;
 use super::key::PoolKey;
 
-/// Averages are taken over one to two of these.
+/// Traffic averages cover between one and two of these periods.
 pub const STATS_PERIOD: Duration = Duration::from_secs(60);
-/// Databases whose closed connections are still counted: an alias for `*` can have any name.
+/// Most databases that have traffic totals. Through an alias for `*`, clients can use any name.
 const MAX_DATABASES: usize = 10_000;
 
 macro_rules! traffic {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// What one connection has carried. Only the worker that has it writes.
+        /// The traffic counters of one connection. Only the worker that has the connection writes
+        /// them.
         #[derive(Debug, Default)]
         pub struct TrafficCells {
             $($(#[$doc])* pub $name: Counter,)*
         }
 
-        /// What the connections of a database have carried.
+        /// The traffic totals of one database's connections.
         #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
         pub struct Traffic {
             $($(#[$doc])* pub $name: u64,)*
@@ -46,13 +50,13 @@ macro_rules! traffic {
 }
 
 traffic! {
-    /// Transactions that have ended. A statement outside of one counts as one.
+    /// Finished transactions. A statement outside a transaction counts as one.
     transactions,
     /// Queries and batches.
     queries,
-    /// Bytes to servers.
+    /// Bytes sent to servers.
     bytes_sent,
-    /// Bytes from servers.
+    /// Bytes received from servers.
     bytes_recv,
     /// Time in transactions, idle or not.
     transaction_micros,
@@ -65,30 +69,30 @@ traffic! {
 /// The traffic of all databases.
 #[derive(Debug)]
 pub struct TrafficReport {
-    /// By database: since the start, and within `recent`.
+    /// By database: the totals since the start, and the totals within `recent`.
     pub databases: BTreeMap<String, [Traffic; 2]>,
-    /// The time that averages are about.
+    /// The length of the period that averages cover.
     pub recent: Duration,
 }
 
 /// A connection that is open or being opened.
 #[derive(Clone, Debug)]
 pub struct OpenConnection {
-    /// Unique on this node.
+    /// An id that is unique among this node's connections of the protocol.
     pub id: u64,
-    /// The user of its clients.
+    /// The user, as clients name it.
     pub user: String,
-    /// Their name for its database.
+    /// The database, as clients name it.
     pub database: String,
-    /// The hostgroup for which it was opened.
+    /// The hostgroup for which the connection was opened.
     pub hostgroup: HostgroupId,
-    /// Its server.
+    /// The server's address.
     pub address: ServerAddress,
-    /// With its TLS version, or an empty text. `None` = it has not logged in yet.
+    /// The endpoints and the TLS version (empty without TLS); `None` until the login succeeds.
     pub ends: Option<(ConnectionEnds, &'static str)>,
-    /// Time since it was dialled.
+    /// Time since the connect began.
     pub age: Duration,
-    /// It is closed when its client gives it back.
+    /// The connection will be closed when its session releases it.
     pub is_retired: bool,
 }
 
@@ -111,6 +115,7 @@ pub(super) struct Registration {
     record: Arc<Record>,
 }
 
+/// The open connections of one protocol on this node, and the traffic totals of closed ones.
 #[derive(Debug)]
 pub struct Ledger(Mutex<Books>);
 
@@ -121,7 +126,7 @@ struct Books {
     last_id: u64,
     open: HashMap<u64, Arc<Record>>,
     closed: Totals,
-    /// The totals at the start of the last period and of this one.
+    /// The totals at the start of the previous period and of the current one.
     periods: [(Instant, Totals); 2],
 }
 
@@ -137,7 +142,7 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    /// A connection is dialled in this `epoch` of the gate.
+    /// Lists a connection that is about to be opened in this `epoch` of the gate.
     pub(super) fn register(
         self: &Arc<Self>,
         key: &PoolKey,
@@ -163,6 +168,7 @@ impl Ledger {
         }
     }
 
+    /// Describes all listed connections. `gate` tells which of them are retired.
     pub fn connections(&self, gate: &Gate) -> Vec<OpenConnection> {
         let records: Vec<_> = self.0.lock().open.values().cloned().collect();
         let describe = |record: &Arc<Record>| {
@@ -181,13 +187,14 @@ impl Ledger {
         records.iter().map(describe).collect()
     }
 
-    /// Counts the connections to `database` (`None` = to any).
+    /// Counts the connections to `database`, or to all databases for `None`.
     pub fn count(&self, database: Option<&str>) -> usize {
         let is_meant =
             |open: &&Arc<Record>| database.is_none_or(|name| open.key.client().1 == name);
         self.0.lock().open.values().filter(is_meant).count()
     }
 
+    /// Sums up the traffic of open and closed connections by database.
     pub fn traffic(&self) -> TrafficReport {
         let books = self.0.lock();
         let (began, earlier) = &books.periods[0];
@@ -201,7 +208,7 @@ impl Ledger {
         }
     }
 
-    /// Begins the next period if this one is over.
+    /// Starts the next averaging period if the current one is over.
     pub(super) fn advance(&self, now: Instant) {
         let mut books = self.0.lock();
         if now >= books.periods[1].0 + STATS_PERIOD {
@@ -220,7 +227,8 @@ impl Books {
 }
 
 impl Record {
-    /// A login that has failed leaves no trace: its database may not exist.
+    /// Adds the connection's traffic. A failed login adds no entry, since its database may not
+    /// exist.
     fn add_to(&self, totals: &mut Totals) {
         let (_, database) = self.key.client();
         let has_room = totals.len() < MAX_DATABASES || totals.contains_key(database);

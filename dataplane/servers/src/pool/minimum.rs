@@ -1,7 +1,8 @@
-//! `min_pool_size`: connections that are opened before clients need them, and kept while idle.
+//! `min_pool_size`: opens connections before clients need them, and keeps them while idle.
 //!
-//! Only a client's login tells what its connections must be like. So a worker remembers the last
-//! login of each kind for which it has opened one, until it has had no such client for a while.
+//! Only a client's login supplies the key and the credentials for such connections. A worker
+//! therefore remembers the last login for each key with which it has opened a connection, until it
+//! has seen no client with that key for a while.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,25 +19,25 @@ use super::slots::Slot;
 use super::snapshot::Candidate;
 use super::{ConnectionRequest, Dialect, Pool};
 
-/// Kinds of connections for which one worker keeps a minimum.
+/// Most keys for which one worker keeps a minimum.
 const MAX_DEMANDS: usize = 1024;
 
 /// By the hash of the key.
 pub(super) type Demands<D> = HashedMap<Demand<D>>;
 
-/// A kind of connection that clients use.
+/// A key that clients use, with the login and the hostgroups needed to fill its minimum.
 pub(super) struct Demand<D: Dialect> {
     key: PoolKey,
     login: D::Login,
     hostgroups: Vec<HostgroupId>,
-    /// The tick at which such a client was seen last.
+    /// The tick at which a client with this key was last seen.
     seen: u64,
-    /// A task opens what is lacking.
+    /// A task is opening the missing connections.
     is_filling: bool,
 }
 
 impl<D: Dialect> Pool<D> {
-    /// A connection has been opened for a client, in a hostgroup with a minimum.
+    /// Remembers the login of a client that has opened a connection in a hostgroup with a minimum.
     #[cold]
     pub(super) fn note_demand(&self, request: &ConnectionRequest<'_, D>) {
         let mut demands = self.demands.borrow_mut();
@@ -58,21 +59,22 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// A client with this key has logged in.
+    /// Keeps the minimum for `key` alive, because a client with that key has logged in.
     pub(super) fn note_client(&self, key: &PoolKey) {
         if let Some(demand) = self.demands.borrow_mut().get_mut(&key.hash()) {
             demand.seen = self.worker.ticker().now();
         }
     }
 
-    /// Whether clients are expected who could use an idle connection.
+    /// Whether the idle connection fits a remembered login.
     pub(super) fn is_in_demand(&self, idle: &ServerConnection<D>) -> bool {
         let demands = self.demands.borrow();
         let demand = demands.get(&idle.key.hash());
         demand.is_some_and(|demand| D::fits(&idle.backend, &demand.login))
     }
 
-    /// Forgets the kinds whose clients have gone, and begins to open what the others lack.
+    /// Forgets the keys whose clients have gone, and starts opening the others' missing
+    /// connections.
     pub(super) fn fill_minimums(self: &Rc<Self>, has_client: &dyn Fn(&PoolKey) -> bool) {
         let now = self.worker.ticker().now();
         self.demands.borrow_mut().retain(|_, demand| {
@@ -92,7 +94,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// A slot at a server that has too few connections of this kind, and room for one more.
+    /// Takes a slot at a server that is below the minimum for this key and has room for one more.
     fn lack(&self, demand: &Demand<D>) -> Option<(Slot, Arc<Server>)> {
         let (candidates, kind) = (self.worker.candidates(), demand.key.hash());
         let slot_at = |candidate: &Candidate| {
@@ -102,7 +104,7 @@ impl<D: Dialect> Pool<D> {
                 && !self.is_paused(&demand.key)
                 && row.health.may_dial(std::time::Instant::now());
             let mut slot = is_short.then(|| Slot::take(row))??;
-            // From here on the other workers count it.
+            // Assign the slot at once, so that other workers count it towards the minimum.
             slot.assign(Some(kind));
             self.throttle_admits(server)
                 .then(|| (slot, Arc::clone(server)))
@@ -113,7 +115,7 @@ impl<D: Dialect> Pool<D> {
             .find_map(slot_at)
     }
 
-    /// Opens one connection after the other. After a failure, the next sweep tries again.
+    /// Opens the missing connections one at a time. After a failure, the next sweep tries again.
     async fn fill(self: Rc<Self>, kind: u64, first: (Slot, Arc<Server>)) {
         let mut next = Some(first);
         while let Some((slot, server)) = next.take() {
@@ -136,7 +138,7 @@ impl<D: Dialect> Pool<D> {
                     let demands = self.demands.borrow();
                     next = demands.get(&kind).and_then(|demand| self.lack(demand));
                 }
-                // A password that has changed is not tried again and again.
+                // Forget the login, so that an outdated password is not tried again and again.
                 Err(error) if error.fault() == Fault::Client => {
                     self.demands.borrow_mut().remove(&kind);
                 }

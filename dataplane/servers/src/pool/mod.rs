@@ -1,27 +1,36 @@
-//! Server connections: idle ones per worker, limits and waiting over all workers.
+//! Connection pools. Each worker has its own idle connections, while limits and wait queues are
+//! shared by all workers.
 //!
-//! # How a protocol uses it
+//! # Terms
+//! - A *row* ([`ServerRow`]) is one server in one hostgroup, with its limit, health and counters.
+//! - A *slot* is the right to have one of a row's `max_connections`.
+//! - A *key* ([`PoolKey`]) holds the login properties, such as user and database, that a connection
+//!   must share with a session. A *kind* is the hash of a key.
+//! - A *placement* says which servers are in which hostgroups, and with what status.
+//! - A *tick* is 100 ms of a worker's clock.
+//!
+//! # Use
+//! Each protocol implements [`Dialect`]. A session then does this:
 //! ```text
-//! pub(crate) struct Mysql;
-//! impl Dialect for Mysql { type Backend = Box<MysqlBackend>; … }       // login dialogue with a server
+//! let key = pool.key(parts);                               // once, after the login
 //!
-//! // once per session, after login:
-//! let pool: Rc<Pool<Mysql>> = ctx.pool();
-//! let key = pool.key(KeyParts { user, capabilities, ..KeyParts::default() });
-//!
-//! // per statement that has no pinned connection:
-//! let config = ctx.config();
-//! let acquire = pool.acquire(&config, ConnectionRequest { holder: session.holder(), key: &key, login: &login, hostgroup, avoid: None, since: 0, log: None });
-//! let mut server = session.watch(&mut link, pin!(acquire)).await??;  // dropping the future gives its place up
-//! server.link().send(command).await?;                // derefs to D::Backend
-//! let answer = session.watch(&mut link, server.link().recv()).await??;
-//! server.cells().queries.add(1);                     // and bytes_sent, bytes_recv
-//! server.release();                                  // idle again, or to the first waiter, if it is proven clean; else closed
-//! // Dropping it instead closes the connection and gives its slot back: right for every error and every cancellation.
-//! // Keeping it in the session = pinned.
+//! let mut server = pool.acquire(&config, request).await?;  // for each statement
+//! server.link().send(command).await?;                      // `server` derefs to the backend
+//! let response = server.link().recv().await?;
+//! server.cells().queries.add(1);
+//! server.release();                                        // reused if clean, else closed
 //! ```
-//! The fast path of `acquire` (an idle connection is there) does not wait, allocate, lock or write to shared memory, unless the
-//! connection changes its hostgroup. At a server's limit, connections go from worker to worker (`queue.rs`, `wait.rs`).
+//! A session pins a connection by keeping it. Dropping a connection closes it and frees its slot,
+//! which is correct after any error or cancellation. Release needs [`Evidence`] that it is clean.
+//!
+//! # Acquiring a connection
+//! `pick` chooses a server by weight, or `choice` by zone, load or latency. `acquire` takes an idle
+//! connection of this worker, or opens one if `slots` has room. At the limit, the sessions of all
+//! workers wait in one `queue`, and `wait` moves connections between workers. Hostgroups share the
+//! idle connections to a server only if they have the same `init_connect`.
+//!
+//! Taking an idle connection does not wait, allocate, lock or write to shared memory, unless the
+//! connection changes its hostgroup.
 
 mod acquire;
 pub(crate) mod choice;
@@ -82,22 +91,25 @@ pub use rows::ServerRows;
 pub use stall::{StallCause, WriteStall};
 pub use upkeep::Upkeep;
 
-/// The `born` of a login whose session wants a connection of its own: no idle one is as young, and
-/// the new one never becomes idle.
+/// The value of a login's `born` field that requests a dedicated connection. No idle connection is
+/// new enough to fit it, and the new connection never becomes idle.
 pub const DEDICATED: u64 = u64::MAX;
 
-/// What the pool must know of a protocol.
+/// The protocol-specific operations that a [`Pool`] needs.
 pub trait Dialect: Sized + 'static {
-    /// Which one.
+    /// The protocol that this dialect speaks.
     const PROTOCOL: Protocol;
-    /// A connection to a server, logged in. Box it if it is big: it is moved per statement.
+    /// A logged-in server connection. Box it if it is large, because it is moved for each
+    /// statement.
     type Backend: 'static;
-    /// What a login needs beside the key (secrets, the client's TLS facts), and what else the session's connections must fit.
-    /// Other workers look at a copy while the session waits.
+    /// The data that a login needs besides the key (secrets, the client's TLS details), and any
+    /// further requirements on the session's connections. Other workers read a copy while the
+    /// session waits.
     type Login: Clone + Send + 'static;
-    /// An idle backend without its socket.
+    /// An idle backend without its socket, in a form that can move to another worker.
     type State: Send + 'static;
-    /// Opens a socket and logs in. Runs under `connect_timeout_server`; may be dropped.
+    /// Opens a socket and logs in. The future is dropped if `connect_timeout_server` expires or the
+    /// request is cancelled.
     fn connect(
         worker: &WorkerResources,
         server: &Server,
@@ -108,66 +120,75 @@ pub trait Dialect: Sized + 'static {
     /// The backend's socket.
     fn link(backend: &mut Self::Backend) -> &mut Link;
 
-    /// The server's number for the connection, for lists of connections.
+    /// The server's id for the connection, for listings of connections.
     fn id_on_server(_backend: &Self::Backend) -> Option<u32> {
         None
     }
 
-    /// Takes apart a clean backend that moves to another worker.
+    /// Splits a backend into its socket and its state, to move it to another worker or to close it.
     fn into_parts(backend: Self::Backend) -> (Link, Self::State);
 
-    /// Puts it together there.
+    /// Reassembles a backend on the worker that receives it.
     fn from_parts(link: Link, state: Self::State, worker: &WorkerResources) -> Self::Backend;
 
-    /// What decides whether a backend may become idle. Allocates nothing: asked at the end of each use.
+    /// The facts that decide whether a backend may be reused. Called at each release, so it must
+    /// not allocate.
     fn evidence(backend: &mut Self::Backend) -> Evidence;
 
-    /// Whether a session of this login can use an idle backend; asked of those with its key.
+    /// Whether a session with this login can use an idle backend that has the session's key.
     fn fits(_backend: &Self::Backend, _login: &Self::Login) -> bool {
         true
     }
 
-    /// An idle backend said something; false closes it.
+    /// Handles bytes that the server sent on an idle connection. Returning `false` closes it.
     fn on_idle_bytes(_backend: &mut Self::Backend, _bytes: &Chunk) -> bool {
         false
     }
 
-    /// Asks an idle backend whether it is well (COM_PING, an empty query). Runs under a deadline; an error closes it.
+    /// Checks an idle backend with `COM_PING` or an empty query. An error or a timeout closes it.
     fn ping(backend: &mut Self::Backend) -> impl Future<Output = io::Result<()>>;
 
-    /// What is sent, without waiting, to a healthy connection before it is closed (COM_QUIT, Terminate).
+    /// The message that is sent, without waiting, before a healthy connection is closed
+    /// (`COM_QUIT`, `Terminate`).
     fn goodbye() -> &'static [u8];
 }
 
-/// What a dialect knows of a connection that a session is done with. Every field must be filled in: there is no default.
+/// The facts that decide whether a released connection is clean enough for another session. There
+/// is no default on purpose: a dialect must state every field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Evidence {
-    /// The server still owes an answer, or has begun one.
+    /// A response from the server is outstanding or only partly read.
     pub responses_due: bool,
-    /// What the server itself said last about a transaction.
+    /// The transaction status that the server last reported.
     pub last_word: LastWord,
     /// A cancel request may still reach the connection.
     pub cancelled: bool,
-    /// Something has run since its last reset that may have left what no server reports: a lock, a role.
+    /// A statement since the last reset may have left state that the server does not report, such
+    /// as a lock or a role.
     pub leftovers: bool,
-    /// It has, or has told its session, what no other session may have.
+    /// The connection holds or has revealed something private to its session, such as its id.
     pub is_ones_own: bool,
 }
 
-/// A server's last word about its transaction.
+/// The transaction status that a server last reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LastWord {
-    /// None is open.
+    /// No transaction is open.
     Idle,
-    /// One is open.
+    /// A transaction is open.
     InTransaction,
-    /// Something has run since it said so.
+    /// A statement has run since the last report.
     Unknown,
 }
 
 impl Evidence {
-    /// What speaks against giving the connection to another client, the worst first. Session state on it (variables, temporary tables) is for
-    /// the session to know, which keeps the connection or resets it.
+    /// Checks that another client may get the connection.
+    ///
+    /// Session state (variables, temporary tables) is not checked here. The session tracks it, and
+    /// keeps or resets the connection.
+    ///
+    /// # Errors
+    /// The most serious reason against reuse, as a text for the log.
     pub const fn judge(self) -> Result<(), &'static str> {
         match self {
             Self {
@@ -207,7 +228,7 @@ pub struct Pool<D: Dialect> {
     handed: RefCell<wait::Handed<D>>,
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<minimum::Demands<D>>,
-    /// `connection_max_age` in ticks, as the last sweep read it; `u64::MAX` = none.
+    /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
     max_age: Cell<u64>,
 }
 
@@ -225,7 +246,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// The key of these values; sessions of one worker share it.
+    /// Returns the key for `parts`, which the sessions of this worker share.
     pub fn key(&self, parts: KeyParts) -> PoolKey {
         let key = PoolKey::interned(parts, &mut self.keys.borrow_mut());
         self.note_client(&key);

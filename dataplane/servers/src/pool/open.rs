@@ -1,4 +1,4 @@
-//! One attempt to open a connection, and what its outcome says of the server.
+//! One attempt to open a server connection, and its effect on the server's health and counters.
 
 use std::marker::PhantomData;
 use std::pin::pin;
@@ -18,7 +18,7 @@ use super::snapshot::Candidate;
 use super::{Dialect, Pool};
 
 impl<D: Dialect> Pool<D> {
-    /// One attempt, under `connect_timeout_server`.
+    /// Connects and logs in once, within `connect_timeout_server`.
     pub(super) async fn open(
         &self,
         mut slot: Slot,
@@ -34,7 +34,8 @@ impl<D: Dialect> Pool<D> {
             .rows
             .ledger(D::PROTOCOL)
             .register(key, server, epoch);
-        // A pause that begins after this check finds the record. Callers tell no error during a pause.
+        // A `PAUSE` that begins after this check finds the record in the ledger. The error never
+        // reaches a client, because callers wait out a pause.
         if self.is_paused(key) {
             return Err(ConnectError::Timeout);
         }
@@ -126,7 +127,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// What the outcome of an attempt means for the server's health; `None` = it succeeded.
+    /// Updates the server's health with the outcome of an attempt. `fault` is `None` on success.
     fn note_attempt(
         &self,
         row: &ServerRow,

@@ -1,14 +1,14 @@
-//! The choice of a server within a hostgroup, by weight.
+//! Weighted random choice of a server within a hostgroup.
 
 use quorumsql_config::{Server, ServerStatus};
 
-/// Whether the configuration lets new work go to `server`. Weight 0 = never.
+/// Whether the configuration allows new work on `server`. A server with weight 0 gets none.
 pub(super) fn is_candidate(server: &Server) -> bool {
     server.status == ServerStatus::Online && server.weight > 0
 }
 
-/// Chooses among the indexes for which `weight` is not 0, each with the probability weight / sum of weights.
-/// `random` should be evenly distributed over all 64-bit numbers.
+/// Picks an index below `count` with a probability proportional to its `weight`, or `None` if all
+/// weights are 0. `random` should be uniform over all 64-bit numbers.
 pub fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> Option<usize> {
     if count == 1 {
         return (weight(0) > 0).then_some(0);

@@ -1,23 +1,26 @@
-//! How far a replica has caught up with its writer. `consistency` writes it, and the pool picks servers by it.
+//! How far a replica has caught up with its writer. `consistency` writes these values, and the pool
+//! picks servers by them.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// How far the server of a reader's row is known to have come.
+/// The replication progress of one row's server. Times are microseconds of the node's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// It has all that the writer had committed at this time; [`Self::WRITER`] if it is the writer.
+    /// The server has applied everything that the writer had committed at this time.
+    /// [`Self::WRITER`] if the server is the writer.
     pub(crate) applied: AtomicU64,
-    /// As `applied`, but only by positions, never by an assumed lag.
+    /// Like `applied`, but proven by replication positions, never derived from an assumed lag.
     pub(crate) proven: AtomicU64,
-    /// Until this time the server counts as one that replicates from no other.
+    /// Until this time, the server is trusted to replicate from no other.
     pub(crate) sole_writer_until: AtomicU64,
-    /// The row is outside the pairs, and has given results to the query cache.
+    /// The row is outside the replication pairs, and has supplied results to the query cache.
     pub(crate) fills_cache: AtomicBool,
-    /// It lags so much that no read should wait for it.
+    /// The server lags so much that reads should not wait for it.
     pub(crate) is_late: AtomicBool,
 }
 
 impl Progress {
+    /// The progress of the writer itself, which satisfies every read.
     pub(crate) const WRITER: u64 = u64::MAX;
 
     pub(crate) fn set(&self, applied: u64) {
@@ -25,7 +28,7 @@ impl Progress {
         self.proven.store(applied, Ordering::Release);
     }
 
-    /// Whether it has all that the writer had committed at the time `since`.
+    /// Whether the server has applied everything that the writer had committed at `since`.
     #[inline]
     pub(crate) fn has(&self, since: u64) -> bool {
         self.applied.load(Ordering::Acquire) >= since

@@ -1,31 +1,32 @@
-//! Whose turn it is at a server's limit. Pure: no sockets, no threads, no clock.
+//! The wait queue of a server at its connection limit: decides which waiter gets a free connection
+//! or slot. The logic is pure, without sockets, threads or a clock.
 //!
-//! Waiters of all workers stand in one order of arrival, in a line for each kind of connection
-//! (user, database). A connection goes to the first waiter that it fits. It is closed only for a
-//! waiter that it does not fit, and that no other connection will serve soon: a login costs a
-//! server as much as a hundred short statements.
+//! Waiters of all workers are numbered in order of arrival, and stand in one *line* for each kind
+//! of connection (the hash of the pool key). A free connection goes to the first waiter that can
+//! use it. It is closed to make room for another waiter only if no other connection will serve that
+//! waiter soon, because a login costs a server as much as a hundred short statements.
 //!
-//! Fairness is counted in turns, one for each waiter that is served. A waiter is due when all who
-//! were there before it could have had theirs, and late by the turns that others get after that.
+//! Fairness is measured in *turns*: serving one waiter is one turn. A waiter is *due* once there
+//! have been as many turns as it had waiters ahead of it, and *late* by each turn after that.
 
 use std::collections::VecDeque;
 
 use quorumsql_config::intern::HashedMap;
 
-/// Ticks after which a wait is long, or an idle connection cold. The clocks of two workers may be
-/// one tick apart.
+/// Ticks after which a wait counts as long, or an idle connection as cold. One tick is too few,
+/// because the clocks of two workers may differ by that much.
 pub(super) const LONG: u64 = 2;
-/// Most later arrivals that pass a waiter so that connections stay with their workers.
+/// Most later arrivals that may overtake a waiter so that a connection stays on its worker.
 const NEAR_SLACK: u64 = 32;
 /// Turns by which a waiter may be late in a short queue before a connection is closed for it.
 const CLOSE_SLACK: u64 = 32;
-/// Waiters of a line that are asked whether a connection fits them.
+/// Most waiters of a line that are checked for whether a connection fits them.
 const ASKED: usize = 64;
 
-/// The waiters of one server's row. `W` is what the pool keeps of each.
+/// The waiters of one server row. `W` is the pool's data about each waiter.
 #[derive(Debug)]
 pub(super) struct Queue<W> {
-    /// None is empty.
+    /// Empty lines are removed.
     lines: Vec<Line<W>>,
     /// By kind.
     shares: HashedMap<Share>,
@@ -38,65 +39,67 @@ pub(super) struct Queue<W> {
 struct Line<W> {
     kind: u64,
     waiters: VecDeque<Waiter<W>>,
-    /// Turn and tick at which a connection was last closed because this line was late.
+    /// The turn and tick at which a connection was last closed because this line was late.
     favoured: Option<(u64, u64)>,
 }
 
-/// The connections of one kind.
+/// The row's connections of one kind.
 #[derive(Debug, Default)]
 struct Share {
     connections: u64,
-    /// Waiting for one of them was in vain, and none has gone to a waiter since: they are pinned.
+    /// These connections seem to be pinned: a waiter has waited for them in vain, and none has gone
+    /// to a waiter since.
     is_stuck: bool,
 }
 
-/// One who waits.
+/// A session that waits for a connection.
 #[derive(Debug)]
 pub(super) struct Waiter<W> {
     pub(super) kind: u64,
     pub(super) ticket: u64,
     pub(super) worker: usize,
     pub(super) wish: W,
-    /// Tick of its arrival.
+    /// The tick at which the waiter arrived.
     since: u64,
-    /// The turn that is its own in the order of arrival.
+    /// The turn at which strict order of arrival would serve the waiter.
     due: u64,
 }
 
-/// A connection that its worker can spare.
+/// A free connection that a worker offers to the queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Spare {
     pub(super) kind: u64,
     pub(super) worker: usize,
-    /// The present.
+    /// The current tick.
     pub(super) tick: u64,
     pub(super) state: SpareState,
 }
 
-/// For whom a spare connection may be closed.
+/// The state of a free connection, which determines for whom it may be closed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SpareState {
-    /// A session has just given it back: for a waiter that is very late.
+    /// Just released by a session. It may be closed for a waiter that is very late.
     Returned,
-    /// It is idle, and others may fit better: for nobody.
+    /// Idle, while the worker may have others that fit better. It is not closed.
     Idle,
-    /// It is idle, and no idle connection of its worker fits a waiter: for one that has no prospect.
+    /// Idle, and none of the worker's idle connections fits a waiter. It may be closed for a waiter
+    /// that no other connection will serve soon.
     Unwanted {
-        /// No session has used it for [`LONG`].
+        /// No session has used the connection for [`LONG`] ticks.
         is_cold: bool,
         /// All other workers have offered their idle connections.
         is_last_offer: bool,
-        /// Idle connections of the row, on all workers.
+        /// The number of the row's idle connections on all workers.
         idle: u64,
     },
 }
 
-/// What becomes of a spare connection.
+/// The queue's decision about a free connection.
 #[derive(Debug)]
 pub(super) enum Turn<W> {
-    /// This waiter gets it.
+    /// This waiter gets the connection.
     Connection(Waiter<W>),
-    /// It is closed, and this waiter opens another.
+    /// The connection is closed, and this waiter gets its slot to open another.
     Slot(Waiter<W>),
 }
 
@@ -121,12 +124,12 @@ impl<W> Queue<W> {
         self.shares.get(&kind).map_or(0, |share| share.connections)
     }
 
-    /// A connection of this kind is being opened.
+    /// Counts a connection of this kind that is being opened.
     pub(super) fn add_connection(&mut self, kind: u64) {
         self.shares.entry(kind).or_default().connections += 1;
     }
 
-    /// One has ended.
+    /// Stops counting a connection of this kind.
     pub(super) fn remove_connection(&mut self, kind: u64) {
         if let Some(share) = self.shares.get_mut(&kind) {
             share.connections -= 1;
@@ -159,7 +162,7 @@ impl<W> Queue<W> {
         self.tickets
     }
 
-    /// Takes out one who gives up; `None` = it has had its turn.
+    /// Removes a waiter that gives up. Returns `None` if it is no longer in the queue.
     pub(super) fn leave(&mut self, kind: u64, ticket: u64) -> Option<Waiter<W>> {
         let line = self.line_of(kind)?;
         let waiters = &self.lines[line].waiters;
@@ -167,25 +170,27 @@ impl<W> Queue<W> {
         self.remove(line, place.ok()?)
     }
 
-    /// Takes out all.
+    /// Removes all waiters.
     pub(super) fn dismiss(&mut self) -> Vec<Waiter<W>> {
         self.len = 0;
         self.lines.drain(..).flat_map(|line| line.waiters).collect()
     }
 
-    /// Whose turn it is for a free slot.
+    /// Removes the longest-waiting waiter, which gets a free slot.
     pub(super) fn next(&mut self) -> Option<Waiter<W>> {
         let line = self.first_line(|_| true)?;
         self.serve(line, 0)
     }
 
-    /// Whose turn it is for a connection; `None` = it stays idle.
+    /// Decides which waiter gets a free connection or its slot. On `None`, the connection stays
+    /// idle.
     pub(super) fn offer(&mut self, spare: Spare, fits: impl Fn(&W) -> bool) -> Option<Turn<W>> {
         let fitting = self.line_of(spare.kind).and_then(|line| {
             let mut waiters = self.lines[line].waiters.iter().take(ASKED);
             Some((line, waiters.position(|waiter| fits(&waiter.wish))?))
         });
-        // Not all can be late, so there is a kind whose connections are taken.
+        // Keep the connection for its own kind if that waiter is late. Not all waiters can be late,
+        // so some other kind will give up a connection.
         let is_needed =
             fitting.is_some_and(|(line, first)| self.turns > self.lines[line].waiters[first].due);
         if matches!(spare.state, SpareState::Returned)
@@ -208,8 +213,9 @@ impl<W> Queue<W> {
         self.serve(line, 0).map(Turn::Slot)
     }
 
-    /// Whether the first of a line has waited twice as many turns as the queue is long. The line
-    /// gains one connection at a time, so that the shares of the kinds settle and do not swing.
+    /// Whether a line's first waiter has waited about twice as many turns as the queue is long. A
+    /// line gains one connection at a time, so that the kinds' shares settle instead of
+    /// oscillating.
     fn is_overdue(&self, line: &Line<W>, now: u64) -> bool {
         let first = &line.waiters[0];
         let slack = if has_waited_long(first, now) {
@@ -223,8 +229,9 @@ impl<W> Queue<W> {
         self.turns > first.due + slack && (has_none || line.favoured.is_none_or(has_settled))
     }
 
-    /// Whether an idle connection that fits nobody is closed for the first of a line. Under load it
-    /// is idle only for a moment, and one that fits comes back as soon.
+    /// Whether to close an idle connection that fits no waiter, to make room for this line's first
+    /// waiter. Under load that is rarely worthwhile: the connection is idle only for a moment, and
+    /// one that fits is released just as soon.
     fn has_no_prospect(&self, line: &Line<W>, spare: Spare) -> bool {
         let SpareState::Unwanted {
             is_cold,
@@ -252,7 +259,7 @@ impl<W> Queue<W> {
         self.lines.iter().position(|line| line.kind == kind)
     }
 
-    /// Of the `wanted` lines, the one whose first waiter came first.
+    /// The `wanted` line whose first waiter arrived earliest.
     fn first_line(&self, wanted: impl Fn(&Line<W>) -> bool) -> Option<usize> {
         (0..self.lines.len())
             .filter(|line| wanted(&self.lines[*line]))
@@ -275,8 +282,8 @@ impl<W> Queue<W> {
 }
 
 impl<W> Line<W> {
-    /// The place of a waiter of `worker`, which spares the connection a move, if it came soon after
-    /// the `first` that the connection fits; else that one's.
+    /// The index of the waiter to serve. A waiter on `worker` that arrived soon after `first` is
+    /// preferred, because the connection then need not move to another worker.
     fn nearest(&self, first: usize, worker: usize, fits: impl Fn(&W) -> bool) -> usize {
         let last = self.waiters[first].ticket + (self.waiters.len() as u64 / 2).min(NEAR_SLACK);
         let near = self

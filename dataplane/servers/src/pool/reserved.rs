@@ -1,4 +1,5 @@
-//! Hostgroups without multiplexing: between statements a connection waits here for its session, and it ends with that session.
+//! Connections of hostgroups without multiplexing. Such a connection is parked here between its
+//! session's statements, and is closed when the session ends.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -10,12 +11,13 @@ use super::connection::ServerConnection;
 use super::snapshot::Candidate;
 use super::{ConnectionRequest, Dialect, Pool};
 
-/// By session and hostgroup. A session is known by the address of its holder, which the weak pointer keeps from being used again.
+/// Parked connections by session and hostgroup. A session is identified by the address of its
+/// `holder` cell; the weak pointer keeps that address from being reused.
 pub(super) type Reserved<D> =
     HashMap<(*const Cell<u64>, HostgroupId), (Weak<Cell<u64>>, Box<ServerConnection<D>>)>;
 
 impl<D: Dialect> Pool<D> {
-    /// Keeps a clean connection for the session of `holder`. It counts as used.
+    /// Parks a clean connection for the session of `holder`. The connection still counts as used.
     #[cold]
     pub(super) fn reserve(&self, holder: &Rc<Cell<u64>>, connection: Box<ServerConnection<D>>) {
         self.worker.row_cells(&connection.slot).used.add(1);
@@ -29,7 +31,8 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// The session's own connection, if it still suits the request and one of the `open` servers. Else it is closed.
+    /// Takes the session's parked connection if it still matches the request and one of the `open`
+    /// servers. Otherwise closes it.
     #[cold]
     pub(super) fn take_reserved<'c>(
         &self,
@@ -50,7 +53,7 @@ impl<D: Dialect> Pool<D> {
         None
     }
 
-    /// Whether a connection waits here for the session of `holder`.
+    /// Whether the session of `holder` has a parked connection.
     pub fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
         self.reserved
             .borrow()
@@ -58,7 +61,7 @@ impl<D: Dialect> Pool<D> {
             .any(|(session, _)| *session == Rc::as_ptr(holder))
     }
 
-    /// The server's id of the connection to `hostgroup` that waits here for the session of `holder`.
+    /// The server's id for the session's parked connection to `hostgroup`.
     pub fn reserved_id(
         &self,
         holder: &Rc<Cell<u64>>,
@@ -69,7 +72,7 @@ impl<D: Dialect> Pool<D> {
         D::id_on_server(&own.backend)
     }
 
-    /// Closes those of one session.
+    /// Closes the parked connections of the session of `holder`.
     pub fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
         for (_, (_, own)) in self
             .reserved
@@ -80,7 +83,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Closes those whose session has ended, and those that are `unwanted`.
+    /// Closes the parked connections that are `unwanted` or whose session has ended.
     pub(super) fn close_reserved(&self, unwanted: impl Fn(&ServerConnection<D>) -> bool) {
         for (_, (_, own)) in self
             .reserved

@@ -1,4 +1,4 @@
-//! What the sessions and the pools of one worker work with.
+//! The per-worker resources that sessions and pools share.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -18,36 +18,40 @@ use super::{ServerRow, ServerRows};
 use crate::dialer::Dialer;
 use crate::fence::Fence;
 
-/// Everything of a worker that is no session: configuration, buffers, clock, counters. It belongs to one thread.
+/// A worker's view of the configuration, with its buffers, clock and counters. It belongs to one
+/// thread and holds no sessions.
 pub struct WorkerResources {
-    /// Number of the worker, from 0.
+    /// The worker's number, from 0.
     pub index: usize,
+    /// This worker's counters.
     pub cells: Arc<WorkerCells>,
+    /// The server rows, shared by all workers.
     pub rows: Arc<ServerRows>,
+    /// The state for logins to servers, shared by all workers.
     pub dialer: Arc<Dialer>,
     chunks: ChunkPool,
     ticker: Ticker,
     random: Random,
     view: RefCell<View>,
     fences: RefCell<Newest<Vec<Fence>>>,
-    /// Told when this worker sees another placement.
+    /// Notified when this worker sees a new placement.
     pub(super) placed: Notify,
 }
 
 type Newest<T> = Cache<Arc<ArcSwap<T>>, Arc<T>>;
 
-/// What is in force, as the worker saw it last.
+/// The runtime state as the worker last saw it, with the data derived from it.
 struct View {
     newest: Newest<RuntimeState>,
     state: Arc<RuntimeState>,
     config: Rc<Snapshot>,
     candidates: Rc<Candidates>,
-    /// How often it has seen something else: a configuration, or servers that stand elsewhere.
+    /// Counts the changes of configuration or placement that the worker has seen.
     generation: u64,
 }
 
 impl WorkerResources {
-    /// Of worker number `index`, which counts in `cells`.
+    /// Creates the resources of worker number `index`, which follows the published `state`.
     pub fn new(
         index: usize,
         state: &Arc<ArcSwap<RuntimeState>>,
@@ -80,8 +84,8 @@ impl WorkerResources {
         }
     }
 
-    /// The configuration in force, with what this worker derives from it. One atomic load unless something has changed, and only that is
-    /// derived anew.
+    /// The current configuration. Costs one atomic load unless the runtime state has changed; then
+    /// only the changed part (configuration or placement) is derived again.
     pub fn config(&self) -> Rc<Snapshot> {
         let view = &mut *self.view.borrow_mut();
         if !Arc::ptr_eq(view.newest.load(), &view.state) {
@@ -104,12 +108,14 @@ impl WorkerResources {
         view.generation += 1;
     }
 
-    /// Where servers stand, as this worker saw it when it last asked for the configuration: with the last statement or tick.
+    /// The servers of each hostgroup as of the last call to [`Self::config`], which happens with
+    /// every statement and tick.
     pub fn candidates(&self) -> Rc<Candidates> {
         Rc::clone(&self.view.borrow().candidates)
     }
 
-    /// The error text for a statement that a fence keeps from `hostgroup` now. One atomic load while no domain has a fence.
+    /// Returns the error message if a fence blocks a statement to `hostgroup`. Costs one atomic
+    /// load while no domain has a fence.
     pub fn fenced(
         &self,
         protocol: Protocol,
@@ -123,8 +129,12 @@ impl WorkerResources {
             .find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
     }
 
-    /// The reader hostgroup that takes a session's settings while the writer hostgroup `wanted` has no server. Drivers begin with a SET, so
-    /// without this no new client could read until there is a writer again. Never one on which the session would keep its connection.
+    /// The reader hostgroup that runs a session's `SET` statements while the writer hostgroup
+    /// `wanted` has no server.
+    ///
+    /// Drivers begin with a `SET`, so without a stand-in no new client could read until there is a
+    /// writer again. A hostgroup without multiplexing is never returned, because the session would
+    /// keep its connection there.
     pub fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
         let (config, candidates) = (self.config(), self.candidates());
         let reader = config
@@ -143,7 +153,7 @@ impl WorkerResources {
         (open(wanted).is_none() && is_shared).then_some(reader)
     }
 
-    /// Grows whenever this worker sees another configuration or placement.
+    /// A counter that grows whenever this worker sees a new configuration or placement.
     pub fn generation(&self) -> u64 {
         self.view.borrow().generation
     }
@@ -168,7 +178,7 @@ impl WorkerResources {
         &row.cells[self.index]
     }
 
-    /// Counts an error with which the server of `row` has answered.
+    /// Counts an error that the server of `row` has returned.
     #[cold]
     pub fn note_error(
         &self,
@@ -191,7 +201,8 @@ impl WorkerResources {
         );
     }
 
-    /// Counts a connection to the server of `row` that has failed without an answer, under the `code` that a driver would show.
+    /// Counts a connection to the server of `row` that failed without an error from the server.
+    /// `code` is the one that a driver would report.
     #[cold]
     pub fn note_failure(&self, row: &ServerRow, code: &dyn fmt::Display) {
         let source = ErrorSource {
@@ -205,12 +216,12 @@ impl WorkerResources {
         );
     }
 
-    /// A pseudo-random number, for spreading, not for secrets.
+    /// A pseudo-random number for load balancing and jitter. Not suitable for secrets.
     pub fn random(&self) -> u64 {
         self.random.draw()
     }
 
-    /// Whether a hostgroup has a server that takes work, or whose time of being shunned is over.
+    /// Whether a hostgroup has a server that accepts new work. Ends any shunning that has expired.
     pub fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
         let (config, candidates) = (self.config(), self.candidates());
         let mut servers = candidates.of(protocol, hostgroup).iter();

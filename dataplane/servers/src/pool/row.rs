@@ -1,5 +1,5 @@
-//! The rows of `*_servers` as all workers share them: slots, health, counters. Rows outlive configurations, so that limits
-//! and counters go on when one is swapped.
+//! The state that all workers share about one row of `*_servers`: slots, health and counters. Rows
+//! outlive configurations, so limits and counters carry over when a new one is loaded.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -19,14 +19,15 @@ use super::slots::Slots;
 use super::stall::{StallCause, StallWatch, WriteCounts};
 use crate::pool::Progress;
 
-/// Refusals that are remembered: a client can name any number of databases that its server keeps from it.
+/// Most refused accounts that are remembered. A client can name any number of databases that the
+/// server denies it.
 const MAX_REFUSED: usize = 1000;
 
-/// One server in one hostgroup.
+/// The shared runtime state of one server in one hostgroup.
 pub struct ServerRow {
-    /// Unique in the life of the process, never 0.
+    /// Unique for the life of the process, and never 0.
     pub(crate) id: u64,
-    /// Equal for rows of the same protocol and address.
+    /// Identifies the server: equal for all rows with the same protocol and address.
     pub(crate) peer: u64,
     pub(super) protocol: Protocol,
     hostgroup: HostgroupId,
@@ -34,16 +35,18 @@ pub struct ServerRow {
     pub(crate) slots: Slots,
     pub(crate) health: Health,
     pub(crate) progress: Progress,
-    /// A [`ServerStatus`]: the configured one, or that of a row that has left the configuration.
+    /// A [`ServerStatus`]: the one in the placement, or the one given to the row when it was
+    /// removed.
     status: AtomicU8,
-    /// Whether the configuration has it.
+    /// Whether the row is in the current placement.
     present: AtomicBool,
     latency_us: AtomicU64,
-    /// Users, with their databases, whom the server has refused: none of their connections from before is used until a login succeeds again.
+    /// The accounts whose last login the server refused. Their existing connections are not reused
+    /// until a login succeeds again.
     refused: Mutex<HashSet<(String, (String, String))>>,
     has_refused: AtomicBool,
     handover: Mutex<Handover>,
-    /// The handover is `Drained` or `Deposed`; read for each statement.
+    /// The handover is `Drained` or `Deposed`. Kept as an atomic because each statement reads it.
     is_closed: AtomicBool,
     /// When the monitor was last asked for a probe.
     pub(super) suspected: Mutex<Option<Instant>>,
@@ -53,7 +56,7 @@ pub struct ServerRow {
 }
 
 impl ServerRow {
-    /// A row that is out of service until it is updated.
+    /// Creates a row that is out of service until the first [`Self::update`].
     pub(super) fn new(
         id: u64,
         peer: u64,
@@ -83,7 +86,7 @@ impl ServerRow {
         }
     }
 
-    /// Whether the newest placement has it ONLINE.
+    /// Whether the row is ONLINE in the newest placement.
     pub(super) fn is_online(&self) -> bool {
         self.status.load(Ordering::Relaxed) == ServerStatus::Online as u8
     }
@@ -93,7 +96,8 @@ impl ServerRow {
         self.is_online() && !self.health.is_shunned()
     }
 
-    /// Whether running work is to be cut: OFFLINE_HARD, unreachable, removed, or a former writer.
+    /// Whether running work must be aborted: the server is OFFLINE_HARD, unreachable, removed, or a
+    /// former writer.
     pub fn is_cut(&self) -> bool {
         self.is_out_of_service() || self.is_closed.load(Ordering::Relaxed)
     }
@@ -105,12 +109,13 @@ impl ServerRow {
         )
     }
 
-    /// Whether it is cut only because the drain of a planned switchover is over: a single statement may still finish.
+    /// Whether the row is cut only because the drain time of a planned switchover is over. A single
+    /// statement may then still finish.
     pub fn is_drained(&self) -> bool {
         self.handover() == Handover::Drained && !self.is_out_of_service()
     }
 
-    /// Whether its server has lost the writer role.
+    /// Whether the server has lost the writer role.
     pub fn is_demoted(&self) -> bool {
         !matches!(self.handover(), Handover::None | Handover::Opening { .. })
     }
@@ -119,7 +124,7 @@ impl ServerRow {
         *self.handover.lock()
     }
 
-    /// Takes the next step of a handover. Callers hold the lock on all rows.
+    /// Applies `step` to the handover state. The caller must hold the lock on all rows.
     pub(super) fn hand_over(
         self: &Arc<Self>,
         now: Instant,
@@ -137,7 +142,7 @@ impl ServerRow {
         self.serve_waiters();
     }
 
-    /// The server has said that commits wait for a synchronous replica.
+    /// Records that the server's commits are waiting for a synchronous replica.
     pub fn note_missing_acks(&self) {
         self.stall.lock().cause = Some(StallCause::AcksMissing);
     }
@@ -146,19 +151,20 @@ impl ServerRow {
         ServerStatus::ALL[usize::from(self.status.load(Ordering::Relaxed))]
     }
 
-    /// The server.
+    /// The server's address.
     #[must_use]
     pub fn address(&self) -> &ServerAddress {
         &self.address
     }
 
-    /// The hostgroup.
+    /// The row's hostgroup.
     #[must_use]
     pub fn hostgroup(&self) -> HostgroupId {
         self.hostgroup
     }
 
-    /// Whether the server has refused the user of `key`. A load for most.
+    /// Whether the server refused the last login with the account of `key`. Usually one atomic
+    /// load.
     pub(super) fn refuses(&self, key: &PoolKey) -> bool {
         self.has_refused.load(Ordering::Relaxed) && self.has_refused_account(key)
     }
@@ -168,7 +174,7 @@ impl ServerRow {
         self.refused.lock().contains(&key.credentials())
     }
 
-    /// Notes how a login ended.
+    /// Records whether the server refused a login with the account of `key`.
     pub(super) fn note_login(&self, key: &PoolKey, is_refused: bool) {
         if is_refused || self.has_refused.load(Ordering::Relaxed) {
             let mut refused = self.refused.lock();
@@ -185,7 +191,7 @@ impl ServerRow {
         }
     }
 
-    /// Takes over what a placement says; `true` = it has become ONLINE by that.
+    /// Applies a placement's status and limits. Returns whether the row has just become ONLINE.
     pub(super) fn update(&self, server: &Server) -> bool {
         self.latency_us.store(server.latency_us, Ordering::Relaxed);
         self.present.store(true, Ordering::Relaxed);
@@ -198,13 +204,14 @@ impl ServerRow {
         }
         let is_opened = !was_online && self.is_online();
         if is_opened {
-            // The monitor or an operator knows better than failures of the past.
+            // The verdict of the monitor or an operator overrides earlier connect failures.
             self.health.on_answer(Instant::now());
             self.health.note_return();
         }
         is_opened
     }
 
+    /// Marks the row as removed from the placement, and sends its waiters elsewhere.
     pub(super) fn leave(&self, status: ServerStatus) {
         self.status.store(status as u8, Ordering::Relaxed);
         self.present.store(false, Ordering::Relaxed);
@@ -212,7 +219,7 @@ impl ServerRow {
         self.slots.dismiss();
     }
 
-    /// Whether it is of the present configuration, or still has connections.
+    /// Whether statistics list the row: it is in the current placement, or still has connections.
     pub(super) fn is_shown(&self) -> bool {
         self.present.load(Ordering::Relaxed) || self.slots.held() > 0
     }
@@ -221,7 +228,7 @@ impl ServerRow {
         self.cells.iter().map(|cells| counter(cells).get()).sum()
     }
 
-    /// Its idle connections, on all workers.
+    /// The number of the row's idle connections on all workers.
     pub(super) fn idle_connections(&self) -> u64 {
         self.sum(|cells| &cells.free)
     }
@@ -247,7 +254,7 @@ impl ServerRow {
             free: self.sum(|cells| &cells.free),
             ok: self.sum(|cells| &cells.ok),
             err: self.sum(|cells| &cells.err),
-            // The workers' maxima need not have been at the same time.
+            // The workers may have reached their maxima at different times, so cap the sum.
             max_used: self
                 .sum(|cells| &cells.max_used)
                 .min(u64::from(self.slots.peak())),

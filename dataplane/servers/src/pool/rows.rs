@@ -1,4 +1,5 @@
-//! All rows of a process: how they follow placements and time, and what they tell the rest of the node.
+//! The registry of all server rows. It applies placements, advances writer handovers, lets workers
+//! signal each other, and reports statistics and write stalls to the rest of the node.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,34 +20,39 @@ use super::stall::WriteStall;
 use super::throttle::Throttle;
 use crate::fence::Fence;
 
-/// Rows that no configuration has any more are forgotten beyond this number.
+/// Number of removed rows beyond which those without connections are forgotten.
 const KEEP_REMOVED: usize = 1024;
 
-/// Least time between two requests for a probe of one row's server.
+/// Minimum interval between two probe requests for one row.
 const SUSPECT_INTERVAL: Duration = Duration::from_millis(50);
-/// Requests for probes that may wait for the monitor.
+/// Capacity of the channel that carries probe requests to the monitor.
 const SUSPECTS: usize = 256;
 
 type RowKey = (Protocol, HostgroupId, ServerAddress);
 
-/// Where a worker stands with offering its idle connections to waiters.
+/// One worker's progress in offering its idle connections to waiters.
 #[derive(Debug, Default)]
 struct OfferState {
-    /// It has been asked to, and has not yet.
+    /// The worker has been asked to offer its idle connections, and has not yet done so.
     is_asked: AtomicBool,
-    /// It has some that fit no waiter, and closes none until the others have offered theirs.
+    /// The worker has idle connections that fit no waiter. It delays closing them until the other
+    /// workers have offered theirs.
     is_deferring: AtomicBool,
 }
 
-/// All rows of this process, in the order of their keys. Locked when a configuration is swapped in and when statistics are read.
+/// The pool state that all workers share: the server rows, pauses, fences and connection ledgers.
+///
+/// The map of rows is locked to apply a configuration and to read statistics, not to run a
+/// statement.
 #[derive(Debug)]
 pub struct ServerRows {
     all: Mutex<BTreeMap<RowKey, Arc<ServerRow>>>,
-    /// By worker: others want its idle connections, or something has changed for its sessions.
+    /// Wakes a worker when others want its idle connections, or when its sessions must notice a
+    /// change.
     wanted: Box<[Notify]>,
     /// By protocol and worker.
     offers: [Box<[OfferState]>; 2],
-    /// Some row is in a handover that ends by time.
+    /// Some row may be in a handover that ends by time.
     has_handovers: AtomicBool,
     /// How many drains have ended.
     drained: AtomicU64,
@@ -54,15 +60,18 @@ pub struct ServerRows {
     gates: [Arc<Gate>; 2],
     ledgers: [Arc<Ledger>; 2],
     pub(super) throttle: Mutex<Throttle>,
-    /// `[node] zone`.
+    /// This node's zone (`[node] zone`).
     pub zone: OnceLock<String>,
+    /// The route leases of the failover domains that fence traffic.
     pub fences: Arc<ArcSwap<Vec<Fence>>>,
-    /// The alert that leaves a domain's writer hostgroup without a server.
+    /// For each writer hostgroup that a failover alert leaves without a server, the alert's name.
     pub holds: Mutex<HashMap<(Protocol, HostgroupId), String>>,
+    /// Carries requests to the monitor to probe a server at once.
     pub suspects: broadcast::Sender<(Protocol, ServerAddress)>,
 }
 
 impl ServerRows {
+    /// Creates an empty registry for this number of workers.
     pub fn new(workers: usize) -> Self {
         Self {
             all: Mutex::default(),
@@ -91,8 +100,9 @@ impl ServerRows {
         }
     }
 
-    /// `worker` has offered its idle connections, and perhaps `has_more` that fit nobody. Returns
-    /// whether all others have, too; if not, the last of them wakes it.
+    /// Records that `worker` has offered its idle connections; `has_more` means that some fit no
+    /// waiter. Returns whether all other workers have offered theirs too. If not, the last of them
+    /// wakes `worker`, provided that it `has_more`.
     pub(super) fn has_offered(&self, protocol: Protocol, worker: usize, has_more: bool) -> bool {
         let offers = &self.offers[protocol.index()];
         offers[worker]
@@ -115,35 +125,38 @@ impl ServerRows {
         true
     }
 
-    /// No connection that is open, or being opened, is given to another client from now on.
+    /// Retires all connections of `protocol`, including those being opened: no further client gets
+    /// them.
     pub fn retire_connections(&self, protocol: Protocol) {
         self.gate(protocol).retire(None);
     }
 
+    /// The pauses and retirements of `protocol`.
     pub fn gate(&self, protocol: Protocol) -> &Arc<Gate> {
         &self.gates[protocol.index()]
     }
 
+    /// The list of all pooled connections of `protocol`.
     pub fn ledger(&self, protocol: Protocol) -> &Arc<Ledger> {
         &self.ledgers[protocol.index()]
     }
 
-    /// Grows whenever connections are retired.
+    /// A counter that grows whenever connections are retired.
     pub fn epoch(&self, protocol: Protocol) -> u64 {
         self.gate(protocol).epoch()
     }
 
-    /// Has all workers look at what is in force now, and not only at their next tick.
+    /// Makes all workers notice the current runtime state without waiting for their next tick.
     pub fn wake_workers(&self) {
         self.wanted.iter().for_each(Notify::notify_one);
     }
 
-    /// Ready when `worker` is woken, or others want its idle connections.
+    /// Waits until `worker` is woken, or other workers want its idle connections.
     pub async fn wanted(&self, worker: usize) {
         self.wanted[worker].notified().await;
     }
 
-    /// Brings status and limits of all rows to `state`; call it before that is published.
+    /// Applies the statuses, limits and pauses of `state`. Call this before publishing `state`.
     pub fn apply(&self, state: &RuntimeState) {
         let mut all = self.all.lock();
         let (mut present, now) = (HashSet::new(), Instant::now());
@@ -158,7 +171,8 @@ impl ServerRows {
             for server in state.placement.servers(protocol) {
                 let row = self.find(&mut all, protocol, server);
                 let is_opened = row.update(server);
-                // The first writer after a start has no crowd waiting for it.
+                // Ramp up only after a change of writer: the first writer has no backlog of
+                // clients.
                 if is_opened
                     && side.is_writer(server.hostgroup)
                     && used.contains(&(protocol, server.hostgroup))
@@ -182,7 +196,8 @@ impl ServerRows {
             .collect();
         for (key, row) in all.iter() {
             let has_left = !present.contains(&row.id);
-            // What is open on a server that has left its domain would go on writing to a former writer.
+            // Depose a server that has left a writer hostgroup without a drain time, or its open
+            // transactions would go on writing to a former writer.
             let has_left_domain =
                 has_left && state.config.side(row.protocol).is_writer(row.hostgroup());
             let drain = drains
@@ -210,7 +225,8 @@ impl ServerRows {
         }
     }
 
-    /// Brings handovers up to the present; returns a number that grows whenever a drain ends. Two loads while there is none.
+    /// Advances the handovers that end by time. Returns a counter that grows whenever a drain ends.
+    /// Costs two atomic loads while no handover is in progress.
     pub(crate) fn advance(&self) -> u64 {
         if self.has_handovers.load(Ordering::Relaxed) {
             let (all, now) = (self.all.lock(), Instant::now());
@@ -227,17 +243,18 @@ impl ServerRows {
         self.drained.load(Ordering::Relaxed)
     }
 
-    /// Traffic has seen something that a probe of the row's server should look into.
+    /// Asks the monitor to probe the row's server, because client traffic has met a problem there.
     pub(super) fn suspect(&self, row: &ServerRow) {
         let mut last = row.suspected.lock();
         if last.is_none_or(|last| last.elapsed() >= SUSPECT_INTERVAL) {
             *last = Some(Instant::now());
-            // There may be no monitor.
+            // The send fails if no monitor is running.
             let _ = self.suspects.send((row.protocol, row.address().clone()));
         }
     }
 
-    /// The writers that have stalled for `limit`, and the ids of the rows whose servers are to be asked why they do not answer.
+    /// Samples the writers' counters. Returns the stalls that have lasted for `limit`, and the ids
+    /// of the rows whose servers should be asked for the cause.
     pub fn write_stalls(
         &self,
         state: &RuntimeState,
@@ -268,7 +285,7 @@ impl ServerRows {
         (stalls, unexplained)
     }
 
-    /// The row of `server`, made if it is new.
+    /// Returns the row of `server`, creating it if necessary.
     pub(crate) fn row(&self, protocol: Protocol, server: &Server) -> Arc<ServerRow> {
         self.find(&mut self.all.lock(), protocol, server)
     }
@@ -304,7 +321,7 @@ impl ServerRows {
         self.all.lock().values().for_each(|row| visit(row));
     }
 
-    /// Ids of the rows whose running work is to be cut.
+    /// The ids of the rows whose running work must be aborted.
     pub(crate) fn cut(&self) -> Vec<u64> {
         self.all
             .lock()
@@ -314,7 +331,8 @@ impl ServerRows {
             .collect()
     }
 
-    /// The rows of [`Self::stats`], and all others that are remembered.
+    /// The statistics of all remembered rows: first those that [`Self::stats`] lists, then the
+    /// rest.
     pub fn all_stats(&self) -> [Vec<PoolRow>; 2] {
         let mut rows = [Vec::new(), Vec::new()];
         self.all
@@ -324,7 +342,7 @@ impl ServerRows {
         rows
     }
 
-    /// Lowers `max_used` of a worker to what it uses now. Only that worker may call it.
+    /// Resets a worker's `max_used` to its current use. Only that worker may call this.
     pub fn reset_max_used(&self, protocol: Protocol, worker: usize) {
         for cells in self
             .all
@@ -337,7 +355,7 @@ impl ServerRows {
         }
     }
 
-    /// Rows of the present configuration, and removed ones that still have connections.
+    /// The statistics of the current rows, and of removed rows that still have connections.
     pub fn stats(&self) -> Vec<PoolRow> {
         self.all
             .lock()
@@ -348,8 +366,10 @@ impl ServerRows {
     }
 }
 
-/// Work on a server that left a hostgroup may finish if the server is still in service elsewhere; on a member of a domain, if it has a
-/// `drain` and can be reached.
+/// The status of a row that has left its hostgroup: OFFLINE_SOFT if running work may finish, else
+/// OFFLINE_HARD. On a demoted writer, work may finish if the server has a `drain` time and is
+/// reachable. On any other server, it may finish if the server is still ONLINE in another
+/// hostgroup.
 fn how_left(row: &ServerRow, drain: Option<Duration>, state: &RuntimeState) -> ServerStatus {
     let is = |status| {
         state

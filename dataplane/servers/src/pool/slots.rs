@@ -1,7 +1,8 @@
-//! `max_connections` of a server's row over all workers, and the one queue of those who wait for a connection of it.
+//! Enforces a row's `max_connections` across all workers, and holds the row's wait queue.
 //!
-//! A [`Slot`] is the right to have one connection, idle or used, and every connection owns one. Taking one is an atomic. The queue
-//! behind the mutex is touched at the limit, and when a slot gets or loses its connection.
+//! A [`Slot`] is the right to have one connection, idle or in use, and every connection owns one.
+//! Taking a slot is an atomic operation. The queue's mutex is locked only at the limit, and when a
+//! slot gains or loses its connection.
 
 use std::any::Any;
 use std::ops::Deref;
@@ -15,52 +16,53 @@ use super::queue::{Queue, Waiter};
 use super::row::ServerRow;
 use crate::gauge::Gauge;
 
-/// How many slots a row has, and who waits for one.
+/// A row's connection limit, its count of taken slots, and its wait queue.
 #[derive(Debug, Default)]
 pub(crate) struct Slots {
-    /// Most connections, as the newest configuration says; 0 for a removed row.
+    /// `max_connections` of the newest configuration; 0 for a removed row.
     max: AtomicU32,
-    /// The same with the reserve, which is only for those who have waited long.
+    /// `max` plus the reserve pool, which serves only sessions that have waited long.
     ceiling: AtomicU32,
-    /// A lower limit, while a new writer is being opened.
+    /// A lower limit that applies while a new writer ramps up.
     pub(super) allowance: AtomicU32,
     held: Gauge,
-    /// Most that were held at a time.
+    /// The highest value that `held` has reached.
     peak: AtomicU32,
     /// Length of the queue.
     waiting: AtomicU64,
     queue: Mutex<Queue<Wish>>,
 }
 
-/// What a waiter leaves in the queue. Rows know no dialect, hence `Any`.
+/// A waiter's entry in the queue.
 #[derive(Debug)]
 pub(super) struct Wish {
-    /// What a connection must be like for it.
+    /// The waiter's requirements on a connection. The type is erased because rows know no dialect.
     pub(super) need: Box<dyn Any + Send>,
     pub(super) grant: oneshot::Sender<Grant>,
 }
 
-/// What ends a wait.
+/// The slot or connection that a waiter receives.
 #[derive(Debug)]
 pub(super) enum Grant {
     /// The right to open a connection.
     Slot(Slot),
-    /// A connection of the waiter's own worker, which lies ready in its pool.
+    /// A connection of the waiter's own worker, which is parked in that worker's pool.
     Near,
-    /// One of another worker.
+    /// A connection detached from another worker.
     Moved(Box<dyn Any + Send>),
 }
 
-/// The right to have one connection of a row, to which it derefs. Dropping it gives it to the first who waits, else back.
+/// The right to have one connection to a row's server. Derefs to the row. Dropping the slot passes
+/// it to the first waiter, or frees it.
 #[derive(Debug)]
 pub(crate) struct Slot {
     row: Arc<ServerRow>,
-    /// Hash of its connection's key, under which the queue counts it.
+    /// The hash of the connection's key, under which the queue counts the connection.
     kind: Option<u64>,
 }
 
 impl Slot {
-    /// One that is free, if nobody waits for it.
+    /// Takes a free slot, unless sessions are queued for one.
     pub(super) fn take(row: &Arc<ServerRow>) -> Option<Self> {
         (!row.slots.has_waiters() && row.slots.take()).then(|| Self::taken(row))
     }
@@ -72,7 +74,7 @@ impl Slot {
         }
     }
 
-    /// Says of what kind its connection is from now on.
+    /// Sets the kind under which the queue counts this slot's connection.
     pub(super) fn assign(&mut self, kind: Option<u64>) {
         let former = std::mem::replace(&mut self.kind, kind);
         if former != kind {
@@ -84,7 +86,7 @@ impl Slot {
         }
     }
 
-    /// Gives it to a waiter. One who gives up in this moment leaves it to the next.
+    /// Gives the slot to a waiter. If the waiter has just given up, the slot goes to the next.
     pub(super) fn grant(mut self, waiter: Waiter<Wish>) {
         self.assign(Some(waiter.kind));
         let _ = waiter.wish.grant.send(Grant::Slot(self));
@@ -108,14 +110,14 @@ impl Drop for Slot {
 }
 
 impl ServerRow {
-    /// Hands free slots to waiters in their order.
+    /// Hands free slots to waiters in order of arrival.
     pub(super) fn serve_waiters(self: &Arc<Self>) {
         while self.slots.has_waiters() && self.slots.take() {
             self.grant_to_first();
         }
     }
 
-    /// Hands a slot of the reserve to the one who has waited longest; `false` = none is left.
+    /// Hands a slot of the reserve pool to the first waiter. Returns `false` if none is left.
     pub(super) fn serve_from_reserve(self: &Arc<Self>) -> bool {
         let is_taken = self.slots.take_below(self.slots.ceiling());
         if is_taken {
@@ -124,7 +126,7 @@ impl ServerRow {
         is_taken
     }
 
-    /// Passes on a slot that has just been taken.
+    /// Gives the first waiter a slot that the caller has just counted in `held`.
     fn grant_to_first(self: &Arc<Self>) {
         let slot = Slot::taken(self);
         if let Some(waiter) = self.slots.with_queue(Queue::next) {
@@ -134,7 +136,6 @@ impl ServerRow {
 }
 
 impl Slots {
-    /// For so many connections.
     pub(super) fn new(max: u32) -> Self {
         Self {
             max: AtomicU32::new(max),
@@ -152,7 +153,7 @@ impl Slots {
         self.ceiling.load(Ordering::Relaxed)
     }
 
-    /// Says how many there are from now on. A server that may have none has no reserve either.
+    /// Sets the limits. A server with `max` 0 gets no reserve pool either.
     pub(super) fn set_max(&self, max: u32, reserve: u32) {
         let ceiling = if max == 0 {
             0
@@ -163,17 +164,17 @@ impl Slots {
         self.ceiling.store(ceiling, Ordering::Relaxed);
     }
 
-    /// Connections of one kind on all workers, with those that are being opened.
+    /// Counts the connections of one kind on all workers, including those being opened.
     pub(super) fn connections(&self, kind: u64) -> u64 {
         self.queue.lock().connections(kind)
     }
 
-    /// Slots that are held now.
+    /// The number of slots that are taken.
     pub(crate) fn held(&self) -> u32 {
         self.held.get()
     }
 
-    /// Most slots that were held at a time.
+    /// The most slots that were ever taken at once.
     pub(super) fn peak(&self) -> u32 {
         self.peak.load(Ordering::Relaxed)
     }
@@ -192,17 +193,17 @@ impl Slots {
         taken
     }
 
-    /// Whether somebody waits. One load.
+    /// Whether any session is queued. Costs one atomic load.
     pub(crate) fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) > 0
     }
 
-    /// Sends all waiters away to choose another server.
+    /// Empties the queue, which makes each waiter pick a server again.
     pub(super) fn dismiss(&self) {
         drop(self.with_queue(Queue::dismiss));
     }
 
-    /// Uses the queue. `act` must not drop a slot, which would lock it again.
+    /// Runs `act` with the queue locked. `act` must not drop a [`Slot`], which would deadlock.
     pub(super) fn with_queue<T>(&self, act: impl FnOnce(&mut Queue<Wish>) -> T) -> T {
         let mut queue = self.queue.lock();
         let done = act(&mut queue);

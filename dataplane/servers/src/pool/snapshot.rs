@@ -1,5 +1,8 @@
-//! What one worker derives from the configuration and from where servers stand. A statement takes one snapshot of the configuration
-//! and keeps it to its end; the pool takes the newest candidates at each attempt.
+//! One worker's view of the configuration and of the placement of servers.
+//!
+//! A statement keeps one [`Snapshot`] of the configuration until it is answered, even while it
+//! waits for a connection. The placement is not part of the snapshot: the pool reads the newest
+//! [`Candidates`] for each attempt.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -10,40 +13,41 @@ use quorumsql_config::{HostgroupId, Placement, Protocol, RuntimeConfig, Server, 
 use super::pick::is_candidate;
 use super::{ServerRow, ServerRows};
 
-/// A configuration as this worker uses it; derefs to it. Held behind an `Rc`, so that no reference count is shared among
-/// workers per statement.
+/// One worker's handle to a configuration, to which it derefs. Statements share it through an `Rc`,
+/// so that they never touch a reference count that other workers use.
 #[derive(Debug)]
 pub struct Snapshot {
     config: Arc<RuntimeConfig>,
 }
 
-/// A server of a hostgroup with what all workers share of it.
+/// A server that the pool may pick for a hostgroup.
 #[derive(Debug)]
 pub struct Candidate {
-    /// The row as it stands.
+    /// The server's settings and status in the placement.
     pub server: Arc<Server>,
-    /// Limits, health and counters.
+    /// The limits, health and counters that all workers share.
     pub row: Arc<ServerRow>,
-    /// Whether new work may go there.
+    /// Whether the placement allows new work on the server.
     pub open: bool,
 }
 
-/// A placement as one worker uses it: MySQL's and PostgreSQL's servers in the order of their hostgroups.
+/// One worker's copy of a placement: the servers of each protocol, sorted by hostgroup.
 #[derive(Debug, Default)]
 pub struct Candidates([Vec<Candidate>; 2]);
 
 impl Candidate {
-    /// Whether new work may go there, also by a placement that this worker has not seen yet.
+    /// Whether new work may go to the server. Also checks the shared row, because this worker may
+    /// not have seen the newest placement yet.
     pub fn is_open(&self) -> bool {
         self.open && self.row.is_online()
     }
 
-    /// Whether it is open and not shunned.
+    /// Whether the server is open and not shunned.
     pub fn takes_work(&self) -> bool {
         self.is_open() && !self.row.health.is_shunned()
     }
 
-    /// Whether this data plane has not shunned it, or takes it back now.
+    /// Whether the server is not shunned. Ends the shunning first if it has expired.
     pub(super) fn is_healthy(&self, variables: &Variables) -> bool {
         !self.row.health.is_shunned() || self.row.health.try_recover(Instant::now(), variables)
     }
@@ -83,8 +87,8 @@ impl Snapshot {
         Self { config }
     }
 
-    /// One protocol's variables. Borrow them from the snapshot on the query path: a clone of the `Arc` behind them writes to
-    /// memory that all workers share.
+    /// One protocol's variables. On the query path, borrow them from here: cloning their `Arc`
+    /// writes to memory that all workers share.
     #[must_use]
     pub fn variables(&self, protocol: Protocol) -> &Variables {
         &self.config.side(protocol).variables

@@ -1,29 +1,31 @@
-//! A writer that answers probes but no writes. Workers only count; the counts are compared from time to time.
+//! Detects a writer that answers health checks but no writes. Workers only count their writes, and
+//! the counts are sampled periodically.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol, ServerAddress};
 
-/// A writer on which no write of this node has succeeded for a while, though some were tried. Displayed as the text of an alert.
+/// A writer on which this node's writes have been waiting or failing for a while, with none
+/// succeeding. `Display` gives the text of the alert.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriteStall {
     /// The domain's protocol.
     pub protocol: Protocol,
-    /// Its writer hostgroup.
+    /// The domain's writer hostgroup.
     pub hostgroup: HostgroupId,
-    /// The writer.
+    /// The writer's address.
     pub address: ServerAddress,
-    /// For how long.
+    /// How long the stall has lasted.
     pub lasted: Duration,
-    /// Why.
+    /// The cause, as far as it is known.
     pub cause: StallCause,
 }
 
-/// Why a writer does not write.
+/// Why writes do not succeed on a writer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StallCause {
-    /// It is not known.
+    /// The cause is unknown.
     Stalled,
     /// Writes fail with 1021, 1114 or 53100.
     StorageFull,
@@ -71,21 +73,21 @@ pub(super) struct WriteCounts {
     pub(super) full: u64,
 }
 
-/// What the counts of one server have shown since its last answer to a write.
+/// The samples of one server since it last answered a write.
 #[derive(Debug, Default)]
 pub(super) struct StallWatch {
     counts: WriteCounts,
-    /// The first and the last sample with writes that waited or failed.
+    /// The times of the first and the last sample in which writes waited or failed.
     span: Option<(Instant, Instant)>,
     pub(super) cause: Option<StallCause>,
     asked: Option<Instant>,
-    /// One session whose write waits is to ask the server why.
+    /// One session with a waiting write should ask the server for the cause.
     pub(super) wants_cause: bool,
 }
 
 impl StallWatch {
-    /// Takes the counts of this moment; returns a stall that has lasted for `limit`. It ends with an answer, or when nobody has tried to
-    /// write for as long.
+    /// Adds a sample, and returns the length and cause of a stall that has lasted for `limit`. A
+    /// stall ends when a write is answered, or when no write has been tried for `limit`.
     pub(super) fn sample(
         &mut self,
         counts: WriteCounts,
@@ -113,7 +115,7 @@ impl StallWatch {
             && lasted >= limit / 2
             && self.asked.is_none_or(|asked| now - asked >= limit)
         {
-            // Early, so that the first alert has its cause.
+            // Ask at half of the limit, so that the first alert already has the cause.
             (self.asked, self.wants_cause) = (Some(now), true);
         }
         (lasted >= limit).then_some((lasted, self.cause.unwrap_or(StallCause::Stalled)))
@@ -126,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_stall_takes_attempts_without_an_answer_for_the_whole_limit() {
-        // A sample a second: a write is (w)aiting, was (a)nswered while another waits, found the disk (f)ull. The limit is 3 s.
+        // One sample a second: a write is (w)aiting, was (a)nswered while another waits, or found
+        // the disk (f)ull. The limit is 3 s.
         for (samples, expected) in [
             ("......", "......"),
             ("aaaaaa", "......"),

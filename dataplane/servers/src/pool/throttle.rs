@@ -1,11 +1,11 @@
-//! `throttle_connections_per_sec`: new connections by hostgroup, all workers together.
+//! `throttle_connections_per_sec`: limits the new connections of each hostgroup across all workers.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use quorumsql_config::{HostgroupId, Protocol};
 
-/// The connections of the current second.
+/// Counts the connections opened in the current second.
 #[derive(Debug, Default)]
 pub(super) struct Throttle {
     began: Option<Instant>,
@@ -13,7 +13,7 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// Counts a connection, if the hostgroup may have one more.
+    /// Counts a new connection and returns `true`, unless the hostgroup has reached `per_second`.
     pub(super) fn admits(
         &mut self,
         hostgroup: (Protocol, HostgroupId),

@@ -9,7 +9,7 @@ use super::{Dialect, Pool, PoolKey, WorkerResources};
 /// Ticks between two sweeps of the pools (one second).
 const SWEEP_TICKS: u64 = 10;
 
-/// All pools of one worker, whatever their dialect.
+/// Runs the maintenance of all pools of one worker, whatever their dialect.
 pub struct Upkeep {
     worker: Rc<WorkerResources>,
     pools: RefCell<Vec<Rc<dyn Sweep>>>,
@@ -18,7 +18,7 @@ pub struct Upkeep {
 }
 
 impl Upkeep {
-    /// Begins without pools.
+    /// Creates the upkeep of `worker`, without any pool yet.
     #[must_use]
     pub fn new(worker: Rc<WorkerResources>) -> Self {
         Self {
@@ -28,7 +28,7 @@ impl Upkeep {
         }
     }
 
-    /// Makes an empty pool, which is looked after from now on.
+    /// Creates an empty pool and includes it in the maintenance.
     pub fn add_pool<D: Dialect>(&self) -> Rc<Pool<D>> {
         let pool = Rc::new(Pool::<D>::new(Rc::clone(&self.worker)));
         self.pools
@@ -37,8 +37,8 @@ impl Upkeep {
         pool
     }
 
-    /// Sweeps the pools once a second and after each change of the servers; otherwise only serves
-    /// waiters. Returns whether it has swept.
+    /// Sweeps the pools once a second and after each change of the configuration or the servers;
+    /// otherwise only serves waiters. Returns whether it has swept.
     ///
     /// After a change, `cut` gets the ids of the server rows whose sessions must abort their work.
     pub fn keep_up(&self, cut: impl FnOnce(&[u64]), has_client: &dyn Fn(&PoolKey) -> bool) -> bool {

@@ -1,5 +1,5 @@
-//! Waiting at a server's limit, and passing connections to waiters, also to those of other workers.
-//! [`super::queue`] decides whose turn it is.
+//! Waiting at a server's connection limit, and passing connections to waiters on this or another
+//! worker. [`super::queue`] decides which waiter is served.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,20 +19,22 @@ use super::{Dialect, Pool};
 
 type Connection<D> = Box<ServerConnection<D>>;
 
-/// Connections that were given to waiters of the same worker, by row and ticket, until those run.
+/// Connections granted to waiters on this worker, by row id and ticket. Each is parked here until
+/// its waiter's task runs.
 pub(super) type Handed<D> = Vec<((u64, u64), Connection<D>)>;
 
 /// A connection on its way to another worker.
 type Moved<D> = ServerConnection<D, (DetachedLink, <D as Dialect>::State)>;
 
-/// What a connection must be like for a waiter.
+/// The requirements that a connection must meet to serve a waiter.
 struct Need<D: Dialect> {
     server: Arc<Server>,
     key: PoolKey,
     login: D::Login,
 }
 
-/// A place in a row's queue. Dropping it gives it up, and passes on what it has been given.
+/// A place in a row's queue. Dropping it leaves the queue, and passes on any connection or slot
+/// that was already granted.
 struct Place<'a, D: Dialect> {
     pool: &'a Pool<D>,
     row: &'a ServerRow,
@@ -67,7 +69,8 @@ impl<D: Dialect> Drop for Place<'_, D> {
 }
 
 impl<D: Dialect> Pool<D> {
-    /// Waits at a server's limit, for a connection or a slot; `None` = choose anew.
+    /// Queues at a server's limit until a connection or a slot is granted. On `None`, the caller
+    /// must pick a server again.
     pub(super) async fn wait_for(
         &self,
         row: &Arc<ServerRow>,
@@ -76,12 +79,14 @@ impl<D: Dialect> Pool<D> {
     ) -> Option<Offer<D>> {
         let mut place = self.join(row, &server, request);
         if !row.keeps_connections() {
-            // It went out of service while this waiter was queued: nobody would send it away.
+            // The row may have dismissed its waiters before this one joined, so nothing would wake
+            // it.
             drop(place);
             self.worker.ticker().next_tick().await;
             return None;
         }
-        // A slot or a connection may have become free in the meantime. See `give_back`.
+        // A slot or a connection may have become free before this waiter joined. The fence pairs
+        // with the one in `give_back`.
         row.serve_waiters();
         fence(Ordering::SeqCst);
         self.worker.rows.ask_for_idle(row, self.worker.index);
@@ -97,14 +102,15 @@ impl<D: Dialect> Pool<D> {
             Grant::Slot(slot) => Some(Offer::Slot(slot, server)),
             grant => {
                 let mut connection = self.receive(grant, (row.id, place.ticket))?;
-                // Equal keys of one worker are compared at a glance.
+                // Use this worker's copy of the key, so that later comparisons are by pointer.
                 connection.key = request.key.clone();
                 Some(Offer::Connection(connection))
             }
         }
     }
 
-    /// Asks for a slot of the reserve at each tick, once its waiter has waited long enough.
+    /// After `reserve_pool_timeout`, tries at each tick to give the row's first waiter a slot of
+    /// the reserve pool.
     async fn draw_on_reserve(&self, row: &Arc<ServerRow>, server: &Server) -> Infallible {
         let (ticker, timeout) = (self.worker.ticker(), server.attributes.reserve_pool_timeout);
         if !timeout.is_zero() {
@@ -148,7 +154,8 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Gives a healthy connection (counted nowhere) to a waiter, or makes it idle.
+    /// Passes a healthy connection to a waiter, or makes it idle. The connection must be counted as
+    /// neither used nor idle.
     pub(super) fn give_back(&self, mut connection: Connection<D>) {
         connection.last_heard = self.worker.ticker().now();
         if connection.slot.slots.has_waiters() {
@@ -159,7 +166,8 @@ impl<D: Dialect> Pool<D> {
         }
         let row = &connection.slot;
         self.worker.row_cells(row).free.add(1);
-        // Either a new waiter sees that it is idle, or this sees the waiter.
+        // The fence ensures that either a new waiter sees the idle connection, or this worker sees
+        // the waiter.
         if row.slots.held() >= row.slots.max() {
             fence(Ordering::SeqCst);
         }
@@ -177,7 +185,8 @@ impl<D: Dialect> Pool<D> {
             .push(connection);
     }
 
-    /// Gives idle connections to the waiters that they fit, and closes others for those who have no prospect of one.
+    /// Gives idle connections to the waiters that they fit. Closes others to make room for waiters
+    /// that no existing connection will serve soon.
     pub(super) fn offer_idle(&self) {
         let (rows, worker, now) = (
             &self.worker.rows,
@@ -189,7 +198,7 @@ impl<D: Dialect> Pool<D> {
         if self.idle.borrow().any(is_wanted) {
             spare = self.idle.borrow_mut().take_all(|idle| is_wanted(idle));
         }
-        // The youngest are used first, and the oldest closed first.
+        // Hand out the most recently used connections first, and close the oldest first.
         spare.sort_by_key(|idle| idle.last_used);
         let unwanted: Vec<_> = spare
             .into_iter()
@@ -209,7 +218,8 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// As [`Self::pass_on`], for one that counts as idle unless it goes.
+    /// Like [`Self::pass_on`] for an idle connection, which stops counting as idle if it is passed
+    /// on or closed.
     fn pass_on_idle(&self, mut idle: Connection<D>, state: SpareState) -> Option<Connection<D>> {
         if !idle.slot.slots.has_waiters() {
             return Some(idle);
@@ -228,7 +238,8 @@ impl<D: Dialect> Pool<D> {
         kept
     }
 
-    /// Gives a connection, or its slot, to the waiter whose turn it is; returns it if there is none.
+    /// Gives a connection, or its slot, to the waiter that the queue chooses. Returns the
+    /// connection if the queue chooses none.
     #[cold]
     fn pass_on(&self, mut connection: Connection<D>, state: SpareState) -> Option<Connection<D>> {
         let spare = Spare {
@@ -262,7 +273,7 @@ impl<D: Dialect> Pool<D> {
         }
     }
 
-    /// Returns the connection if the waiter has given up in this moment.
+    /// Sends the connection to `waiter`. Returns it if the waiter has just given up.
     fn hand_over(&self, connection: Connection<D>, waiter: Waiter<Wish>) -> Option<Connection<D>> {
         let place = (connection.slot.id, waiter.ticket);
         let grant = if waiter.worker == self.worker.index {
@@ -279,7 +290,7 @@ impl<D: Dialect> Pool<D> {
         self.receive(refused, place)
     }
 
-    /// The connection of a grant for this row and ticket.
+    /// Extracts the connection from a grant. `place` is the row id and the waiter's ticket.
     fn receive(&self, grant: Grant, place: (u64, u64)) -> Option<Connection<D>> {
         match grant {
             Grant::Slot(_) => None,
@@ -294,7 +305,7 @@ impl<D: Dialect> Pool<D> {
                     Ok(D::from_parts(link, state, &self.worker))
                 });
                 let (mut connection, now) = (attached.ok()?, self.worker.ticker().now());
-                // This worker's clock may be behind the other's.
+                // This worker's clock may be behind that of the previous worker.
                 connection.born = connection.born.min(now);
                 (connection.last_used, connection.last_heard) = (now, now);
                 Some(Box::new(connection))

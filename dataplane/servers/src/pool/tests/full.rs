@@ -1,9 +1,9 @@
-//! More clients than connections, step by step in a seeded order: how many connections are opened,
-//! and how the turns are spread.
+//! Simulates more clients than connections in a seeded order, and checks how many connections are
+//! opened and how fairly the clients are served.
 
 use super::*;
 
-/// Steps in which the shares of the users settle, and as many that are counted.
+/// Steps of warm-up, in which the users' shares settle. The same number of steps is then measured.
 const STEPS: usize = 6000;
 
 /// A client's user, the flavour of its login, and its worker.
@@ -15,13 +15,13 @@ enum Step<'a> {
     Running(PooledConnection<Fake>),
 }
 
-/// What has happened in the counted steps.
+/// The results of the measured steps.
 #[derive(Debug)]
 struct Outcome {
     opened: u64,
-    /// By client.
+    /// How often each client got a connection.
     turns: Vec<usize>,
-    /// Most turns of others during one wait.
+    /// The most turns that other clients got during a single wait.
     longest_wait: usize,
 }
 
@@ -35,8 +35,9 @@ impl Outcome {
     }
 }
 
-/// Clients in closed loops. In each step one that runs ends, or one that thinks asks again; thinking
-/// takes a `haste`th of the time. The clients come in their order, so the first get all connections.
+/// Runs clients in closed loops. In each step, a running client releases its connection or a
+/// thinking client asks for one. Thinking is `haste` times as fast as running. The clients start in
+/// order, so the first ones get all connections.
 fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome {
     block_on(async {
         let workers = Workers::new(workers, config(1, &[server(1, "a", limit)]));
@@ -92,7 +93,7 @@ fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome
     })
 }
 
-/// So many clients of each user, spread over the workers.
+/// Creates `of_users[n]` clients of user `n`, spread over the workers.
 fn clients(of_users: &[usize], workers: usize) -> Vec<Client> {
     let users = of_users.iter().enumerate();
     let users = users.flat_map(|(user, count)| std::iter::repeat_n(user, *count));
@@ -126,7 +127,7 @@ fn a_full_pool_opens_no_connection_and_serves_all_alike() {
     }
 }
 
-/// The queue is short, so a connection that comes back often finds only the other user in it.
+/// The queue is short, so a released connection often finds only the other user waiting.
 #[test]
 fn users_do_not_take_each_others_connections_when_the_pool_is_just_full() {
     let outcome = play(2, 20, &clients(&[14, 14], 2), 2);

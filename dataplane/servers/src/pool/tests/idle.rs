@@ -1,4 +1,4 @@
-//! Connections that are open: when they are shared, checked and closed.
+//! Open connections: when they are shared, checked and closed.
 
 use super::*;
 
@@ -10,7 +10,7 @@ fn a_closed_idle_connection_is_not_given_out() {
         let mut user = User::new(&workers, 0, "u", &script);
         user.take(1).release();
         script.opened.lock().clear();
-        // The runtime learns of the end when it looks at its sockets.
+        // The driver notices the closed socket only when it polls.
         while counts(&workers, 0).1 == 1 {
             next_turn().await;
             workers.advance(10);
@@ -39,7 +39,7 @@ fn a_server_out_of_service_loses_its_connections() {
             let (held, returned) = (one.take(1), two.take(1));
             returned.release();
             let session = Rc::clone(&one.session);
-            // An observation: the log index stays.
+            // A status change by the monitor keeps the log index.
             workers.swap(config(
                 1,
                 &[Server {

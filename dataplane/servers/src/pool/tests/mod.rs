@@ -1,4 +1,5 @@
-//! The pool with a dialect that logs in by script, on workers whose clock the tests move.
+//! Tests of the pool, with a fake dialect whose logins are scripted and a clock that the tests
+//! move.
 
 mod connects;
 mod full;
@@ -36,7 +37,8 @@ struct Backend {
     flavour: u8,
 }
 
-/// What the next logins do; empty = succeed.
+/// The outcomes of the next logins, and the server ends of the opened sockets. A login succeeds if
+/// `answers` is empty.
 #[derive(Default)]
 struct Script {
     answers: Mutex<VecDeque<Answer>>,
@@ -46,7 +48,7 @@ struct Script {
 #[derive(Clone)]
 struct Login {
     script: Arc<Script>,
-    /// It fits only connections that were opened with the same.
+    /// The login fits only connections that were opened with the same flavour.
     flavour: u8,
 }
 
@@ -152,7 +154,7 @@ impl Dialect for Fake {
     }
 }
 
-/// A client of one worker that wants connections.
+/// A client session on one worker.
 struct User {
     ctx: Rc<Worker>,
     pool: Rc<Pool<Fake>>,
@@ -201,7 +203,7 @@ impl User {
         Box::pin(async move { self.pool.acquire(&config, self.request(hostgroup)).await })
     }
 
-    /// A connection that is there without waiting.
+    /// Acquires a connection, and panics if that would wait.
     fn take(&mut self, hostgroup: u32) -> PooledConnection<Fake> {
         ready(&mut self.acquire(hostgroup)).unwrap()
     }
@@ -218,7 +220,7 @@ fn waits(future: &mut Acquiring<'_>) {
     assert!(poll_once(future.as_mut()).is_pending());
 }
 
-/// Runs a test where sockets can be made.
+/// Runs a test inside a driver, which sockets need.
 fn with_runtime(test: impl FnOnce()) {
     block_on(async { test() });
 }
@@ -227,7 +229,7 @@ fn row(workers: &Workers, position: usize) -> PoolRow {
     workers.rows.stats()[position].clone()
 }
 
-/// used, free, opened.
+/// The numbers of used, idle and ever opened connections of a row.
 fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
     let row = row(workers, position);
     (row.used, row.free, row.ok)
@@ -314,7 +316,7 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
                     assert!(used <= MAX as usize && row.slots.held() <= MAX);
                     assert_eq!(counts(&workers, 0).0, used as u64);
                 }
-                // Everybody who still waits is served in the end.
+                // Every remaining waiter must be served eventually.
                 for round in 0.. {
                     let mut waiting = 0;
                     for (future, held) in &mut states {

@@ -1,4 +1,4 @@
-//! The minimum, the reserve, and pauses.
+//! `min_pool_size`, the reserve pool, and pauses.
 
 use quorumsql_config::{HostgroupAttributes, Paused, RuntimeState};
 
@@ -34,7 +34,7 @@ fn paused(mut state: RuntimeState) -> RuntimeState {
     state
 }
 
-/// A second passes, and the tasks that it starts run.
+/// Advances the clock by one second, and lets the tasks run that the sweep starts.
 async fn sweep(workers: &Workers) {
     workers.advance(10);
     next_turn().await;

@@ -1,4 +1,4 @@
-//! At the limit of a server: who waits, in which order, and how a wait ends.
+//! Waiting at a server's connection limit: the order of service, and how a wait ends.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn at_the_limit_waiters_are_served_in_their_order() {
         waits(&mut third);
         first.release();
         waits(&mut third);
-        // One that comes now queues behind, though a connection is on its way.
+        // A new request queues last, although a connection has just been released.
         let mut fourth = one.acquire(1);
         waits(&mut fourth);
         let second = ready(&mut second).unwrap();
@@ -41,7 +41,7 @@ fn an_idle_connection_of_another_user_makes_room() {
         anna.take(1).release();
         let held = bert.take(1);
         assert_eq!((held.number, counts(&workers, 0)), (1, (1, 0, 2)));
-        // And one in use is closed for a waiter of another key when it comes back.
+        // A released connection is also closed for a waiter with another key.
         let mut waiting = anna.acquire(1);
         waits(&mut waiting);
         held.release();
@@ -64,7 +64,7 @@ fn a_connection_moves_to_a_waiter_of_another_worker() {
         assert_eq!((moved.number, counts(&workers, 0)), (0, (1, 0, 1)));
         moved.release();
         drop(waiting);
-        // Now it is idle there, and this worker asks for it.
+        // The connection is idle on the second worker, and the first asks for it.
         let mut waiting = here.acquire(1);
         waits(&mut waiting);
         workers.deliver();
@@ -88,7 +88,7 @@ fn an_idle_connection_is_not_closed_while_another_worker_has_one_that_fits() {
         workers.deliver();
         let held = ready(&mut waiting).unwrap();
         assert_eq!((held.number, counts(&workers, 0)), (1, (1, 1, 2)));
-        // Nobody has one for a second client, and anna's has been idle for long.
+        // No worker has a connection for bert's second client, and anna's is cold, so it is closed.
         assert_eq!(User::new(&workers, 0, "bert", &script).take(1).number, 2);
     });
 }

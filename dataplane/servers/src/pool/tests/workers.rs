@@ -1,4 +1,4 @@
-//! Workers without threads: the test's own thread is all of them, and the clock moves when the test says so.
+//! Fake workers that all run on the test's thread, with clocks that only the test advances.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
@@ -60,7 +60,7 @@ impl Workers {
         }
     }
 
-    /// Puts another state in force.
+    /// Applies and publishes a new runtime state.
     pub(super) fn swap(&self, state: RuntimeState) {
         self.rows.apply(&state);
         self.state.store(Arc::new(state));
