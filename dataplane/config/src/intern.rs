@@ -29,7 +29,7 @@ impl Hasher for PassThrough {
 }
 
 /// The interner does not sweep out unused values while it holds fewer than this.
-const FEW: usize = 64;
+const MIN_SWEEP_LEN: usize = 64;
 
 /// Shares one `Arc` among equal values. Holds at most twice as many values as were in use at its
 /// last sweep, or `MIN_SWEEP_LEN` if that is more.
@@ -37,14 +37,14 @@ const FEW: usize = 64;
 pub struct Interner<T> {
     known: HashSet<Arc<T>>,
     /// The size at which unused values are dropped next.
-    full: usize,
+    sweep_at: usize,
 }
 
 impl<T> Default for Interner<T> {
     fn default() -> Self {
         Self {
             known: HashSet::new(),
-            full: FEW,
+            sweep_at: MIN_SWEEP_LEN,
         }
     }
 }
@@ -55,9 +55,9 @@ impl<T: Eq + Hash> Interner<T> {
         if let Some(known) = self.known.get(&value) {
             return Arc::clone(known);
         }
-        if self.known.len() >= self.full {
+        if self.known.len() >= self.sweep_at {
             self.known.retain(|known| Arc::strong_count(known) > 1);
-            self.full = FEW.max(2 * self.known.len());
+            self.sweep_at = MIN_SWEEP_LEN.max(2 * self.known.len());
         }
         let value = Arc::new(value);
         self.known.insert(Arc::clone(&value));
@@ -94,11 +94,11 @@ impl<T: Clone> Recent<T> {
 
     /// Looks up `hash`. `is_wanted` compares the full key, because hashes can collide. A hit in the
     /// old generation moves to the young one.
-    pub fn get(&mut self, hash: u64, is: impl Fn(&T) -> bool) -> Option<T> {
-        if let Some((_, value)) = self.young.get(&hash).filter(|(_, value)| is(value)) {
+    pub fn get(&mut self, hash: u64, is_wanted: impl Fn(&T) -> bool) -> Option<T> {
+        if let Some((_, value)) = self.young.get(&hash).filter(|(_, value)| is_wanted(value)) {
             return Some(value.clone());
         }
-        self.old.get(&hash).filter(|(_, value)| is(value))?;
+        self.old.get(&hash).filter(|(_, value)| is_wanted(value))?;
         let (bytes, value) = self.old.remove(&hash)?;
         self.insert(hash, bytes, value.clone());
         Some(value)
@@ -149,7 +149,11 @@ mod tests {
         for number in 0..1000 {
             interner.intern(number);
         }
-        assert!(interner.known.len() <= FEW, "{}", interner.known.len());
+        assert!(
+            interner.known.len() <= MIN_SWEEP_LEN,
+            "{}",
+            interner.known.len()
+        );
         assert!(Arc::ptr_eq(&kept, &interner.intern(u32::MAX)));
         let many: Vec<_> = (0..1000).map(|number| interner.intern(number)).collect();
         drop(many);

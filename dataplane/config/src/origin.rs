@@ -43,22 +43,22 @@ impl<T> OriginCache<T> {
     pub fn with<R>(
         &self,
         origin: &Arc<Origin>,
-        holds: impl Fn(&T) -> bool,
-        is_of: impl FnOnce(&T) -> bool,
+        is_valid: impl Fn(&T) -> bool,
+        fits_origin: impl FnOnce(&T) -> bool,
         find: impl FnOnce() -> T,
         work: impl FnOnce(&T) -> R,
     ) -> R {
         let last = &mut *self.0.borrow_mut();
-        if let Some((whose, found)) = last
-            && Arc::ptr_eq(whose, origin)
-            && holds(found)
+        if let Some((cached_for, found)) = last
+            && Arc::ptr_eq(cached_for, origin)
+            && is_valid(found)
         {
             return work(found);
         }
         let known = last
             .take()
             .map(|(_, found)| found)
-            .filter(|found| holds(found) && is_of(found));
+            .filter(|found| is_valid(found) && fits_origin(found));
         work(
             &last
                 .insert((Arc::clone(origin), known.unwrap_or_else(find)))

@@ -33,7 +33,8 @@ pub struct Variables {
     pub host_error_limit: u32,
     /// `connect_timeout_server`: time for one attempt to open a server connection.
     pub connect_timeout_server: Duration,
-    /// `connect_timeout_server_max`: longest wait for a connection before the statement fails (9001).
+    /// `connect_timeout_server_max`: the longest wait for a connection before the statement fails
+    /// with error 9001.
     pub connect_timeout_server_max: Duration,
     /// `monitor_local_dns_cache_refresh_interval`: the time between lookups of a host name. Zero
     /// disables the cache.
@@ -83,7 +84,8 @@ pub struct Variables {
     /// `server_version`. MySQL: the version in the greeting; empty uses the servers' version.
     /// PostgreSQL: the `server_version` parameter.
     pub server_version: String,
-    /// `server_version_by_interface` (MySQL): listeners as `interfaces` names them, with their versions.
+    /// `server_version_by_interface` (MySQL): pairs of a listener, as `interfaces` names it, and
+    /// the version in its greeting.
     pub server_version_by_interface: Vec<(String, String)>,
     /// `default_authentication_plugin` (MySQL): `mysql_native_password` or `caching_sha2_password`.
     pub default_authentication_plugin: String,

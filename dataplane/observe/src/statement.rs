@@ -125,7 +125,7 @@ impl StatementCache {
         &mut self,
         sql: &[u8],
         options: &ScanOptions,
-        own: impl FnOnce(&mut ScanOptions) -> Encoding,
+        session_mode: impl FnOnce(&mut ScanOptions) -> Encoding,
     ) -> Rc<KnownStatement> {
         if self.options != *options {
             self.options = *options;
@@ -139,20 +139,20 @@ impl StatementCache {
             return known;
         }
         let mut options = *options;
-        let encoding = own(&mut options);
-        self.learn(&encoding.plain(sql), &options, hash)
+        let encoding = session_mode(&mut options);
+        self.scan_and_cache(&encoding.plain(sql), &options, hash)
     }
 
     /// Scans `sql`, and caches the result under `hash` if it holds for every text with the same
     /// skeleton.
     #[inline(never)]
-    fn learn(
+    fn scan_and_cache(
         &mut self,
         sql: &[u8],
         options: &ScanOptions,
         hash: Option<u64>,
     ) -> Rc<KnownStatement> {
-        let scanned = self.read(sql, options);
+        let scanned = self.scan_into_spare(sql, options);
         let Some(hash) = hash.filter(|_| scanned.is_of_skeleton()) else {
             return scanned;
         };
@@ -171,7 +171,7 @@ impl StatementCache {
         known
     }
 
-    fn read(&mut self, sql: &[u8], options: &ScanOptions) -> Rc<KnownStatement> {
+    fn scan_into_spare(&mut self, sql: &[u8], options: &ScanOptions) -> Rc<KnownStatement> {
         if Rc::get_mut(&mut self.spare).is_none() {
             self.spare = Rc::default();
         }

@@ -47,7 +47,7 @@ pub(super) struct Candidates {
 
 impl CandidateRules {
     /// Whether `origin` has the same user, schema and listener. The client address is ignored.
-    pub(super) fn are_for(&self, origin: &Arc<Origin>) -> bool {
+    pub(super) fn fits_origin(&self, origin: &Arc<Origin>) -> bool {
         let Origin {
             user,
             schema,
@@ -95,7 +95,7 @@ impl RuleCache {
         } = *input;
         let hash = hash(input);
         let is_for = |known: &Rc<CandidateRules>| {
-            known.digest == digest && *known.text == *digest_text && known.are_for(origin)
+            known.digest == digest && *known.text == *digest_text && known.fits_origin(origin)
         };
         self.known.get(hash, is_for).unwrap_or_else(|| {
             let (text, candidates) = (Box::from(digest_text), find());

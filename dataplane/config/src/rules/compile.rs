@@ -93,7 +93,7 @@ pub(super) struct Rule {
     /// The rule is tried only on statements for which the [`PatternIndex`] returns it.
     pub(super) is_indexed: bool,
     /// The rule has a message, a replacement, `flag_outs` or `actions`, which take the cold path.
-    pub(super) is_rare: bool,
+    pub(super) has_rare_columns: bool,
     pub(super) negate: bool,
     pub(super) replacement: Option<Box<Replacement>>,
     pub(super) flag_out: Option<u32>,
@@ -249,7 +249,7 @@ fn compile_row(
         flag_in: row.flag_in,
         is_static: criteria.iter().all(Criterion::is_static),
         is_indexed: false,
-        is_rare: has_message
+        has_rare_columns: has_message
             || replacement.is_some()
             || actions.is_some()
             || !row.flag_outs.is_empty(),

@@ -69,7 +69,7 @@ pub struct Rewritten {
 }
 
 /// The state of an evaluation in progress.
-pub(super) struct Walk {
+pub(super) struct Evaluation {
     pub(super) outcome: RuleOutcome,
     /// How often the evaluation has restarted at the first rule.
     pub(super) restarts: u32,
@@ -94,12 +94,12 @@ impl RuleOutcome {
         self.ok_msg.is_some() || self.error_msg.is_some()
     }
 
-    pub(super) fn route_fast(&mut self, destination: HostgroupId) {
+    pub(super) fn set_fast_route(&mut self, destination: HostgroupId) {
         (self.destination, self.destination_rule) = (Some(destination), None);
     }
 }
 
-impl Walk {
+impl Evaluation {
     #[inline]
     pub(super) fn new(input: &RuleInput<'_>) -> Self {
         let outcome = RuleOutcome {
@@ -138,7 +138,7 @@ impl RuleSet {
         hit: impl FnMut(usize),
     ) -> RuleOutcome {
         if self.rules.is_empty() && self.fast_routes.is_none() {
-            return Walk::new(input).outcome;
+            return Evaluation::new(input).outcome;
         }
         // The cached candidates of a linear rule set assume a start at flag 0, but a session may
         // still carry a `next_query_flagIN` from an earlier rule set.
@@ -146,7 +146,7 @@ impl RuleSet {
             return self.run(input, &self.candidates(input), hit);
         }
         let find = || cache.get(self.stamp, input, || self.candidates(input));
-        let is_for = |known: &Rc<CandidateRules>| known.are_for(input.origin);
+        let is_for = |known: &Rc<CandidateRules>| known.fits_origin(input.origin);
         last.with(
             input.origin,
             |known| known.stamp == self.stamp,
@@ -169,59 +169,59 @@ impl RuleSet {
         mut hit: impl FnMut(usize),
     ) -> RuleOutcome {
         let with_indexed = |sql: &[u8]| self.index.as_ref()?.merge(sql, &candidates.positions);
-        let (mut walk, mut merged, mut at) = (Walk::new(input), with_indexed(input.sql), 0);
+        let (mut state, mut merged, mut at) = (Evaluation::new(input), with_indexed(input.sql), 0);
         while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
             let rule = &self.rules[position as usize];
             at += 1;
-            if rule.flag_in != walk.outcome.flag
-                || !rule.is_static && !rule.matches(&walk.current(input), |of| !of.is_static())
+            if rule.flag_in != state.outcome.flag
+                || !rule.is_static && !rule.matches(&state.current(input), |of| !of.is_static())
             {
                 continue;
             }
             hit(position as usize);
-            let first_open = match self.follow(rule, position as usize, input, &mut walk) {
+            let first_open = match self.apply_rule(rule, position as usize, input, &mut state) {
                 Next::Rule if rule.replacement.is_none() => continue,
                 Next::Rule => position + 1,
                 Next::Restart => 0,
-                Next::End => return walk.outcome,
+                Next::End => return state.outcome,
             };
             if rule.replacement.is_some() {
-                merged = with_indexed(walk.current(input).sql);
+                merged = with_indexed(state.current(input).sql);
             }
             let positions = merged.as_deref().unwrap_or(&candidates.positions);
             at = positions.partition_point(|other| *other < first_open);
         }
-        let fast_route = match walk.outcome.flag {
+        let fast_route = match state.outcome.flag {
             0 => candidates.fast_route,
             flag => self
                 .fast_route(input.origin, flag)
                 .map(|route| route.destination),
         };
         if let Some(destination) = fast_route {
-            walk.outcome.route_fast(destination);
+            state.outcome.set_fast_route(destination);
         }
-        walk.outcome
+        state.outcome
     }
 
     /// Applies the actions of a matching rule, and decides how the evaluation continues.
     #[inline]
-    pub(super) fn follow(
+    pub(super) fn apply_rule(
         &self,
         rule: &Rule,
         position: usize,
         input: &RuleInput<'_>,
-        walk: &mut Walk,
+        state: &mut Evaluation,
     ) -> Next {
-        let (outcome, flag) = (&mut walk.outcome, rule.flag_in);
+        let (outcome, flag) = (&mut state.outcome, rule.flag_in);
         rule.write(position, outcome);
-        if rule.is_rare && rule.write_rare(position, input, outcome).is_err() {
+        if rule.has_rare_columns && rule.write_rare(position, input, outcome).is_err() {
             return Next::End;
         }
         outcome.flag = rule.flag_out.unwrap_or(outcome.flag);
         if rule.apply {
             Next::End
-        } else if outcome.flag != flag && walk.restarts < self.restarts {
-            walk.restarts += 1;
+        } else if outcome.flag != flag && state.restarts < self.restarts {
+            state.restarts += 1;
             Next::Restart
         } else {
             Next::Rule

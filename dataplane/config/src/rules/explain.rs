@@ -3,7 +3,7 @@
 use quorumsql_types::RuleId;
 
 use super::compile::{Rule, RuleSet};
-use super::evaluate::{Next, RuleInput, RuleOutcome, Walk};
+use super::evaluate::{Evaluation, Next, RuleInput, RuleOutcome};
 
 /// One step of an explained evaluation: a rule and its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -24,21 +24,21 @@ impl RuleSet {
     /// restart, skipped rules are omitted. Counts no hits.
     #[must_use]
     pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<Tried>, RuleOutcome) {
-        let (mut tried, mut walk, mut position) = (Vec::new(), Walk::new(input), 0);
+        let (mut tried, mut state, mut position) = (Vec::new(), Evaluation::new(input), 0);
         while let Some(rule) = self.rules.get(position) {
-            let (step, next) = self.try_rule(rule, position, input, &mut walk);
-            if step.result != "skipped" || walk.restarts == 0 {
+            let (step, next) = self.try_rule(rule, position, input, &mut state);
+            if step.result != "skipped" || state.restarts == 0 {
                 tried.push(step);
             }
             position = match next {
                 Next::Rule => position + 1,
                 Next::Restart => 0,
-                Next::End => return (tried, walk.outcome),
+                Next::End => return (tried, state.outcome),
             };
         }
-        let flag = walk.outcome.flag;
+        let flag = state.outcome.flag;
         if let Some(route) = self.fast_route(input.origin, flag) {
-            walk.outcome.route_fast(route.destination);
+            state.outcome.set_fast_route(route.destination);
             let (user, schema) = (&route.user, &input.origin.schema);
             tried.push(Tried {
                 rule_id: None,
@@ -47,7 +47,7 @@ impl RuleSet {
                 effect: format!("destination_hostgroup={}", route.destination.0),
             });
         }
-        (tried, walk.outcome)
+        (tried, state.outcome)
     }
 
     fn try_rule(
@@ -55,7 +55,7 @@ impl RuleSet {
         rule: &Rule,
         position: usize,
         input: &RuleInput<'_>,
-        walk: &mut Walk,
+        state: &mut Evaluation,
     ) -> (Tried, Next) {
         let tried = |result, detail, effect| Tried {
             rule_id: Some(rule.id),
@@ -63,7 +63,7 @@ impl RuleSet {
             detail,
             effect,
         };
-        let (flag, current) = (walk.outcome.flag, walk.current(input));
+        let (flag, current) = (state.outcome.flag, state.current(input));
         if rule.flag_in != flag {
             let detail = format!("flagIN {}, current {flag}", rule.flag_in);
             return (tried("skipped", detail, String::new()), Next::Rule);
@@ -73,8 +73,8 @@ impl RuleSet {
             let detail = failed.failure(&current);
             return (tried("not matched", detail, String::new()), Next::Rule);
         }
-        let next = self.follow(rule, position, input, walk);
-        let changes_flag = walk.outcome.flag != flag;
+        let next = self.apply_rule(rule, position, input, state);
+        let changes_flag = state.outcome.flag != flag;
         let (result, detail) = match next {
             Next::End if rule.apply => ("applied", "apply=1: the last rule"),
             Next::End => ("applied", "the statement cannot be rewritten"),
@@ -84,7 +84,7 @@ impl RuleSet {
             }
             Next::Rule => ("matched", ""),
         };
-        let effect = rule.effect(walk.outcome.flag);
+        let effect = rule.effect(state.outcome.flag);
         (tried(result, detail.into(), effect), next)
     }
 }

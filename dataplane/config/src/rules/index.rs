@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 /// With fewer indexable rules, trying them all is as fast as the index.
 const MIN_RULES: usize = 8;
 /// Filter bits per rule. About one in this many positions of a text is a false positive.
-const BITS_A_RULE: usize = 128;
+const BITS_PER_RULE: usize = 128;
 const MAX_BITS: usize = 1 << 24;
 
 /// Four consecutive bytes of a text, case-folded.
@@ -47,12 +47,12 @@ impl PatternIndex {
             return None;
         }
         entries.sort_unstable();
-        let bits = (entries.len() * BITS_A_RULE)
+        let bits = (entries.len() * BITS_PER_RULE)
             .next_power_of_two()
             .min(MAX_BITS);
         let mut filter = vec![0; bits / 64].into_boxed_slice();
         for (key, _) in &entries {
-            let (word, bit) = place(*key, filter.len());
+            let (word, bit) = filter_bit(*key, filter.len());
             filter[word] |= bit;
         }
         Some(Self { entries, filter })
@@ -69,7 +69,7 @@ impl PatternIndex {
     pub(super) fn merge(&self, sql: &[u8], others: &[u32]) -> Option<Vec<u32>> {
         let mut firsts = BTreeSet::new();
         for key in keys(sql) {
-            let (word, bit) = place(key, self.filter.len());
+            let (word, bit) = filter_bit(key, self.filter.len());
             if self.filter[word] & bit != 0 {
                 let first = self.entries.partition_point(|(other, _)| *other < key);
                 let is_known = self.entries.get(first).is_some_and(|entry| entry.0 == key);
@@ -95,7 +95,7 @@ fn keys(text: &[u8]) -> impl Iterator<Item = Key> {
 }
 
 /// The word index and bit mask of `key` in a filter of `words` words, a power of two.
-fn place(key: Key, words: usize) -> (usize, u64) {
+fn filter_bit(key: Key, words: usize) -> (usize, u64) {
     let hash = u64::from(key).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
     ((hash >> 6) as usize & (words - 1), 1 << (hash & 63))
 }

@@ -27,8 +27,7 @@ use quorumsql_types::{HostgroupId, RuleId};
 
 use crate::consistency::ReadConsistency;
 
-pub use actions::MAX_DELAY;
-pub use actions::RuleActions;
+pub use actions::{MAX_DELAY, RuleActions};
 pub use cache::{CandidateRules, RuleCache};
 pub use compile::{CompileOptions, RuleError, RuleHits, RuleSet};
 pub use evaluate::{Rewritten, RuleInput, RuleOutcome};

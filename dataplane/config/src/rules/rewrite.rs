@@ -40,10 +40,10 @@ impl Replacement {
         mut warn: impl FnMut(String),
     ) -> Self {
         let (mut parts, mut plain) = (Vec::new(), String::new());
-        let mut signs = text.chars().peekable();
-        while let Some(sign) = signs.next() {
-            let escaped = signs.next_if(|next| sign == '\\' && matches!(next, '\\' | '0'..='9'));
-            match (sign, escaped.map(|escaped| escaped.to_digit(10))) {
+        let mut chars = text.chars().peekable();
+        while let Some(char) = chars.next() {
+            let escaped = chars.next_if(|next| char == '\\' && matches!(next, '\\' | '0'..='9'));
+            match (char, escaped.map(|escaped| escaped.to_digit(10))) {
                 (_, Some(Some(group))) => {
                     if group as usize > groups {
                         warn(format!(
@@ -55,11 +55,11 @@ impl Replacement {
                 }
                 ('\\', None) => {
                     warn("a single backslash stays in the text; ProxySQL needs two".into());
-                    plain.push(sign);
+                    plain.push(char);
                 }
                 // A NUL would terminate the query string of a PostgreSQL message.
                 ('\0', _) => warn("a NUL character is left out".into()),
-                _ => plain.push(sign),
+                _ => plain.push(char),
             }
         }
         parts.push(Part::Text(plain.into_bytes()));

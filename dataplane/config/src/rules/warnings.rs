@@ -8,12 +8,13 @@ use super::fast_routing::FastRoutes;
 
 /// The warnings about `rows`, which must be sorted by id.
 pub(super) fn of_rows(rows: &[RuleRow], fast_routes: &FastRoutes) -> Vec<String> {
-    let last_taker: HashMap<u32, i64> = rows.iter().map(|row| (row.flag_in, row.rule_id)).collect();
+    let last_with_flag: HashMap<u32, i64> =
+        rows.iter().map(|row| (row.flag_in, row.rule_id)).collect();
     let mut warnings = Vec::new();
     for row in rows {
         let id = row.rule_id;
         for flag in row.flags_out() {
-            let but = match last_taker.get(&flag) {
+            let but = match last_with_flag.get(&flag) {
                 _ if fast_routes.flags.contains(&flag) => continue,
                 Some(taker) if *taker > id => continue,
                 Some(_) => "; earlier ones are tried only with query_processor_iterations",

@@ -13,7 +13,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_parser::extensions::GeneralName;
 
-use super::version1::readable;
+use super::version1::as_version_3;
 use super::{TlsError, Trust, provider};
 
 /// Limits the cost of certificate path building, which an unauthenticated client can trigger.
@@ -106,7 +106,7 @@ impl ClientCertVerifier for ClientAuthorities {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.0
-            .verify_tls12_signature(message, &readable(leaf), signature)
+            .verify_tls12_signature(message, &as_version_3(leaf), signature)
     }
 
     fn verify_tls13_signature(
@@ -116,7 +116,7 @@ impl ClientCertVerifier for ClientAuthorities {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         self.0
-            .verify_tls13_signature(message, &readable(leaf), signature)
+            .verify_tls13_signature(message, &as_version_3(leaf), signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

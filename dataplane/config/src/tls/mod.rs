@@ -19,8 +19,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{KeyLog, ServerConfig};
 
-pub use client_certificates::ClientAuthorities;
-pub use client_certificates::NoIdentity;
+pub use client_certificates::{ClientAuthorities, NoIdentity};
 pub use servers::{Connector, ServerTls, TlsVersions, Trust};
 
 /// The ALPN name of PostgreSQL.

@@ -17,7 +17,7 @@ use rustls::{
     SignatureScheme, SupportedProtocolVersion,
 };
 
-use super::version1::{self, is_version_1, readable};
+use super::version1::{self, as_version_3, is_version_1};
 use super::{TlsError, TlsIdentity};
 
 /// The TLS settings for a server: plain text, or a [`Connector`]. Cheap to clone.
@@ -103,18 +103,12 @@ impl ServerTls {
 
     /// Whether the server's certificate is verified against a CA.
     pub fn verifies(&self) -> bool {
-        self.0.as_ref().is_some_and(|connector| {
-            matches!(connector.mode, TlsMode::VerifyCa | TlsMode::VerifyFull)
-        })
+        matches!(self.mode(), TlsMode::VerifyCa | TlsMode::VerifyFull)
     }
 
     /// Decides about a server that does not offer TLS: `Ok` allows plain text.
     pub fn not_offered(&self) -> Result<(), TlsError> {
-        if self
-            .0
-            .as_ref()
-            .is_none_or(|connector| connector.mode == TlsMode::Prefer)
-        {
+        if matches!(self.mode(), TlsMode::Disable | TlsMode::Prefer) {
             Ok(())
         } else {
             Err(TlsError::NotOffered)
@@ -185,7 +179,7 @@ impl Connector {
             Some(TlsIdentity { chain, key }) => {
                 // rustls checks the key against the certificate, and can parse only version 3. The
                 // server still gets the original chain.
-                let read = chain.iter().map(readable).collect();
+                let read = chain.iter().map(as_version_3).collect();
                 let mut certified = CertifiedKey::from_der(read, key, &provider)?;
                 certified.cert = chain;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
@@ -288,7 +282,7 @@ impl ServerCertVerifier for Verifier {
         let Some(chain) = &self.chain else {
             return Ok(ServerCertVerified::assertion());
         };
-        match chain.verify_server_cert(&readable(leaf), intermediates, name, ocsp, now) {
+        match chain.verify_server_cert(&as_version_3(leaf), intermediates, name, ocsp, now) {
             // rustls checks the name last, so the chain, validity period and revocation have
             // passed.
             Err(Error::InvalidCertificate(
@@ -311,7 +305,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls12_signature(
             message,
-            &readable(leaf),
+            &as_version_3(leaf),
             signature,
             &self.provider.signature_verification_algorithms,
         )
@@ -325,7 +319,7 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls13_signature(
             message,
-            &readable(leaf),
+            &as_version_3(leaf),
             signature,
             &self.provider.signature_verification_algorithms,
         )

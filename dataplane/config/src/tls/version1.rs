@@ -18,7 +18,7 @@ const INTEGER: u8 = 0x02;
 const VERSION_3: &[u8] = &[0xa0, 3, INTEGER, 1, 2];
 
 /// Converts a version 1 certificate to version 3 form. Returns any other certificate unchanged.
-pub(super) fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
+pub(super) fn as_version_3<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     with_version(certificate).map_or_else(|| certificate.clone(), CertificateDer::from)
 }
 
@@ -27,7 +27,7 @@ pub(super) fn is_version_1(certificate: &[u8]) -> bool {
     with_version(certificate).is_some()
 }
 
-/// A crypto provider that accepts the CA's signature on a certificate that [`readable`] has
+/// A crypto provider that accepts the CA's signature on a certificate that [`as_version_3`] has
 /// converted.
 pub(super) fn provider() -> CryptoProvider {
     static WRAPPED: LazyLock<Vec<EitherVersion>> = LazyLock::new(|| {

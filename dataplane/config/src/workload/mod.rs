@@ -11,6 +11,7 @@ use quorumsql_types::HostgroupId;
 pub use quorumsql_wire::sql::WorkloadClass as Class;
 
 use crate::hostgroups::ReplicationPair;
+
 pub use limits::{Account, Criteria};
 
 /// The workload routes, limits, tenants and breakers of one protocol.

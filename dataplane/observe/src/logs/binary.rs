@@ -163,6 +163,6 @@ fn text(file: &mut impl Read) -> io::Result<String> {
 #[must_use]
 pub fn as_json(event: &QueryEvent) -> Vec<u8> {
     let mut line = Vec::new();
-    super::json::encode(event, quorumsql_config::Protocol::Mysql, false, &mut line);
+    super::json::encode(event, Protocol::Mysql, false, &mut line);
     line
 }

@@ -4,9 +4,8 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use quorumsql_config::Protocol;
-use quorumsql_config::RuntimeState;
 use quorumsql_config::logs::{FileSettings, Format, LogKind, LogSettings};
+use quorumsql_config::{Protocol, RuntimeState};
 use quorumsql_io::random::Random;
 use quorumsql_io::ticker::micros;
 use quorumsql_io::{TICK, Ticker};
@@ -75,15 +74,20 @@ impl WorkerLogs {
     }
 
     /// Adds an event to the event log and to the ring.
-    pub(super) fn log_event(&self, protocol: Protocol, to: &LogSettings, mut event: QueryEvent) {
-        if let Some(file) = to.file(LogKind::Events) {
+    pub(super) fn log_event(
+        &self,
+        protocol: Protocol,
+        settings: &LogSettings,
+        mut event: QueryEvent,
+    ) {
+        if let Some(file) = settings.file(LogKind::Events) {
             self.append(protocol, LogKind::Events, file, |out| match file.format {
                 Format::Binary => binary::encode(&event, out),
-                Format::Json => json::encode(&event, protocol, to.extended, out),
+                Format::Json => json::encode(&event, protocol, settings.extended, out),
             });
         }
-        if to.ring_events > 0 {
-            event.text.truncate(to.ring_text_bytes);
+        if settings.ring_events > 0 {
+            event.text.truncate(settings.ring_text_bytes);
             event.text.shrink_to_fit();
             let buffers = &mut *self.buffers[protocol.index()].borrow_mut();
             buffers.ring_bytes += event.bytes();
@@ -98,13 +102,17 @@ impl WorkerLogs {
     pub(super) fn log_slow(
         &self,
         protocol: Protocol,
-        to: &LogSettings,
+        settings: &LogSettings,
         event: impl FnOnce() -> QueryEvent,
     ) {
-        let (Some(file), logs) = (to.file(LogKind::Slow), self.shared.of(protocol)) else {
+        let (Some(file), logs) = (settings.file(LogKind::Slow), self.shared.of(protocol)) else {
             return;
         };
-        if super::admits(&logs.slow_records, micros() / 1_000_000, to.slow_rate) {
+        if super::within_rate(
+            &logs.slow_log_rate,
+            micros() / 1_000_000,
+            settings.slow_rate,
+        ) {
             self.append(protocol, LogKind::Slow, file, |out| {
                 json::encode(&event(), protocol, true, out);
             });
@@ -114,14 +122,14 @@ impl WorkerLogs {
     }
 
     /// Reports a statement's error or warnings in the node's own log.
-    pub(super) fn log_trouble(
+    pub(super) fn log_error_or_warnings(
         &self,
         protocol: Protocol,
         warnings: u16,
         event: impl FnOnce() -> QueryEvent,
     ) {
-        if !super::admits(
-            &self.shared.of(protocol).lines,
+        if !super::within_rate(
+            &self.shared.of(protocol).node_log_rate,
             micros() / 1_000_000,
             LINES_PER_SECOND,
         ) {
@@ -150,7 +158,7 @@ impl WorkerLogs {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let buffers = &mut *self.buffers[protocol.index()].borrow_mut();
             for (kind, slot) in LogKind::ALL.into_iter().zip(&mut buffers.batches) {
-                self.hand_over(protocol, kind, slot.take_if(|(_, due)| *due <= tick));
+                self.send_batch(protocol, kind, slot.take_if(|(_, due)| *due <= tick));
             }
             if !buffers.for_ring.is_empty() {
                 self.fill_ring(protocol, buffers);
@@ -167,7 +175,7 @@ impl WorkerLogs {
     ) {
         let slot = &mut self.buffers[protocol.index()].borrow_mut().batches[kind as usize];
         let outdated = slot.take_if(|(batch, _)| !Arc::ptr_eq(&batch.file, file));
-        self.hand_over(protocol, kind, outdated);
+        self.send_batch(protocol, kind, outdated);
         let (batch, _) = slot.get_or_insert_with(|| {
             let ticks = (file.flush_after.as_millis() / TICK.as_millis()) as u64;
             (Batch::new(file), self.ticker.now() + ticks)
@@ -175,11 +183,11 @@ impl WorkerLogs {
         encode(&mut batch.bytes);
         batch.records += 1;
         if batch.bytes.len() >= file.flush_bytes || file.flush_after.is_zero() {
-            self.hand_over(protocol, kind, slot.take());
+            self.send_batch(protocol, kind, slot.take());
         }
     }
 
-    fn hand_over(&self, protocol: Protocol, kind: LogKind, batch: Option<(Batch, u64)>) {
+    fn send_batch(&self, protocol: Protocol, kind: LogKind, batch: Option<(Batch, u64)>) {
         if let Some((batch, _)) = batch {
             let logs = &*self.shared;
             logs.of(protocol).writer(kind).send(&logs.directory, batch);

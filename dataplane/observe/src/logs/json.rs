@@ -66,12 +66,12 @@ pub(super) fn encode(event: &QueryEvent, protocol: Protocol, with_times: bool, o
     if let Some(id) = event.statement_id {
         line.plain("client_stmt_id", id);
     }
-    append_own(event, with_times, &mut line);
+    append_extra_keys(event, with_times, &mut line);
     line.end();
 }
 
 /// Appends the keys that ProxySQL does not have.
-fn append_own(event: &QueryEvent, with_times: bool, line: &mut Line<'_>) {
+fn append_extra_keys(event: &QueryEvent, with_times: bool, line: &mut Line<'_>) {
     if let Some(error) = &event.error {
         if error.number != 0 {
             line.plain("errno", error.number);

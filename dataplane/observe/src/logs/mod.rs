@@ -8,7 +8,7 @@
 //! a thread named `log-writer`. A worker never waits for that thread: records that do not fit into
 //! the queue or onto the disk are dropped and counted.
 //!
-//! The same statement traces feed OpenTelemetry spans ([`SpanSink`]) and `ctl tail` ([`tail`]).
+//! Statement traces also feed OpenTelemetry spans ([`SpanSink`]) and `ctl tail` ([`tail`]).
 
 mod audit;
 pub mod binary;
@@ -41,10 +41,8 @@ pub use buffers::WorkerLogs;
 pub use event::{EventError, EventKind, QueryEvent, Times, timestamp};
 pub use parameters::Parameters;
 pub use ring::MAX_EVENT_BYTES;
-pub use spans::SpanSink;
-pub use spans::{SpanSettings, StatementSpan, TraceParent};
-pub use trace::SessionLog;
-pub use trace::{Client, Phase, Statement, Trace};
+pub use spans::{SpanSettings, SpanSink, StatementSpan, TraceParent};
+pub use trace::{Client, Phase, SessionLog, Statement, Trace};
 
 /// The logs of one protocol, shared by all workers.
 #[derive(Default)]
@@ -54,9 +52,9 @@ pub struct ProtocolLogs {
     /// The most recent query events, for `DUMP EVENTSLOG`.
     pub ring: Mutex<EventRing>,
     /// The state of the slow log's rate limit; see [`within_rate`].
-    slow_records: AtomicU64,
+    slow_log_rate: AtomicU64,
     /// The state of the rate limit for statement errors and warnings in the node's own log.
-    lines: AtomicU64,
+    node_log_rate: AtomicU64,
 }
 
 /// All logs of a node.
@@ -150,7 +148,7 @@ impl ProtocolLogs {
 /// A rate limiter: counts one event and returns `true`, unless `second` has had `rate` events.
 /// `counter` holds the latest second in its high 32 bits, and that second's count in its low 32
 /// bits.
-fn admits(counter: &AtomicU64, second: u64, rate: u32) -> bool {
+fn within_rate(counter: &AtomicU64, second: u64, rate: u32) -> bool {
     let count_one = |state: u64| {
         let state = state.max(second << 32);
         (state & u64::from(u32::MAX) < u64::from(rate)).then_some(state + 1)

@@ -43,7 +43,7 @@ pub struct TailFilter {
 }
 
 /// The properties of a finished statement that a [`TailFilter`] matches on.
-pub(super) struct Ended<'a> {
+pub(super) struct FinishedStatement<'a> {
     pub(super) protocol: Protocol,
     pub(super) origin: &'a Origin,
     pub(super) hostgroup: Option<HostgroupId>,
@@ -54,7 +54,7 @@ pub(super) struct Ended<'a> {
 }
 
 impl TailFilter {
-    fn matches(&self, ended: &Ended<'_>) -> bool {
+    fn matches(&self, ended: &FinishedStatement<'_>) -> bool {
         let is = |wanted: &str, name: &str| wanted.is_empty() || wanted == name;
         let part = self.text.as_bytes();
         ended.micros >= self.min_micros
@@ -140,7 +140,12 @@ impl Tail {
     }
 
     /// Adds a statement to the buffer of each reader whose filter matches.
-    pub(super) fn offer(&self, ended: &Ended<'_>, now: u64, event: impl Fn() -> QueryEvent) {
+    pub(super) fn offer(
+        &self,
+        ended: &FinishedStatement<'_>,
+        now: u64,
+        event: impl Fn() -> QueryEvent,
+    ) {
         for reader in self.readers.load().iter() {
             if reader.lease_end.load(Relaxed) < now {
                 self.change(now, |_| ());
@@ -172,7 +177,7 @@ mod tests {
     use super::*;
 
     fn offer(tail: &Tail, text: &[u8], now: u64) {
-        let ended = Ended {
+        let ended = FinishedStatement {
             protocol: Protocol::Mysql,
             origin: &Origin::default(),
             hostgroup: None,

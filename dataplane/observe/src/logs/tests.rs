@@ -164,7 +164,8 @@ fn a_disk_that_fails_costs_records_until_it_is_mended() {
 #[test]
 fn the_ring_and_the_slow_log_have_their_limits() {
     let logs = ProtocolLogs::default();
-    let admitted = [5, 5, 5, 6, 5, 6].map(|second| super::admits(&logs.slow_records, second, 2));
+    let admitted =
+        [5, 5, 5, 6, 5, 6].map(|second| super::within_rate(&logs.slow_log_rate, second, 2));
     assert_eq!(admitted, [true, true, false, true, true, false]);
     let of_size = |bytes| QueryEvent {
         text: vec![0; bytes],

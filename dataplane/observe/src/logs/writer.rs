@@ -17,7 +17,7 @@ use super::files::{LogFile, check_room};
 pub(super) const MAX_QUEUED_BYTES: usize = 64 << 20;
 const MAX_QUEUED_BATCHES: usize = 16_384;
 /// The minimum time between two error messages about failed writes.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const ERROR_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Complete encoded records for one log file.
 pub(super) struct Batch {
@@ -79,9 +79,9 @@ impl LogWriter {
     /// The returned receiver completes when the file is closed, and fails if the queue was full.
     /// Returns `None` if the writer thread has never started.
     pub fn close_file(&self) -> Option<oneshot::Receiver<()>> {
-        let (tell, told) = oneshot::channel();
-        let _is_queued = self.queue.get()?.try_send(Job::Close(tell));
-        Some(told)
+        let (done, closed) = oneshot::channel();
+        let _is_queued = self.queue.get()?.try_send(Job::Close(done));
+        Some(closed)
     }
 
     /// Whether no record waits to be written.
@@ -103,7 +103,7 @@ impl LogWriter {
             directory: Arc::clone(directory),
             counters: Arc::clone(&self.counters),
             file: None,
-            told: None,
+            last_error: None,
         };
         let builder = std::thread::Builder::new().name("log-writer".into());
         if let Err(error) = builder.spawn(move || thread.run(&jobs)) {
@@ -118,7 +118,7 @@ struct WriterThread {
     counters: Arc<Counters>,
     file: Option<LogFile>,
     /// The time of the last error message about a failed write.
-    told: Option<Instant>,
+    last_error: Option<Instant>,
 }
 
 impl WriterThread {
@@ -126,9 +126,9 @@ impl WriterThread {
         for job in jobs {
             match job {
                 Job::Write(batch) => self.write_or_drop(&batch),
-                Job::Close(tell) => {
+                Job::Close(done) => {
                     self.file = None;
-                    let _may_be_gone = tell.send(());
+                    let _may_be_gone = done.send(());
                 }
             }
         }
@@ -138,8 +138,11 @@ impl WriterThread {
         let counter = match self.write(batch) {
             Ok(()) => &self.counters.written,
             Err(error) => {
-                if self.told.is_none_or(|told| told.elapsed() >= TELL_AGAIN) {
-                    self.told = Some(Instant::now());
+                if self
+                    .last_error
+                    .is_none_or(|at| at.elapsed() >= ERROR_INTERVAL)
+                {
+                    self.last_error = Some(Instant::now());
                     let (name, directory) = (&batch.file.name, self.directory.get());
                     tracing::error!(name, ?directory, %error, "a log cannot be written; its records are dropped");
                 }

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use quorumsql_types::HostgroupId;
 
 use crate::statement::KnownStatement;
+
 pub use answer::{Answer, Tally};
 pub use report::{MirrorKey, MirrorRow, Report, merge};
 

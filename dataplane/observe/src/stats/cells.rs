@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use quorumsql_types::Counter;
-use quorumsql_types::{HostgroupId, Protocol};
+use quorumsql_types::{Counter, HostgroupId, Protocol};
 
 use super::ConnectionWaits;
 use super::commands::CommandCells;
@@ -126,8 +125,8 @@ session_counters! {
     /// Statements that were refused because the session is tied to another hostgroup.
     locked,
     /// Times that a session was pinned, once for each reason.
-pins,
-/// Logins with a wrong password or an unknown user.
+    pins,
+    /// Logins with a wrong password or an unknown user.
     denied_password,
     /// Logins refused by the global `max_connections`.
     denied_limit,

@@ -14,9 +14,9 @@ use quorumsql_io::TICK;
 use quorumsql_types::{Counter, HostgroupId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::classes::ClassCells;
 use super::histogram::{Histogram, Percentiles};
 use super::seqlock::SeqLock;
-use crate::stats::classes::ClassCells;
 
 /// The maximum number of entries of a node, per protocol.
 const MAX_ENTRIES: usize = 10_000;

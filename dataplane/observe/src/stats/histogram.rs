@@ -7,24 +7,24 @@ use quorumsql_types::Counter;
 
 /// The buckets cover 1 µs to 2^29 µs (about nine minutes). Longer durations count in the last
 /// bucket.
-const CELLS: usize = 112;
+const BUCKETS: usize = 112;
 
 /// A compact histogram (448 bytes) whose 32-bit buckets saturate.
 #[derive(Debug)]
-pub(crate) struct Histogram([AtomicU32; CELLS]);
+pub(crate) struct Histogram([AtomicU32; BUCKETS]);
 
 impl Default for Histogram {
     fn default() -> Self {
-        Self([const { AtomicU32::new(0) }; CELLS])
+        Self([const { AtomicU32::new(0) }; BUCKETS])
     }
 }
 
 impl Histogram {
     /// Counts a duration in microseconds. Only the owning worker may call it.
     pub(crate) fn add(&self, micros: u64) {
-        let cell = &self.0[cell_of(micros)];
-        cell.store(
-            cell.load(Ordering::Relaxed).saturating_add(1),
+        let bucket = &self.0[bucket_of(micros)];
+        bucket.store(
+            bucket.load(Ordering::Relaxed).saturating_add(1),
             Ordering::Relaxed,
         );
     }
@@ -42,15 +42,15 @@ impl Histogram {
 
     /// Adds the current counts to `sum`.
     pub(crate) fn add_to(&self, sum: &mut Percentiles) {
-        for (total, cell) in sum.cells.iter_mut().zip(&self.0) {
-            *total += u64::from(cell.load(Ordering::Relaxed));
+        for (total, bucket) in sum.buckets.iter_mut().zip(&self.0) {
+            *total += u64::from(bucket.load(Ordering::Relaxed));
         }
     }
 }
 
 /// A histogram with 64-bit buckets, which never saturate, so that two readings can be subtracted.
 #[derive(Debug)]
-pub(crate) struct WideHistogram([Counter; CELLS]);
+pub(crate) struct WideHistogram([Counter; BUCKETS]);
 
 impl Default for WideHistogram {
     fn default() -> Self {
@@ -62,13 +62,13 @@ impl WideHistogram {
     /// Counts a duration in microseconds. Only the owning worker may call it.
     #[inline]
     pub(crate) fn add(&self, micros: u64) {
-        self.0[cell_of(micros)].add(1);
+        self.0[bucket_of(micros)].add(1);
     }
 
     /// Adds the current counts to `sum`.
     pub(crate) fn add_to(&self, sum: &mut Percentiles) {
-        for (total, cell) in sum.cells.iter_mut().zip(&self.0) {
-            *total += cell.get();
+        for (total, bucket) in sum.buckets.iter_mut().zip(&self.0) {
+            *total += bucket.get();
         }
     }
 }
@@ -76,13 +76,13 @@ impl WideHistogram {
 /// A snapshot of one or more duration histograms, from which percentiles are read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Percentiles {
-    cells: Box<[u64]>,
+    buckets: Box<[u64]>,
 }
 
 impl Default for Percentiles {
     fn default() -> Self {
         Self {
-            cells: vec![0; CELLS].into(),
+            buckets: vec![0; BUCKETS].into(),
         }
     }
 }
@@ -90,20 +90,20 @@ impl Default for Percentiles {
 impl Percentiles {
     /// Counts a duration in microseconds.
     pub fn record(&mut self, micros: u64) {
-        self.cells[cell_of(micros)] += 1;
+        self.buckets[bucket_of(micros)] += 1;
     }
 
     /// The number of durations.
     #[must_use]
     pub fn count(&self) -> u64 {
-        self.cells.iter().sum()
+        self.buckets.iter().sum()
     }
 
     /// The number of durations up to `micros`, each taken as the midpoint of its bucket.
     #[must_use]
     pub fn at_most(&self, micros: u64) -> u64 {
-        let cells = self.cells.iter().enumerate();
-        let below = cells.take_while(|(cell, _)| middle_of(*cell) <= micros);
+        let buckets = self.buckets.iter().enumerate();
+        let below = buckets.take_while(|(bucket, _)| middle_of(*bucket) <= micros);
         below.map(|(_, count)| count).sum()
     }
 
@@ -111,26 +111,26 @@ impl Percentiles {
     /// bucket.
     #[must_use]
     pub fn sum_up_to(&self, micros: u64) -> (u64, u64) {
-        let cells = self.cells.iter().enumerate();
-        let below = cells.take_while(|(cell, _)| middle_of(*cell) <= micros);
-        let sum = below.map(|(cell, count)| middle_of(cell) * count).sum();
+        let buckets = self.buckets.iter().enumerate();
+        let below = buckets.take_while(|(bucket, _)| middle_of(*bucket) <= micros);
+        let sum = below.map(|(bucket, count)| middle_of(bucket) * count).sum();
         (self.at_most(micros), sum)
     }
 
     /// The durations that were counted after the `earlier` snapshot.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
-        let pairs = self.cells.iter().zip(&earlier.cells);
+        let pairs = self.buckets.iter().zip(&earlier.buckets);
         Self {
-            cells: pairs.map(|(now, then)| now.saturating_sub(*then)).collect(),
+            buckets: pairs.map(|(now, then)| now.saturating_sub(*then)).collect(),
         }
     }
 
     /// Adds the counts of `other`.
     pub fn add(&mut self, other: &Self) {
-        self.cells
+        self.buckets
             .iter_mut()
-            .zip(&other.cells)
+            .zip(&other.buckets)
             .for_each(|(sum, count)| *sum += count);
     }
 
@@ -140,10 +140,10 @@ impl Percentiles {
     pub fn get(&self, per_mille: u64) -> u64 {
         let wanted = (self.count() * per_mille).div_ceil(1000).max(1);
         let mut seen = 0;
-        for (cell, count) in self.cells.iter().enumerate() {
+        for (bucket, count) in self.buckets.iter().enumerate() {
             seen += count;
             if seen >= wanted {
-                return middle_of(cell);
+                return middle_of(bucket);
             }
         }
         0
@@ -151,20 +151,20 @@ impl Percentiles {
 }
 
 #[inline]
-fn cell_of(micros: u64) -> usize {
+fn bucket_of(micros: u64) -> usize {
     if micros < 4 {
         return micros as usize;
     }
     let power = micros.ilog2() as usize;
     let quarter = (micros >> (power - 2)) & 3;
-    ((power - 1) * 4 + quarter as usize).min(CELLS - 1)
+    ((power - 1) * 4 + quarter as usize).min(BUCKETS - 1)
 }
 
-fn middle_of(cell: usize) -> u64 {
-    if cell < 8 {
-        return cell as u64;
+fn middle_of(bucket: usize) -> u64 {
+    if bucket < 8 {
+        return bucket as u64;
     }
-    let (power, quarter) = (cell / 4 + 1, (cell % 4) as u64);
+    let (power, quarter) = (bucket / 4 + 1, (bucket % 4) as u64);
     let width = 1_u64 << (power - 2);
     (4 + quarter) * width + width / 2
 }
@@ -174,17 +174,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_is_at_most_an_eighth_off() {
+    fn a_bucket_is_at_most_an_eighth_off() {
         for micros in (0..10_000)
             .chain((14..28).flat_map(|power| [(1 << power) - 1, 1 << power, (1 << power) + 12_345]))
         {
-            let middle = middle_of(cell_of(micros));
+            let middle = middle_of(bucket_of(micros));
             assert!(
                 middle.abs_diff(micros) * 8 <= micros.max(1),
                 "{micros} is told as {middle}"
             );
         }
-        assert_eq!(cell_of(u64::MAX), CELLS - 1);
+        assert_eq!(bucket_of(u64::MAX), BUCKETS - 1);
     }
 
     #[test]

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_config::origin::Origin;
+use quorumsql_config::workload::Class;
 use quorumsql_io::{Endpoint, Link};
 use quorumsql_types::{HostgroupId, ServerAddress};
 use rustls::ProtocolVersion;
 
-const MAX_TEXT: usize = 2048;
+use super::recent::excerpt;
 
 /// Truncates a text for display in a statistics table.
 pub fn shown(text: &[u8]) -> String {
-    String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
+    excerpt(text)
 }
 
 /// The TLS version of a connection; empty for plain text.
@@ -33,7 +34,7 @@ pub struct SessionSummary {
     /// The hostgroup that the session uses or waits for.
     pub hostgroup: Option<HostgroupId>,
     /// The workload class of the statement that is running on a server.
-    pub running: Option<quorumsql_config::workload::Class>,
+    pub running: Option<Class>,
     /// A transaction is open.
     pub in_transaction: bool,
     /// Session state pins the session to its server connection.
@@ -77,7 +78,7 @@ pub struct SessionRow {
     pub statement: Option<String>,
     /// The reasons why the session keeps its connection, as ProxySQL's status bits.
     pub status_flags: Option<u32>,
-    /// The same reasons by name, each with the digest of the statement that caused it.
+    /// The reasons for pinning by name, each with the digest of the statement that caused it.
     pub pins: Vec<(&'static str, u64)>,
 }
 

@@ -14,7 +14,7 @@ use quorumsql_config::Protocol;
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::sql::StatementClass;
 
-use super::{QueryEvent, WorkerLogs, admits};
+use super::{QueryEvent, WorkerLogs, within_rate};
 use crate::stats::commands;
 
 pub use traceparent::TraceParent;
@@ -61,7 +61,7 @@ pub struct SpanSink {
 }
 
 /// The data that is kept for a running statement that may get a span.
-pub(super) struct Candidate {
+pub(super) struct SpanCandidate {
     parent: Option<TraceParent>,
     /// If `false`, the statement gets a span only if it turns out to be slow.
     is_sampled: bool,
@@ -107,12 +107,12 @@ impl WorkerLogs {
         &self,
         sql: &[u8],
         has_password: impl FnOnce() -> bool,
-    ) -> Option<Rc<Candidate>> {
+    ) -> Option<Rc<SpanCandidate>> {
         let settings = &self.shared.spans.get()?.settings;
         let parent = TraceParent::find(sql);
         let is_sampled = settings.samples(parent, self.random.draw());
         (is_sampled || settings.keeps_slow && parent.is_none()).then(|| {
-            Rc::new(Candidate {
+            Rc::new(SpanCandidate {
                 parent,
                 is_sampled,
                 text: sql[..sql.len().min(MAX_TEXT)].into(),
@@ -125,7 +125,7 @@ impl WorkerLogs {
     pub(super) fn export_span(
         &self,
         (protocol, class): (Protocol, StatementClass),
-        candidate: &Candidate,
+        candidate: &SpanCandidate,
         is_slow: bool,
         event: impl FnOnce() -> QueryEvent,
     ) {
@@ -134,7 +134,7 @@ impl WorkerLogs {
             return;
         };
         let second = micros() / 1_000_000;
-        if !admits(&sink.rate, second, sink.settings.max_per_second) {
+        if !within_rate(&sink.rate, second, sink.settings.max_per_second) {
             return self.cells.protocol(protocol).over_span_rate.add(1);
         }
         self.cells.protocol(protocol).spanned.add(1);

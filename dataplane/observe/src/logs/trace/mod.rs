@@ -63,6 +63,12 @@ enum PlannedState {
     Taken,
 }
 
+impl Default for SessionLog {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl SessionLog {
     /// Creates the state for a client that has just connected.
     pub fn new() -> Self {

@@ -13,8 +13,8 @@ use quorumsql_wire::sql::StatementClass;
 use super::stopwatch::Reading;
 use crate::logs::WorkerLogs;
 use crate::logs::event::{EventError, EventKind, QueryEvent, unix_micros};
-use crate::logs::spans::Candidate;
-use crate::logs::tail::Ended;
+use crate::logs::spans::SpanCandidate;
+use crate::logs::tail::FinishedStatement;
 use crate::statement::KnownStatement;
 use crate::stats::digests::RowCounts;
 
@@ -57,7 +57,7 @@ pub struct Statement {
     pub id: Option<u32>,
     parameters: Option<Rc<str>>,
     /// `None` if the statement gets no span.
-    span: Option<Rc<Candidate>>,
+    span: Option<Rc<SpanCandidate>>,
 }
 
 impl Statement {
@@ -198,10 +198,10 @@ impl Execution {
         }
         let has_failed = self.error.is_some();
         if settings.errors && has_failed || settings.warnings && self.warnings > 0 {
-            logs.log_trouble(protocol, self.warnings, || self.event(now, false));
+            logs.log_error_or_warnings(protocol, self.warnings, || self.event(now, false));
         }
         if statement.is_tailed && (has_failed || self.kind() != EventKind::Prepare) {
-            let ended = Ended {
+            let ended = FinishedStatement {
                 protocol,
                 origin: &statement.origin,
                 hostgroup: self.server.as_ref().map(|(hostgroup, _)| *hostgroup),
