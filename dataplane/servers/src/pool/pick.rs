@@ -28,20 +28,12 @@ pub fn pick(count: usize, weight: impl Fn(usize) -> u32, random: u64) -> Option<
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_config::{HostgroupId, ServerAddress};
-
     use super::*;
+    use crate::testing::server;
 
     #[test]
     fn only_online_servers_with_weight_are_candidates() {
-        let server = Server::new(
-            HostgroupId(1),
-            ServerAddress {
-                host: "db".into(),
-                port: 3306,
-            },
-            10,
-        );
+        let server = server(1, "db", 10);
         assert!(!is_candidate(&Server {
             weight: 0,
             ..server.clone()

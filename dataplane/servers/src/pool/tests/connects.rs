@@ -6,8 +6,7 @@ use super::*;
 fn an_unknown_hostgroup_is_waited_for_until_a_server_appears() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[]));
-        let script = Arc::default();
-        let mut user = User::new(&workers, 0, "u", &script);
+        let mut user = User::new(&workers, 0, "u");
         let mut waiting = user.acquire(1);
         waits(&mut waiting);
         workers.swap(config(2, &[server(1, "a", 1)]));
@@ -19,11 +18,11 @@ fn an_unknown_hostgroup_is_waited_for_until_a_server_appears() {
 #[test]
 fn a_refused_login_is_told_at_once_and_never_shuns() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 5);
+        let mut user = User::new(&workers, 0, "u");
         for _ in 0..20 {
-            script
+            workers
+                .script
                 .answers
                 .lock()
                 .push_back(Answer::Refuse(Fault::Client));
@@ -42,13 +41,13 @@ fn a_refused_login_is_told_at_once_and_never_shuns() {
 #[test]
 fn a_server_that_is_coming_up_is_waited_for_and_not_shunned() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        script
+        let workers = Workers::with_limit(1, 5);
+        workers
+            .script
             .answers
             .lock()
             .extend((0..12).map(|_| Answer::Refuse(Fault::Starting)));
-        let mut user = User::new(&workers, 0, "u", &script);
+        let mut user = User::new(&workers, 0, "u");
         let mut waiting = user.acquire(1);
         for attempt in 1..=12 {
             waits(&mut waiting);
@@ -68,10 +67,13 @@ fn a_server_that_is_coming_up_is_waited_for_and_not_shunned() {
 #[test]
 fn failures_of_the_only_server_are_waited_out() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        script.answers.lock().extend((0..10).map(|_| Answer::Fail));
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 5);
+        workers
+            .script
+            .answers
+            .lock()
+            .extend((0..10).map(|_| Answer::Fail));
+        let mut user = User::new(&workers, 0, "u");
         let mut waiting = user.acquire(1);
         // The only server is not shunned; the statement waits for its back-off.
         waits(&mut waiting);
@@ -79,13 +81,7 @@ fn failures_of_the_only_server_are_waited_out() {
         assert_eq!(row(&workers, 0).status, ServerStatus::Online);
         drop(waiting);
         assert_eq!(counts(&workers, 0), (0, 0, 0));
-        let held = workers.contexts[0]
-            .candidates()
-            .of(Protocol::Mysql, HostgroupId(1))[0]
-            .row
-            .slots
-            .held();
-        assert_eq!(held, 0);
+        assert_eq!(workers.first_row().slots.held(), 0);
     });
 }
 
@@ -95,9 +91,13 @@ fn outside_a_domain_connect_retries_end_the_wait() {
         let mut state = config(1, &[server(1, "a", 5)]);
         let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
         Arc::make_mut(&mut mysql.variables).connect_retries_on_failure = 2;
-        let (workers, script) = (Workers::new(1, state), Arc::<Script>::default());
-        script.answers.lock().extend((0..3).map(|_| Answer::Fail));
-        let error = ready(&mut User::new(&workers, 0, "u", &script).acquire(1))
+        let workers = Workers::new(1, state);
+        workers
+            .script
+            .answers
+            .lock()
+            .extend((0..3).map(|_| Answer::Fail));
+        let error = ready(&mut User::new(&workers, 0, "u").acquire(1))
             .err()
             .unwrap();
         assert_eq!(
@@ -111,13 +111,13 @@ fn outside_a_domain_connect_retries_end_the_wait() {
 fn a_full_server_is_waited_for_and_not_shunned() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5), server(1, "b", 5)]));
-        let script: Arc<Script> = Arc::default();
-        script
+        workers
+            .script
             .answers
             .lock()
             .extend((0..20).map(|_| Answer::Refuse(Fault::Full)));
-        let mut user = User::new(&workers, 0, "u", &script);
-        while script.answers.lock().len() > 1 {
+        let mut user = User::new(&workers, 0, "u");
+        while workers.script.answers.lock().len() > 1 {
             waits(&mut user.acquire(1));
         }
         assert_eq!(
@@ -130,10 +130,9 @@ fn a_full_server_is_waited_for_and_not_shunned() {
 #[test]
 fn a_login_at_a_server_that_is_taken_out_is_not_waited_for() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        script.answers.lock().push_back(Answer::Hang);
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 5);
+        workers.script.answers.lock().push_back(Answer::Hang);
+        let mut user = User::new(&workers, 0, "u");
         let mut waiting = user.acquire(1);
         waits(&mut waiting);
         workers.swap(config(1, &[server(1, "b", 5)]));
@@ -145,10 +144,9 @@ fn a_login_at_a_server_that_is_taken_out_is_not_waited_for() {
 #[test]
 fn one_attempt_has_its_own_deadline() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        script.answers.lock().push_back(Answer::Hang);
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 5);
+        workers.script.answers.lock().push_back(Answer::Hang);
+        let mut user = User::new(&workers, 0, "u");
         let mut waiting = user.acquire(1);
         waits(&mut waiting);
         workers.advance(31);

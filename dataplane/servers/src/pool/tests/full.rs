@@ -40,10 +40,10 @@ impl Outcome {
 /// order, so the first ones get all connections.
 fn play(workers: usize, limit: u32, clients: &[Client], haste: usize) -> Outcome {
     block_on(async {
-        let workers = Workers::new(workers, config(1, &[server(1, "a", limit)]));
-        let (script, snapshot) = (Arc::default(), workers.contexts[0].config());
+        let workers = Workers::with_limit(workers, limit);
+        let snapshot = workers.contexts[0].config();
         let user = |(name, flavour, worker): &Client| {
-            let mut user = User::new(&workers, *worker, &name.to_string(), &script);
+            let mut user = User::new(&workers, *worker, &name.to_string());
             user.login.flavour = *flavour;
             user
         };

@@ -5,11 +5,10 @@ use super::*;
 #[test]
 fn a_closed_idle_connection_is_not_given_out() {
     block_on(async {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 5);
+        let mut user = User::new(&workers, 0, "u");
         user.take(1).release();
-        script.opened.lock().clear();
+        workers.script.opened.lock().clear();
         // The driver notices the closed socket only when it polls.
         while counts(&workers, 0).1 == 1 {
             next_turn().await;
@@ -30,12 +29,8 @@ fn a_server_out_of_service_loses_its_connections() {
             ServerStatus::Shunned,
             ServerStatus::Unreachable,
         ] {
-            let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-            let script: Arc<Script> = Arc::default();
-            let mut users: Vec<User> = (0..3)
-                .map(|_| User::new(&workers, 0, "u", &script))
-                .collect();
-            let [one, two, three] = users.get_disjoint_mut([0, 1, 2]).unwrap();
+            let workers = Workers::with_limit(1, 5);
+            let [one, two, three] = &mut users(&workers);
             let (held, returned) = (one.take(1), two.take(1));
             returned.release();
             let session = Rc::clone(&one.session);
@@ -67,9 +62,8 @@ fn a_server_out_of_service_loses_its_connections() {
 #[test]
 fn a_removed_server_disappears_when_its_connections_have() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Arc<Script> = Arc::default();
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 5);
+        let mut user = User::new(&workers, 0, "u");
         let held = user.take(1);
         workers.swap(config(2, &[]));
         assert_eq!(row(&workers, 0).status, ServerStatus::OfflineHard);
@@ -83,8 +77,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
     with_runtime(|| {
         for (from, to, cut) in [(20, 10, false), (10, 20, true), (30, 20, false)] {
             let workers = Workers::new(1, config(1, &[server(from, "a", 5)]));
-            let script: Arc<Script> = Arc::default();
-            let mut user = User::new(&workers, 0, "u", &script);
+            let mut user = User::new(&workers, 0, "u");
             let held = user.take(from);
             let session = Rc::clone(&user.session);
             let mut moved = config(1, &[server(to, "a", 5)]);
@@ -105,11 +98,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
 fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 1), server(2, "a", 1)]));
-        let script: Arc<Script> = Arc::default();
-        let mut users: Vec<User> = (0..2)
-            .map(|_| User::new(&workers, 0, "u", &script))
-            .collect();
-        let [one, two] = users.get_disjoint_mut([0, 1]).unwrap();
+        let [one, two] = &mut users(&workers);
         one.take(1).release();
         let held = one.take(2);
         assert_eq!((held.number, held.hostgroup()), (0, HostgroupId(2)));
@@ -124,11 +113,8 @@ fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
 #[test]
 fn surplus_and_old_idle_connections_are_closed() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 20)]));
-        let script: Arc<Script> = Arc::default();
-        let mut users: Vec<User> = (0..5)
-            .map(|_| User::new(&workers, 0, "u", &script))
-            .collect();
+        let workers = Workers::with_limit(1, 20);
+        let mut users = users::<5>(&workers);
         let held: Vec<_> = users.iter_mut().map(|user| user.take(1)).collect();
         held.into_iter().for_each(PooledConnection::release);
         workers.advance(10);
@@ -145,10 +131,7 @@ fn old_connections_end_one_by_one() {
         let mysql = &mut Arc::make_mut(&mut aging.config).mysql;
         Arc::make_mut(mysql).variables = Arc::default();
         let workers = Workers::new(1, aging);
-        let script: Arc<Script> = Arc::default();
-        let mut users: Vec<User> = (0..40)
-            .map(|_| User::new(&workers, 0, "u", &script))
-            .collect();
+        let mut users = users::<40>(&workers);
         let held: Vec<_> = users.iter_mut().map(|user| user.take(1)).collect();
         held.into_iter().for_each(PooledConnection::release);
         workers.advance(440);
@@ -164,13 +147,12 @@ fn old_connections_end_one_by_one() {
 fn what_is_idle_for_long_must_answer_a_ping() {
     block_on(async {
         for (answer, kept) in [("pong", 1), ("what?", 0)] {
-            let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-            let script: Arc<Script> = Arc::default();
-            let mut user = User::new(&workers, 0, "u", &script);
+            let workers = Workers::with_limit(1, 5);
+            let mut user = User::new(&workers, 0, "u");
             user.take(1).release();
             workers.advance(1210);
             assert_eq!(counts(&workers, 0), (1, 0, 1));
-            let mut server = script.opened.lock().pop().unwrap();
+            let mut server = workers.script.opened.lock().pop().unwrap();
             let mut ping = [0; 16];
             while server.read(&mut ping).is_err() {
                 next_turn().await;
@@ -188,13 +170,12 @@ fn what_is_idle_for_long_must_answer_a_ping() {
 #[test]
 fn a_worker_that_ends_leaves_no_slot_taken() {
     with_runtime(|| {
-        let mut workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
-        User::new(&workers, 0, "u", &script).take(1).release();
+        let mut workers = Workers::with_limit(2, 1);
+        User::new(&workers, 0, "u").take(1).release();
         assert_eq!(counts(&workers, 0), (0, 1, 1));
         drop(workers.contexts.remove(0));
         assert_eq!(counts(&workers, 0), (0, 0, 1));
-        assert_eq!(User::new(&workers, 0, "u", &script).take(1).number, 1);
+        assert_eq!(User::new(&workers, 0, "u").take(1).number, 1);
     });
 }
 
@@ -205,9 +186,7 @@ fn a_connection_that_nobody_uses_ends() {
         let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
         Arc::make_mut(&mut mysql.variables).ping_interval_server = Duration::ZERO;
         let workers = Workers::new(1, state);
-        let script: Arc<Script> = Arc::default();
-        let [mut anna, mut bert] =
-            ["anna", "bert"].map(|name| User::new(&workers, 0, name, &script));
+        let [mut anna, mut bert] = ["anna", "bert"].map(|name| User::new(&workers, 0, name));
         for user in [&mut anna, &mut bert] {
             user.take(1).release();
         }
@@ -224,22 +203,20 @@ fn a_connection_that_nobody_uses_ends() {
 
 #[test]
 fn a_server_is_shown_to_be_back_though_nobody_has_asked_for_it() {
-    with_runtime(see_it_come_back);
-}
-
-fn see_it_come_back() {
-    let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-    let _pool = User::new(&workers, 0, "u", &Arc::default()).pool;
-    let refuses = Variables {
-        connect_retries_on_failure: 0,
-        ..Variables::default()
-    };
-    let a_minute_ago = Instant::now() - Duration::from_secs(60);
-    workers.contexts[0].candidates().all(Protocol::Mysql)[0]
-        .row
-        .health
-        .on_failure(a_minute_ago, &refuses, false);
-    assert_eq!(row(&workers, 0).status, ServerStatus::Shunned);
-    workers.advance(10);
-    assert_eq!(row(&workers, 0).status, ServerStatus::Online);
+    with_runtime(|| {
+        let workers = Workers::with_limit(1, 5);
+        let _pool = User::new(&workers, 0, "u").pool;
+        let refuses = Variables {
+            connect_retries_on_failure: 0,
+            ..Variables::default()
+        };
+        let a_minute_ago = Instant::now() - Duration::from_secs(60);
+        workers
+            .first_row()
+            .health
+            .on_failure(a_minute_ago, &refuses, false);
+        assert_eq!(row(&workers, 0).status, ServerStatus::Shunned);
+        workers.advance(10);
+        assert_eq!(row(&workers, 0).status, ServerStatus::Online);
+    });
 }

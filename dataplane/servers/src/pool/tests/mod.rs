@@ -10,8 +10,7 @@ mod workers;
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::io;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -20,8 +19,9 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorumsql_config::{HostgroupId, ReplicationPair, ServerStatus, Variables};
-use quorumsql_config::{Placement, RuntimeState};
+use quorumsql_config::{
+    HostgroupId, Placement, ReplicationPair, RuntimeState, ServerStatus, Variables,
+};
 use quorumsql_observe::stats::PoolRow;
 
 use super::*;
@@ -167,7 +167,7 @@ type Acquired = Result<PooledConnection<Fake>, AcquireError>;
 type Acquiring<'a> = Pin<Box<dyn Future<Output = Acquired> + 'a>>;
 
 impl User {
-    fn new(workers: &Workers, worker: usize, name: &str, script: &Arc<Script>) -> Self {
+    fn new(workers: &Workers, worker: usize, name: &str) -> Self {
         let ctx = Rc::clone(&workers.contexts[worker]);
         let session = ctx.open_session();
         let key = PoolKey::new(KeyParts {
@@ -180,7 +180,7 @@ impl User {
             session,
             key,
             login: Login {
-                script: Arc::clone(script),
+                script: Arc::clone(&workers.script),
                 flavour: 0,
             },
         }
@@ -207,6 +207,11 @@ impl User {
     fn take(&mut self, hostgroup: u32) -> PooledConnection<Fake> {
         ready(&mut self.acquire(hostgroup)).unwrap()
     }
+}
+
+/// Creates `N` sessions of the same user on the first worker.
+fn users<const N: usize>(workers: &Workers) -> [User; N] {
+    [(); N].map(|()| User::new(workers, 0, "u"))
 }
 
 fn ready(future: &mut Acquiring<'_>) -> Acquired {
@@ -238,9 +243,8 @@ fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
 #[test]
 fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 10)]));
-        let script = Arc::default();
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 10);
+        let mut user = User::new(&workers, 0, "u");
         let first = user.take(1);
         assert_eq!((first.number, counts(&workers, 0)), (0, (1, 0, 1)));
         assert_eq!(
@@ -260,10 +264,9 @@ fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
 #[test]
 fn most_used_at_a_time_is_no_more_than_the_limit() {
     with_runtime(|| {
-        let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
+        let workers = Workers::with_limit(2, 1);
         for worker in [0, 1] {
-            drop(User::new(&workers, worker, "u", &script).take(1));
+            drop(User::new(&workers, worker, "u").take(1));
         }
         assert_eq!(
             row(&workers, 0).max_used,
@@ -280,17 +283,11 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
         .for_each(|steps| {
             block_on(async {
                 const MAX: u32 = 2;
-                let workers = Workers::new(2, config(1, &[server(1, "a", MAX)]));
-                let script: Arc<Script> = Arc::default();
+                let workers = Workers::with_limit(2, MAX);
                 let mut users: Vec<User> = (0..6)
-                    .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }, &script))
+                    .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }))
                     .collect();
-                let row = Arc::clone(
-                    &workers.contexts[0]
-                        .candidates()
-                        .of(Protocol::Mysql, HostgroupId(1))[0]
-                        .row,
-                );
+                let row = workers.first_row();
                 let mut states: Vec<(Option<Acquiring<'_>>, Option<PooledConnection<Fake>>)> =
                     users
                         .iter_mut()

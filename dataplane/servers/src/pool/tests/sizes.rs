@@ -1,6 +1,6 @@
 //! `min_pool_size`, the reserve pool, and pauses.
 
-use quorumsql_config::{HostgroupAttributes, Paused, RuntimeState};
+use quorumsql_config::{HostgroupAttributes, Paused};
 
 use super::*;
 
@@ -43,9 +43,9 @@ async fn sweep(workers: &Workers) {
 #[test]
 fn a_minimum_is_filled_within_the_limit_and_outlasts_the_surplus() {
     block_on(async {
-        let (workers, script) = (Workers::new(2, with_minimum(9)), Arc::default());
+        let workers = Workers::new(2, with_minimum(9));
         for worker in [0, 1] {
-            User::new(&workers, worker, "u", &script).take(1).release();
+            User::new(&workers, worker, "u").take(1).release();
         }
         sweep(&workers).await;
         assert_eq!(counts(&workers, 0), (0, 4, 4));
@@ -59,12 +59,13 @@ fn a_minimum_is_filled_within_the_limit_and_outlasts_the_surplus() {
 #[test]
 fn a_minimum_rests_during_a_pause_and_ends_with_a_refused_login() {
     block_on(async {
-        let (workers, script) = (Workers::new(1, with_minimum(2)), Arc::<Script>::default());
-        User::new(&workers, 0, "u", &script).take(1).release();
+        let workers = Workers::new(1, with_minimum(2));
+        User::new(&workers, 0, "u").take(1).release();
         workers.swap(paused(with_minimum(2)));
         sweep(&workers).await;
         assert_eq!(counts(&workers, 0), (0, 0, 1));
-        script
+        workers
+            .script
             .answers
             .lock()
             .push_back(Answer::Refuse(Fault::Client));
@@ -85,8 +86,8 @@ fn the_reserve_is_for_those_who_have_waited_and_goes_when_idle() {
             free_connections_pct: Some(100),
             ..HostgroupAttributes::default()
         };
-        let (workers, script) = (Workers::new(1, with(1, attributes)), Arc::default());
-        let [mut one, mut two, mut three] = [(); 3].map(|()| User::new(&workers, 0, "u", &script));
+        let workers = Workers::new(1, with(1, attributes));
+        let [mut one, mut two, mut three] = users(&workers);
         let _held = one.take(1);
         let (mut second, mut third) = (two.acquire(1), three.acquire(1));
         for ticks in [0, 9, 2] {
@@ -110,8 +111,8 @@ fn the_reserve_is_for_those_who_have_waited_and_goes_when_idle() {
 fn nobody_fails_or_is_served_during_a_pause() {
     with_runtime(|| {
         let state = || config(1, &[server(1, "a", 1)]);
-        let (workers, script) = (Workers::new(1, state()), Arc::default());
-        let [mut one, mut two] = [(); 2].map(|()| User::new(&workers, 0, "u", &script));
+        let workers = Workers::new(1, state());
+        let [mut one, mut two] = users(&workers);
         let held = one.take(1);
         let mut queued = two.acquire(1);
         waits(&mut queued);

@@ -5,12 +5,8 @@ use super::*;
 #[test]
 fn at_the_limit_waiters_are_served_in_their_order() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
-        let mut users: Vec<User> = (0..3)
-            .map(|_| User::new(&workers, 0, "u", &script))
-            .collect();
-        let [one, two, three] = users.get_disjoint_mut([0, 1, 2]).unwrap();
+        let workers = Workers::with_limit(1, 1);
+        let [one, two, three] = &mut users(&workers);
         let first = one.take(1);
         let (mut second, mut third) = (two.acquire(1), three.acquire(1));
         waits(&mut second);
@@ -34,10 +30,9 @@ fn at_the_limit_waiters_are_served_in_their_order() {
 #[test]
 fn an_idle_connection_of_another_user_makes_room() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
-        let mut anna = User::new(&workers, 0, "anna", &script);
-        let mut bert = User::new(&workers, 0, "bert", &script);
+        let workers = Workers::with_limit(1, 1);
+        let mut anna = User::new(&workers, 0, "anna");
+        let mut bert = User::new(&workers, 0, "bert");
         anna.take(1).release();
         let held = bert.take(1);
         assert_eq!((held.number, counts(&workers, 0)), (1, (1, 0, 2)));
@@ -52,10 +47,9 @@ fn an_idle_connection_of_another_user_makes_room() {
 #[test]
 fn a_connection_moves_to_a_waiter_of_another_worker() {
     block_on(async {
-        let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
-        let mut here = User::new(&workers, 0, "u", &script);
-        let mut there = User::new(&workers, 1, "u", &script);
+        let workers = Workers::with_limit(2, 1);
+        let mut here = User::new(&workers, 0, "u");
+        let mut there = User::new(&workers, 1, "u");
         let held = here.take(1);
         let mut waiting = there.acquire(1);
         waits(&mut waiting);
@@ -68,7 +62,9 @@ fn a_connection_moves_to_a_waiter_of_another_worker() {
         let mut waiting = here.acquire(1);
         waits(&mut waiting);
         workers.deliver();
-        script.opened.lock()[0].write_all(b"on its way").unwrap();
+        workers.script.opened.lock()[0]
+            .write_all(b"on its way")
+            .unwrap();
         let mut moved = ready(&mut waiting).unwrap();
         assert_eq!(&moved.link().recv().await.unwrap()[..], b"on its way");
     });
@@ -77,29 +73,27 @@ fn a_connection_moves_to_a_waiter_of_another_worker() {
 #[test]
 fn an_idle_connection_is_not_closed_while_another_worker_has_one_that_fits() {
     with_runtime(|| {
-        let workers = Workers::new(2, config(1, &[server(1, "a", 2)]));
-        let script = Arc::default();
-        User::new(&workers, 0, "anna", &script).take(1).release();
-        User::new(&workers, 1, "bert", &script).take(1).release();
+        let workers = Workers::with_limit(2, 2);
+        User::new(&workers, 0, "anna").take(1).release();
+        User::new(&workers, 1, "bert").take(1).release();
         workers.advance(5);
-        let mut bert = User::new(&workers, 0, "bert", &script);
+        let mut bert = User::new(&workers, 0, "bert");
         let mut waiting = bert.acquire(1);
         waits(&mut waiting);
         workers.deliver();
         let held = ready(&mut waiting).unwrap();
         assert_eq!((held.number, counts(&workers, 0)), (1, (1, 1, 2)));
         // No worker has a connection for bert's second client, and anna's is cold, so it is closed.
-        assert_eq!(User::new(&workers, 0, "bert", &script).take(1).number, 2);
+        assert_eq!(User::new(&workers, 0, "bert").take(1).number, 2);
     });
 }
 
 #[test]
 fn a_pinned_connection_is_waited_for_once() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 2)]));
-        let script = Arc::default();
+        let workers = Workers::with_limit(1, 2);
         let [mut pinned, mut anna, mut bert] =
-            ["anna", "anna", "bert"].map(|name| User::new(&workers, 0, name, &script));
+            ["anna", "anna", "bert"].map(|name| User::new(&workers, 0, name));
         let _pinned = pinned.take(1);
         bert.take(1).release();
         let mut waiting = anna.acquire(1);
@@ -115,9 +109,8 @@ fn a_pinned_connection_is_waited_for_once() {
 #[test]
 fn who_cannot_use_its_connection_keeps_its_turn() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
-        let [mut one, mut two] = [(); 2].map(|()| User::new(&workers, 0, "u", &script));
+        let workers = Workers::with_limit(1, 1);
+        let [mut one, mut two] = users(&workers);
         let unfit = one.take(1);
         let mut waiting = two.acquire(1);
         waits(&mut waiting);
@@ -134,12 +127,8 @@ fn who_cannot_use_its_connection_keeps_its_turn() {
 fn what_a_waiter_was_given_when_it_gave_up_goes_to_the_next() {
     with_runtime(|| {
         for given in ["slot", "connection"] {
-            let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-            let script = Arc::default();
-            let mut users: Vec<User> = (0..3)
-                .map(|_| User::new(&workers, 0, "u", &script))
-                .collect();
-            let [one, two, three] = users.get_disjoint_mut([0, 1, 2]).unwrap();
+            let workers = Workers::with_limit(1, 1);
+            let [one, two, three] = &mut users(&workers);
             let held = one.take(1);
             let (mut second, mut third) = (two.acquire(1), three.acquire(1));
             waits(&mut second);
@@ -162,11 +151,10 @@ fn what_a_waiter_was_given_when_it_gave_up_goes_to_the_next() {
 #[test]
 fn a_wait_ends_by_deadline_signal_or_the_clients_end() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
-        let mut holder = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 1);
+        let mut holder = User::new(&workers, 0, "u");
         let _held = holder.take(1);
-        let mut late = User::new(&workers, 0, "u", &script);
+        let mut late = User::new(&workers, 0, "u");
         let mut waiting = late.acquire(1);
         waits(&mut waiting);
         workers.advance(100);
@@ -180,20 +168,11 @@ fn a_wait_ends_by_deadline_signal_or_the_clients_end() {
         );
         assert_eq!(error.cause(), "1 connections of a:1 are in use");
 
-        let mut gone = User::new(&workers, 0, "u", &script);
+        let mut gone = User::new(&workers, 0, "u");
         let mut waiting = gone.acquire(1);
         waits(&mut waiting);
-        assert!(row_has_waiters(&workers));
+        assert!(workers.first_row().slots.has_waiters());
         drop(waiting);
-        assert!(!row_has_waiters(&workers));
+        assert!(!workers.first_row().slots.has_waiters());
     });
-}
-
-fn row_has_waiters(workers: &Workers) -> bool {
-    workers.contexts[0]
-        .candidates()
-        .of(Protocol::Mysql, HostgroupId(1))[0]
-        .row
-        .slots
-        .has_waiters()
 }

@@ -6,15 +6,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use quorumsql_config::RuntimeState;
+use quorumsql_config::{Protocol, RuntimeState};
 
-use super::Fake;
-use crate::pool::{Pool, ServerRows, Upkeep, WorkerResources};
+use super::{Fake, Script};
+use crate::pool::{Pool, ServerRow, ServerRows, Upkeep, WorkerResources};
+use crate::testing::{config, server};
 
 pub(super) struct Workers {
     pub(super) contexts: Vec<Rc<Worker>>,
     pub(super) rows: Arc<ServerRows>,
     state: Arc<ArcSwap<RuntimeState>>,
+    pub(super) script: Arc<Script>,
 }
 
 pub(super) struct Worker {
@@ -57,7 +59,17 @@ impl Workers {
             contexts: (0..count).map(worker).collect(),
             rows,
             state,
+            script: Arc::default(),
         }
+    }
+
+    /// Creates `count` workers with the single server "a" in hostgroup 1.
+    pub(super) fn with_limit(count: usize, max_connections: u32) -> Self {
+        Self::new(count, config(1, &[server(1, "a", max_connections)]))
+    }
+
+    pub(super) fn first_row(&self) -> Arc<ServerRow> {
+        Arc::clone(&self.contexts[0].candidates().all(Protocol::Mysql)[0].row)
     }
 
     /// Applies and publishes a new runtime state.
