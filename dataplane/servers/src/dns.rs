@@ -15,12 +15,12 @@ use quorumsql_config::{ServerAddress, Variables};
 use quorumsql_io::{ChunkPool, Link, connect};
 
 /// Lookup interval for a name whose addresses accept no connection: the server may have moved.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// With the cache disabled, an address counts as removed from its name only after it has been
 /// missing from all answers for this long. Every connection then does its own lookup, and DNS
 /// answers may rotate.
-const ABSENCE: Duration = Duration::from_secs(10);
+const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
 /// A flag shared by the connections to one IP address. It is set when the server's host name no
 /// longer resolves to that address.
@@ -106,9 +106,9 @@ impl NameCache {
             )
             .await?;
         // Set before the attempt, because a timeout drops this future.
-        self.doubt(server, true);
+        self.set_in_doubt(server, true);
         let link = connect::connect_to(&addresses, keepalive, chunks).await?;
-        self.doubt(server, false);
+        self.set_in_doubt(server, false);
         Ok(link)
     }
 
@@ -133,7 +133,7 @@ impl NameCache {
             {
                 Some(entry)
                     if now - entry.asked < *refresh
-                        && (!entry.in_doubt || now - entry.asked < RETRY) =>
+                        && (!entry.in_doubt || now - entry.asked < RETRY_INTERVAL) =>
                 {
                     return Ok(entry.addresses.clone());
                 }
@@ -144,8 +144,11 @@ impl NameCache {
                 None => None,
             }
         };
-        let keep = |found: &Vec<SocketAddr>| self.keep(server, found, now);
-        lookup.await.inspect(keep).or_else(|error| old.ok_or(error))
+        let store = |found: &Vec<SocketAddr>| self.store_lookup(server, found, now);
+        lookup
+            .await
+            .inspect(store)
+            .or_else(|error| old.ok_or(error))
     }
 
     /// Refreshes a name that is due, without opening a connection. If `urgent`, a lookup is due
@@ -155,7 +158,7 @@ impl NameCache {
         {
             let names = &mut *self.0.lock();
             let pause = if urgent || names.refresh.is_zero() {
-                RETRY
+                RETRY_INTERVAL
             } else {
                 names.refresh
             };
@@ -166,12 +169,12 @@ impl NameCache {
             }
         }
         if let Ok(found) = connect::addresses(&server.host, server.port).await {
-            self.keep(server, &found, now);
+            self.store_lookup(server, &found, now);
         }
     }
 
     /// Caches the result of a lookup that began at `now`, and updates the name's watches.
-    fn keep(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
+    fn store_lookup(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
         let names = &mut *self.0.lock();
         let entry = CachedName {
             addresses: found.to_vec(),
@@ -189,7 +192,7 @@ impl NameCache {
             if is_found {
                 *seen = now;
             }
-            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= ABSENCE);
+            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= REMOVAL_DELAY);
             if !watch.0.swap(has_left, Ordering::Relaxed) && has_left {
                 tracing::info!(%server, %address, "the name no longer has this address; its connections end");
             }
@@ -216,7 +219,7 @@ impl NameCache {
         self.0.lock().has_left(server, address)
     }
 
-    fn doubt(&self, server: &ServerAddress, in_doubt: bool) {
+    fn set_in_doubt(&self, server: &ServerAddress, in_doubt: bool) {
         if let Some(entry) = self.0.lock().entries.get_mut(server) {
             entry.in_doubt = in_doubt;
         }
@@ -231,13 +234,11 @@ fn is_name(server: &ServerAddress) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::server;
 
     #[test]
     fn connections_learn_that_their_address_has_left_the_name() {
-        let server = ServerAddress {
-            host: "db".into(),
-            port: 1,
-        };
+        let server = server(1, "db", 1).address;
         let address = |last: u8| SocketAddr::from(([127, 0, 0, last], 1));
         // Each case: the time in seconds, the lookup's result, and whether address 1 has left.
         let cached: &[(u64, &[u8], bool)] =
@@ -253,7 +254,7 @@ mod tests {
             let watch = cache.watch_address(&server, address(1).ip(), start);
             for (second, found, has_left) in lookups {
                 let found: Vec<_> = found.iter().copied().map(address).collect();
-                cache.keep(&server, &found, start + Duration::from_secs(*second));
+                cache.store_lookup(&server, &found, start + Duration::from_secs(*second));
                 assert_eq!(watch.has_left(), *has_left, "{refresh} {second}");
             }
         }
@@ -263,10 +264,7 @@ mod tests {
     async fn a_name_is_looked_up_when_it_is_due_and_outlives_its_resolver_for_the_ttl() {
         let (cache, server, start) = (
             NameCache::default(),
-            ServerAddress {
-                host: "db".into(),
-                port: 1,
-            },
+            server(1, "db", 1).address,
             Instant::now(),
         );
         // Addresses are told apart by their ports.
@@ -292,7 +290,7 @@ mod tests {
             (360, false, None, Some(3)),
             (361, false, None, None),
         ] {
-            cache.doubt(&server, in_doubt);
+            cache.set_in_doubt(&server, in_doubt);
             assert_eq!(ask(second, resolver).await, expected, "second {second}");
         }
         cache.configure(&Variables {

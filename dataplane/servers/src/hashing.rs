@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turn, oneshot};
 
 /// Number of per-caller queues at which the unused ones are dropped.
-const MANY: usize = 1000;
+const MAX_CALLERS: usize = 1000;
 
 /// A fair queue that hashes one password at a time.
 ///
@@ -19,7 +19,7 @@ const MANY: usize = 1000;
 pub struct Hashing {
     turn: Arc<Turn<()>>,
     /// A lock for each caller, so that only one of its requests at a time waits for `turn`.
-    askers: Mutex<HashMap<Box<str>, Arc<Turn<()>>>>,
+    callers: Mutex<HashMap<Box<str>, Arc<Turn<()>>>>,
 }
 
 impl Hashing {
@@ -29,27 +29,27 @@ impl Hashing {
     /// Works on any runtime. Dropping the future gives up the place in the queue.
     pub async fn run<T: Send + 'static>(
         &self,
-        asker: &str,
+        caller: &str,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let own = {
-            let mut askers = self.askers.lock();
-            if askers.len() >= MANY {
-                askers.retain(|_, own| Arc::strong_count(own) > 1);
+            let mut callers = self.callers.lock();
+            if callers.len() >= MAX_CALLERS {
+                callers.retain(|_, own| Arc::strong_count(own) > 1);
             }
-            Arc::clone(askers.entry(asker.into()).or_default())
+            Arc::clone(callers.entry(caller.into()).or_default())
         };
         let _own = own.lock().await;
         let turn = Arc::clone(&self.turn).lock_owned().await;
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let hashing = move || {
             // The send fails if the caller has stopped waiting.
-            let _ = tell.send(work());
+            let _ = sender.send(work());
             drop(turn);
         };
         if let Err(error) = thread::Builder::new().name("hashing".into()).spawn(hashing) {
             tracing::error!(%error, "no thread for the passwords of clients and servers: a login fails");
         }
-        told.await.ok()
+        receiver.await.ok()
     }
 }

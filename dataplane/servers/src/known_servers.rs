@@ -67,7 +67,7 @@ impl Fingerprint {
 
     /// The fingerprint of a PEM public key as MySQL servers send it, or `None` if it is malformed.
     #[must_use]
-    pub fn of_key(pem: &[u8]) -> Option<Self> {
+    pub(crate) fn of_key(pem: &[u8]) -> Option<Self> {
         let end = pem
             .iter()
             .rposition(|byte| *byte != 0)

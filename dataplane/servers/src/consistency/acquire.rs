@@ -6,7 +6,7 @@ use std::rc::Rc;
 use quorumsql_config::{HostgroupId, Protocol, ReplicationPair};
 use quorumsql_io::TICK;
 
-use super::{ReaderChoice, Readers, outlook};
+use super::{ReaderChoice, Readers};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection};
 
@@ -94,9 +94,9 @@ impl Readers {
             self.wait_for_reader(D::PROTOCOL, pair, read.since).await;
         }
         let is_ready = || {
-            let outlook = || outlook(self.worker.candidates().of(D::PROTOCOL, reader), read.since);
+            let choice = || self.check_readers(D::PROTOCOL, reader, read.since);
             let has_server = read.fallback.is_none() || self.worker.has_server(D::PROTOCOL, reader);
-            has_server && (read.since == 0 || matches!(outlook(), ReaderChoice::Ready(_)))
+            has_server && (read.since == 0 || matches!(choice(), ReaderChoice::Ready(_)))
         };
         let none_left = async {
             while is_ready() {
@@ -134,8 +134,8 @@ impl Readers {
             loop {
                 // Subscribe before checking, so that no progress in between is missed.
                 let progress = domain.progress.notified();
-                let outlook = outlook(self.worker.candidates().of(protocol, pair.reader), since);
-                if !matches!(outlook, ReaderChoice::Awaited(_)) {
+                let choice = self.check_readers(protocol, pair.reader, since);
+                if !matches!(choice, ReaderChoice::Awaited(_)) {
                     return;
                 }
                 progress.await;

@@ -14,20 +14,20 @@ const LONGEST_WAIT: u64 = 50_000;
 const PAUSE: (u64, u64) = (1_000, 250_000);
 /// Most samples in a backlog. When it is full the newest sample is replaced, so that a lagging
 /// reader can still reach the oldest.
-const LIMIT: usize = 256;
+const MAX_SAMPLES: usize = 256;
 
 /// The positions that the writers had committed at one time.
 #[derive(Clone, Debug)]
-pub(super) struct Mark {
+pub(super) struct WriterSample {
     /// The time just before the writers were queried.
     pub(super) time: u64,
     /// One position for each writer.
     pub(super) positions: Rc<[Position]>,
 }
 
-impl Mark {
+impl WriterSample {
     /// Whether `reader` has applied all these positions; `None` if they cannot be compared.
-    fn is_in(&self, reader: &Position) -> Option<bool> {
+    fn is_applied_by(&self, reader: &Position) -> Option<bool> {
         let mut writers = self.positions.iter();
         writers.try_fold(true, |all, writer| Some(reader.contains(writer)? && all))
     }
@@ -35,7 +35,7 @@ impl Mark {
 
 /// The result of comparing a reader's position with its backlog.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Standing {
+pub(super) struct ReaderStatus {
     /// The reader has applied everything that the writer had committed at this time; 0 if nothing
     /// new is known.
     pub(super) applied: u64,
@@ -47,14 +47,14 @@ pub(super) struct Standing {
 
 /// The writer samples that one reader has yet to reach, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(VecDeque<Mark>);
+pub(super) struct Backlog(VecDeque<WriterSample>);
 
 impl Backlog {
-    pub(super) fn push(&mut self, mark: Mark) {
-        if self.0.len() >= LIMIT {
+    pub(super) fn push(&mut self, sample: WriterSample) {
+        if self.0.len() >= MAX_SAMPLES {
             self.0.pop_back();
         }
-        self.0.push_back(mark);
+        self.0.push_back(sample);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -63,31 +63,37 @@ impl Backlog {
 
     /// Whether a reader at this position has reached all samples.
     pub(super) fn is_met_by(&self, reader: &Position) -> bool {
-        self.0.back().and_then(|mark| mark.is_in(reader)) == Some(true)
+        self.0
+            .back()
+            .and_then(|sample| sample.is_applied_by(reader))
+            == Some(true)
     }
 
     /// Whether the newest sample has a position for every writer. If not, polling the reader is
     /// useless.
     pub(super) fn has_positions(&self) -> bool {
-        let is_whole = |mark: &Mark| !mark.positions.contains(&Position::Absent);
+        let is_whole = |sample: &WriterSample| !sample.positions.contains(&Position::Absent);
         self.0.back().is_some_and(is_whole)
     }
 
     /// Drops the samples that a reader at this position has reached, and reports how current it is.
-    pub(super) fn settle(&mut self, reader: &Position, now: u64) -> Standing {
+    pub(super) fn settle(&mut self, reader: &Position, now: u64) -> ReaderStatus {
         let is_assumed = self
             .0
             .back()
-            .is_some_and(|mark| mark.is_in(reader).is_none());
+            .is_some_and(|sample| sample.is_applied_by(reader).is_none());
         let applied = if is_assumed {
             now.saturating_sub(ASSUMED_LAG)
         } else {
-            let newest = self.0.iter().rfind(|mark| mark.is_in(reader) == Some(true));
-            newest.map_or(0, |mark| mark.time)
+            let newest = self
+                .0
+                .iter()
+                .rfind(|sample| sample.is_applied_by(reader) == Some(true));
+            newest.map_or(0, |sample| sample.time)
         };
-        self.0.retain(|mark| mark.time > applied);
-        let is_old = |mark: &Mark| now.saturating_sub(mark.time) >= LONGEST_WAIT;
-        Standing {
+        self.0.retain(|sample| sample.time > applied);
+        let is_old = |sample: &WriterSample| now.saturating_sub(sample.time) >= LONGEST_WAIT;
+        ReaderStatus {
             applied,
             is_late: is_assumed || self.0.front().is_some_and(is_old),
             is_assumed,
@@ -97,7 +103,7 @@ impl Backlog {
     /// The time until the next poll of the reader. It is short while the newest sample is young,
     /// because a read may be waiting for the answer.
     pub(super) fn pause(&self, now: u64) -> u64 {
-        let age = |mark: &Mark| now.saturating_sub(mark.time);
+        let age = |sample: &WriterSample| now.saturating_sub(sample.time);
         self.0.back().map_or(0, age).clamp(PAUSE.0, PAUSE.1)
     }
 }
@@ -115,22 +121,22 @@ mod tests {
         }
     }
 
-    fn mark(time: u64, positions: &[Position]) -> Mark {
-        Mark {
+    fn sample(time: u64, positions: &[Position]) -> WriterSample {
+        WriterSample {
             time: START + time,
             positions: positions.into(),
         }
     }
 
     #[test]
-    fn a_reader_has_applied_the_time_of_the_newest_mark_that_it_has() {
+    fn a_reader_has_applied_the_time_of_the_newest_sample_that_it_has() {
         let mut backlog = Backlog::default();
         for (time, lsn) in [(1, 10), (2, 20), (3, 30)] {
-            backlog.push(mark(time, &[at(lsn)]));
+            backlog.push(sample(time, &[at(lsn)]));
         }
         let mut settle = |lsn, now| {
-            let standing = backlog.settle(&at(lsn), START + now);
-            (standing.applied, standing.is_late)
+            let status = backlog.settle(&at(lsn), START + now);
+            (status.applied, status.is_late)
         };
         assert_eq!(settle(9, 4), (0, false));
         assert_eq!(settle(29, 5), (START + 2, false));
@@ -146,14 +152,14 @@ mod tests {
     #[test]
     fn every_writer_counts() {
         let mut backlog = Backlog::default();
-        backlog.push(mark(1, &[at(10), at(12)]));
+        backlog.push(sample(1, &[at(10), at(12)]));
         assert!(!backlog.is_met_by(&at(11)) && backlog.is_met_by(&at(12)));
     }
 
     #[test]
     fn without_positions_time_decides() {
         let mut backlog = Backlog::default();
-        backlog.push(mark(0, &[Position::Absent]));
+        backlog.push(sample(0, &[Position::Absent]));
         assert!(!backlog.has_positions());
         let early = backlog.settle(&Position::Absent, START + ASSUMED_LAG - 1);
         assert!(early.applied < START && early.is_late && !backlog.is_empty());
@@ -164,8 +170,8 @@ mod tests {
     #[test]
     fn a_full_backlog_keeps_its_oldest_and_its_newest() {
         let mut backlog = Backlog::default();
-        (1..=1000).for_each(|step| backlog.push(mark(step, &[at(step)])));
-        assert_eq!(backlog.0.len(), LIMIT);
+        (1..=1000).for_each(|step| backlog.push(sample(step, &[at(step)])));
+        assert_eq!(backlog.0.len(), MAX_SAMPLES);
         assert_eq!(backlog.settle(&at(5), START).applied, START + 5);
         assert_eq!(backlog.settle(&at(1000), START).applied, START + 1000);
     }

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_config::{
-    HostgroupId, ProbeAccount, Protocol, ReplicationPair, RuntimeState, Server, ServerStatus,
+    HostgroupId, ProbeAccount, Protocol, ReadConsistency, ReplicationPair, RuntimeState, Server,
+    ServerStatus,
 };
 use quorumsql_io::ticker::micros;
 use tokio::sync::{Notify, watch};
@@ -61,7 +62,7 @@ pub(super) struct Domain {
     /// Notified when the status of a reader is updated.
     pub(super) progress: Notify,
     /// Becomes `true` when the domain is replaced, which ends its watcher tasks.
-    pub(super) is_over: watch::Sender<bool>,
+    pub(super) is_replaced: watch::Sender<bool>,
 }
 
 /// The servers that the watcher queries for one domain, and the account that it uses.
@@ -134,7 +135,7 @@ impl Domains {
         }
         for former in before.iter() {
             if !all.iter().any(|domain| Arc::ptr_eq(domain, former)) {
-                former.is_over.send_replace(true);
+                former.is_replaced.send_replace(true);
             }
         }
         // A row's progress is valid only for the writer hostgroup against which it was measured.
@@ -159,7 +160,7 @@ impl Domains {
     /// `pair.writer`, so that their positions are compared. Requests a survey if one is due.
     pub fn is_followed(&self, protocol: Protocol, pair: ReplicationPair) -> bool {
         let has_both = |domain: &Arc<Domain>| {
-            domain.is(protocol, pair.writer) && domain.members.followers.contains(&pair.reader)
+            domain.serves(protocol, pair.writer) && domain.members.followers.contains(&pair.reader)
         };
         self.demand_survey(protocol, false);
         self.all.load().iter().any(has_both)
@@ -182,7 +183,7 @@ impl Domains {
 
     pub(super) fn find(&self, protocol: Protocol, writer: HostgroupId) -> Option<Arc<Domain>> {
         let all = self.all.load();
-        let found = all.iter().find(|domain| domain.is(protocol, writer));
+        let found = all.iter().find(|domain| domain.serves(protocol, writer));
         found.cloned()
     }
 
@@ -190,7 +191,7 @@ impl Domains {
     /// urgency after a query writes to shared memory.
     pub(super) fn demand(&self, protocol: Protocol, writer: HostgroupId, demand: Demand) {
         let all = self.all.load();
-        if let Some(domain) = all.iter().find(|domain| domain.is(protocol, writer))
+        if let Some(domain) = all.iter().find(|domain| domain.serves(protocol, writer))
             && !domain.has_demand(demand)
         {
             domain.demand.fetch_max(demand as u8, Ordering::SeqCst);
@@ -289,8 +290,8 @@ impl Domain {
             }
         }
         // Start with a demand, because sessions may have written before the follower was known.
-        let is_wanted = !followers.is_empty()
-            && side.variables.read_consistency != super::ReadConsistency::Eventual;
+        let is_wanted =
+            !followers.is_empty() && side.variables.read_consistency != ReadConsistency::Eventual;
         Self {
             members: Members {
                 followers,
@@ -304,12 +305,12 @@ impl Domain {
             demand: AtomicU8::new(if is_wanted { Demand::Soon as u8 } else { 0 }),
             demanded: Notify::new(),
             progress: Notify::new(),
-            is_over: watch::Sender::new(false),
+            is_replaced: watch::Sender::new(false),
         }
     }
 
     /// Whether `hostgroup` is this domain's writer hostgroup or one of its followers.
-    fn is(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
+    fn serves(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool {
         let own = &self.members;
         own.protocol == protocol
             && (own.hostgroup == hostgroup || own.followers.contains(&hostgroup))

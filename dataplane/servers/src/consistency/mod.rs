@@ -29,13 +29,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorumsql_config::ReadConsistency;
-use quorumsql_config::{Protocol, ProtocolConfig, ReplicationPair};
+use quorumsql_config::{HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair};
 use quorumsql_io::ticker::micros;
 
-use crate::pool::ServerRow;
 use crate::pool::snapshot::Candidate;
-use crate::pool::{Progress, WorkerResources};
+use crate::pool::{Progress, ServerRow, WorkerResources};
 use domains::Demand;
 
 pub use acquire::ReadRoute;
@@ -120,7 +118,7 @@ impl Readers {
     ) -> ReaderChoice {
         let is_strong = level == ReadConsistency::Strong;
         let domains = &*self.domains;
-        match outlook(self.worker.candidates().of(protocol, pair.reader), since) {
+        match self.check_readers(protocol, pair.reader, since) {
             ready @ ReaderChoice::Ready(_) => {
                 if is_strong {
                     // Keep the positions fresh, or reads that allow some lag stop finding a reader.
@@ -152,8 +150,8 @@ impl Readers {
     /// Whether a server of `pair.reader` has applied all commits up to `since`. If none has, the
     /// watcher is asked for newer positions.
     pub fn has_caught_up(&self, protocol: Protocol, pair: ReplicationPair, since: u64) -> bool {
-        let is_ready = outlook(self.worker.candidates().of(protocol, pair.reader), since)
-            == ReaderChoice::Ready(since);
+        let is_ready =
+            self.check_readers(protocol, pair.reader, since) == ReaderChoice::Ready(since);
         if !is_ready {
             self.domains.demand(protocol, pair.writer, Demand::Soon);
         }
@@ -168,29 +166,36 @@ impl Readers {
             stats.session_reads_on_writer.add(1);
         }
     }
-}
 
-/// Whether one of `readers` can serve a read that must see all commits up to `since`, at once or
-/// after a wait. The writer counts as a reader only if there is no other; otherwise it would take
-/// every read that has to wait.
-fn outlook(readers: &[Candidate], since: u64) -> ReaderChoice {
-    let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
-    for reader in readers.iter().filter(|reader| reader.takes_work()) {
-        let progress = &reader.row.progress;
-        if progress.has(Progress::WRITER) {
-            has_writer = true;
-        } else if progress.has(since) {
-            return ReaderChoice::Ready(since);
-        } else {
-            has_replica = true;
-            has_prompt |= !progress.is_late.load(Ordering::Relaxed);
+    /// Whether a server of `hostgroup` can serve a read that must see all commits up to `since`, at
+    /// once or after a wait. The writer counts as a reader only if there is no other; otherwise it
+    /// would take every read that has to wait.
+    fn check_readers(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        since: u64,
+    ) -> ReaderChoice {
+        let candidates = self.worker.candidates();
+        let readers = candidates.of(protocol, hostgroup);
+        let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
+        for reader in readers.iter().filter(|reader| reader.takes_work()) {
+            let progress = &reader.row.progress;
+            if progress.has(Progress::WRITER) {
+                has_writer = true;
+            } else if progress.has(since) {
+                return ReaderChoice::Ready(since);
+            } else {
+                has_replica = true;
+                has_prompt |= !progress.is_late.load(Ordering::Relaxed);
+            }
         }
-    }
-    if has_prompt {
-        ReaderChoice::Awaited(since)
-    } else if has_writer && !has_replica {
-        ReaderChoice::Ready(since)
-    } else {
-        ReaderChoice::Writer
+        if has_prompt {
+            ReaderChoice::Awaited(since)
+        } else if has_writer && !has_replica {
+            ReaderChoice::Ready(since)
+        } else {
+            ReaderChoice::Writer
+        }
     }
 }

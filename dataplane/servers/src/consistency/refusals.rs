@@ -10,10 +10,10 @@ use quorumsql_io::ticker::micros;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Most refusals that are remembered. One more clears them all, and they are learned again.
-const LIMIT: usize = 4096;
+const MAX_REFUSALS: usize = 4096;
 /// How long an account is treated as serializable, in microseconds. The entry expires because the
 /// account's default isolation level may change.
-const ACCOUNT_TIME: u64 = 60_000_000;
+const ACCOUNT_TTL: u64 = 60_000_000;
 
 /// The statements and accounts that replicas have rejected, for one protocol. All workers share it.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl Refusals {
 
     /// Records that a reader has rejected the isolation level of the origin's account.
     pub fn add_account(&self, origin: &Origin) {
-        self.add(account_key(origin), micros() + ACCOUNT_TIME);
+        self.add(account_key(origin), micros() + ACCOUNT_TTL);
     }
 
     fn has(&self, key: u64) -> bool {
@@ -56,7 +56,7 @@ impl Refusals {
     fn add(&self, key: u64, until: u64) {
         self.until.rcu(|known| {
             let mut known = HashMap::clone(known);
-            if known.len() >= LIMIT {
+            if known.len() >= MAX_REFUSALS {
                 known.clear();
             }
             known.insert(key, until);
@@ -96,7 +96,7 @@ mod tests {
         assert!(refusals.has_statement(&bob, 7) && !refusals.has_statement(&bob, 8));
         assert!(refusals.has_account(&ann) && !refusals.has_account(&bob));
         assert!(!refusals.has_statement(&elsewhere, 7) && !refusals.has_account(&elsewhere));
-        let full: HashMap<u64, u64> = (0..).zip([u64::MAX; LIMIT]).collect();
+        let full: HashMap<u64, u64> = (0..).zip([u64::MAX; MAX_REFUSALS]).collect();
         refusals.until.store(full.into());
         refusals.add_statement(&ann, 9);
         assert!(refusals.has_statement(&ann, 9));

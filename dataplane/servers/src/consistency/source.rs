@@ -13,7 +13,7 @@ use crate::pool::{ConnectError, DatabaseUse, Fault, Gate};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
 
 /// Timeout for one query, including the login.
-const LIMIT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait before querying a server again that has no position, in microseconds.
 const ABSENT_TIME: u64 = 10_000_000;
 
@@ -46,7 +46,7 @@ pub(super) enum Role {
 
 /// The kind of server, which determines the query and the format of the position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+enum ServerKind {
     Mariadb,
     Mysql,
     Galera,
@@ -60,7 +60,7 @@ pub(super) struct PositionSource {
     pub(super) server: ProbedServer,
     account: Option<Arc<ProbeAccount>>,
     role: Role,
-    open: Option<(ProbeConnection, Kind)>,
+    open: Option<(ProbeConnection, ServerKind)>,
     absent_until: u64,
     commits: LastCommits,
 }
@@ -115,9 +115,9 @@ impl PositionSource {
             self.close();
             return Err(std::io::Error::other("the monitor's database is paused").into());
         }
-        let asked = timeout(LIMIT, self.ask_on_any_connection()).await;
+        let asked = timeout(QUERY_TIMEOUT, self.ask_on_any_connection()).await;
         let position = match asked.unwrap_or(Err(ConnectError::Timeout)) {
-            Err(error) if is_lasting(&error) => {
+            Err(error) if is_permanent(&error) => {
                 tracing::debug!(server = %self.server.address, %error, "no position");
                 Position::Absent
             }
@@ -142,14 +142,14 @@ impl PositionSource {
         self.ask_on(open).await
     }
 
-    async fn connect(&mut self) -> Result<(ProbeConnection, Kind), ConnectError> {
+    async fn connect(&mut self) -> Result<(ProbeConnection, ServerKind), ConnectError> {
         let disabled = || ConnectError::Unusable("the monitor is disabled".into());
         let account = self.account.as_ref().ok_or_else(disabled)?;
         let mut connection = self.connector.connect(&self.server, account).await?;
         connection.uses.push(self.gate.enter(&account.database));
         self.commits = LastCommits::default();
         if self.server.protocol == Protocol::Pgsql {
-            return Ok((connection, Kind::Pgsql));
+            return Ok((connection, ServerKind::Pgsql));
         }
         let kind = if galera(&connection.query(GALERA).await?) != Position::Absent {
             let setup = match self.role {
@@ -157,11 +157,11 @@ impl PositionSource {
                 Role::Reader => GALERA_READER_SETUP,
             };
             connection.query(setup).await?;
-            Kind::Galera
+            ServerKind::Galera
         } else if connection.is_mariadb() {
-            Kind::Mariadb
+            ServerKind::Mariadb
         } else {
-            Kind::Mysql
+            ServerKind::Mysql
         };
         Ok((connection, kind))
     }
@@ -169,26 +169,26 @@ impl PositionSource {
     /// Runs the position query, and keeps the connection if the query succeeds.
     async fn ask_on(
         &mut self,
-        (mut connection, kind): (ProbeConnection, Kind),
+        (mut connection, kind): (ProbeConnection, ServerKind),
     ) -> Result<Position, ConnectError> {
         let sql = match (kind, self.role) {
-            (Kind::Mariadb, Role::Writer) => MARIADB_WRITER,
-            (Kind::Mariadb, Role::Reader) => MARIADB_READER,
-            (Kind::Mysql, _) => MYSQL,
-            (Kind::Galera, _) => GALERA,
-            (Kind::Pgsql, Role::Writer) => PGSQL_WRITER,
-            (Kind::Pgsql, Role::Reader) => PGSQL_READER,
+            (ServerKind::Mariadb, Role::Writer) => MARIADB_WRITER,
+            (ServerKind::Mariadb, Role::Reader) => MARIADB_READER,
+            (ServerKind::Mysql, _) => MYSQL,
+            (ServerKind::Galera, _) => GALERA,
+            (ServerKind::Pgsql, Role::Writer) => PGSQL_WRITER,
+            (ServerKind::Pgsql, Role::Reader) => PGSQL_READER,
         };
         let asked = micros();
         let answer = connection.query(sql).await?;
         self.open = Some((connection, kind));
         let gtids = || value(&answer, "gtids").filter(|_| value(&answer, "is_on") == Some("1"));
         let position = match (kind, self.role) {
-            (Kind::Mariadb, _) => gtids().map(Position::gtid_list),
-            (Kind::Mysql, _) => gtids().map(Position::gtid_set),
-            (Kind::Galera, _) => Some(galera(&answer)),
-            (Kind::Pgsql, Role::Writer) => self.commits.position(&answer, asked, micros()),
-            (Kind::Pgsql, Role::Reader) => standby(&answer),
+            (ServerKind::Mariadb, _) => gtids().map(Position::gtid_list),
+            (ServerKind::Mysql, _) => gtids().map(Position::gtid_set),
+            (ServerKind::Galera, _) => Some(galera(&answer)),
+            (ServerKind::Pgsql, Role::Writer) => self.commits.position(&answer, asked, micros()),
+            (ServerKind::Pgsql, Role::Reader) => standby(&answer),
         };
         Ok(position.unwrap_or(Position::Absent))
     }
@@ -196,7 +196,7 @@ impl PositionSource {
 
 /// Whether retrying is useless: the account cannot log in, or the server does not support or permit
 /// the query.
-fn is_lasting(error: &ConnectError) -> bool {
+fn is_permanent(error: &ConnectError) -> bool {
     const UNKNOWN_VARIABLE: u16 = 1193;
     match error {
         ConnectError::Server { error, fault } if error.code == 0 => {

@@ -15,19 +15,19 @@ use crate::pool::{ConnectError, ServerRows};
 use crate::probe::{Identity, ProbeConnector, ProbedServer};
 
 /// Timeout for one server's answer, including the login.
-const LIMIT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Minimum interval between two queries to a server, in microseconds.
 pub(super) const INTERVAL: u64 = 10_000_000;
 
 /// The result of the last survey of one server.
 #[derive(Clone, Debug)]
-pub(super) struct Surveyed {
+pub(super) struct SurveyResult {
     pub(super) time: u64,
     /// `None` if the query failed.
     pub(super) identity: Option<Identity>,
 }
 
-pub(super) type Survey = HashMap<ServerAddress, Surveyed>;
+pub(super) type Survey = HashMap<ServerAddress, SurveyResult>;
 
 pub(super) async fn run(
     (domains, rows): (Arc<Domains>, Arc<ServerRows>),
@@ -48,7 +48,7 @@ pub(super) async fn run(
                 continue;
             }
             let asking = async { connector.connect(&server, account).await?.identify().await };
-            let answer = timeout(LIMIT, Box::pin(asking)).await;
+            let answer = timeout(QUERY_TIMEOUT, Box::pin(asking)).await;
             let answer = answer.unwrap_or(Err(ConnectError::Timeout));
             if let Err(error) = &answer
                 && last.is_none_or(|last| last.identity.is_some())
@@ -60,7 +60,7 @@ pub(super) async fn run(
             }
             survey.insert(
                 address,
-                Surveyed {
+                SurveyResult {
                     time,
                     identity: answer.ok(),
                 },

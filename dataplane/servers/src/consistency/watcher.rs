@@ -17,7 +17,7 @@ use quorumsql_io::ticker::micros;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::backlog::{Backlog, Mark, Standing};
+use super::backlog::{Backlog, ReaderStatus, WriterSample};
 use super::domains::{Demand, Domain, Domains};
 use super::position::Position;
 use super::source::{PositionSource, Role};
@@ -33,7 +33,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// A connection is closed after this time without a query.
 const IDLE_TIME: Duration = Duration::from_secs(30);
 /// How long a reader's last position may be reused without a new query, in microseconds.
-const ANSWER_TIME: u64 = 1_000_000;
+const MAX_POSITION_AGE: u64 = 1_000_000;
 
 /// Owns the thread that polls servers for their replication positions. Dropping it ends the thread.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ struct ReaderWatch {
     row: Arc<ServerRow>,
     backlog: RefCell<Backlog>,
     /// Notified when a sample is added to the backlog.
-    marked: Notify,
+    sampled: Notify,
 }
 
 impl PositionWatcher {
@@ -102,7 +102,7 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &Serv
         let reader = Rc::new(ReaderWatch {
             row: Arc::clone(row),
             backlog: RefCell::default(),
-            marked: Notify::new(),
+            sampled: Notify::new(),
         });
         readers.push(Rc::clone(&reader));
         let source = source(server, Role::Reader);
@@ -115,11 +115,11 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &Serv
 
 /// Runs `task` until the domain is replaced.
 fn spawn_for(domain: &Domain, task: impl Future<Output = ()> + 'static) {
-    let mut is_over = domain.is_over.subscribe();
+    let mut is_replaced = domain.is_replaced.subscribe();
     driver::spawn(async move {
         tokio::select! {
             biased;
-            _ = is_over.wait_for(|is_over| *is_over) => {}
+            _ = is_replaced.wait_for(|is_replaced| *is_replaced) => {}
             () = task => {}
         }
     });
@@ -143,13 +143,16 @@ async fn watch_writers(
             continue;
         };
         // A sample taken before a failover was known says nothing about the new writer.
-        if *domain.is_over.borrow() {
+        if *domain.is_replaced.borrow() {
             return;
         }
         for reader in &readers {
             let positions = Rc::clone(&positions);
-            reader.backlog.borrow_mut().push(Mark { time, positions });
-            reader.marked.notify_one();
+            reader
+                .backlog
+                .borrow_mut()
+                .push(WriterSample { time, positions });
+            reader.sampled.notify_one();
         }
         let _is_urgent = timeout(INTERVAL, domain.demanded(Demand::Now)).await;
     }
@@ -185,7 +188,7 @@ async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: 
     let (mut log, mut was_assumed) = (FailureLog::default(), false);
     loop {
         while reader.backlog.borrow().is_empty() {
-            idle_until(std::slice::from_mut(&mut source), reader.marked.notified()).await;
+            idle_until(std::slice::from_mut(&mut source), reader.sampled.notified()).await;
         }
         if reader.must_ask(&position, answered) {
             match source.ask().await {
@@ -199,16 +202,16 @@ async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: 
                 }
             }
         }
-        let standing = reader.backlog.borrow_mut().settle(&position, micros());
-        reader.publish(&domain, standing);
-        if standing.is_assumed && !was_assumed {
+        let status = reader.backlog.borrow_mut().settle(&position, micros());
+        reader.publish(&domain, status);
+        if status.is_assumed && !was_assumed {
             warn_of_assumed_lag(&domain, &source.server);
         }
-        was_assumed = standing.is_assumed;
+        was_assumed = status.is_assumed;
         if !reader.backlog.borrow().is_empty() {
             let pause = Duration::from_micros(reader.backlog.borrow().pause(micros()));
-            let marked = timeout(pause, reader.marked.notified());
-            let _is_marked = idle_until(std::slice::from_mut(&mut source), marked).await;
+            let sampled = timeout(pause, reader.sampled.notified());
+            let _is_sampled = idle_until(std::slice::from_mut(&mut source), sampled).await;
         }
     }
 }
@@ -217,21 +220,19 @@ impl ReaderWatch {
     /// Whether a new query could prove more than `position`, which was read at the time `answered`.
     fn must_ask(&self, position: &Position, answered: u64) -> bool {
         let backlog = self.backlog.borrow();
-        let is_enough = micros() - answered < ANSWER_TIME && backlog.is_met_by(position);
+        let is_enough = micros() - answered < MAX_POSITION_AGE && backlog.is_met_by(position);
         backlog.has_positions() && !is_enough
     }
 
-    fn publish(&self, domain: &Domain, standing: Standing) {
+    fn publish(&self, domain: &Domain, status: ReaderStatus) {
         let progress = &self.row.progress;
-        if !standing.is_assumed {
-            progress
-                .proven
-                .fetch_max(standing.applied, Ordering::Release);
+        if !status.is_assumed {
+            progress.proven.fetch_max(status.applied, Ordering::Release);
         }
         progress
             .applied
-            .fetch_max(standing.applied, Ordering::Release);
-        progress.is_late.store(standing.is_late, Ordering::Relaxed);
+            .fetch_max(status.applied, Ordering::Release);
+        progress.is_late.store(status.is_late, Ordering::Relaxed);
         domain.progress.notify_waiters();
     }
 

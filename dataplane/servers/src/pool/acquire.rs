@@ -44,7 +44,7 @@ pub struct ConnectionRequest<'a, D: Dialect> {
 
 /// Longest pause, in ticks (one second), between two attempts at a server that is starting or full.
 /// The pause begins at one tick and grows by one with each attempt.
-const PATIENCE: u64 = 10;
+const MAX_RETRY_TICKS: u64 = 10;
 
 /// The result of one attempt to get a connection from a hostgroup without waiting.
 pub(super) enum Offer<D: Dialect> {
@@ -166,7 +166,7 @@ impl<D: Dialect> Pool<D> {
             Err(AcquireError::Timeout {
                 hostgroup: request.hostgroup,
                 waited: started.elapsed(),
-                cause: self.present_cause(request.hostgroup, cause.borrow().to_string()),
+                cause: self.timeout_cause(request.hostgroup, cause.borrow().to_string()),
             })
         };
         Ok(PooledConnection::new(
@@ -203,7 +203,7 @@ impl<D: Dialect> Pool<D> {
         mut next: Option<Offer<D>>,
         cause: &RefCell<Cause>,
     ) -> Result<Option<Box<ServerConnection<D>>>, AcquireError> {
-        let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
+        let (ticker, mut failures, mut retry_ticks) = (self.worker.ticker(), 0, 0);
         let mut avoided = Vec::from_iter(request.avoid);
         let enter = |phase| request.log.inspect(|log| log.enter(phase));
         loop {
@@ -268,14 +268,14 @@ impl<D: Dialect> Pool<D> {
                             && (error.fault() == Fault::Client
                                 || failures > side.variables.connect_retries_on_failure)
                         {
-                            return Err(give_up(error, request.hostgroup, cause));
+                            return Err(acquire_error(error, request.hostgroup, cause));
                         }
-                        patience = if error.fault() == Fault::Server {
+                        retry_ticks = if error.fault() == Fault::Server {
                             0
                         } else {
-                            (patience + 1).min(PATIENCE)
+                            (retry_ticks + 1).min(MAX_RETRY_TICKS)
                         };
-                        pause = patience;
+                        pause = retry_ticks;
                         if !side.variables.connect_retries_delay.is_zero() {
                             driver::sleep(side.variables.connect_retries_delay).await;
                         }
@@ -292,7 +292,7 @@ impl<D: Dialect> Pool<D> {
                 }
                 Offer::Nothing => {
                     if matches!(*cause.borrow(), Cause::Unknown) {
-                        *cause.borrow_mut() = Cause::Text(describe(
+                        *cause.borrow_mut() = Cause::Text(describe_servers(
                             self.worker.candidates().of(D::PROTOCOL, request.hostgroup),
                         ));
                     }
@@ -434,8 +434,8 @@ impl<D: Dialect> Pool<D> {
         config: &Snapshot,
     ) -> Option<Offer<D>> {
         let cells = self.worker.row_cells(row);
-        let is_cold =
-            cells.free.get() > 0 && cells.free.get() + cells.used.get() < self.share(row, config);
+        let is_cold = cells.free.get() > 0
+            && cells.free.get() + cells.used.get() < self.idle_quota(row, config);
         Some(Offer::Slot(
             is_cold.then(|| Slot::take(row))??,
             Arc::clone(server),
@@ -510,7 +510,7 @@ impl<D: Dialect> Pool<D> {
 
 /// Explains why a hostgroup has no usable server: the status of the first few, each with the
 /// monitor's error or else the last connect error.
-pub(super) fn describe(candidates: &[Candidate]) -> String {
+pub(super) fn describe_servers(candidates: &[Candidate]) -> String {
     const NAMED: usize = 4;
     let lack = if candidates.iter().any(Candidate::is_open) {
         "takes connections"
@@ -538,7 +538,11 @@ pub(super) fn describe(candidates: &[Candidate]) -> String {
     text
 }
 
-fn give_up(error: ConnectError, hostgroup: HostgroupId, cause: &RefCell<Cause>) -> AcquireError {
+fn acquire_error(
+    error: ConnectError,
+    hostgroup: HostgroupId,
+    cause: &RefCell<Cause>,
+) -> AcquireError {
     match error {
         ConnectError::Server { error, .. } => AcquireError::Refused(error),
         _ => AcquireError::Failed {

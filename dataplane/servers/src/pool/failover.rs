@@ -5,7 +5,7 @@ use quorumsql_config::{HostgroupId, Server};
 use quorumsql_io::TICK;
 use quorumsql_wire::sql::{StatementClass, Transaction};
 
-use super::acquire::describe;
+use super::acquire::describe_servers;
 use super::connection::PooledConnection;
 use super::handover::Handover;
 use super::row::ServerRow;
@@ -47,13 +47,13 @@ impl<D: Dialect> Pool<D> {
     /// The cause to report for a timeout. If a failover alert leaves the hostgroup without a
     /// server, that is the cause; otherwise it is `last`, the last obstacle that the request met.
     #[cold]
-    pub(super) fn present_cause(&self, hostgroup: HostgroupId, last: String) -> String {
+    pub(super) fn timeout_cause(&self, hostgroup: HostgroupId, last: String) -> String {
         let candidates = self.worker.candidates();
         let candidates = candidates.of(D::PROTOCOL, hostgroup);
         match self.worker.rows.holds.lock().get(&(D::PROTOCOL, hostgroup)) {
             Some(alert) if !candidates.iter().any(Candidate::is_open) => format!(
                 "writes are held by the alert {alert}, see SHOW FAILOVER STATUS; {}",
-                describe(candidates)
+                describe_servers(candidates)
             ),
             _ => last,
         }

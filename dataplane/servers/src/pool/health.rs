@@ -93,11 +93,11 @@ impl Health {
     pub(crate) fn on_answer(&self, dialled: Instant) {
         let mut failures = self.failures.lock();
         if failures.last.is_some_and(|last| last <= dialled) {
-            self.take_back(&mut failures);
+            self.recover(&mut failures);
         }
     }
 
-    fn take_back(&self, failures: &mut Failures) {
+    fn recover(&self, failures: &mut Failures) {
         (failures.backoff, failures.next_attempt) = (Duration::ZERO, None);
         if self.shunned.swap(false, Ordering::Relaxed) {
             self.note_return();
@@ -135,7 +135,7 @@ impl Health {
             .last
             .is_none_or(|last| now.saturating_duration_since(last) > wait);
         if recovered {
-            self.take_back(&mut failures);
+            self.recover(&mut failures);
         }
         recovered
     }

@@ -22,10 +22,10 @@ use super::{Dialect, Pool};
 const MIN_PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that stays idle this long is closed, whatever `connection_max_age` allows: its user
 /// or database may have been dropped.
-pub(super) const UNUSED: Duration = Duration::from_secs(600);
+pub(super) const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
 /// Idle time after which connections beyond `free_connections_pct` are closed. Under load many are
 /// idle for a moment, and closing one of those costs the server another login.
-const SURPLUS: Duration = Duration::from_secs(5);
+const SURPLUS_IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// Stacks of idle connections. Reusing the most recent keeps a few busy and lets the rest expire.
 #[derive(Debug)]
@@ -167,7 +167,7 @@ impl<D: Dialect> Sweep for Pool<D> {
                 // shows what to fill the minimum with.
                 || minimum > 0 && !idle.has_minimum && !self.is_in_demand(idle)
                 || !idle.is_alive()
-                || self.is_spare(idle, config, minimum, &closing);
+                || self.is_surplus(idle, config, minimum, &closing);
             if is_unwanted {
                 *closing.of_row.entry(idle.slot.id).or_default() += 1;
                 *closing
@@ -240,7 +240,7 @@ impl<D: Dialect> Pool<D> {
 
     /// Whether a healthy connection has been idle for too long. Connections of the reserve pool go
     /// first, and `minimum` connections with the same key are kept.
-    fn is_spare(
+    fn is_surplus(
         &self,
         idle: &ServerConnection<D>,
         config: &Snapshot,
@@ -249,7 +249,7 @@ impl<D: Dialect> Pool<D> {
     ) -> bool {
         let (row, kind) = (&idle.slot, idle.key.hash());
         let idle_for = self.worker.ticker().now() - idle.last_used;
-        if idle_for < ticks(SURPLUS) {
+        if idle_for < ticks(SURPLUS_IDLE_TIME) {
             return false;
         }
         let of_row = closing.of_row.get(&row.id).copied().unwrap_or(0);
@@ -261,12 +261,12 @@ impl<D: Dialect> Pool<D> {
             && self.is_in_demand(idle)
             && row.slots.connections(kind) <= u64::from(minimum) + of_kind;
         !is_needed
-            && (idle_for >= ticks(UNUSED)
-                || self.worker.row_cells(row).free.get() > self.share(row, config))
+            && (idle_for >= ticks(MAX_IDLE_TIME)
+                || self.worker.row_cells(row).free.get() > self.idle_quota(row, config))
     }
 
     /// This worker's share of the idle connections that `free_connections_pct` allows.
-    pub(super) fn share(&self, row: &ServerRow, config: &Snapshot) -> u64 {
+    pub(super) fn idle_quota(&self, row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
         let percent = side
             .hostgroups

@@ -117,12 +117,12 @@ pub(super) struct Registration {
 
 /// The open connections of one protocol on this node, and the traffic totals of closed ones.
 #[derive(Debug)]
-pub struct Ledger(Mutex<Books>);
+pub struct Ledger(Mutex<LedgerState>);
 
 type Totals = BTreeMap<String, Traffic>;
 
 #[derive(Debug)]
-struct Books {
+struct LedgerState {
     last_id: u64,
     open: HashMap<u64, Arc<Record>>,
     closed: Totals,
@@ -132,7 +132,7 @@ struct Books {
 
 impl Default for Ledger {
     fn default() -> Self {
-        Self(Mutex::new(Books {
+        Self(Mutex::new(LedgerState {
             last_id: 0,
             open: HashMap::new(),
             closed: Totals::new(),
@@ -149,10 +149,10 @@ impl Ledger {
         to: &Server,
         epoch: u64,
     ) -> Registration {
-        let mut books = self.0.lock();
-        books.last_id += 1;
+        let mut state = self.0.lock();
+        state.last_id += 1;
         let record = Arc::new(Record {
-            id: books.last_id,
+            id: state.last_id,
             key: key.clone(),
             hostgroup: to.hostgroup,
             address: to.address.clone(),
@@ -161,7 +161,7 @@ impl Ledger {
             ends: OnceLock::new(),
             traffic: TrafficCells::default(),
         });
-        books.open.insert(record.id, Arc::clone(&record));
+        state.open.insert(record.id, Arc::clone(&record));
         Registration {
             ledger: Arc::clone(self),
             record,
@@ -196,29 +196,29 @@ impl Ledger {
 
     /// Sums up the traffic of open and closed connections by database.
     pub fn traffic(&self) -> TrafficReport {
-        let books = self.0.lock();
-        let (began, earlier) = &books.periods[0];
+        let state = self.0.lock();
+        let (began, earlier) = &state.periods[0];
         let with_recent = |(database, total): (String, Traffic)| {
             let recent = total.since(earlier.get(&database).copied().unwrap_or_default());
             (database, [total, recent])
         };
         TrafficReport {
-            databases: books.totals().into_iter().map(with_recent).collect(),
+            databases: state.totals().into_iter().map(with_recent).collect(),
             recent: began.elapsed(),
         }
     }
 
     /// Starts the next averaging period if the current one is over.
     pub(super) fn advance(&self, now: Instant) {
-        let mut books = self.0.lock();
-        if now >= books.periods[1].0 + STATS_PERIOD {
-            books.periods[0] = (now, books.totals());
-            books.periods.swap(0, 1);
+        let mut state = self.0.lock();
+        if now >= state.periods[1].0 + STATS_PERIOD {
+            state.periods[0] = (now, state.totals());
+            state.periods.swap(0, 1);
         }
     }
 }
 
-impl Books {
+impl LedgerState {
     fn totals(&self) -> Totals {
         let mut totals = self.closed.clone();
         self.open.values().for_each(|open| open.add_to(&mut totals));
@@ -251,8 +251,8 @@ impl Deref for Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut books = self.ledger.0.lock();
-        books.open.remove(&self.record.id);
-        self.record.add_to(&mut books.closed);
+        let mut state = self.ledger.0.lock();
+        state.open.remove(&self.record.id);
+        self.record.add_to(&mut state.closed);
     }
 }

@@ -13,7 +13,7 @@ use quorumsql_io::driver;
 
 use super::connection::ServerConnection;
 use super::error::Fault;
-use super::idle::{UNUSED, ticks};
+use super::idle::{MAX_IDLE_TIME, ticks};
 use super::key::PoolKey;
 use super::slots::Slot;
 use super::snapshot::Candidate;
@@ -78,7 +78,7 @@ impl<D: Dialect> Pool<D> {
     pub(super) fn fill_minimums(self: &Rc<Self>, has_client: &dyn Fn(&PoolKey) -> bool) {
         let now = self.worker.ticker().now();
         self.demands.borrow_mut().retain(|_, demand| {
-            let is_due = now - demand.seen >= ticks(UNUSED);
+            let is_due = now - demand.seen >= ticks(MAX_IDLE_TIME);
             if is_due {
                 demand.seen = now;
             }
@@ -86,7 +86,7 @@ impl<D: Dialect> Pool<D> {
         });
         for (kind, demand) in self.demands.borrow_mut().iter_mut() {
             if !demand.is_filling
-                && let Some(first) = self.lack(demand)
+                && let Some(first) = self.slot_for_missing(demand)
             {
                 demand.is_filling = true;
                 driver::spawn(Rc::clone(self).fill(*kind, first));
@@ -95,7 +95,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Takes a slot at a server that is below the minimum for this key and has room for one more.
-    fn lack(&self, demand: &Demand<D>) -> Option<(Slot, Arc<Server>)> {
+    fn slot_for_missing(&self, demand: &Demand<D>) -> Option<(Slot, Arc<Server>)> {
         let (candidates, kind) = (self.worker.candidates(), demand.key.hash());
         let slot_at = |candidate: &Candidate| {
             let Candidate { server, row, .. } = candidate;
@@ -136,7 +136,9 @@ impl<D: Dialect> Pool<D> {
                 Ok(opened) => {
                     self.give_back(opened);
                     let demands = self.demands.borrow();
-                    next = demands.get(&kind).and_then(|demand| self.lack(demand));
+                    next = demands
+                        .get(&kind)
+                        .and_then(|demand| self.slot_for_missing(demand));
                 }
                 // Forget the login, so that an outdated password is not tried again and again.
                 Err(error) if error.fault() == Fault::Client => {

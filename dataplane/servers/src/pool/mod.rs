@@ -33,7 +33,7 @@
 //! connection changes its hostgroup.
 
 mod acquire;
-pub(crate) mod choice;
+mod choice;
 mod closing;
 mod connection;
 mod error;
@@ -79,8 +79,7 @@ pub use acquire::ConnectionRequest;
 pub use closing::close_and_wait;
 pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
-pub use failover::Avoid;
-pub use failover::ROLLED_BACK;
+pub use failover::{Avoid, ROLLED_BACK};
 pub use gate::{DatabaseUse, Gate};
 pub use key::{KeyParts, PoolKey};
 pub use ledger::{OpenConnection, STATS_PERIOD, Traffic, TrafficReport};
@@ -225,7 +224,7 @@ pub struct Pool<D: Dialect> {
     worker: Rc<WorkerResources>,
     idle: RefCell<IdleLists<Box<ServerConnection<D>>>>,
     reserved: RefCell<reserved::Reserved<D>>,
-    handed: RefCell<wait::Handed<D>>,
+    local_grants: RefCell<wait::LocalGrants<D>>,
     keys: RefCell<Interner<HashedParts>>,
     demands: RefCell<minimum::Demands<D>>,
     /// `connection_max_age` in ticks, as of the last sweep; `u64::MAX` for no limit.
@@ -239,7 +238,7 @@ impl<D: Dialect> Pool<D> {
             worker,
             idle: RefCell::default(),
             reserved: RefCell::default(),
-            handed: RefCell::default(),
+            local_grants: RefCell::default(),
             keys: RefCell::default(),
             demands: RefCell::default(),
             max_age: Cell::new(u64::MAX),

@@ -15,13 +15,13 @@ use quorumsql_config::intern::HashedMap;
 
 /// Ticks after which a wait counts as long, or an idle connection as cold. One tick is too few,
 /// because the clocks of two workers may differ by that much.
-pub(super) const LONG: u64 = 2;
+pub(super) const LONG_TICKS: u64 = 2;
 /// Most later arrivals that may overtake a waiter so that a connection stays on its worker.
-const NEAR_SLACK: u64 = 32;
+const MAX_OVERTAKES: u64 = 32;
 /// Turns by which a waiter may be late in a short queue before a connection is closed for it.
 const CLOSE_SLACK: u64 = 32;
 /// Most waiters of a line that are checked for whether a connection fits them.
-const ASKED: usize = 64;
+const MAX_CHECKED: usize = 64;
 
 /// The waiters of one server row. `W` is the pool's data about each waiter.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ pub(super) struct Waiter<W> {
     pub(super) kind: u64,
     pub(super) ticket: u64,
     pub(super) worker: usize,
-    pub(super) wish: W,
+    pub(super) entry: W,
     /// The tick at which the waiter arrived.
     since: u64,
     /// The turn at which strict order of arrival would serve the waiter.
@@ -85,7 +85,7 @@ pub(super) enum SpareState {
     /// Idle, and none of the worker's idle connections fits a waiter. It may be closed for a waiter
     /// that no other connection will serve soon.
     Unwanted {
-        /// No session has used the connection for [`LONG`] ticks.
+        /// No session has used the connection for [`LONG_TICKS`] ticks.
         is_cold: bool,
         /// All other workers have offered their idle connections.
         is_last_offer: bool,
@@ -140,7 +140,7 @@ impl<W> Queue<W> {
     }
 
     /// Adds a waiter; returns its ticket.
-    pub(super) fn join(&mut self, kind: u64, worker: usize, tick: u64, wish: W) -> u64 {
+    pub(super) fn join(&mut self, kind: u64, worker: usize, tick: u64, entry: W) -> u64 {
         let line = self.line_of(kind).unwrap_or_else(|| {
             self.lines.push(Line {
                 kind,
@@ -154,7 +154,7 @@ impl<W> Queue<W> {
             kind,
             ticket: self.tickets,
             worker,
-            wish,
+            entry,
             since: tick,
             due: self.turns + self.len,
         });
@@ -186,8 +186,8 @@ impl<W> Queue<W> {
     /// idle.
     pub(super) fn offer(&mut self, spare: Spare, fits: impl Fn(&W) -> bool) -> Option<Turn<W>> {
         let fitting = self.line_of(spare.kind).and_then(|line| {
-            let mut waiters = self.lines[line].waiters.iter().take(ASKED);
-            Some((line, waiters.position(|waiter| fits(&waiter.wish))?))
+            let mut waiters = self.lines[line].waiters.iter().take(MAX_CHECKED);
+            Some((line, waiters.position(|waiter| fits(&waiter.entry))?))
         });
         // Keep the connection for its own kind if that waiter is late. Not all waiters can be late,
         // so some other kind will give up a connection.
@@ -224,7 +224,7 @@ impl<W> Queue<W> {
             self.len.max(CLOSE_SLACK)
         };
         let has_settled =
-            |(turn, tick): (u64, u64)| self.turns >= turn + slack || now >= tick + LONG;
+            |(turn, tick): (u64, u64)| self.turns >= turn + slack || now >= tick + LONG_TICKS;
         let has_none = !self.shares.contains_key(&line.kind);
         self.turns > first.due + slack && (has_none || line.favoured.is_none_or(has_settled))
     }
@@ -285,16 +285,16 @@ impl<W> Line<W> {
     /// The index of the waiter to serve. A waiter on `worker` that arrived soon after `first` is
     /// preferred, because the connection then need not move to another worker.
     fn nearest(&self, first: usize, worker: usize, fits: impl Fn(&W) -> bool) -> usize {
-        let last = self.waiters[first].ticket + (self.waiters.len() as u64 / 2).min(NEAR_SLACK);
+        let last = self.waiters[first].ticket + (self.waiters.len() as u64 / 2).min(MAX_OVERTAKES);
         let near = self
             .waiters
             .range(first..)
             .take_while(|waiter| waiter.ticket <= last)
-            .position(|waiter| waiter.worker == worker && fits(&waiter.wish));
+            .position(|waiter| waiter.worker == worker && fits(&waiter.entry));
         first + near.unwrap_or(0)
     }
 }
 
 fn has_waited_long<W>(waiter: &Waiter<W>, now: u64) -> bool {
-    now >= waiter.since + LONG
+    now >= waiter.since + LONG_TICKS
 }

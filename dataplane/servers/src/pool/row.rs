@@ -15,9 +15,9 @@ use quorumsql_types::Counter;
 use super::handover::Handover;
 use super::health::Health;
 use super::key::PoolKey;
+use super::progress::Progress;
 use super::slots::Slots;
 use super::stall::{StallCause, StallWatch, WriteCounts};
-use crate::pool::Progress;
 
 /// Most refused accounts that are remembered. A client can name any number of databases that the
 /// server denies it.

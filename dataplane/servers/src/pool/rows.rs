@@ -26,7 +26,7 @@ const KEEP_REMOVED: usize = 1024;
 /// Minimum interval between two probe requests for one row.
 const SUSPECT_INTERVAL: Duration = Duration::from_millis(50);
 /// Capacity of the channel that carries probe requests to the monitor.
-const SUSPECTS: usize = 256;
+const MAX_PENDING_SUSPECTS: usize = 256;
 
 type RowKey = (Protocol, HostgroupId, ServerAddress);
 
@@ -85,7 +85,7 @@ impl ServerRows {
             zone: OnceLock::new(),
             fences: Arc::default(),
             holds: Mutex::default(),
-            suspects: broadcast::Sender::new(SUSPECTS),
+            suspects: broadcast::Sender::new(MAX_PENDING_SUSPECTS),
         }
     }
 
@@ -216,7 +216,11 @@ impl ServerRows {
                 let of_reader = pair.and_then(|pair| {
                     drains.get(&(row.protocol, pair.writer, row.address().clone()))
                 });
-                row.leave(how_left(row, drain.or(of_reader.copied()), state));
+                row.leave(status_after_removal(
+                    row,
+                    drain.or(of_reader.copied()),
+                    state,
+                ));
             }
         }
         self.has_handovers.store(true, Ordering::Relaxed);
@@ -370,7 +374,11 @@ impl ServerRows {
 /// OFFLINE_HARD. On a demoted writer, work may finish if the server has a `drain` time and is
 /// reachable. On any other server, it may finish if the server is still ONLINE in another
 /// hostgroup.
-fn how_left(row: &ServerRow, drain: Option<Duration>, state: &RuntimeState) -> ServerStatus {
+fn status_after_removal(
+    row: &ServerRow,
+    drain: Option<Duration>,
+    state: &RuntimeState,
+) -> ServerStatus {
     let is = |status| {
         state
             .placement

@@ -30,14 +30,14 @@ pub(crate) struct Slots {
     peak: AtomicU32,
     /// Length of the queue.
     waiting: AtomicU64,
-    queue: Mutex<Queue<Wish>>,
+    queue: Mutex<Queue<WaitEntry>>,
 }
 
 /// A waiter's entry in the queue.
 #[derive(Debug)]
-pub(super) struct Wish {
+pub(super) struct WaitEntry {
     /// The waiter's requirements on a connection. The type is erased because rows know no dialect.
-    pub(super) need: Box<dyn Any + Send>,
+    pub(super) requirements: Box<dyn Any + Send>,
     pub(super) grant: oneshot::Sender<Grant>,
 }
 
@@ -47,7 +47,7 @@ pub(super) enum Grant {
     /// The right to open a connection.
     Slot(Slot),
     /// A connection of the waiter's own worker, which is parked in that worker's pool.
-    Near,
+    Local,
     /// A connection detached from another worker.
     Moved(Box<dyn Any + Send>),
 }
@@ -87,9 +87,9 @@ impl Slot {
     }
 
     /// Gives the slot to a waiter. If the waiter has just given up, the slot goes to the next.
-    pub(super) fn grant(mut self, waiter: Waiter<Wish>) {
+    pub(super) fn grant(mut self, waiter: Waiter<WaitEntry>) {
         self.assign(Some(waiter.kind));
-        let _ = waiter.wish.grant.send(Grant::Slot(self));
+        let _ = waiter.entry.grant.send(Grant::Slot(self));
     }
 }
 
@@ -204,7 +204,7 @@ impl Slots {
     }
 
     /// Runs `act` with the queue locked. `act` must not drop a [`Slot`], which would deadlock.
-    pub(super) fn with_queue<T>(&self, act: impl FnOnce(&mut Queue<Wish>) -> T) -> T {
+    pub(super) fn with_queue<T>(&self, act: impl FnOnce(&mut Queue<WaitEntry>) -> T) -> T {
         let mut queue = self.queue.lock();
         let done = act(&mut queue);
         self.waiting.store(queue.len(), Ordering::SeqCst);

@@ -77,7 +77,7 @@ impl Upkeep {
     }
 
     /// Gives idle connections to the sessions that wait for their servers.
-    pub fn serve_waiters(&self) {
+    pub(super) fn serve_waiters(&self) {
         for pool in self.pools.borrow().iter() {
             pool.serve_waiters();
         }

@@ -12,22 +12,22 @@ use tokio::sync::oneshot;
 use super::acquire::{ConnectionRequest, Offer};
 use super::connection::ServerConnection;
 use super::key::PoolKey;
-use super::queue::{LONG, Spare, SpareState, Turn, Waiter};
+use super::queue::{LONG_TICKS, Spare, SpareState, Turn, Waiter};
 use super::row::ServerRow;
-use super::slots::{Grant, Wish};
+use super::slots::{Grant, WaitEntry};
 use super::{Dialect, Pool};
 
 type Connection<D> = Box<ServerConnection<D>>;
 
 /// Connections granted to waiters on this worker, by row id and ticket. Each is parked here until
 /// its waiter's task runs.
-pub(super) type Handed<D> = Vec<((u64, u64), Connection<D>)>;
+pub(super) type LocalGrants<D> = Vec<((u64, u64), Connection<D>)>;
 
 /// A connection on its way to another worker.
 type Moved<D> = ServerConnection<D, (DetachedLink, <D as Dialect>::State)>;
 
 /// The requirements that a connection must meet to serve a waiter.
-struct Need<D: Dialect> {
+struct Requirements<D: Dialect> {
     server: Arc<Server>,
     key: PoolKey,
     login: D::Login,
@@ -35,7 +35,7 @@ struct Need<D: Dialect> {
 
 /// A place in a row's queue. Dropping it leaves the queue, and passes on any connection or slot
 /// that was already granted.
-struct Place<'a, D: Dialect> {
+struct QueuePlace<'a, D: Dialect> {
     pool: &'a Pool<D>,
     row: &'a ServerRow,
     kind: u64,
@@ -44,7 +44,7 @@ struct Place<'a, D: Dialect> {
     grant: Option<oneshot::Receiver<Grant>>,
 }
 
-impl<D: Dialect> Place<'_, D> {
+impl<D: Dialect> QueuePlace<'_, D> {
     async fn granted(&mut self) -> Option<Grant> {
         let grant = self.grant.as_mut()?.await;
         self.grant = None;
@@ -52,7 +52,7 @@ impl<D: Dialect> Place<'_, D> {
     }
 }
 
-impl<D: Dialect> Drop for Place<'_, D> {
+impl<D: Dialect> Drop for QueuePlace<'_, D> {
     fn drop(&mut self) {
         let Some(mut grant) = self.grant.take() else {
             return;
@@ -131,9 +131,9 @@ impl<D: Dialect> Pool<D> {
         row: &'a ServerRow,
         server: &Arc<Server>,
         request: &ConnectionRequest<'_, D>,
-    ) -> Place<'a, D> {
+    ) -> QueuePlace<'a, D> {
         let (grant, granted) = oneshot::channel();
-        let need = Box::new(Need::<D> {
+        let requirements = Box::new(Requirements::<D> {
             server: Arc::clone(server),
             key: request.key.clone(),
             login: request.login.clone(),
@@ -143,13 +143,21 @@ impl<D: Dialect> Pool<D> {
             self.worker.index,
             self.worker.ticker().now(),
         );
-        Place {
+        QueuePlace {
             pool: self,
             row,
             kind,
-            ticket: row
-                .slots
-                .with_queue(|queue| queue.join(kind, worker, now, Wish { need, grant })),
+            ticket: row.slots.with_queue(|queue| {
+                queue.join(
+                    kind,
+                    worker,
+                    now,
+                    WaitEntry {
+                        requirements,
+                        grant,
+                    },
+                )
+            }),
             grant: Some(granted),
         }
     }
@@ -208,7 +216,7 @@ impl<D: Dialect> Pool<D> {
         let is_last_offer = rows.has_offered(D::PROTOCOL, worker, !unwanted.is_empty());
         for idle in unwanted.into_iter().rev() {
             let state = SpareState::Unwanted {
-                is_cold: now >= idle.last_used + LONG,
+                is_cold: now >= idle.last_used + LONG_TICKS,
                 is_last_offer,
                 idle: idle.slot.idle_connections(),
             };
@@ -249,12 +257,15 @@ impl<D: Dialect> Pool<D> {
             state,
         };
         loop {
-            let fits = |wish: &Wish| {
-                wish.need.downcast_ref::<Need<D>>().is_some_and(|need| {
-                    connection.key == need.key
-                        && connection.is_made_for(&need.server)
-                        && D::fits(&connection.backend, &need.login)
-                })
+            let fits = |entry: &WaitEntry| {
+                entry
+                    .requirements
+                    .downcast_ref::<Requirements<D>>()
+                    .is_some_and(|requirements| {
+                        connection.key == requirements.key
+                            && connection.is_made_for(&requirements.server)
+                            && D::fits(&connection.backend, &requirements.login)
+                    })
             };
             match connection
                 .slot
@@ -274,11 +285,15 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// Sends the connection to `waiter`. Returns it if the waiter has just given up.
-    fn hand_over(&self, connection: Connection<D>, waiter: Waiter<Wish>) -> Option<Connection<D>> {
+    fn hand_over(
+        &self,
+        connection: Connection<D>,
+        waiter: Waiter<WaitEntry>,
+    ) -> Option<Connection<D>> {
         let place = (connection.slot.id, waiter.ticket);
         let grant = if waiter.worker == self.worker.index {
-            self.handed.borrow_mut().push((place, connection));
-            Grant::Near
+            self.local_grants.borrow_mut().push((place, connection));
+            Grant::Local
         } else {
             let moved = connection.convert(|backend| {
                 let (link, state) = D::into_parts(backend);
@@ -286,7 +301,7 @@ impl<D: Dialect> Pool<D> {
             });
             moved.map_or_else(Grant::Slot, |moved: Moved<D>| Grant::Moved(Box::new(moved)))
         };
-        let refused = waiter.wish.grant.send(grant).err()?;
+        let refused = waiter.entry.grant.send(grant).err()?;
         self.receive(refused, place)
     }
 
@@ -294,10 +309,10 @@ impl<D: Dialect> Pool<D> {
     fn receive(&self, grant: Grant, place: (u64, u64)) -> Option<Connection<D>> {
         match grant {
             Grant::Slot(_) => None,
-            Grant::Near => {
-                let mut handed = self.handed.borrow_mut();
-                let at = handed.iter().position(|(other, _)| *other == place)?;
-                Some(handed.swap_remove(at).1)
+            Grant::Local => {
+                let mut local_grants = self.local_grants.borrow_mut();
+                let at = local_grants.iter().position(|(other, _)| *other == place)?;
+                Some(local_grants.swap_remove(at).1)
             }
             Grant::Moved(moved) => {
                 let attached = moved.downcast::<Moved<D>>().ok()?.convert(|(link, state)| {
