@@ -60,8 +60,8 @@ impl Upkeep {
         is_due
     }
 
-    /// Closes the idle connections that are no longer wanted. `has_client` tells whether a session of
-    /// this worker could still use a key.
+    /// Closes the idle connections that are no longer wanted. `has_client` tells whether a session
+    /// of this worker could still use a key.
     pub fn sweep(&self, has_client: &dyn Fn(&PoolKey) -> bool) {
         let config = self.worker.config();
         for pool in self.pools.borrow().iter() {
