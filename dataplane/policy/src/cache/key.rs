@@ -1,16 +1,18 @@
-//! What tells cached results apart.
+//! The key of a cached result.
 
 use std::hash::{Hash, Hasher};
 
-/// All that can change a result, in full: equal hashes alone never give one client another's rows.
+/// Everything that can affect a result. The key is stored and compared in full, so a hash collision
+/// cannot give one client another client's rows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CacheKey(Vec<u8>);
 
 impl CacheKey {
-    /// Bytes of the longest statement, with its parameters, that is cached.
+    /// The maximum size in bytes of a cacheable statement with its parameters.
     pub const MAX_STATEMENT: usize = 1 << 20;
 
-    /// `Hash` writes lengths and ends, so that different parts never give the same bytes.
+    /// Builds a key from the bytes that `parts` feeds to a hasher. `Hash` writes lengths and
+    /// terminators, so different parts never give the same bytes.
     pub fn of(parts: impl Hash) -> Self {
         let mut bytes = Recorder(Vec::with_capacity(512));
         parts.hash(&mut bytes);
@@ -22,7 +24,7 @@ impl CacheKey {
     }
 }
 
-/// Keeps what a hasher would be fed.
+/// A `Hasher` that collects its input.
 struct Recorder(Vec<u8>);
 
 impl Hasher for Recorder {

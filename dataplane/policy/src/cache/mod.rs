@@ -1,11 +1,15 @@
-//! The query cache: results as their first client received them, shared by all workers.
+//! The query cache, shared by all workers. It stores each result as the bytes that the first client
+//! received.
 //!
 //! ```text
-//! pipeline::cache ─► CachePolicy ─┐                ┌─► Hit: the session sends the bytes
-//! frontend/*/cache ─► CacheKey ───┴─► CachedRead ──┼─► Wait: an equal statement is on a server
-//!                                                  └─► Run: the answer is recorded, and stored
+//! pipeline ─► CachePolicy ─┐                ┌─► Hit: the session sends the cached bytes
+//! session ──► CacheKey ────┴─► CachedRead ──┼─► Wait: an identical statement is running
+//!                                           └─► Run: the result is recorded and stored
 //! ```
-//! The bytes mean nothing here. The key has all that decides them, the protocol's form included.
+//!
+//! Identical statements wait for the first one, which protects the server from a cache stampede.
+//! The cache never interprets the bytes, so the key must cover everything that affects them,
+//! including the wire format.
 
 mod key;
 mod read;
@@ -24,27 +28,29 @@ pub use read::{CacheStep, CachedRead};
 pub use store::{CachedResult, QueryCache};
 pub use timeout::{Timeout, TimeoutKind};
 
-/// How one statement of one session may use the cache. Times are of
+/// The terms on which one statement may use the cache. Timestamps come from
 /// [`micros`](quorumsql_io::ticker::micros).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CachePolicy {
-    /// The hostgroup that the rules chose, wherever the statement runs.
+    /// The hostgroup that the rules chose, even if the statement runs elsewhere.
     pub hostgroup: HostgroupId,
     pub(crate) ttl: Duration,
-    /// The longest wait for an equal statement.
+    /// The longest time to wait for an identical running statement (`cache_timeout`).
     pub(crate) patience: Duration,
-    /// When the session wrote last: a result must have been asked for after that.
+    /// The time of the session's last write. A usable result's query must have begun after it.
     pub(crate) wrote: u64,
-    /// The hostgroup of all the session's writes. A result from there needs no position.
+    /// The hostgroup that received all of the session's writes, if there was only one. A result
+    /// from that hostgroup needs no check of the replication position.
     pub(crate) wrote_in: Option<HostgroupId>,
-    /// A result must have all that the writer had committed at this time.
+    /// A usable result must reflect everything that the writer had committed at this time.
     pub(crate) since: u64,
-    /// The variables, with what the rules overrule.
+    /// The cache variables, with the rules' overrides applied.
     pub settings: CacheSettings,
 }
 
 impl CachePolicy {
-    /// The time up to which a result from `hostgroup` must be known to have the writer's commits.
+    /// The time up to which a result from `hostgroup` must be known to reflect the writer's
+    /// commits.
     fn needed_of(&self, hostgroup: HostgroupId) -> u64 {
         if self.wrote_in == Some(hostgroup) {
             0

@@ -1,4 +1,4 @@
-//! One statement's way through the cache, the same in both protocols.
+//! The state machine of one statement that uses the cache, for both protocols.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,22 +15,24 @@ use tokio::sync::watch;
 use super::store::{Claim, Found, Outcome, micros_of};
 use super::{CacheKey, CachePolicy, CachedResult, QueryCache, Timeout, TimeoutKind};
 
-/// No result is longer, whatever the variables say: MySQL splits longer rows into several packets.
+/// The hard limit on a result's size, whatever the variables say. MySQL splits longer rows into
+/// several packets.
 const MAX_RESULT: usize = (16 << 20) - 1;
 
-/// A statement that may be answered from the cache. Dropping it is always right.
+/// A statement that may be answered from the cache, or whose result may be stored there. Safe to
+/// drop in any state: statements that wait for it are woken.
 #[derive(Debug)]
 pub struct CachedRead {
     protocol: Protocol,
     key: CacheKey,
     policy: CachePolicy,
-    /// Until when it waits for equal statements.
+    /// The time at which the statement stops waiting for identical statements.
     deadline: u64,
     /// The time of the first lookup.
     began: u64,
     has_waited: bool,
     node_timeout: Option<Timeout>,
-    /// The server's limit, as the session has set it or an equal statement has met it.
+    /// The server's time limit, as set by the session or as hit by an identical statement.
     server_timeout: Option<Timeout>,
     state: State,
 }
@@ -39,36 +41,37 @@ pub struct CachedRead {
 enum State {
     New,
     Waiting(watch::Receiver<Option<Outcome>>),
-    /// It runs on a server, and this is its answer so far.
+    /// The statement runs on a server, and `bytes` holds its result so far.
     Recording {
         claim: Claim,
-        /// Its server had all that the writer had committed at this time.
+        /// The server had applied everything that the writer had committed at this time.
         applied: u64,
         hostgroup: HostgroupId,
-        /// When it was sent.
+        /// The time at which the statement was sent.
         sent: u64,
         bytes: Vec<u8>,
     },
-    /// It runs on a server, and nothing is stored.
+    /// The statement runs on a server, and its result is not stored.
     Private,
 }
 
-/// What the session does next.
+/// The session's next action after a cache lookup.
 #[derive(Debug)]
 pub enum CacheStep {
-    /// It sends this.
+    /// Send this result to the client.
     Hit(Arc<CachedResult>),
-    /// It awaits [`CachedRead::wait`], and asks again.
+    /// Await [`CachedRead::wait`], then call [`CachedRead::step`] again.
     Wait,
-    /// It runs the statement.
+    /// Run the statement on a server.
     Run,
-    /// It runs the statement for the milliseconds that a wait has left of its time.
+    /// Run the statement with this timeout in milliseconds, which is what remains after waiting.
     RunFor(u32),
-    /// It answers with the error of this limit, which the wait has used up.
+    /// Answer with this timeout's error, because waiting used up the time limit.
     TimedOut(TimeoutKind),
 }
 
 impl CachedRead {
+    /// `server_timeout` is the statement time limit that the session has set on the server.
     pub fn new(
         protocol: Protocol,
         key: CacheKey,
@@ -88,8 +91,8 @@ impl CachedRead {
         }
     }
 
-    /// Looks for the result. `limit` is the node's for the statement. Once the statement is to run,
-    /// every later step says `Run`.
+    /// Looks up the result. `limit` is the node's timeout for the statement; zero means none. Once
+    /// a step has told the session to run the statement, every later step returns `Run`.
     pub fn step(
         &mut self,
         cache: &Arc<QueryCache>,
@@ -119,7 +122,7 @@ impl CachedRead {
                     Some(Outcome::Abandoned(timeout)) => {
                         self.server_timeout = self.server_timeout.or(timeout)
                     }
-                    // Waiting again would let all run one after another.
+                    // Stop waiting: otherwise all waiters would run one after another.
                     Some(_) => self.deadline = now,
                     None => {}
                 }
@@ -151,7 +154,7 @@ impl CachedRead {
         }
     }
 
-    /// The shorter of the two limits, if the statement has waited.
+    /// The shorter of the node's and the server's time limit, if the statement has waited.
     fn timeout(&self) -> Option<Timeout> {
         let both = self.node_timeout.into_iter().chain(self.server_timeout);
         both.min().filter(|_| self.has_waited)
@@ -162,18 +165,20 @@ impl CachedRead {
         Some(self.timeout()?.limit.saturating_sub(waited))
     }
 
-    /// The limit for which the session's timer runs.
+    /// The setting whose error the client gets if the session's timer expires.
     pub fn timeout_kind(&self) -> TimeoutKind {
         self.timeout()
             .map_or(TimeoutKind::Node, |timeout| timeout.kind)
     }
 
-    /// Others may wait for its answer, so a client that does not read must not hold it up.
+    /// Whether the result is being recorded. Other statements may be waiting for it, so the session
+    /// must not let a slow client stall the recording.
     pub fn is_recording(&self) -> bool {
         matches!(self.state, State::Recording { .. })
     }
 
-    /// If it waits for an equal statement: the end of that, of the patience, or of its time.
+    /// If the statement waits for an identical one, returns a future that completes when that one
+    /// ends, `cache_timeout` passes, or the statement's time limit expires.
     pub fn wait(&self, ticker: &Ticker) -> Option<impl Future<Output = ()> + use<>> {
         let State::Waiting(flight) = &self.state else {
             return None;
@@ -191,7 +196,8 @@ impl CachedRead {
         })
     }
 
-    /// The statement is sent to this server, perhaps not for the first time.
+    /// Notes that the statement is being sent to the server of `row`. A retry restarts the
+    /// recording.
     pub fn on_sent(&mut self, readers: &Readers, side: &ProtocolConfig, row: &ServerRow) {
         if let State::Recording {
             claim,
@@ -210,14 +216,14 @@ impl CachedRead {
         }
     }
 
-    /// The statement is being cancelled. Its answer is not shared even if it looks whole, as that
-    /// of MySQL's `SLEEP()` does.
+    /// Gives up the recording because the statement is being cancelled. The result is not shared
+    /// even if it looks complete, as that of a cancelled MySQL `SLEEP()` does.
     pub fn abandon(&mut self) {
         self.end_recording(Outcome::Abandoned(self.server_timeout));
     }
 
-    /// The server has ended the statement at its time limit. That may be a default of the account
-    /// or the server, which the waiters learn only so.
+    /// Notes that the server aborted the statement at its time limit. The limit may be a default of
+    /// the account or the server, so waiters can learn it only this way.
     pub fn on_server_timeout(&mut self, kind: TimeoutKind) {
         self.server_timeout = self
             .server_timeout
@@ -232,7 +238,7 @@ impl CachedRead {
         }
     }
 
-    /// The client is sent `more` of the answer.
+    /// Appends the next bytes sent to the client. Stops recording if the result grows too large.
     pub fn record(&mut self, stats: &ProtocolCells, more: &[u8]) {
         let State::Recording { bytes, .. } = &mut self.state else {
             return;
@@ -246,13 +252,14 @@ impl CachedRead {
         }
     }
 
-    /// The answer is whole. `check` gives the number of its rows if any session may be sent it.
+    /// Ends the recording and stores the complete result. `check` returns the row count, or `None`
+    /// if the result must not be shared with other sessions.
     pub fn finish(
         &mut self,
         stats: &ProtocolCells,
         check: impl FnOnce(&mut [u8], &CachePolicy) -> Option<u64>,
     ) {
-        // A time limit ends some of MySQL's functions without an error.
+        // Some MySQL functions return early without an error when the time limit expires.
         if self
             .server_timeout
             .is_some_and(|timeout| self.time_on_server() >= timeout.limit)

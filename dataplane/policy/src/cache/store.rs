@@ -1,7 +1,8 @@
-//! The results of one protocol, and the statements that are on their way to becoming one.
+//! The storage of one protocol's query cache: results, and the running statements that will produce
+//! results.
 //!
-//! It is split into shards, each under a lock that is held for one lookup. Only statements with a
-//! `cache_ttl` come here.
+//! The cache is split into shards, each with a lock that is held for one lookup. Only statements
+//! with a `cache_ttl` take these locks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,22 +19,25 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{CacheKey, CachePolicy, Timeout};
 
 const SHARDS: usize = 64;
-/// What a result takes beside its key and its bytes.
+/// The bytes charged for each entry in addition to its key and result.
 const OVERHEAD: usize = 192;
-/// Results that one sweep removes from a shard, so that its worker is not held up.
+/// The maximum number of results that one sweep removes from a shard, so that it cannot stall its
+/// worker.
 const SWEEP: usize = 256;
 
-/// An answer as its first client received it. Times are microseconds of the monotonic clock.
+/// A result as its first client received it. Times are microseconds of the monotonic clock.
 #[derive(Debug)]
 pub struct CachedResult {
+    /// The protocol messages to send to the client.
     pub bytes: Box<[u8]>,
+    /// The number of rows.
     pub rows: u64,
     pub(super) key: Box<[u8]>,
-    /// Where its statement ran.
+    /// The hostgroup that ran the statement.
     pub(super) hostgroup: HostgroupId,
-    /// When its statement began.
+    /// The time at which the statement began.
     pub(super) asked: u64,
-    /// Its server had all that the writer had committed at this time.
+    /// The server had applied everything that the writer had committed at this time.
     pub(super) applied: u64,
     pub(super) stored: u64,
     pub(super) expires: u64,
@@ -44,12 +48,13 @@ impl CachedResult {
         self.bytes.len() + self.key.len() + OVERHEAD
     }
 
-    /// Whether it has the writes that a session must see.
+    /// Whether the result reflects all writes that the session must see.
     pub(super) fn suits(&self, policy: &CachePolicy) -> bool {
         self.asked > policy.wrote && self.applied >= policy.needed_of(self.hostgroup)
     }
 
-    /// Whether it has lived for `percent` of its ttl, or of the shorter one of `policy`.
+    /// Whether the result's age has reached `percent` of its own TTL or of the policy's TTL,
+    /// whichever is shorter.
     fn has_lived(&self, percent: u8, policy: &CachePolicy, now: u64) -> bool {
         let ttl = micros_of(policy.ttl).min(self.expires - self.stored);
         now.saturating_sub(self.stored) >= (ttl / 100).saturating_mul(percent.into())
@@ -60,18 +65,18 @@ pub(super) fn micros_of(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// How a statement has ended for which others wait.
+/// The outcome of a running statement, as reported to the statements that wait for it.
 #[derive(Clone, Debug)]
 pub(super) enum Outcome {
     Result(Arc<CachedResult>),
-    /// Its answer cannot be shared, and neither will theirs.
+    /// The result cannot be shared, so each waiter runs the statement itself.
     Private,
-    /// Cancelled, timed out or left by its client: one waiter takes over. Equal statements have
-    /// the same time limit on the server, which is passed on if it is known.
+    /// The statement was cancelled, timed out or lost its client; one waiter takes over. Carries
+    /// the server's time limit if known, since identical statements have the same limit.
     Abandoned(Option<Timeout>),
 }
 
-/// A statement that is on a server, for which equal ones may wait.
+/// A running statement that identical statements can wait for.
 #[derive(Debug)]
 struct Flight {
     key: Box<[u8]>,
@@ -82,42 +87,42 @@ struct Flight {
 #[derive(Debug, Default)]
 struct Shard {
     results: HashedMap<Arc<CachedResult>>,
-    /// The end and the hash of each result.
+    /// The expiry time and hash of each result.
     by_expiry: BTreeSet<(u64, u64)>,
     flights: HashedMap<Flight>,
-    /// How often it was emptied.
+    /// The number of flushes so far. A claim from before a flush must not store its result.
     flushes: u64,
 }
 
-/// What a lookup finds.
+/// The result of a lookup.
 pub(super) enum Found {
     Result(Arc<CachedResult>),
-    /// An equal statement that is on a server.
+    /// An identical statement is running.
     Flight(watch::Receiver<Option<Outcome>>),
     Nothing(Claim),
 }
 
-/// The right to store a result. Those who wait for it are woken when it is dropped.
+/// The right to store a result after a miss. Dropping the claim wakes the waiting statements.
 #[derive(Debug)]
 pub(super) struct Claim {
     cache: Arc<QueryCache>,
     hash: u64,
     flushes: u64,
     pub(super) asked: u64,
-    /// `None` = nobody can wait for it.
+    /// `None` if another statement's flight already has this hash, so nobody waits for this one.
     waiters: Option<watch::Sender<Option<Outcome>>>,
 }
 
-/// The cache of one protocol.
+/// The query cache of one protocol.
 #[derive(Debug)]
 pub struct QueryCache {
     shards: Box<[Mutex<Shard>]>,
-    /// Random, so that no client can choose a key that displaces another.
+    /// Random, so that a client cannot craft a key that collides with another and displaces it.
     seed: u64,
     bytes: AtomicUsize,
     entries: AtomicU64,
     purged: AtomicU64,
-    /// The shard that gives up a result next.
+    /// The shard to evict from next.
     next_victim: AtomicUsize,
 }
 
@@ -135,12 +140,13 @@ impl Default for QueryCache {
 }
 
 impl QueryCache {
-    /// By bits of the hash that the shard's own tables do not use.
+    /// Selects the shard by bits of the hash that the shard's own tables do not use.
     fn shard(&self, hash: u64) -> &Mutex<Shard> {
         &self.shards[(hash >> 40) as usize % SHARDS]
     }
 
-    /// A result that `policy` accepts; else, if `may_wait`, an equal statement to wait for.
+    /// Finds a result that `policy` accepts, or else, if `may_wait`, an identical running
+    /// statement. Otherwise returns a claim to store the result.
     pub(super) fn find(
         self: &Arc<Self>,
         key: &CacheKey,
@@ -155,7 +161,7 @@ impl QueryCache {
             && *result.key == *key.bytes()
             && result.suits(policy)
         {
-            // Past the soft ttl one statement renews it, and the others still get it.
+            // After the soft TTL, one statement refreshes the result while the others still hit it.
             let percent = match policy.settings.soft_ttl_pct {
                 soft @ 1..100 if flight.is_none() => soft,
                 _ => 100,
@@ -192,7 +198,8 @@ impl QueryCache {
         })
     }
 
-    /// Counts `size` more bytes, after evicting what would expire first in one shard after another.
+    /// Reserves `size` bytes within `limit`. To make room, takes the shards in turn and evicts the
+    /// result that expires first in each.
     fn reserve(&self, size: usize, limit: usize) -> bool {
         let fits = |bytes: usize| Some(bytes + size).filter(|all| *all <= limit);
         let mut empty_shards = 0;
@@ -226,7 +233,7 @@ impl QueryCache {
         true
     }
 
-    /// Removes results that have expired, and others while there are more than `limit` bytes.
+    /// Removes expired results, and further results while the cache exceeds `limit` bytes.
     pub fn sweep(&self, limit: usize, now: u64) {
         if self.entries.load(Relaxed) == 0 {
             return;
@@ -242,7 +249,7 @@ impl QueryCache {
         }
     }
 
-    /// Forgets all results, also those of statements that have begun and not ended.
+    /// Removes all results. Statements that are still running will not store theirs.
     pub fn flush(&self) {
         for shard in &self.shards {
             let mut shard = shard.lock();
@@ -253,6 +260,7 @@ impl QueryCache {
         }
     }
 
+    /// The current size of the cache, and the number of results removed so far.
     pub fn stats(&self) -> CacheStats {
         CacheStats {
             entries: self.entries.load(Relaxed),
@@ -263,7 +271,8 @@ impl QueryCache {
 }
 
 impl Claim {
-    /// Hands the result to those who wait, and stores it within `limit` bytes; `false` = not stored.
+    /// Passes the result to the waiters, and stores it if the cache can stay within `limit` bytes.
+    /// Returns whether the result was stored.
     pub(super) fn store(self, result: CachedResult, limit: usize) -> bool {
         let (cache, result) = (&self.cache, Arc::new(result));
         self.tell(Outcome::Result(Arc::clone(&result)));
@@ -295,7 +304,7 @@ impl Drop for Claim {
     fn drop(&mut self) {
         if self.waiters.is_some() {
             let mut shard = self.cache.shard(self.hash).lock();
-            // Behind a flush, the flight under this hash is somebody else's.
+            // After a flush, the flight under this hash belongs to another statement.
             if shard.flushes == self.flushes {
                 shard.flights.remove(&self.hash);
             }

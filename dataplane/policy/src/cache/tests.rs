@@ -31,7 +31,7 @@ fn claim(found: Found) -> Claim {
     }
 }
 
-/// The answer of a server that lags by a second.
+/// Stores a result from a server that lags by one second.
 fn store(claim: Claim, name: u32, length: usize, limit: usize) -> bool {
     let result = CachedResult {
         bytes: vec![0; length].into(),
@@ -134,7 +134,7 @@ fn equal_statements_wait_for_the_first_and_outlive_it() {
     };
     let first = claim(find(&cache, 1, policy(), 5 * SECOND));
     let waiter = wait(6 * SECOND);
-    // It may lack what this session has written since.
+    // The running statement may miss this session's later write, so the session does not wait.
     let has_written = CachePolicy {
         wrote: 6 * SECOND,
         ..policy()

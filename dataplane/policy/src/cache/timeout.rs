@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// The setting that limits a statement's time. Its client expects that setting's error.
+/// The setting that limits a statement's time. The client expects the error of that setting.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum TimeoutKind {
     /// A rule's `timeout`, or `default_query_timeout`.
@@ -29,7 +29,8 @@ impl Timeout {
         (!limit.is_zero()).then_some(Self { limit, kind })
     }
 
-    /// Reads a value that a server has accepted for its setting.
+    /// Parses a value that the server has accepted for the setting. Returns `None` if the value is
+    /// zero or not understood.
     pub fn parse(kind: TimeoutKind, value: &str) -> Option<Self> {
         let value = value.trim();
         let number = value.trim_end_matches(char::is_alphabetic);

@@ -47,7 +47,7 @@ pub(super) fn rewritten(sql: &[u8]) -> ExplainStep {
     ExplainStep::new("rewrite", "applied", "replace_pattern of the rules", sql)
 }
 
-/// The delay and the retries of a statement, where they are not the defaults.
+/// The steps for a statement's delay and retries, if they differ from the defaults.
 pub(super) fn attempts(run: &Run, variables: &Variables) -> impl Iterator<Item = ExplainStep> {
     let actions = run.actions.as_deref();
     let delay = attempts::delay(actions, variables);

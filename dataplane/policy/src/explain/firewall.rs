@@ -1,4 +1,4 @@
-//! The firewall's step.
+//! The firewall step of EXPLAIN RULES.
 
 use quorumsql_config::origin::Origin;
 use quorumsql_config::whitelist::Mode;

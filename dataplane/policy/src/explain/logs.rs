@@ -1,11 +1,12 @@
-//! Whether the logs get a statement.
+//! The steps of EXPLAIN RULES that show which logs record a statement.
 
 use quorumsql_config::Variables;
 use quorumsql_config::logs::LogKind;
 
 use super::ExplainStep;
 
-/// A step for each log that is on, or that a rule asks for. `rule` is the column `log`.
+/// Returns a step for each log that is enabled or that a rule asks for. `rule` is the `log` column
+/// of the matching rules.
 pub(super) fn explain(variables: &Variables, rule: Option<bool>) -> Vec<ExplainStep> {
     let settings = variables.logs.as_deref().cloned().unwrap_or_default();
     let step =

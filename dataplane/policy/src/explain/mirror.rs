@@ -1,4 +1,4 @@
-//! The step of mirroring.
+//! The mirror step of EXPLAIN RULES.
 
 use quorumsql_observe::mirror::MirrorPlan;
 

@@ -1,7 +1,7 @@
-//! EXPLAIN RULES: the way of a statement, told step by step.
+//! `EXPLAIN RULES`: reports, step by step, how a statement would be handled.
 //!
-//! It observes `pipeline::plan` for a session that has just logged in. No hit is counted and no
-//! server is touched.
+//! It runs the real [`pipeline::plan`] for a simulated session that has just logged in, and records
+//! each step. It counts no rule hits and contacts no server.
 
 mod actions;
 mod firewall;
@@ -38,37 +38,39 @@ use crate::pipeline::workload::RouteResult;
 use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
 use steps::{answered, consistency, default, guard, parsed, refused, rule, servers};
 
-/// What is asked. The session that is imagined has just logged in: no transaction, no pin.
+/// The statement to explain, and the simulated session that sends it. That session has no open
+/// transaction and no pinned connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainQuery {
-    /// Which data plane.
+    /// The session's protocol.
     pub protocol: Protocol,
     /// The statement.
     pub sql: String,
-    /// Its user; empty = nobody's.
+    /// The user name; empty if none was given.
     pub user: String,
-    /// Its schema or database; `None` = the user's default.
+    /// The schema or database; `None` = the user's default.
     pub schema: Option<String>,
     /// Address of the client.
     pub client: String,
-    /// Address and port of ours to which the client connected.
+    /// The proxy's address and port that the client connected to.
     pub proxy: (String, u16),
 }
 
-/// One step.
+/// One row of the output of `EXPLAIN RULES`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`, `answer`, `class`,
-    /// `route`, `guard`, `consistency`, `cache`, `delay`, `retries`, `mirror`, `pin`, `tenant`,
-    /// `limit`, `breaker`, `server`, `log`.
+    /// The kind of step: `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`,
+    /// `answer`, `class`, `route`, `guard`, `consistency`, `cache`, `delay`, `retries`, `mirror`,
+    /// `pin`, `tenant`, `limit`, `breaker`, `server` or `log`.
     pub kind: &'static str,
-    /// The rule, where it is one.
+    /// The rule's id, for a step of the kind `rule`.
     pub rule_id: Option<RuleId>,
-    /// `matched`, `not matched`, `skipped`, `applied`, `kept`, `redirected`, `refused`, `eligible`, `not eligible`.
+    /// The step's outcome: `matched`, `not matched`, `skipped`, `applied`, `kept`, `redirected`,
+    /// `refused`, `eligible` or `not eligible`. Empty for `parse`.
     pub result: &'static str,
-    /// Why.
+    /// The reason for the outcome.
     pub detail: String,
-    /// What follows.
+    /// The consequence for the statement.
     pub effect: String,
 }
 
@@ -89,7 +91,8 @@ impl ExplainStep {
     }
 }
 
-/// Tells what would become of the statement in this state; `pool` says how its servers are now.
+/// Explains how the statement would be handled under `state`. `pool` supplies the servers' current
+/// status and connection counts.
 pub fn explain(
     state: &RuntimeState,
     pool: &[PoolRow],
@@ -168,7 +171,7 @@ pub fn explain(
     steps
 }
 
-/// The session that is imagined: it has just logged in.
+/// The simulated session, which has just logged in.
 struct NewSession<'a> {
     question: &'a ExplainQuery,
     user: Option<&'a Arc<User>>,
@@ -208,7 +211,7 @@ impl<'a> NewSession<'a> {
 }
 
 impl SessionFacts for NewSession<'_> {
-    /// The last step.
+    /// A local answer is the final step of the explanation.
     type Local = ExplainStep;
 
     fn protocol(&self) -> Protocol {
@@ -249,7 +252,8 @@ impl SessionFacts for NewSession<'_> {
             .user
             .map_or(HostgroupId(0), |user| user.default_hostgroup);
         let default_hostgroup = self.mapping.hostgroup.unwrap_or(of_user);
-        // What a PostgreSQL session has learned of functions is its worker's.
+        // A PostgreSQL session's knowledge of read-only functions belongs to its worker, and is not
+        // available here.
         let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
         RouteInput {
             set_is_tracked: protocol == Protocol::Pgsql
@@ -270,15 +274,15 @@ impl SessionFacts for NewSession<'_> {
     }
 }
 
-/// Writes down the steps that the pipeline takes.
+/// The pipeline context that records each step.
 struct Recorder<'a> {
     session: &'a NewSession<'a>,
     refusals: &'a Refusals,
     placement: &'a Placement,
     pool: &'a [PoolRow],
-    /// The step that precedes the guard's.
+    /// The workload route's step, held back to appear just before the guard's.
     route: Cell<Option<ExplainStep>>,
-    /// The step that follows the guard's.
+    /// The consistency step, held back to appear just after the guard's.
     consistency: Cell<Option<ExplainStep>>,
     statements: RefCell<StatementCache>,
     steps: RefCell<Vec<ExplainStep>>,

@@ -1,4 +1,5 @@
-//! What EXPLAIN RULES tells of pins, in the words of the process list.
+//! The steps of EXPLAIN RULES for pinned connections. They name the same reasons as the process
+//! list.
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
@@ -11,7 +12,8 @@ use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts};
 use super::{ExplainStep, NewSession};
 use crate::pipeline::Run;
 
-/// A step for each reason, and the hostgroup where the statement runs then.
+/// Returns a step for each reason to pin the connection, and the hostgroup that finally runs the
+/// statement: a pin caused by stored code moves it to the writer.
 pub(super) fn explain(
     side: &ProtocolConfig,
     databases: &Databases,
@@ -81,7 +83,8 @@ fn of_text(protocol: Protocol, facts: &StatementFacts) -> Vec<&'static str> {
     pins.names().collect()
 }
 
-/// By the catalog that was read last. Before any statement has used the database, there is none.
+/// The reason to pin that comes from the user's sharing mode or the database's stored code. Uses
+/// the catalog that was read last; none exists until a statement has used the database.
 fn of_stored_code(
     databases: &Databases,
     session: &NewSession<'_>,

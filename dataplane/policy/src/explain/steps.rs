@@ -1,4 +1,4 @@
-//! The words in which EXPLAIN RULES tells each step.
+//! The steps of EXPLAIN RULES for parsing, rules, routing, the cache and candidate servers.
 
 use std::sync::Arc;
 
@@ -63,7 +63,7 @@ pub(super) fn refused(refusal: &RouteError) -> ExplainStep {
     ExplainStep::new(kind, "refused", detail, format!("error: {refusal}"))
 }
 
-/// What the session answers without a server.
+/// The step for a statement that the session answers without a server.
 pub(super) fn answered(scan: &StatementFacts, version: VersionSource) -> Option<ExplainStep> {
     let (detail, effect) = match &**scan.command.as_ref()? {
         MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks => (
@@ -82,14 +82,14 @@ pub(super) fn answered(scan: &StatementFacts, version: VersionSource) -> Option<
     Some(ExplainStep::new("answer", "applied", detail, effect))
 }
 
-/// The only step for a user whose statements no rule sees.
+/// The routing step for a `fast_forward` user, whose statements bypass the rules.
 pub(super) fn fast_forward(user: &User, hostgroup: quorumsql_config::HostgroupId) -> ExplainStep {
     let detail = format!("'{}' has fast_forward: no rule applies", user.name);
     let effect = format!("hostgroup {}", hostgroup.0);
     ExplainStep::new("default", "applied", detail, effect)
 }
 
-/// The database's or the user's own hostgroup, for want of one of the rules.
+/// The step for falling back to the database's or the user's hostgroup when no rule names one.
 pub(super) fn default(
     user: Option<&Arc<User>>,
     of_database: Option<quorumsql_config::HostgroupId>,
@@ -127,10 +127,10 @@ pub(super) fn default(
     )
 }
 
-/// What the guard has to say of a statement that runs.
+/// The routing guard's step for a statement that a server runs.
 pub(super) fn guard(input: &RouteInput<'_>, destination: Destination) -> ExplainStep {
     let to = destination.hostgroup;
-    // If it is off, what it would say.
+    // Route again with the guard on, to show its reason even when it is off.
     let reason = match route(&RouteInput {
         guard: GuardMode::Redirect,
         ..*input
@@ -165,7 +165,7 @@ pub(super) fn guard(input: &RouteInput<'_>, destination: Destination) -> Explain
     ExplainStep::new("guard", result, detail + off, format!("hostgroup {}", to.0))
 }
 
-/// What a reader must have for the statement to stay there.
+/// The step that shows which writes a reader must have applied to serve the statement.
 pub(super) fn consistency(level: ReadConsistency, pair: ReplicationPair) -> ExplainStep {
     let needed = if level == ReadConsistency::Strong {
         "every acknowledged write"
@@ -183,7 +183,7 @@ pub(super) fn consistency(level: ReadConsistency, pair: ReplicationPair) -> Expl
     )
 }
 
-/// Candidates, and why the others are none.
+/// One step for each server of the hostgroup, showing whether the pool could pick it.
 pub(super) fn servers(
     placement: &Placement,
     pool: &[PoolRow],
@@ -254,7 +254,7 @@ fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, 
     }
 }
 
-/// What came of a `cache_ttl`.
+/// The step for a statement that has a `cache_ttl`.
 pub(super) fn cache(decision: &CacheDecision) -> ExplainStep {
     match decision {
         Ok(policy) => ExplainStep::new(

@@ -10,7 +10,8 @@ use super::ExplainStep;
 use crate::pipeline::workload::{self, RouteResult};
 use crate::workload::Ticket;
 
-/// `None` for plain OLTP while the module has no rows.
+/// The step that explains the statement's class. `None` for plain OLTP while the workload tables
+/// are empty.
 pub(super) fn class(
     side: &ProtocolConfig,
     of_user: Option<Class>,
@@ -54,7 +55,8 @@ pub(super) fn route(row: Route, result: RouteResult) -> ExplainStep {
     ExplainStep::new("route", result, detail, effect)
 }
 
-/// The tenant, each limit that a statement matches in `hostgroup`, and the breakers of its class.
+/// The steps for the statement's tenant, each limit that it matches in `hostgroup`, and the
+/// breakers that can shed its class.
 pub(super) fn admission(
     side: &ProtocolConfig,
     origin: &Origin,
@@ -103,7 +105,7 @@ pub(super) fn admission(
     steps
 }
 
-/// `others` are further columns that limit.
+/// Describes a tenant's or limit's allowance. `others` lists further limiting columns as text.
 fn allowance(allowance: Allowance, others: Vec<String>, over_action: OverAction) -> String {
     let columns = [
         ("max_concurrency", allowance.max_concurrency),

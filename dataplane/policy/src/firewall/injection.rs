@@ -1,12 +1,14 @@
-//! `*-automatic_detect_sqli`: libinjection's verdict on a text, with the fingerprints that ProxySQL has.
+//! SQL injection detection (`*-automatic_detect_sqli`). It uses libinjection, so the fingerprints
+//! are the same as ProxySQL's.
 
 use libinjectionrs::{SqliFlags, SqliState};
 use quorumsql_config::Protocol;
 
-/// A fingerprint is made of a text's first five tokens, also behind its first quote.
+/// The number of leading bytes that are examined. A fingerprint covers only the first five tokens
+/// of the text, or the first five after its first quote.
 const MAX_BYTES: usize = 64 << 10;
 
-/// The fingerprint of a text that looks like an injection.
+/// Returns the fingerprint if the text looks like an injection.
 pub(crate) fn fingerprint(protocol: Protocol, sql: &[u8]) -> Option<String> {
     let flags = match protocol {
         Protocol::Mysql => SqliFlags::FLAG_SQL_MYSQL,
@@ -24,7 +26,7 @@ mod tests {
     fn an_injection_has_a_fingerprint() {
         let of = |sql: &str| fingerprint(Protocol::Mysql, sql.as_bytes());
         assert_eq!(of("1 OR 1 = 1").as_deref(), Some("1&1"));
-        // An ordinary statement may have one, as in ProxySQL.
+        // As in ProxySQL, a harmless statement can have a fingerprint.
         assert_eq!(of("SELECT a FROM t WHERE b = 1").as_deref(), Some("Enknk"));
         assert_eq!(of("INSERT INTO t (a) VALUES (1)"), None);
     }

@@ -1,4 +1,4 @@
-//! The entries that would let through what this node has let through so far.
+//! Whitelist learning: derives the entries that would allow the traffic this node has let through.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use quorumsql_observe::stats::DigestRow;
 
 use super::UnlistedRow;
 
-/// Entries with their digest texts. What was only ever blocked is not among them.
+/// Returns whitelist entries, each with its digest text, for the rows of `digests` and for the
+/// `unlisted` statements that ran. A statement that was always blocked gets no entry.
 pub fn learn(
     side: &ProtocolConfig,
     digests: &[DigestRow],
@@ -28,8 +29,8 @@ pub fn learn(
         .collect()
 }
 
-/// `None` for the row of merged digests, for one that stands for the start of a text only, and for
-/// what a rule answers.
+/// Returns `None` for the overflow row that merges many digests, for a truncated digest text, and
+/// for a statement that a rule answers.
 fn entry_of(side: &ProtocolConfig, row: &DigestRow, cache: &mut RuleCache) -> Option<Entry> {
     if row.user.is_empty() || row.text.len() >= side.variables.digest_options.max_digest_length {
         return None;
@@ -40,7 +41,7 @@ fn entry_of(side: &ProtocolConfig, row: &DigestRow, cache: &mut RuleCache) -> Op
         client_addr: row.client.as_str().into(),
         ..Origin::default()
     });
-    // Digests do not record the flag, so the rules are asked what they make of the digest text.
+    // Digest rows do not record the rule flag, so evaluate the rules on the digest text to find it.
     let input = RuleInput {
         origin: &origin,
         digest: row.digest,

@@ -1,8 +1,8 @@
-//! The firewall: which digests each user may run in each schema.
+//! The firewall restricts which digests each user may run in each schema.
 //!
-//! The whitelist is part of the configuration, and `pipeline/firewall.rs` is the step that consults it.
-//! `unlisted` remembers the statements that it does not list, and `learn` turns this node's traffic
-//! into new entries.
+//! The whitelist is part of the configuration, and [`crate::pipeline::firewall`] checks statements
+//! against it. Here, [`Unlisted`] records the statements that the whitelist lacks, and [`learn()`]
+//! turns this node's traffic into new entries.
 
 pub(crate) mod injection;
 mod learn;
@@ -14,22 +14,27 @@ pub use learn::learn;
 pub use unlisted::UnlistedRow;
 pub use unlisted::{Unlisted, merge};
 
-/// What the firewall has found of a statement.
+/// The result of checking a statement against the firewall.
 #[derive(Clone, Copy, Debug)]
 pub struct Verdict<'a> {
+    /// The firewall mode of the client's account.
     pub mode: Mode,
-    /// Address, flag and digest of the whitelist entry that lists it, or would.
+    /// With `flag` and `digest`, the key of the whitelist entry that allows the statement or would
+    /// allow it.
     pub(crate) client_address: &'a str,
     pub(crate) flag: u32,
     pub(crate) digest: u64,
+    /// Whether the whitelist has that entry.
     pub is_listed: bool,
-    /// The fingerprint for which it is refused in either mode, listed or not.
+    /// The fingerprint, if the statement looks like SQL injection. Such a statement is blocked even
+    /// in detecting mode, and even if it is whitelisted.
     pub(crate) injection: Option<&'a str>,
-    /// Its digest text.
+    /// The statement's digest text.
     pub(crate) text: &'a [u8],
 }
 
 impl Verdict<'_> {
+    /// Whether the statement must be refused.
     pub fn blocks(&self) -> bool {
         self.injection.is_some() || self.mode == Mode::Protecting && !self.is_listed
     }

@@ -1,4 +1,4 @@
-//! The statements that the whitelist lacks: `stats_*_firewall` and the log.
+//! Counts and logs the statements that the whitelist lacks. The counts feed `stats_*_firewall`.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry::{Occupied, Vacant};
@@ -9,36 +9,38 @@ use quorumsql_observe::stats::recent::{RecentRows, excerpt, unix_seconds};
 
 use super::Verdict;
 
-/// Most lines that a worker logs in a second; clients can invent digests without end.
+/// The maximum number of lines that a worker logs per second, since clients can send any number of
+/// distinct digests.
 const LINES_PER_SECOND: u32 = 10;
 
-/// How often a statement has come that is not listed.
+/// The counters of one statement that the whitelist lacks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UnlistedRow {
-    /// Its digest text.
+    /// The digest text.
     pub text: String,
-    /// Times that it was let through.
+    /// How often the statement was let through.
     pub detected: u64,
-    /// Times that it was refused.
+    /// How often the statement was refused.
     pub blocked: u64,
-    /// Unix time.
+    /// The first occurrence, in Unix seconds.
     pub first_seen: u64,
-    /// Unix time.
+    /// The latest occurrence, in Unix seconds.
     pub last_seen: u64,
-    /// Address of the client that has sent it last.
+    /// The address of the client that sent the statement last.
     pub last_client: Box<str>,
 }
 
-/// Those of one worker and protocol.
+/// The unlisted statements of one worker and protocol.
 #[derive(Debug)]
 pub struct Unlisted {
+    /// The counters, keyed by the whitelist entry that would allow the statement.
     pub rows: RecentRows<Entry, UnlistedRow>,
-    /// A second, and the lines that were logged in it.
+    /// The current Unix second, and the number of lines logged in it.
     logged: (u64, u32),
 }
 
 impl Unlisted {
-    /// The share of one of `workers`.
+    /// Creates the table of one worker; the node's row limit is divided among `workers`.
     pub fn new(workers: usize) -> Self {
         Self {
             rows: RecentRows::new(workers),
@@ -90,7 +92,7 @@ impl Unlisted {
     }
 }
 
-/// The rows of several workers as one table.
+/// Merges the rows of several workers into one table.
 pub fn merge(rows: Vec<(Entry, UnlistedRow)>) -> BTreeMap<Entry, UnlistedRow> {
     let mut sums = BTreeMap::new();
     for (entry, row) in rows {

@@ -1,27 +1,28 @@
-//! When a statement is sent, and how often: `delay`, `retries` and `reconnect` of its rules, with
-//! the variables behind them. Which statements may run again at all is for the sessions to say.
+//! How long a statement is delayed and how often it is retried, from the rule columns `delay`,
+//! `retries` and `reconnect` and the variables that supply their defaults. The sessions decide
+//! which statements are safe to retry at all.
 
 use quorumsql_config::Variables;
 use quorumsql_config::rules::{MAX_DELAY, RuleActions};
 
-/// What has kept a statement from its answer.
+/// The kind of failure that left a statement unanswered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// Its connection was lost before it was sent.
+    /// The connection was lost before the statement was sent.
     Unsent,
-    /// It changes nothing, and its connection or server was lost.
+    /// The connection or server was lost during a statement that changes nothing.
     Lost,
-    /// It is a write that a read-only server has refused.
+    /// A read-only server rejected a write.
     Refused,
 }
 
-/// How often a statement may go to another connection after such a failure.
+/// How many times a statement may be retried on another connection after `failure`.
 pub fn retries(actions: Option<&RuleActions>, variables: &Variables, failure: Failure) -> u32 {
     let retries = actions.and_then(|actions| actions.retries);
     let retries = retries.unwrap_or(variables.query_retries);
     let reconnect = actions.and_then(|actions| actions.reconnect);
     match failure {
-        // A pooled connection that has died is no fault of the statement.
+        // A dead pooled connection is not the statement's fault, so always retry once.
         Failure::Unsent => retries.max(1),
         Failure::Lost if reconnect.unwrap_or(variables.reconnect) => retries,
         Failure::Lost => 0,
@@ -38,7 +39,7 @@ pub fn delay(actions: Option<&RuleActions>, variables: &Variables) -> u32 {
     }
 }
 
-/// Whether a statement asks for a connection that no other has used.
+/// Whether the statement asks for a newly opened connection (`create_new_connection`).
 #[inline]
 pub fn needs_new_connection(actions: Option<&RuleActions>) -> bool {
     actions.is_some_and(|actions| actions.new_connection == Some(true))

@@ -1,6 +1,8 @@
-//! The cache step: whether a statement with a `cache_ttl` may use the query cache, and how.
+//! The cache step: decides whether a statement with a `cache_ttl` may use the query cache, and how
+//! fresh a result must be.
 //!
-//! The session looks the result up, when it has judged the statement by its database's stored code.
+//! The session builds the key and does the lookup later, after it has checked the statement against
+//! the database's stored code.
 
 use std::time::Duration;
 
@@ -14,13 +16,15 @@ use super::SessionFacts;
 use super::route::RouteInput;
 use crate::cache::CachePolicy;
 
-/// The policy of a statement for which the rules ask for the cache, or why it has none.
+/// The cache policy for a statement that has a `cache_ttl`, or the reason why it bypasses the
+/// cache.
 pub(crate) type CacheDecision = Result<CachePolicy, &'static str>;
 
-/// Effects that a cached read may have. Whether its functions write is judged by the catalog.
+/// The effects that a cacheable read may have. The session checks in the catalog whether the called
+/// functions write.
 const HARMLESS: Effects = Effects::CALLS_UNKNOWN.with(Effects::NAMES_SETTING);
 
-/// `None` = the rules do not ask for the cache.
+/// Returns `None` if no rule or hint sets a positive `cache_ttl`.
 #[cold]
 pub(super) fn apply(
     side: &ProtocolConfig,

@@ -1,4 +1,5 @@
-//! The plan for a session of a `fast_forward` user: no rule, hint, class limit or cache has a say.
+//! The plan for a session of a `fast_forward` user, which bypasses rules, hints, the firewall,
+//! workload limits and the query cache.
 
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_observe::statement::KnownStatement;

@@ -1,10 +1,13 @@
-//! The firewall step: whether the whitelist has the text that is sent.
+//! The firewall step: checks the text that goes to the server against the whitelist, by a digest
+//! that covers the whole text.
 //!
-//! A text of several statements is listed as a whole or not at all. A prepared statement is judged
-//! when it is prepared and at each execution. Of the commands that are no statements, those that
-//! read or change something on a server come to [`judge_command`]. The others go on with a
-//! statement that was judged (fetch, close), concern only their own session (ping, reset, a
-//! DEALLOCATE that no server sees), or choose the schema, as a login does.
+//! A multi-statement text is whitelisted as a whole or not at all. A prepared statement is checked
+//! when it is prepared and at each execution.
+//!
+//! Protocol commands without SQL text go through [`judge_command`] if they read or change something
+//! on a server. The other commands need no check: they continue a statement that was checked
+//! (fetch, close), affect only their own session (ping, reset, a DEALLOCATE that no server sees),
+//! or select the schema, as a login does.
 
 use quorumsql_config::origin::Origin;
 use quorumsql_config::rules::RuleOutcome;
@@ -18,7 +21,7 @@ use super::route::RouteError;
 use super::{Context, SessionFacts};
 use crate::firewall::{Verdict, injection};
 
-/// Judges a statement, unless a rule answers it.
+/// Checks a statement against the whitelist, unless a rule answers it.
 #[inline]
 pub(super) fn apply(
     context: &impl Context,
@@ -53,7 +56,7 @@ pub(super) fn apply(
     )
 }
 
-/// Judges a command of the protocol that has no SQL text. `name` stands in for its digest text.
+/// Checks a protocol command that has no SQL text. `name` serves as its digest text.
 #[cold]
 pub fn judge_command(
     context: &impl Context,
@@ -69,8 +72,8 @@ pub fn judge_command(
     judge(context, protocol, side, origin, 0, (name, b""), digest)
 }
 
-/// An empty text is how drivers ping, and without ROLLBACK a client could not leave a transaction
-/// in which a statement was blocked.
+/// Allows empty texts, which drivers send as pings, and ROLLBACK, which a client needs to leave a
+/// transaction in which a statement was blocked.
 fn is_always_allowed(facts: &StatementFacts) -> bool {
     let rollback = StatementClass::Transaction(Transaction::Rollback);
     facts.effects.is_empty() && (facts.statements == 0 || facts.class == rollback)

@@ -1,4 +1,4 @@
-//! The hints step: what comment hints change of the rules' outcome.
+//! The hints step: merges the hints in a statement's first comment into the outcome of the rules.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -13,20 +13,20 @@ use quorumsql_wire::sql::Hints;
 
 use super::Context;
 
-/// Most keys that the log names.
+/// The maximum number of distinct unknown hint keys that are logged.
 const MAX_KEYS: usize = 100;
 
-/// What came of the hints of a statement.
+/// The effect of a statement's hints, for counters, logs and `EXPLAIN RULES`.
 pub struct HintResult<'a> {
-    /// The hostgroup that a hint has made the destination, or why that hint does not count.
+    /// The hostgroup that a hint selected, or the reason why that hint was ignored.
     pub(crate) hostgroup: Option<Result<u32, &'static str>>,
-    /// What the other hints ask for, or why they do not count.
+    /// The settings that the other hints ask for, or the reason why they were ignored.
     pub(crate) others: Option<Result<&'a RuleOutcome, &'static str>>,
-    /// Keys that have no effect.
+    /// The hint keys whose name or value is unknown.
     pub ignored: &'a [Box<str>],
 }
 
-/// Lets the first comment of a statement set what rules set.
+/// Applies the statement's hints, if it has any, to `rules`.
 #[inline]
 pub(super) fn apply(
     context: &impl Context,
@@ -68,7 +68,7 @@ fn follow(
     context.on_hints(side, &origin.user, &result);
 }
 
-/// Whether a hint overrides a rule's column, or why no hint counts.
+/// Whether hints override the columns that rules set. The error says why hints are disabled.
 fn wins_over_rules(side: &ProtocolConfig, origin: &Origin) -> Result<bool, &'static str> {
     match side.variables.hint_order {
         HintOrder::Never => Err("query_processor_first_comment_parsing is 0"),
@@ -79,7 +79,7 @@ fn wins_over_rules(side: &ProtocolConfig, origin: &Origin) -> Result<bool, &'sta
     }
 }
 
-/// All hints but the hostgroup, as if a rule had said them.
+/// Expresses all hints except `hostgroup` as a rule outcome.
 fn as_outcome(hints: &Hints, variables: &Variables) -> RuleOutcome {
     let age = |time: u64| {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
@@ -90,7 +90,8 @@ fn as_outcome(hints: &Hints, variables: &Variables) -> RuleOutcome {
         .into_iter()
         .chain(hints.min_epoch.map(age))
         .min();
-    // A transaction that a client can name was acknowledged, so a strong read sees it.
+    // A client knows only the GTIDs of acknowledged transactions, and a strong read sees all of
+    // those.
     let needs_gtid = hints.has_min_gtid && !variables.ignores_min_gtid;
     let actions = RuleActions {
         cache_ttl: hints.cache_ttl,
@@ -110,7 +111,8 @@ fn as_outcome(hints: &Hints, variables: &Variables) -> RuleOutcome {
     }
 }
 
-/// No column says how current a reader must be for one statement, so those hints always count.
+/// Merges `hints` into `rules`. Hints on replica freshness always apply, even if `hints_win` is
+/// false, because no rule column can set a freshness bound for a single statement.
 fn merge(rules: &mut RuleOutcome, hints: &RuleOutcome, hints_win: bool) {
     rules.read_consistency = hints.read_consistency.or(rules.read_consistency);
     if hints_win || rules.timeout.is_none() {
@@ -125,7 +127,7 @@ fn merge(rules: &mut RuleOutcome, hints: &RuleOutcome, hints_win: bool) {
     }
 }
 
-/// Keys of hints without effect that the log has named.
+/// The unknown hint keys that have already been logged.
 #[derive(Default)]
 pub struct IgnoredKeys(HashSet<Box<str>>);
 
@@ -135,7 +137,8 @@ impl IgnoredKeys {
     }
 }
 
-/// Names each key once per node. The worker's set is asked first, so that a known key takes no lock.
+/// Logs each unknown hint key once per node. Checks the worker's set first, so that a repeated key
+/// takes no lock.
 #[cold]
 pub fn warn_once(
     keys: &[Box<str>],
@@ -145,7 +148,7 @@ pub fn warn_once(
 ) {
     for key in keys
         .iter()
-        // It is no hint, but tracing reads it.
+        // Tracing reads `traceparent`, so that key is not a mistake.
         .filter(|key| &***key != "traceparent")
         .filter(|key| of_worker.borrow_mut().is_new(key) && of_node.lock().is_new(key))
     {

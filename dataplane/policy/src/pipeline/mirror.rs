@@ -1,4 +1,7 @@
-//! The mirror step: where a copy of the statement goes, with which text, or why none may run.
+//! The mirror step: decides the hostgroup and text of a statement's copy, or why no copy may run.
+//!
+//! The session queues the copy once the original is answered. The copy runs on a connection outside
+//! the pool.
 
 use std::rc::Rc;
 
@@ -13,10 +16,12 @@ use super::route::RouteInput;
 use super::scan::scan;
 use super::{Context, SessionFacts, rules};
 
-/// Most bytes of a statement with its values. Copying a longer one would delay its session.
+/// The maximum size in bytes of a mirrored statement with its parameters. Copying a longer one
+/// would delay its session.
 pub const MAX_STATEMENT: usize = 1 << 20;
 
-/// Effects of statements that change their session, or mean something only in it. A copy has none.
+/// Effects that change the session or make sense only within it. A statement with any of them is
+/// not mirrored.
 const OF_SESSION: Effects = Effects::PINS
     .without(Effects::NEXTVAL)
     .with(Effects::SHOW_WARNINGS)
@@ -80,7 +85,7 @@ pub(super) fn apply(
     Some(Rc::new(plan))
 }
 
-/// Whether a statement does the same on any connection that has its session's settings.
+/// Whether the statement behaves the same on any connection that has the session's settings.
 fn stands_alone(facts: &StatementFacts) -> bool {
     use StatementClass::{Call, Ddl, LockingRead, Neutral, Other, Read, Write};
     let is_about_data = matches!(facts.class, Read | LockingRead | Write | Ddl | Call | Other)
@@ -96,7 +101,7 @@ fn writes(facts: &StatementFacts) -> bool {
     fence::may_write(class, facts.effects, false)
 }
 
-/// Why the routing guard keeps a copy from its hostgroup.
+/// The reason why the routing guard forbids the copy, if it does.
 fn guard(side: &ProtocolConfig, plan: &MirrorPlan, original: HostgroupId) -> Option<&'static str> {
     if !plan.may_write || side.variables.routing_guard == GuardMode::Off {
         None
@@ -116,7 +121,8 @@ mod tests {
 
     #[test]
     fn only_what_needs_no_session_is_copied() {
-        // For MySQL and PostgreSQL: `r` = copied as a read, `w` = as a write, `-` = not.
+        // One letter each for MySQL and PostgreSQL: `r` = copied as a read, `w` = copied as a
+        // write, `-` = not copied.
         for (sql, expected) in [
             ("SELECT a FROM t", "rr"),
             ("SELECT a FROM t FOR UPDATE", "rr"),

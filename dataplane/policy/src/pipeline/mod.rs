@@ -1,14 +1,33 @@
-//! The statement pipeline: what becomes of a statement, decided in one place for MySQL, PostgreSQL
-//! and EXPLAIN RULES.
+//! The statement pipeline: one function, [`plan`], decides how a statement is handled, for MySQL,
+//! PostgreSQL and `EXPLAIN RULES`.
 //!
-//! ```text
-//! plan(configuration, session, text):
-//!     scan ─► rules ─► hints ─► rewrite ─► firewall ─► route ─► workload ─► reader ─► cache
-//!          ─► mirror ─► Plan
-//! ```
-//! Each step is a file here, and [`plan`] alone knows their order. It is synchronous, reads one
-//! configuration and changes nothing in the session, which carries the plan out afterwards. A step
-//! that is not configured costs a branch and no allocation.
+//! Each step is a file in this directory. The steps run in this order:
+//!
+//! | Step | Job |
+//! |---|---|
+//! | [`scan`] | Reads the text once: digest, statement class, effects on session state. |
+//! | [`rules`] | Evaluates the query rules, which give the hostgroup and other settings. |
+//! | [`hints`] | Lets the statement's first comment set what rules can set. |
+//! | [`rewrite`] | Scans the text that `replace_pattern` made. Later steps see only that text. |
+//! | [`firewall`] | Looks the text up in the whitelist, by a digest that covers all of it. |
+//! | [`route`] | Picks a rule's answer, the held connection, the hostgroup or its writer. |
+//! | [`workload`] | Assigns a class, applies `workload_routes`, issues an admission ticket. |
+//! | [`reader`] | Moves a read to the writer unless a reader would give the same answer. |
+//! | `cache` | Decides whether the query cache may answer, and how fresh a result must be. |
+//! | [`mirror`] | Plans a copy of the statement for another hostgroup. |
+//!
+//! `plan` is synchronous, reads one configuration snapshot and changes nothing in the session; the
+//! session carries out the [`Plan`] afterwards. A step that is not configured costs a branch and no
+//! allocation. Sessions of private listeners (`private.rs`) and of `fast_forward` users
+//! (`fast_forward.rs`) get shorter plans. [`attempts`] gives a planned statement's delay and
+//! retries.
+//!
+//! The steps query the session through [`SessionFacts`], and reach caches, counters and logs
+//! through [`Context`]. To add a step, add a file here and call it from `plan` or `decide`.
+//!
+//! A statement keeps the snapshot that it was planned with until it is answered, even while it
+//! waits for a connection. Server placement is not part of that snapshot: the pool reads it again
+//! for each attempt.
 
 pub mod attempts;
 pub(crate) mod cache;
@@ -47,27 +66,29 @@ use hints::HintResult;
 use reader::ReaderFacts;
 use route::{Destination, Route, RouteError, RouteInput};
 
-/// The text of a statement.
+/// The statement to plan.
 pub struct Text<'a> {
+    /// The SQL text.
     pub sql: &'a [u8],
-    /// Its scan, if it is a prepared statement: those are scanned once, when they are prepared.
+    /// The scan of a prepared statement, made when it was prepared. `None` for a text query.
     pub scanned: Option<Rc<KnownStatement>>,
 }
 
-/// What becomes of a statement.
+/// The result of [`plan`]. `L` is the type of the answers that the session gives itself.
 pub struct Plan<L> {
-    /// The scan of the text that is sent.
+    /// The scan of the text that goes to the server, after any rewrite.
     pub facts: Rc<KnownStatement>,
+    /// The session's next action.
     pub action: Action<L>,
-    /// That text, if it is not the one that was planned.
+    /// The text to send instead of the client's, if a rule rewrote the statement.
     pub rewritten: Option<Vec<u8>>,
-    /// The flag at which the rules start for the session's next statement, if this one runs.
+    /// The `flagIN` at which the rules start for the session's next statement, if this one runs.
     pub next_flag: u32,
-    /// `log` of the rules.
+    /// The `log` column of the matching rules.
     pub log: Option<bool>,
 }
 
-/// What the session has to do.
+/// The action that a session takes for a planned statement.
 pub enum Action<L> {
     /// Answer from the session's own state.
     Local(L),
@@ -81,28 +102,32 @@ pub enum Action<L> {
 
 /// Where and how a server runs a statement.
 pub struct Run {
+    /// The hostgroup or held connection that runs the statement.
     pub destination: Destination,
+    /// The conditions under which a reader may answer.
     pub read: ReadRoute,
+    /// The workload class.
     pub class: Class,
-    /// What it shows for admission, if it needs that.
+    /// The ticket for admission control. `None` if no limit, tenant or breaker applies.
     pub ticket: Option<Box<Ticket>>,
-    /// Its copy for another hostgroup.
+    /// The plan for mirroring the statement, if a rule or hint asks for a copy.
     pub mirror: Option<Rc<MirrorPlan>>,
-    /// `multiplex` of the rules.
+    /// The `multiplex` column of the matching rules.
     pub multiplex: Option<Multiplex>,
-    /// `timeout` of the rules, in milliseconds.
+    /// The `timeout` from the rules or a hint, in milliseconds.
     pub timeout: Option<u32>,
-    /// How it uses the query cache, if it does.
+    /// The terms for using the query cache. `None` if the statement bypasses the cache.
     pub cache: Option<Box<CachePolicy>>,
-    /// The other columns of the rules.
+    /// The remaining columns of the matching rules.
     pub actions: Option<Box<RuleActions>>,
 }
 
-/// What the steps ask about the session that sends a statement.
+/// The pipeline's read-only view of the session that sent a statement.
 pub trait SessionFacts {
     /// An answer that the session gives from its own state.
     type Local;
 
+    /// The session's protocol.
     fn protocol(&self) -> Protocol;
 
     /// Adapts `options` to how the session quotes strings, and returns the encoding of `sql`.
@@ -111,36 +136,38 @@ pub trait SessionFacts {
     /// The user, schema and addresses that rules match.
     fn origin(&self) -> &Arc<Origin>;
 
-    /// Whether no rule can move its statements: it has come through a private listener, or has
-    /// [`Self::fast_forward`].
+    /// Whether rules cannot reroute the session's statements. True for sessions of a private
+    /// listener and for `fast_forward` sessions.
     fn is_private(&self) -> bool {
         false
     }
 
-    /// For a `fast_forward` session: where the statement runs, or what it gets instead.
+    /// For a `fast_forward` session, the statement's destination, or the local answer to give
+    /// instead. `None` for other sessions.
     fn fast_forward(&self, _config: &RuntimeConfig) -> Option<Result<Destination, Self::Local>> {
         None
     }
 
-    /// The workload class of its user, if that has one. Asked after [`Self::route_input`].
+    /// The user's workload class, if one is set. The pipeline calls this after
+    /// [`Self::route_input`].
     fn workload_class(&self) -> Option<Class>;
 
-    /// The flag at which the rules start.
+    /// The `flagIN` at which rule evaluation starts.
     fn flag(&self) -> u32 {
         0
     }
 
-    /// The origin that the session will have, if the statement changes its schema.
+    /// The session's origin after the statement, if the statement changes the schema.
     fn next_origin(&self, _facts: &KnownStatement) -> Option<Arc<Origin>> {
         None
     }
 
-    /// An answer on which rules have no say. They count no hit.
+    /// A local answer that bypasses the rules, so no rule counts a hit.
     fn answer_before_rules(&self, _facts: &KnownStatement) -> Option<Self::Local> {
         None
     }
 
-    /// An answer in place of a server's. A rule's own answer comes before it.
+    /// A local answer that replaces a server's. A rule's `OK_msg` or `error_msg` takes precedence.
     fn answer_after_rules(
         &self,
         _sql: &[u8],
@@ -150,7 +177,7 @@ pub trait SessionFacts {
         None
     }
 
-    /// [`RouteInput::new`], with what the session's state changes of it.
+    /// Builds the input of the route step: [`RouteInput::new`], adjusted to the session's state.
     fn route_input<'a>(
         &self,
         config: &'a RuntimeConfig,
@@ -158,14 +185,15 @@ pub trait SessionFacts {
         rules: &'a RuleOutcome,
     ) -> RouteInput<'a>;
 
-    /// What decides whether a reader may answer. Asked only for statements that go to one.
+    /// The session state that decides whether a reader or the query cache may answer. The pipeline
+    /// calls this only for statements that one of them might answer.
     fn reader_facts(&self) -> ReaderFacts;
 }
 
-/// Where a plan is made: on a worker, which caches, counts and logs, or in EXPLAIN RULES, which
-/// records each step.
+/// The environment in which a statement is planned. A worker implements it with caches, counters
+/// and logs; `EXPLAIN RULES` implements it to record each step.
 pub trait Context {
-    /// The scans of earlier texts.
+    /// The cache of earlier scans.
     fn statements(&self, protocol: Protocol) -> RefMut<'_, StatementCache>;
 
     /// Runs a statement through the rules of `side`.
@@ -177,19 +205,19 @@ pub trait Context {
         facts: &KnownStatement,
     ) -> RuleOutcome;
 
-    /// Observes what came of a statement's comment hints.
+    /// Called after the statement's comment hints were applied or rejected.
     fn on_hints(&self, side: &ProtocolConfig, user: &str, result: &HintResult<'_>);
 
-    /// Observes the text that the rules have made of a statement, and its scan.
+    /// Called with the text that a rule rewrote the statement to, and with the scan of that text.
     fn on_rewrite(&self, _sql: &[u8], _facts: &KnownStatement) {}
 
-    /// Observes what the firewall has found of a statement.
+    /// Called with the firewall's verdict on the statement.
     fn on_firewall(&self, _protocol: Protocol, _origin: &Origin, _verdict: &Verdict<'_>) {}
 
-    /// Whether a hostgroup has a server that takes work.
+    /// Whether the hostgroup has a server that accepts statements.
     fn has_server(&self, protocol: Protocol, hostgroup: HostgroupId) -> bool;
 
-    /// Observes what came of a row of `workload_routes`.
+    /// Called when the statement matches a row of `workload_routes`.
     fn on_workload_route(
         &self,
         _row: quorumsql_config::workload::Route,
@@ -197,10 +225,11 @@ pub trait Context {
     ) {
     }
 
-    /// What readers have refused.
+    /// The statements and accounts that readers have rejected.
     fn refusals(&self, protocol: Protocol) -> &Refusals;
 
-    /// Where a read sees what the writer had committed at the time `since`.
+    /// Decides whether a reader of `pair` can serve a read that must see everything the writer had
+    /// committed at the time `since`.
     fn choose_reader(
         &self,
         protocol: Protocol,
@@ -209,20 +238,22 @@ pub trait Context {
         since: u64,
     ) -> ReaderChoice;
 
-    /// Whether the positions of `pair.reader`, a hostgroup outside the pairs, are followed.
+    /// Whether `pair.reader`, a hostgroup outside the replication pairs, is known to replicate from
+    /// `pair.writer`, so that their positions can be compared.
     fn is_followed(&self, _protocol: Protocol, _pair: ReplicationPair) -> bool {
         true
     }
 
-    /// Whether a server of `pair.reader` has what the writer had committed at the time `since`.
+    /// Whether a server of `pair.reader` has applied everything that the writer had committed at
+    /// the time `since`.
     fn has_caught_up(&self, _protocol: Protocol, _pair: ReplicationPair, _since: u64) -> bool {
         true
     }
 
-    /// Observes what came of a `cache_ttl`.
+    /// Called with the cache step's decision for a statement that has a `cache_ttl`.
     fn on_cache(&self, _decision: &cache::CacheDecision) {}
 
-    /// Observes the route of a statement.
+    /// Called with the statement's final route.
     fn on_route(
         &self,
         protocol: Protocol,
@@ -233,7 +264,7 @@ pub trait Context {
     );
 }
 
-/// Decides what becomes of a statement under `config`.
+/// Runs a statement through all steps of the pipeline under `config`.
 #[inline]
 pub fn plan<S: SessionFacts>(
     context: &impl Context,
@@ -289,15 +320,15 @@ pub fn plan<S: SessionFacts>(
 }
 
 impl<L> Action<L> {
-    /// Whether the firewall refuses the statement. It is not counted among the digests then, from
-    /// which the whitelist is learned.
+    /// Whether the firewall refused the statement. A blocked statement must stay out of the digest
+    /// statistics, because the whitelist is learned from them.
     pub fn is_blocked(&self) -> bool {
         matches!(self, Self::Refuse(RouteError::Firewall(_)))
     }
 }
 
 impl<L> Plan<L> {
-    /// One in which rules route nothing.
+    /// A plan with no rewritten text and no `log` setting.
     fn unruled(facts: Rc<KnownStatement>, action: Action<L>, next_flag: u32) -> Self {
         Self {
             facts,
@@ -309,7 +340,7 @@ impl<L> Plan<L> {
     }
 }
 
-/// The steps behind the rules. `sql` and `facts` are those of the text that is sent.
+/// Runs the steps from the firewall on. `sql` and `facts` describe the text after any rewrite.
 #[inline]
 fn decide<S: SessionFacts>(
     context: &impl Context,

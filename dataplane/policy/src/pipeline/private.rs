@@ -1,5 +1,7 @@
-//! The plan for a session of a private listener. Rules can refuse its statements, but nothing can
-//! move, change, copy or cache them: they run as the AI worker has checked them.
+//! The plan for a session of a private listener, through which the AI worker reads its targets.
+//!
+//! Rules can refuse a statement or set its timeout, but cannot reroute, rewrite, mirror or cache
+//! it. The statement runs in the target's hostgroup, exactly as the AI worker checked it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ use super::route::{self, Route, RouteError, RouteInput};
 use super::{Action, Context, Run, SessionFacts, firewall, rules, workload};
 use crate::workload::Ticket;
 
-/// Returns `log` of the rules, too.
+/// Returns the action, and the `log` column of the matching rules.
 #[cold]
 pub(super) fn plan<S: SessionFacts>(
     context: &impl Context,
@@ -23,7 +25,8 @@ pub(super) fn plan<S: SessionFacts>(
     facts: &Rc<KnownStatement>,
 ) -> (Action<S::Local>, Option<bool>) {
     let protocol = session.protocol();
-    // MySQL's servers refuse them, because the session lacks the capability.
+    // MySQL needs no such check: the session lacks the multi-statement capability, so the server
+    // rejects multiple statements.
     if protocol == Protocol::Pgsql && facts.statements > 1 {
         let text = "an MCP target takes one statement at a time";
         return (Action::Refuse(RouteError::Rule(Arc::from(text))), None);

@@ -1,5 +1,9 @@
-//! The reader step: a statement that the route step has left on a reader stays there only if the
-//! reader answers it as the writer would.
+//! The reader step: keeps a statement on a reader hostgroup only if a reader would give the same
+//! answer as the writer, and otherwise moves it to the writer.
+//!
+//! [`quorumsql_servers::consistency`] knows which statements readers have rejected, up to which
+//! time each reader has applied the writer's commits, and which writer a hostgroup outside the
+//! replication pairs follows.
 
 use quorumsql_config::rules::{Multiplex, RuleActions};
 use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
@@ -12,25 +16,26 @@ use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 use super::route::{Affinity, Destination, RouteInput};
 use super::{Context, SessionFacts};
 
-/// Why a read stays away from replicas that may lag.
+/// The reason given when a read is kept off replicas that may lag.
 pub(super) const MUST_SEE_WRITES: &str = "a read that must see earlier writes";
 
-/// What the step asks about a session.
+/// The session state that decides whether a reader or the query cache may answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReaderFacts {
-    /// Its transactions are serializable, which no reader can guarantee.
+    /// The session's transactions are serializable, which no reader can guarantee.
     pub is_serializable: bool,
-    /// The session keeps the connection of this statement, for a reason that is not in its text.
+    /// The session will keep this statement's connection, for a reason that the text does not show.
     pub keeps_connection: bool,
-    /// The read consistency of its user, if that has one.
+    /// The user's read consistency, if one is set.
     pub consistency: Option<ReadConsistency>,
-    /// When it wrote last; 0 = never.
+    /// The time of the session's last write, in microseconds of the node's clock; 0 = never.
     pub wrote: u64,
-    /// The hostgroup of all its writes, if they had only one.
+    /// The hostgroup that received all of the session's writes, if there was only one.
     pub wrote_in: Option<HostgroupId>,
 }
 
-/// Moves `destination` to the writer where a reader would answer differently.
+/// Moves `destination` to the writer if a reader might answer differently. Returns the conditions
+/// that a reader must meet otherwise.
 #[inline]
 pub(super) fn apply(
     context: &impl Context,
@@ -98,7 +103,7 @@ pub(super) fn apply(
         move_to(destination, input, pair.writer);
         return ReadRoute::default();
     };
-    // The connection in hand may be to a reader that lags.
+    // The held connection may lead to a reader that lags.
     destination.on_held &= since == 0;
     ReadRoute {
         writer: Some(pair.writer),
@@ -111,8 +116,8 @@ pub(super) fn apply(
     }
 }
 
-/// Why a statement cannot be moved to `pair.reader`, a hostgroup of replicas that no rule has
-/// chosen; `None` = it can. Whether they are current enough is for [`choose_follower`].
+/// The reason why a workload route or limit cannot move the statement to `pair.reader`, or `None`
+/// if it can. [`choose_follower`] separately checks that those replicas are current enough.
 pub(super) fn keeps_from(
     context: &impl Context,
     side: &ProtocolConfig,
@@ -145,7 +150,8 @@ pub(super) fn keeps_from(
         .or_else(|| needs_writer(input, pair, is_serializable, own.keeps_connection))
 }
 
-/// The consistency of a read, and the time up to which a replica must have the writer's commits.
+/// The read's consistency level, and the time up to which a replica must have applied the writer's
+/// commits.
 fn requirement(
     side: &ProtocolConfig,
     session: &impl SessionFacts,
@@ -162,8 +168,8 @@ fn requirement(
     }
 }
 
-/// Whether `pair.reader`, the destination of a workload route, has what a read must see. For the
-/// readers of a configured pair, [`apply`] decides that afterwards.
+/// Decides whether `pair.reader`, the destination of a workload route, is current enough for the
+/// read. For the readers of a configured pair, [`apply`] decides that afterwards.
 pub(super) fn choose_follower(
     context: &impl Context,
     side: &ProtocolConfig,
@@ -181,7 +187,8 @@ pub(super) fn choose_follower(
     }
 }
 
-/// The time that a diverted read must see; `None` = one of the `targets` has not come so far.
+/// The time up to which a replica must have applied commits to serve the read if a limit diverts
+/// it. `None` if any of the `targets` has not caught up that far.
 pub(super) fn since_if_diverted(
     context: &impl Context,
     side: &ProtocolConfig,
@@ -198,7 +205,7 @@ pub(super) fn since_if_diverted(
     (since == 0 || targets.all(is_current)).then_some(since)
 }
 
-/// The time up to which a reader must have the writer's commits; 0 = any reader will do.
+/// The time up to which a reader must have applied the writer's commits; 0 = any reader will do.
 #[inline]
 fn needed_time(level: ReadConsistency, actions: Option<&RuleActions>, wrote: u64) -> u64 {
     if level != ReadConsistency::Strong {
@@ -209,14 +216,15 @@ fn needed_time(level: ReadConsistency, actions: Option<&RuleActions>, wrote: u64
     oldest.max(wrote).max(1)
 }
 
-/// Why a reader would answer differently, however current it is; `None` = it would not.
+/// The reason why even a fully caught-up reader would answer differently from the writer, if any.
 fn needs_writer(
     input: &RouteInput<'_>,
     pair: ReplicationPair,
     is_serializable: bool,
     keeps_connection: bool,
 ) -> Option<&'static str> {
-    // Such a user was given a reader on purpose, and its login has told it so.
+    // A user whose default hostgroup is the reader was put there on purpose, and the login already
+    // told the client that the server is a reader.
     let is_readers_user = input.default_hostgroup == pair.reader;
     if input.effects.contains(Effects::ASKS_STATE) {
         Some("a question about locks, sessions, sequences or transactions")
@@ -234,8 +242,9 @@ fn needs_writer(
     }
 }
 
-/// Whether a transaction begins for which no rule vouches. Its statements are not known yet, and
-/// state that one of them leaves can neither move to the writer nor be dropped.
+/// Whether the statement begins a transaction that no rule declares stateless. Its later statements
+/// are unknown, and session state that they leave on a reader could neither move to the writer nor
+/// be dropped.
 fn may_leave_state(input: &RouteInput<'_>) -> bool {
     let begins = matches!(
         input.class,
@@ -244,7 +253,7 @@ fn may_leave_state(input: &RouteInput<'_>) -> bool {
     begins && input.rules.multiplex != Some(Multiplex::AssumeStateless)
 }
 
-/// Whether the answer depends on what the server has applied.
+/// Whether the answer depends on which commits the server has applied.
 fn sees_data(class: StatementClass) -> bool {
     match class {
         StatementClass::Empty | StatementClass::Set => false,

@@ -1,8 +1,9 @@
-//! The rewrite step: the text that `replace_pattern` has made is scanned anew, because every later
-//! step must judge what a server gets.
+//! The rewrite step: scans the text that `replace_pattern` produced, because all later steps must
+//! judge the text that the server receives.
 //!
-//! A prepared statement is rewritten once, when it is prepared, so that it keeps the parameters
-//! and columns that its client was told. Rules go on seeing it as its client has written it.
+//! A prepared statement is rewritten only when it is prepared, so it keeps the parameters and
+//! columns that were described to the client. At each execution, rules still match the client's
+//! original text.
 
 use std::rc::Rc;
 
@@ -13,8 +14,8 @@ use quorumsql_observe::statement::{KnownStatement, Written};
 use super::scan::scan;
 use super::{Context, SessionFacts, hints};
 
-/// Takes the rewritten text out of `rules`, and returns it with its scan. `None` = the statement
-/// `is_prepared`, and has the text that it got then.
+/// Takes the rewritten text out of `rules` and returns it with its scan. Returns `None` for a
+/// prepared statement, which keeps the text that it was prepared with.
 #[cold]
 pub(super) fn apply(
     context: &impl Context,
@@ -34,7 +35,8 @@ pub(super) fn apply(
     Some((sql, facts))
 }
 
-/// The scan of a prepared statement that was rewritten to what `sent` describes.
+/// Builds the scan to keep for a rewritten prepared statement: `sent`, the scan of the rewritten
+/// text, with the client's text (`written`) and its scan (`facts`) attached for the rules.
 pub fn remember(
     sent: &KnownStatement,
     written: &[u8],

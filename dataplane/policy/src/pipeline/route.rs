@@ -1,4 +1,5 @@
-//! The route step: a rule's own answer, the connection in hand, a hostgroup, or its writer.
+//! The route step: chooses between a rule's own answer, the connection that the session holds, the
+//! requested hostgroup, and that hostgroup's writer (the routing guard).
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,57 +9,61 @@ use quorumsql_config::workload::Class;
 use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-/// All that decides where a statement goes.
+/// Everything that the route step reads.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteInput<'a> {
-    /// What the rules said.
+    /// The outcome of the rules and hints.
     pub rules: &'a RuleOutcome,
-    /// For statements to which no rule gives a hostgroup.
+    /// The hostgroup to use if no rule names one.
     pub default_hostgroup: HostgroupId,
     /// The connection that the session holds.
     pub held: Option<HeldConnection>,
-    /// Class of the statement.
+    /// The statement's class.
     pub class: StatementClass,
-    /// Its effects.
+    /// The statement's effects on session state.
     pub effects: Effects,
-    /// No read-only transaction allows it.
+    /// A read-only transaction would reject the statement.
     pub writes: bool,
-    /// It is a SET that the session tracks: it ties nobody to a connection.
+    /// The statement is a SET that the session tracks, so it does not pin the connection.
     pub set_is_tracked: bool,
     /// `autocommit=0` (MySQL): a read opens a transaction, in which writes may follow.
     pub read_opens_transaction: bool,
-    /// It calls functions of which nobody vouches that they do not write.
+    /// The statement calls functions that are not known to be read-only.
     pub functions_may_write: bool,
-    /// Writer/reader pairs.
+    /// The configured pairs of writer and reader hostgroups.
     pub pairs: &'a [ReplicationPair],
-    /// `routing_guard`.
+    /// The `routing_guard` variable.
     pub guard: GuardMode,
 }
 
-/// A connection in the session's hands. Its server is in service: a session asks before each statement.
+/// A server connection that the session holds. Its server is in service: the session checks that
+/// before each statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeldConnection {
+    /// The hostgroup that the connection belongs to.
     pub hostgroup: HostgroupId,
+    /// Whether the statement must use this connection, and why.
     pub affinity: Affinity,
 }
 
-/// What ties a statement to the connection that its session holds.
+/// The reason why a statement must run on the connection that its session holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Affinity {
-    /// Nothing: the connection is kept for other statements.
+    /// The statement may run anywhere; the session keeps the connection for other statements.
     None,
-    /// It belongs to the transaction that is open there, or needs what the statement before it has left.
+    /// The statement belongs to the connection's open transaction, or depends on the previous
+    /// statement on that connection.
     Transaction,
-    /// State of the session is there.
+    /// The connection holds session state, such as a temporary table.
     SessionState,
 }
 
-/// What becomes of a statement.
+/// The result of the route step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// A rule says that all is well, with this text; no server sees it.
+    /// The client gets OK with this text, a rule's `OK_msg`. No server sees the statement.
     Answer(Arc<str>),
-    /// A server runs it.
+    /// A server runs the statement.
     Server(Destination),
     /// The client gets an error.
     Refuse(RouteError),
@@ -67,35 +72,42 @@ pub enum Route {
 /// Where a statement runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Destination {
+    /// The hostgroup that runs the statement.
     pub hostgroup: HostgroupId,
-    /// On the connection that the session holds, not on one of the pool.
+    /// The statement uses the connection that the session holds, instead of a pooled one.
     pub on_held: bool,
-    /// Why the routing guard has sent it here, the writer, and not to the reader of the pair.
+    /// The reason why the statement was redirected from a reader to the writer, if it was.
     pub guarded: Option<&'static str>,
 }
 
-/// Why a statement runs nowhere.
+/// The reason why a statement is refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RouteError {
     /// A rule's `error_msg`.
     Rule(Arc<str>),
-    /// The firewall does not list it; the text is `firewall_whitelist_errormsg`.
+    /// The firewall blocked the statement. The text is `firewall_whitelist_errormsg`.
     Firewall(Arc<str>),
-    /// It writes, in a transaction that has begun on a reader.
+    /// The statement writes in a transaction that began on a reader.
     ReadOnlyTransaction,
-    /// State of the session is on a connection of one pair, and the statement is for another hostgroup.
+    /// Session state pins the session to a connection that cannot serve the statement.
     Locked {
+        /// The hostgroup of the pinned connection.
         here: HostgroupId,
+        /// The hostgroup that the statement needs.
         wanted: HostgroupId,
     },
-    /// `routing_guard` is to reject what cannot go to a reader.
+    /// The statement was routed to a reader but needs the writer, and `routing_guard` is `reject`.
     Guard {
+        /// The kind of statement that a reader cannot run.
         reason: &'static str,
+        /// The pair whose reader the statement was routed to.
         pair: ReplicationPair,
     },
     /// The destination of a workload route has no usable server, and its fallback is `error`.
     NoServer {
+        /// The statement's workload class.
         class: Class,
+        /// The destination of the workload route.
         hostgroup: HostgroupId,
     },
 }
@@ -128,8 +140,9 @@ impl fmt::Display for RouteError {
     }
 }
 
-/// Decides where a statement goes: a rule's own answer, else what ties it to the connection in hand, else the hostgroup of the rules or
-/// the user, of which the guard may make the writer. Pure; allocates nothing.
+/// Decides where a statement goes. A rule's own answer comes first, then a connection that the
+/// statement is tied to, then the hostgroup of the rules or the user. The routing guard may replace
+/// a reader hostgroup with its writer. Pure; allocates nothing.
 pub(crate) fn route(input: &RouteInput<'_>) -> Route {
     let RouteInput { rules, held, .. } = input;
     if let Some(text) = &rules.ok_msg {
@@ -192,12 +205,12 @@ impl<'a> RouteInput<'a> {
         }
     }
 
-    /// The hostgroup of the rules, or else the user's.
+    /// The hostgroup that the rules name, or else the default hostgroup.
     pub fn wanted(&self) -> HostgroupId {
         self.rules.destination.unwrap_or(self.default_hostgroup)
     }
 
-    /// The pair of which `hostgroup` is the reader.
+    /// The pair whose reader is `hostgroup`, unless that hostgroup is also the pair's writer.
     #[inline]
     pub(crate) fn pair_of_reader(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
         let is_reader =
@@ -205,20 +218,22 @@ impl<'a> RouteInput<'a> {
         self.pairs.iter().find(is_reader).copied()
     }
 
-    /// The same, if the guard is on.
+    /// Like [`Self::pair_of_reader`], but `None` while the routing guard is off.
     fn guarded_pair(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
         self.pair_of_reader(hostgroup)
             .filter(|_| self.guard != GuardMode::Off)
     }
 
-    /// Why the statement cannot run on the connection to which it is tied; `None` = it can.
+    /// The error for a statement that is tied to `held` but cannot run there.
     fn keeps_off(&self, held: HeldConnection, wanted: HostgroupId) -> Option<RouteError> {
         let here = held.hostgroup;
         let guarded = self.guarded_pair(here);
-        // A lock on a reader keeps nobody out who asks the writer.
+        // Taking a lock counts as a write: a lock on a reader does not exclude the writer's
+        // clients.
         let writes = self.writes || self.effects.contains(Effects::LOCK);
         if held.affinity == Affinity::Transaction {
-            // It was read-only when it began there, and may have changed its mind.
+            // The transaction was read-only when it began on the reader, but may still try to
+            // write.
             return (writes && guarded.is_some()).then_some(RouteError::ReadOnlyTransaction);
         }
         let is_own = self.class.is_neutral()
@@ -246,7 +261,7 @@ impl<'a> RouteInput<'a> {
         (!is_near).then_some(RouteError::Locked { here, wanted })
     }
 
-    /// Why the statement must not go to a reader; `None` = it may.
+    /// The reason why the statement must not go to a reader, or `None` if it may.
     pub(super) fn needs_writer(&self) -> Option<&'static str> {
         if self.class == StatementClass::Set && self.set_is_tracked {
             return None;
@@ -288,7 +303,7 @@ mod tests {
         reader: READER,
     }];
 
-    /// What was decided, in a word or two: `20`, `10 instead`, `held`, or the refusal.
+    /// Summarises the route as `20`, `10 instead`, `held 10`, `OK text`, or the error message.
     fn told(input: &RouteInput<'_>) -> String {
         match route(input) {
             Route::Answer(text) => format!("OK {text}"),
@@ -350,7 +365,7 @@ mod tests {
         };
         let (to_other, to_home, to_writer) = (locked(10, 30), locked(30, 10), locked(20, 10));
         let read_only = "Cannot execute statement in a READ ONLY transaction.";
-        // statement, hostgroup of the rules, connection in hand, what becomes of it
+        // statement, hostgroup of the rules, held connection, expected route
         let table = [
             // no rule: the user's own hostgroup
             ("SELECT 1", None, None, "10"),
@@ -370,7 +385,7 @@ mod tests {
             ("START TRANSACTION READ ONLY", Some(READER), None, "20"),
             ("COMMIT", Some(READER), None, "20"),
             ("SELECT 1; SELECT 2", Some(READER), None, "20"),
-            // a connection that is kept for others is used where it fits
+            // a held connection without affinity is used only if its hostgroup matches
             ("SELECT 1", Some(READER), Some((READER, Free)), "held 20"),
             ("SELECT 1", Some(READER), Some((WRITER, Free)), "20"),
             (
@@ -390,7 +405,7 @@ mod tests {
             ("SELECT 1", None, Some((READER, Open)), "held 20"),
             ("COMMIT", None, Some((READER, Open)), "held 20"),
             ("UPDATE t SET a = 1", None, Some((READER, Open)), read_only),
-            // state of the session stays in its pair
+            // a session with state stays within its replication pair
             ("SELECT 1", Some(READER), Some((WRITER, State)), "held 10"),
             ("UPDATE t SET a = 1", None, Some((WRITER, State)), "held 10"),
             ("SELECT 1", Some(OTHER), Some((WRITER, State)), &*to_other),

@@ -1,4 +1,6 @@
-//! The rules step: what the query rules and the comment hints say of a statement.
+//! The rules step: applies the query rules, and then the comment hints, to a statement.
+//!
+//! [`quorumsql_config::rules`] holds the evaluation itself, with its cache and index.
 
 use std::sync::Arc;
 
@@ -9,7 +11,8 @@ use quorumsql_observe::statement::KnownStatement;
 
 use super::{Context, SessionFacts, hints};
 
-/// Evaluates the rules for the session's origin, on the text that the client has written.
+/// Evaluates the rules and hints for the session's origin. Rules always match the client's original
+/// text, even for a prepared statement that was rewritten.
 #[inline]
 pub fn apply(
     context: &impl Context,
@@ -33,7 +36,8 @@ pub fn apply(
     rules
 }
 
-/// Lets the rare columns act on the common ones. Returns the flag of the session's next statement.
+/// Turns `sticky_conn` into a pin, unless `multiplex` is set. Returns the `flagIN` for the
+/// session's next statement.
 #[inline]
 pub(super) fn follow_actions(rules: &mut RuleOutcome) -> u32 {
     let Some(actions) = &rules.actions else {
@@ -45,7 +49,8 @@ pub(super) fn follow_actions(rules: &mut RuleOutcome) -> u32 {
     actions.next_query_flag_in.unwrap_or(0)
 }
 
-/// Sends a change of schema where the rules send that schema, unless a hint says otherwise.
+/// Routes a statement that changes the schema by the rules for the new schema, unless the statement
+/// has hints.
 #[inline]
 pub(super) fn follow_schema(
     side: &ProtocolConfig,
@@ -61,8 +66,8 @@ pub(super) fn follow_schema(
     }
 }
 
-/// Where the rules send a change of schema. `origin` has the new schema, because only that
-/// schema's servers may have it. Counts no hits.
+/// The hostgroup that the rules give to a statement that changes the schema. `origin` must hold the
+/// new schema, which may exist only on that hostgroup's servers. Counts no rule hits.
 #[cold]
 pub fn destination_for(
     side: &ProtocolConfig,
@@ -73,7 +78,7 @@ pub fn destination_for(
     side.rules.destination(&input(origin, sql, facts))
 }
 
-/// What rules match on, for an evaluation that starts at flag 0.
+/// Builds the input for a rule evaluation that starts at flag 0.
 #[inline]
 pub fn input<'a>(
     origin: &'a Arc<Origin>,

@@ -1,4 +1,7 @@
-//! The scan step: the digest, class and effects of a statement's text.
+//! The scan step: finds a statement's digest, class and effects on session state.
+//!
+//! Each worker caches scans, so a text that differs from an earlier one only in its numbers and
+//! strings is not scanned again. A prepared statement is scanned when it is prepared.
 
 use std::rc::Rc;
 
@@ -8,8 +11,8 @@ use quorumsql_wire::sql::{Encoding, ScanOptions};
 
 use super::Context;
 
-/// Scans `sql`, or finds the scan of a text like it. `mode` tells how the session reads texts, and
-/// is called only where that matters.
+/// Scans `sql`, or returns the cached scan of a text that differs only in literals. `mode` supplies
+/// the session's quoting rules and encoding, and is called only on a cache miss.
 #[inline]
 pub fn scan(
     context: &impl Context,

@@ -1,5 +1,6 @@
-//! The workload step: a statement's class, the hostgroup that `workload_routes` gives that class,
-//! and its ticket for admission.
+//! The workload step: gives a statement its class, the hostgroup that `workload_routes` has for
+//! that class, and a [`Ticket`]. The session presents the ticket to [`crate::workload`] before it
+//! takes a connection.
 
 use quorumsql_config::rules::{RuleActions, RuleOutcome};
 use quorumsql_config::workload::{self as config, Class, Fallback, WorkloadConfig};
@@ -13,8 +14,9 @@ use super::route::{Route, RouteError, RouteInput};
 use super::{Context, SessionFacts};
 use crate::workload::Ticket;
 
-/// The class of a statement: that of a rule; else that of a hint, if it has a lower priority than
-/// what follows; else that of the user, which is `of_user`; else what the text shows.
+/// Determines a statement's workload class. A rule's class comes first, then the user's
+/// (`of_user`), then the class recognised in the text. A hint overrides the last two, but only to
+/// lower the priority.
 #[inline]
 pub fn class(of_user: Option<Class>, facts: &StatementFacts, rules: &RuleOutcome) -> Class {
     let own = of_user.unwrap_or(facts.workload);
@@ -29,18 +31,19 @@ fn overruled(own: Class, actions: &RuleActions) -> Class {
     actions.workload_class.or(hinted).unwrap_or(own)
 }
 
-/// What has come of a row of `workload_routes`.
+/// The effect of a matching row of `workload_routes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RouteResult {
-    /// The statement goes to the destination.
+    /// The statement goes to the row's destination.
     Taken,
-    /// It stays for this reason.
+    /// The statement stays in its hostgroup, for this reason.
     Stays(&'static str),
-    /// The destination has no server, so the fallback counts.
+    /// The destination has no usable server, so the row's fallback applies.
     NoServer,
 }
 
-/// Takes the place of the reader step where the module has rows, and calls that itself.
+/// Applies the workload route, runs the reader step, and issues the ticket. The pipeline calls this
+/// instead of the reader step when the workload tables have rows.
 #[inline(never)]
 pub(super) fn apply(
     context: &impl Context,
@@ -96,16 +99,17 @@ pub(super) fn apply(
         {
             read = on_replica(side, writer, since);
             read.must_wait = choice == ReaderChoice::Awaited(since);
-            // The connection in hand may be to a replica that lags.
+            // The held connection may lead to a replica that lags.
             to.on_held &= since == 0;
         }
-        // The source may be a reader that lacks what the read must see.
+        // The source may be a reader that lacks writes which the read must see.
         let fallback = if read.since == 0 { source } else { writer };
         read.fallback = (row.fallback == Fallback::Source).then_some(fallback);
     }
     let mut ticket = Ticket::new(config, class, facts);
     if let Some(ticket) = ticket.as_mut().filter(|_| config.diverts(class)) {
-        // No hostgroup is this one: nothing is known of where the statement would go.
+        // The target of a diversion is not known yet, so test with a hostgroup id that does not
+        // exist.
         let may_move = stays(HostgroupId(u32::MAX)).is_none();
         let targets = config.divert_targets(class, to.hostgroup).map(pair);
         if may_move
@@ -117,7 +121,7 @@ pub(super) fn apply(
     (read, ticket)
 }
 
-/// The route of a read on replicas of `writer` that are not those of its pair.
+/// The route of a read on replicas of `writer` outside its configured reader hostgroup.
 fn on_replica(side: &ProtocolConfig, writer: HostgroupId, since: u64) -> ReadRoute {
     ReadRoute {
         since,

@@ -1,22 +1,27 @@
-//! Keys between the index and SQL. A literal has only digits between its quotes, so that no
-//! `sql_mode` and no character set reads it otherwise.
+//! Converts row keys between the vector index's text form and SQL.
+//!
+//! A generated literal has only hexadecimal digits between its quotes, so no `sql_mode` or
+//! character set can change its meaning.
 
 use quorumsql_wire::mysql::column::kind;
 
-/// What the key column holds.
+/// The kind of value in the indexed table's key column.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyType {
-    /// Never quoted: a server would compare it as a double, which a large key does not fit.
+    /// An exact number. Never quoted: the server would compare a string as a double, which loses
+    /// the precision of a large key.
     Number,
-    /// `CHAR`, which one `sql_mode` fills up with blanks.
+    /// `CHAR`, which the mode `PAD_CHAR_TO_FULL_LENGTH` pads with blanks.
     Padded,
+    /// Any other character string, or a date or time.
     Text,
+    /// A binary string, which the index stores as hexadecimal digits.
     Binary,
 }
 
 impl KeyType {
-    /// Of a column's type in the protocol, and its `CHARSET()`. The text of a `TIMESTAMP` depends
-    /// on the session's time zone, so it is no key.
+    /// Classifies a column by its MySQL protocol type and its `CHARSET()`. Returns `None` for
+    /// unsupported types, such as `TIMESTAMP`, whose text depends on the session's time zone.
     pub fn of(column_type: u8, charset: &[u8]) -> Option<Self> {
         use kind::{
             BLOB, DATE, DATETIME, INT24, LONG, LONGLONG, NEWDECIMAL, SHORT, STRING, TIME, TINY,
@@ -31,7 +36,8 @@ impl KeyType {
         })
     }
 
-    /// What to put around the column to select it as bytes, whatever the character set of results.
+    /// The SQL to put before and after the column to select it as bytes, independent of
+    /// `character_set_results`.
     pub(crate) fn selection(self) -> (&'static str, &'static str) {
         match self {
             Self::Binary => ("", ""),
@@ -40,7 +46,7 @@ impl KeyType {
         }
     }
 
-    /// A value that was selected so, as the index has it.
+    /// Converts a key that the server returned as bytes to the index's text form.
     pub fn text(self, value: Vec<u8>) -> Option<String> {
         match self {
             Self::Binary => Some(hex(&value)),
@@ -48,7 +54,8 @@ impl KeyType {
         }
     }
 
-    /// A key of the index as a literal. One that no row can have is `NULL`, which equals nothing.
+    /// Converts a key from the index to a SQL literal. A key that is invalid for the column's type
+    /// becomes `NULL`, which matches no row.
     pub(crate) fn literal(self, key: &str) -> String {
         let digits = key.strip_prefix('-').unwrap_or(key).replacen('.', "", 1);
         let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());

@@ -1,9 +1,12 @@
-//! `DISTANCE()` for MySQL servers that have none, in hostgroups with `vector_mode` `emulate`.
+//! Emulates `DISTANCE()` for MySQL servers that lack it, in hostgroups whose `vector_mode` is
+//! `emulate`.
 //!
-//! An index outside the data plane knows the keys of the nearest rows. The server says which of
-//! them exist and meet the condition. Then it gets the client's statement with these keys in the
-//! place of the call, and its answer is relayed like any other. `frontend/mysql/nearest.rs` has
-//! the dialogue.
+//! A [`VectorIndex`] outside the data plane supplies the keys of the nearest rows. The server is
+//! asked which of those rows exist and meet the WHERE condition. It then runs the client's
+//! statement with those keys in place of the call, and its result is relayed like any other.
+//!
+//! This module builds the SQL texts. The MySQL session runs them on its own server connection
+//! (`dataplane/src/frontend/mysql/nearest.rs`).
 
 pub mod keys;
 pub mod statements;
@@ -14,114 +17,129 @@ use std::pin::Pin;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-/// The most rows of a statement: its limit and its offset together.
+/// The maximum of a statement's LIMIT plus OFFSET.
 pub const MAX_ROWS: usize = 1000;
-/// The most rows that meet a condition and are listed for the index to choose from.
+/// The maximum number of rows that meet the condition and are passed to the index to choose from.
 pub const MAX_LISTED: usize = 50_000;
-/// The most nearest rows that are tried against a condition which more rows meet.
+/// The maximum number of nearest rows to test against the condition, when too many rows meet it to
+/// list them.
 pub const MAX_CANDIDATES: usize = 10_000;
-/// The longest statement or list of keys. A server closes a connection over too long a packet.
+/// The maximum size of a generated statement or a list of keys. A server closes the connection if a
+/// packet is too long.
 pub const MAX_BYTES: usize = 4 << 20;
 
-/// What an index will answer. Dropping it withdraws the question.
+/// A pending answer from the index. Dropping it cancels the request.
 pub type Reply<T> = Pin<Box<dyn Future<Output = Result<T, IndexError>> + Send>>;
 
-/// Knows the vectors of rows. It limits the time of its replies.
+/// A nearest-neighbour index over table rows. Implementations must time out their own replies.
 pub trait VectorIndex: Send + Sync {
-    /// What is indexed for a column; `None` = nothing.
+    /// Describes the index on a column, or returns `None` if the column has none.
     fn describe(&self, schema: String, table: String, column: String) -> Reply<Option<Indexed>>;
 
-    /// The nearest rows, the nearest first. Equal distances always come in the same order.
+    /// Finds the nearest rows, nearest first. Rows at equal distance always come in the same order.
     fn nearest(&self, search: Search) -> Reply<Vec<Neighbor>>;
 }
 
-/// The table from which a column's vectors were made.
+/// An indexed column: the source table that its vectors were computed from.
 #[derive(Clone, Debug)]
 pub struct Indexed {
-    /// Its id in the index.
+    /// The id of the source in the index.
     pub source_id: i64,
-    /// Changes when the source is given another table, whose rights are not checked then.
+    /// Identifies the source's target and table. A search fails if this has changed, because the
+    /// client's privileges were checked only for the old table.
     pub origin: String,
-    /// Its schema.
+    /// The table's schema.
     pub schema: String,
-    /// Its name.
+    /// The table's name.
     pub table: String,
-    /// Its key.
+    /// The table's key column.
     pub key: String,
-    /// Distances tell about these columns, so a client must have the right to read them.
+    /// The indexed columns. Distances reveal their content, so the client must be allowed to read
+    /// them.
     pub columns: Vec<String>,
-    /// For a call that names none.
+    /// The default metric, for a call that names none.
     pub metric: String,
 }
 
-/// A question for the nearest rows.
+/// A request for the nearest rows.
 #[derive(Clone, Debug)]
 pub struct Search {
     /// [`Indexed::source_id`].
     pub source_id: i64,
     /// [`Indexed::origin`].
     pub origin: String,
-    /// The vector.
+    /// The query vector.
     pub vector: Vec<f32>,
-    /// In capitals.
+    /// The name of the distance metric, in upper case.
     pub metric: String,
-    /// Fewer come only if there are no more.
+    /// The number of rows wanted. The index returns fewer only if it has no more.
     pub rows: usize,
     /// The keys to choose from; `None` = all.
     pub among: Option<Vec<String>>,
 }
 
-/// A row near a vector.
+/// A row found by a search.
 #[derive(Clone, Debug)]
 pub struct Neighbor {
-    /// Its key as text; a binary one in hexadecimal digits.
+    /// The row's key as text; a binary key is in hexadecimal digits.
     pub key: String,
-    /// A finite number.
+    /// The distance from the query vector; always finite.
     pub distance: f64,
 }
 
-/// Why an index gives no answer.
+/// A failure of the vector index.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum IndexError {
-    /// The vector or the metric is wrong.
+    /// The vector or the metric is invalid.
     #[error("Incorrect arguments to DISTANCE: {0}")]
     Arguments(String),
-    /// It cannot answer at present.
+    /// The index cannot answer now; the client may retry.
     #[error("DISTANCE() has no index to ask: {0}")]
     Unavailable(String),
 }
 
-/// Why a statement that has the shape is not answered.
+/// The reason why a nearest-rows query cannot be emulated.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
+    /// The index failed.
     #[error(transparent)]
     Index(#[from] IndexError),
+    /// The vector argument is not a list of numbers.
     #[error("Incorrect arguments to DISTANCE: a vector is a list of numbers, such as '[1, 0.5]'")]
     Vector,
+    /// The call is in a prepared statement.
     #[error("DISTANCE() is not emulated in prepared statements; send the statement as text")]
     Prepared,
+    /// LIMIT plus OFFSET exceeds [`MAX_ROWS`].
     #[error("DISTANCE() is emulated for up to {MAX_ROWS} rows, LIMIT and OFFSET together")]
     Rows,
+    /// Too many rows meet the condition to list them, but too few of the nearest rows do.
     #[error(
         "DISTANCE() with this filter needs a full scan: more than {MAX_LISTED} rows or 4 MiB of \
          keys meet it, but too few of the {MAX_CANDIDATES} nearest"
     )]
     Filter,
+    /// The rewritten statement would exceed [`MAX_BYTES`].
     #[error("DISTANCE() would need a statement of more than 4 MiB; ask for fewer rows")]
     Length,
+    /// The open transaction has written rows, which the index cannot contain yet.
     #[error(
         "DISTANCE() is not emulated in a transaction that has written: the index lacks its rows"
     )]
     Written,
+    /// A temporary table has the indexed table's name.
     #[error("DISTANCE() is not emulated while a temporary table hides the indexed one")]
     Hidden,
+    /// The key column has an unsupported type.
     #[error("DISTANCE() needs a key that is an exact number, a string, a DATE or a DATETIME")]
     KeyType,
+    /// The session's character set cannot carry the table's identifiers.
     #[error("DISTANCE() needs the character set utf8mb4 for the names of this table")]
     Names,
 }
 
 impl Refusal {
+    /// The MySQL error code for the client.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Index(IndexError::Unavailable(_)) => error_code::UNKNOWN,
@@ -138,7 +156,7 @@ impl Refusal {
     }
 }
 
-/// Whether parts of a statement may run before it, and several times, without a trace.
+/// Whether parts of the statement can run ahead of it, and repeatedly, without side effects.
 pub fn is_repeatable(facts: &StatementFacts) -> bool {
     const HARMLESS: Effects = Effects::CALLS_UNKNOWN
         .with(Effects::NAMES_SETTING)

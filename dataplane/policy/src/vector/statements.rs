@@ -1,4 +1,4 @@
-//! The statements that a server gets in the place of one with `DISTANCE()`.
+//! Builds the statements that a server runs in place of a statement with `DISTANCE()`.
 
 use quorumsql_wire::sql::NearestRows;
 
@@ -14,8 +14,8 @@ impl Indexed {
         format!("{}.{}", quoted(&self.schema), quoted(&self.table))
     }
 
-    /// Fails unless the account may read all that was indexed. It reads no row of the table, and
-    /// gives one that begins with the key's character set and the key.
+    /// A query that fails unless the account may read all indexed columns. It reads no table row,
+    /// and returns one row that begins with the key's character set and the key column.
     pub fn rights_check(&self) -> String {
         let table = self.path();
         let column = |name: &String| format!(", {table}.{}", quoted(name));
@@ -27,13 +27,13 @@ impl Indexed {
         )
     }
 
-    /// Its second column tells whether the name means a temporary table.
+    /// A query whose second column shows whether the table's name refers to a temporary table.
     pub fn definition(&self) -> String {
         format!("SHOW CREATE TABLE {}", self.path())
     }
 }
 
-/// Whether a result of [`Indexed::definition`] is surely that of a lasting table or a view.
+/// Whether the result of [`Indexed::definition`] certainly describes a permanent table or a view.
 pub fn is_lasting(definition: &[u8]) -> bool {
     // Results may be in UTF-16 or UTF-32.
     let letters = definition.iter().copied().filter(|byte| *byte != 0);
@@ -41,16 +41,18 @@ pub fn is_lasting(definition: &[u8]) -> bool {
     start.starts_with(b"CREATE ") && start != b"CREATE TEMPORARY"
 }
 
-/// A client's statement, and the key of its table.
+/// Derives the emulation's statements from a client's statement and its table's key column.
 pub struct Rewriter<'a> {
     sql: &'a [u8],
     shape: &'a NearestRows,
-    /// Qualified, so that no alias of the select list is taken for it.
+    /// The key column, qualified so that it cannot be mistaken for an alias in the select list.
     key: Vec<u8>,
+    /// The type of the key column.
     pub key_type: KeyType,
 }
 
 impl<'a> Rewriter<'a> {
+    /// `shape` locates the clauses of `sql`, and `key` is the name of the key column.
     pub fn new(sql: &'a [u8], shape: &'a NearestRows, key: &str, key_type: KeyType) -> Self {
         let key = [&sql[shape.qualifier.clone()], b".", quoted(key).as_bytes()].concat();
         Self {
@@ -61,7 +63,8 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Selects up to `limit` keys of the rows that meet the condition, of all or `among` some.
+    /// A query for up to `limit` keys of rows that meet the condition, optionally only `among` the
+    /// given rows.
     pub fn qualifying(&self, among: Option<&[Neighbor]>, limit: usize) -> Vec<u8> {
         let (before, behind) = self.key_type.selection();
         let parts: [&[u8]; 8] = [
@@ -77,15 +80,16 @@ impl<'a> Rewriter<'a> {
         parts.concat()
     }
 
-    /// The client's statement for these rows only. It orders by their ranks, not their distances,
-    /// so that pages agree about rows that are equally near.
+    /// The client's statement, restricted to `rows`. It orders by rank instead of distance, so that
+    /// pagination is stable for rows at equal distance.
     pub fn answering(&self, rows: &[Neighbor]) -> Vec<u8> {
         let (sql, shape) = (self.sql, self.shape);
         let (mut text, mut copied) = (Vec::new(), 0);
         if let Some((first, others)) = shape.selected.split_first() {
             let distances = self.case(rows, |_, row| format!("{:e}", row.distance));
             for call in [first].into_iter().chain(others) {
-                // The caller refuses what is too long; a long list must not fill the memory first.
+                // Stop before many calls can fill the memory; the caller rejects the oversized
+                // text.
                 if text.len() > super::MAX_BYTES {
                     return text;
                 }

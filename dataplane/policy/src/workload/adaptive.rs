@@ -1,23 +1,25 @@
-//! Adaptive concurrency: how many statements of a hostgroup run at once. Pure.
+//! Adaptive concurrency control: computes how many statements may run at once in a hostgroup. Pure.
 //!
-//! Beyond what a server can do at once, more statements only make each one slower. So the limit
-//! grows while latency is near that of an unloaded server, and falls when it is twice as high.
+//! Once a server is saturated, more concurrency only makes each statement slower. So the limit
+//! grows while latency stays near that of an unloaded server, and shrinks when latency doubles.
 
 use std::time::Duration;
 
 use super::{AdaptiveLimit, AdaptiveSample};
 
-/// The limit stays between these. Latency at the least is taken for that of an unloaded server, so
-/// a workload that has become slower is learned anew there.
+/// The minimum and maximum limit. Latency at the minimum counts as the unloaded latency, so the
+/// baseline is relearned there if the workload itself has become slower.
 const CONCURRENCY: [u32; 2] = [4, 10_000];
-/// Ratios to the unloaded latency below which the limit doubles, and grows, and above which it falls.
+/// Thresholds for latency divided by unloaded latency. The limit doubles below the first, grows
+/// slowly below the second, and shrinks above the third.
 const RATIOS: [f64; 3] = [1.2, 1.6, 2.0];
-/// A statement is long after so many times the unloaded latency, but never before this time.
+/// A statement counts as long after this multiple of the unloaded latency, but never before this
+/// duration.
 const LONG: (f64, Duration) = (16.0, Duration::from_millis(100));
-/// Fewer statements say nothing about latency.
+/// The minimum number of statements for a meaningful latency.
 const MIN_SAMPLES: u64 = 8;
 
-/// What one hostgroup's limit remembers. Latencies are microseconds.
+/// The controller state of one hostgroup's adaptive limit. Latencies are in microseconds.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Governor {
     concurrency: u32,
@@ -43,7 +45,7 @@ impl Governor {
         }
     }
 
-    /// The same after a sample.
+    /// Returns the state after one more sample.
     pub(super) fn after(self, sample: &AdaptiveSample) -> Self {
         let now = f64::from(self.concurrency);
         let grown = if sample.was_full {
@@ -82,8 +84,8 @@ impl Governor {
     }
 }
 
-/// The mean time of the statements that were not `long`: a report or a lock wait says nothing about
-/// how busy the server is.
+/// The mean latency of the statements that took at most `long`. A slow report or a lock wait says
+/// nothing about how busy the server is.
 fn short_latency(sample: &AdaptiveSample, long: Duration) -> Option<f64> {
     let long = u64::try_from(long.as_micros()).unwrap_or(u64::MAX);
     let (count, sum) = sample.times.sum_up_to(long);
@@ -94,8 +96,9 @@ fn short_latency(sample: &AdaptiveSample, long: Duration) -> Option<f64> {
 mod tests {
     use super::*;
 
-    /// The limits after each of 100 samples of 256 clients. `latency` is that of the short
-    /// statements at a concurrency; each sample has `long` ones of a second, too.
+    /// Simulates 256 clients and returns the limit after each of 100 samples. `latency` maps the
+    /// concurrency to the latency of short statements. Each sample also has `long` statements of
+    /// one second.
     fn limits(governor: &mut Governor, long: u32, latency: impl Fn(u64) -> u64) -> Vec<u32> {
         let step = |_| {
             let running = governor.concurrency.min(256);

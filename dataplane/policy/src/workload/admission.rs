@@ -1,5 +1,7 @@
-//! A statement's side of admission. Its [`Ticket`] owns its place in the queue and then its slot,
-//! so whatever ends the statement or its session gives them back.
+//! Admission control as a session sees it.
+//!
+//! A statement's [`Ticket`] owns its place in the queue, and later its slot: its right to run under
+//! the limits. Dropping the ticket releases either, however the statement or session ends.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -26,44 +28,47 @@ use super::gate::{Grant, Outcome, Queued};
 use super::policy::Policy;
 use super::refusal::{Cause, Refusal, Verdict};
 
-/// Origins whose accounts a worker remembers, before it forgets all.
+/// The size at which a worker's cache of accounts is cleared.
 const MAX_ACCOUNTS: usize = 4096;
 
-/// What a session holds when its statement arrives.
+/// The resources that a session holds when its statement asks for admission.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
-    /// Nothing that others wait for.
+    /// The session holds nothing that other sessions could be waiting for.
     Free,
-    /// A transaction or locks. The statement counts, but it neither waits nor is shed: those that
-    /// hold the slots may be waiting for its session.
+    /// The session holds a transaction or locks. The statement counts against the limits but is
+    /// neither queued nor shed, because the statements that hold the slots may be waiting for this
+    /// session.
     Holding,
-    /// A transaction that has a slot for all its statements.
+    /// The session's transaction already has a slot that covers all of its statements.
     Admitted,
 }
 
-/// What a session does with a statement that has shown its ticket.
+/// The admission decision that [`Ticket::enter`] returns.
 pub enum Entry {
+    /// Run the statement.
     Run,
-    /// Run it in this hostgroup instead, which may have to be waited for, too.
+    /// Run the statement in this hostgroup instead, after asking for admission there.
     Divert(HostgroupId),
     /// Await [`Ticket::turn`].
     Wait,
+    /// Answer with this error.
     Refuse(Box<Refusal>),
 }
 
-/// A statement that a limit, a tenant or a breaker may concern.
+/// The admission state of a statement that a limit, a tenant or a breaker may apply to.
 #[derive(Debug)]
 pub struct Ticket {
     class: Class,
     digest: u64,
-    /// Its text is a similarity search, whatever class it was given.
+    /// The statement is a similarity search by its text or by its class.
     searches: bool,
-    /// It is a read that any replica can answer.
+    /// The statement is a read that a limit may divert to replicas.
     pub may_divert: bool,
     span: Span,
-    /// It has given a slot back to wait for a connection.
+    /// The statement has given back a slot unused.
     has_withdrawn: bool,
-    /// When the first wait for a slot after that times out. All later ones do so then, too.
+    /// The deadline of the first wait for a slot after a withdrawal. Later waits share it.
     deadline: Option<u64>,
     state: State,
 }
@@ -73,10 +78,10 @@ pub struct Ticket {
 enum Span {
     Statement,
     /// From a prepare or Bind in a transaction to the end of that statement's first execution,
-    /// which cannot be made to wait; or until the client is silent for [`Ticket::EXECUTION_LIMIT`].
+    /// which cannot be queued. Ends early if the client is idle for [`Ticket::EXECUTION_LIMIT`].
     Execution,
-    /// The BEGIN is of a class that may be shed, and none of the later statements can be made to
-    /// wait.
+    /// For the whole transaction. Used when the BEGIN's class may be shed, because the later
+    /// statements cannot be queued.
     Transaction,
 }
 
@@ -84,11 +89,11 @@ enum Span {
 enum State {
     New,
     Waiting(Wait),
-    /// Without a slot if no row matches.
+    /// The slot is `None` if no limit applies, or if the transaction's slot covers the statement.
     Admitted(Option<Slot>),
 }
 
-/// One worker's access to admission and to the counters by class.
+/// One worker's handle to admission control and to its per-class counters.
 pub struct Admission {
     worker: Rc<WorkerResources>,
     workload: Arc<Workload>,
@@ -108,7 +113,7 @@ impl Admission {
         }
     }
 
-    /// The cells in which this worker counts a class in a hostgroup.
+    /// This worker's counters for a class in a hostgroup.
     #[inline(never)]
     pub fn class_cells(
         &self,
@@ -121,7 +126,7 @@ impl Admission {
     }
 }
 
-/// The gate of one protocol, as a worker reaches it.
+/// A worker's handle to the gate of one protocol.
 #[derive(Clone)]
 struct Access {
     admission: Rc<Admission>,
@@ -143,7 +148,7 @@ impl fmt::Debug for Access {
 #[derive(Debug)]
 struct Slot {
     access: Access,
-    /// `None` only while it is given back.
+    /// `None` only while the slot is being released.
     grant: Option<Grant>,
 }
 
@@ -190,14 +195,14 @@ impl Drop for Wait {
     }
 }
 
-/// Whether a statement is work for a server. Settings are none, and a session must be able to end
-/// what it has begun.
+/// Whether a statement is real work for a server, and so needs admission. Plain settings are
+/// exempt, and so are statements such as COMMIT: a session must be able to finish its work.
 fn needs_room(facts: &StatementFacts) -> bool {
     let is_setting = matches!(
         facts.command.as_deref(),
         Some(MysqlCommand::Set(MysqlSet::Settings(_)))
     );
-    // A subquery or a call, but not the `CONCAT(@@sql_mode, …)` with which drivers log in.
+    // Detects a subquery or a call, but not the `CONCAT(@@sql_mode, …)` that drivers send at login.
     let computes = || {
         facts.effects.contains(Effects::CALLS_UNKNOWN)
             || (facts.names_table || !is_setting) && facts.digest_text.contains(&b'(')
@@ -213,10 +218,10 @@ fn needs_room(facts: &StatementFacts) -> bool {
 }
 
 impl Ticket {
-    /// How long a slot waits for a silent client to execute what it has prepared.
+    /// How long a slot is kept for an idle client to execute the statement that it has prepared.
     pub const EXECUTION_LIMIT: Duration = Duration::from_millis(500);
 
-    /// `None` = the statement needs no admission.
+    /// Returns `None` if the statement needs no admission.
     pub fn new(config: &WorkloadConfig, class: Class, facts: &StatementFacts) -> Option<Box<Self>> {
         (config.concerns(class) && needs_room(facts)).then(|| {
             let only_begins = facts.begins() && facts.statements == 1;
@@ -237,8 +242,9 @@ impl Ticket {
         })
     }
 
-    /// The ticket with which a transaction's first statement waits for its BEGIN, too. It either
-    /// `runs` or is only prepared.
+    /// Combines the ticket of a deferred BEGIN with that of the transaction's first statement
+    /// (`own`), so that both are admitted together. `runs` is false if the statement is only being
+    /// prepared.
     #[inline(never)]
     pub fn of_first_statement(
         begin: Option<&Self>,
@@ -257,26 +263,27 @@ impl Ticket {
         Some(own)
     }
 
+    /// The statement's workload class.
     pub fn class(&self) -> Class {
         self.class
     }
 
-    /// Whether the open transaction keeps it when its statement is answered.
+    /// Whether the open transaction keeps the slot after the statement is answered.
     pub fn outlasts_statement(&self) -> bool {
         self.span != Span::Statement
     }
 
-    /// Whether its slot serves all of its transaction's statements of `class`.
+    /// Whether the slot also covers the transaction's other statements of `class`.
     pub fn covers(&self, class: Class) -> bool {
         self.outlasts_statement() && self.class == class
     }
 
-    /// Whether its slot is kept for a statement that has not run yet.
+    /// Whether the slot is kept for a statement that has not been executed yet.
     pub fn awaits_execution(&self) -> bool {
         self.span == Span::Execution
     }
 
-    /// Its statement is bound now, and executed by a later batch.
+    /// Keeps the slot for a statement that is bound now and executed by a later batch.
     pub fn keep_for_execution(&mut self) {
         if self.span == Span::Statement {
             self.span = Span::Execution;
@@ -292,13 +299,14 @@ impl Ticket {
         }
     }
 
-    /// Orders the statements of a batch: the greatest is the one that limits concern most.
+    /// A sort key for the tickets of a batch. The greatest is the statement that limits restrict
+    /// most.
     pub fn weight(&self, config: &WorkloadConfig) -> impl Ord + use<> {
         let is_named = (config.limits.iter()).any(|limit| limit.digest == Some(self.digest));
         (self.class, self.searches, is_named)
     }
 
-    /// Gives its slot back unused. The statement must [`Self::enter`] again.
+    /// Releases the slot unused. The statement must call [`Self::enter`] again before it runs.
     pub fn withdraw(&mut self) {
         if let State::Admitted(Some(mut slot)) = std::mem::replace(&mut self.state, State::New)
             && let Some(grant) = slot.grant.take()
@@ -308,12 +316,14 @@ impl Ticket {
         }
     }
 
-    /// Whether it has had to give up both a slot and a connection for want of the other.
+    /// Whether the statement had to queue again after a withdrawal. The session then gives the pool
+    /// a moment before it withdraws again; otherwise the statement might never hold a slot and a
+    /// connection at once.
     pub fn has_queued_again(&self) -> bool {
         self.deadline.is_some()
     }
 
-    /// What limits tell it apart by.
+    /// The attributes that rows of `workload_limits` match on.
     pub(crate) fn criteria(&self, hostgroup: HostgroupId) -> Criteria {
         Criteria {
             class: self.class,
@@ -322,7 +332,7 @@ impl Ticket {
         }
     }
 
-    /// Why its tenant may not send it at all.
+    /// The error text if the statement is a vector search and its tenant has `vector_enabled` 0.
     pub(crate) fn prohibition(&self, config: &WorkloadConfig, account: &Account) -> Option<String> {
         let tenant = account.tenant(config, self.class)?;
         (self.searches && !tenant.vector_enabled).then(|| {
@@ -331,11 +341,12 @@ impl Ticket {
         })
     }
 
+    /// Whether the statement is queued for a slot.
     pub fn is_waiting(&self) -> bool {
         matches!(self.state, State::Waiting(_))
     }
 
-    /// The microseconds that it has waited; 0 when asked again.
+    /// Returns the microseconds that the statement waited for its slot, and resets them to 0.
     pub fn take_wait(&mut self) -> u64 {
         let State::Admitted(Some(slot)) = &mut self.state else {
             return 0;
@@ -343,7 +354,8 @@ impl Ticket {
         (slot.grant.as_mut()).map_or(0, |grant| std::mem::take(&mut grant.waited))
     }
 
-    /// Asks for admission to `hostgroup`. A statement that has it keeps it, also if it runs again.
+    /// Asks for admission to `hostgroup`. An admitted statement stays admitted, even if it is
+    /// retried.
     pub fn enter(
         &mut self,
         (admission, protocol): (&Rc<Admission>, Protocol),
@@ -417,7 +429,8 @@ impl Ticket {
         }
     }
 
-    /// Waits for its turn. Dropping the future gives up the place, and the ticket is as new.
+    /// Waits until the queued statement is admitted or refused. Dropping the future leaves the
+    /// queue and resets the ticket.
     pub async fn turn(&mut self) -> Result<(), Box<Refusal>> {
         let mut wait = match std::mem::replace(&mut self.state, State::New) {
             State::Waiting(wait) => wait,
@@ -434,12 +447,13 @@ impl Ticket {
                 Ok(())
             }
             Some(Err(cause)) => Err(self.refusal(&wait.cells, wait.hostgroup, cause)),
-            // The gate has dropped the place without a word, so the statement asks again.
+            // The gate dropped the queue entry without an answer, so the statement must enter
+            // again.
             None => Ok(()),
         }
     }
 
-    /// Counts its refusal.
+    /// Builds the refusal and counts it.
     fn refusal(&self, cells: &ClassCells, hostgroup: HostgroupId, cause: Cause) -> Box<Refusal> {
         let counter = match cause.verdict {
             Verdict::Rejected | Verdict::Forbidden => &cells.rejected,
@@ -455,10 +469,12 @@ impl Ticket {
     }
 }
 
-/// An account with its origin, which is kept so that its address stays its own.
+/// An account with its origin. Holding the `Arc` keeps another origin from reusing the address,
+/// which is the cache key.
 type KnownAccount = (Arc<Origin>, Rc<Account>);
 
-/// A worker's memory of which rows each origin can match, so that a statement tries no pattern.
+/// A worker's cache of the tenant and limit rows that each origin can match, so that no patterns
+/// are evaluated per statement.
 #[derive(Debug, Default)]
 struct Accounts(RefCell<(Arc<Policy>, HashMap<usize, KnownAccount>)>);
 

@@ -1,4 +1,5 @@
-//! One allowance in use: what runs under it, and its token bucket. Times are microseconds.
+//! A meter enforces one allowance: it counts running statements against `max_concurrency`, and has
+//! a token bucket for `max_rps`. Times are in microseconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,32 +11,32 @@ use quorumsql_types::HostgroupId;
 use super::refusal::{Cause, Verdict};
 use super::{AdaptiveLimit, AdaptiveSample};
 
-/// Names a meter. No id is given twice, so that one of a row that is gone finds nothing.
+/// Identifies a meter. Ids are never reused, so the id of a removed row matches no meter.
 pub(super) type MeterId = u64;
 pub(super) type Meters = BTreeMap<MeterId, Meter>;
 
-/// One token, in the bucket's unit. A rate of one a second adds one unit a microsecond.
+/// One token in bucket units, chosen so that a rate of one per second adds one unit per
+/// microsecond.
 const TOKEN: i64 = 1_000_000;
-/// Least and most time after which a client is told to try a full limit again.
+/// The minimum and maximum retry delay suggested to a client that hit a concurrency limit.
 const RETRY: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2)];
 
-/// A row of limits, a tenant, an adaptive limit, or a class that breakers watch.
+/// The usage of one limit row, tenant, adaptive limit, or class that breakers may shed.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    /// What a refusal calls it.
+    /// The name shown in refusals.
     pub(super) name: Arc<str>,
-    /// `max_concurrency` and `max_rps` are this node's part.
+    /// `max_concurrency` and `max_rps` hold this node's share.
     pub(super) allowance: Allowance,
     pub(super) over_action: OverAction,
-    /// While it is a breaker's limit: when refused clients should try again.
+    /// For a breaker's meter, the retry delay suggested to refused clients.
     pub(super) breaker_retry: Option<Duration>,
     pub(super) running: u32,
-    /// Statements in its queue.
+    /// The number of statements in this meter's queue.
     pub(super) queued: u32,
-    /// Statements that it has refused.
     pub(super) refused: Refused,
     pub(super) adaptive: Option<Box<Adaptive>>,
-    /// Units that were taken and have not come back yet: 0 is a full bucket.
+    /// Bucket units that were taken and not yet refilled; 0 is a full bucket.
     debt: i64,
     refilled: u64,
 }
@@ -58,12 +59,13 @@ impl Refused {
     }
 }
 
-/// What an adaptive limit needs beyond a number.
+/// The additional state of an adaptive limit's meter.
 #[derive(Debug, Default)]
 pub(super) struct Adaptive {
-    /// `None` until the first is set.
+    /// `None` until the governor sets the first limit.
     pub(super) limit: Option<AdaptiveLimit>,
-    /// When the statements began that count, by their numbers, which grow with time.
+    /// The start times of the statements that count against the limit, by grant number, so oldest
+    /// first.
     counted: BTreeMap<u64, u64>,
     pub(super) sample: AdaptiveSample,
 }
@@ -85,7 +87,8 @@ impl Meter {
         }
     }
 
-    /// Brings it to the time `now`: tokens come back, and long statements stop counting.
+    /// Advances to the time `now`: refills tokens, and stops counting long statements against an
+    /// adaptive limit.
     pub(super) fn advance(&mut self, now: u64) {
         let passed = i64::try_from(now.saturating_sub(self.refilled)).unwrap_or(i64::MAX);
         self.refilled = self.refilled.max(now);
@@ -109,7 +112,7 @@ impl Meter {
         self.allowance.max_rps.into()
     }
 
-    /// Sets this node's part. A lower rate owes no more than it could have run up.
+    /// Sets this node's share, and caps the debt at the most that the new rate allows.
     pub(super) fn set_allowance(&mut self, allowance: Allowance) {
         self.allowance = allowance;
         self.debt = self.debt.min(2 * self.rate() * TOKEN);
@@ -124,7 +127,7 @@ impl Meter {
         !self.is_full() && self.time_for(1).is_none_or(|time| time.is_zero())
     }
 
-    /// The time until it has so many tokens; `None` = it has no rate.
+    /// The time until the bucket holds `tokens` tokens; `None` if there is no rate limit.
     pub(super) fn time_for(&self, tokens: usize) -> Option<Duration> {
         let rate = Some(self.rate()).filter(|rate| *rate > 0)?;
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
@@ -135,8 +138,8 @@ impl Meter {
         Some(Duration::from_micros(missing.div_ceil(rate.unsigned_abs())))
     }
 
-    /// Statement `number` begins, with room or without. What runs without a token is owed, up to
-    /// one second's worth.
+    /// Counts the start of statement `number`, even if there is no room. A statement without a
+    /// token overdraws the bucket, by at most one second's tokens.
     pub(super) fn take(&mut self, number: u64, now: u64) {
         self.running += 1;
         self.debt = (self.debt + TOKEN).min(2 * self.rate() * TOKEN);
@@ -146,7 +149,7 @@ impl Meter {
         }
     }
 
-    /// Statement `number` has ended after `micros`.
+    /// Counts the end of statement `number`, which ran for `micros`.
     pub(super) fn give_back(&mut self, number: u64, micros: u64) {
         if let Some(adaptive) = &mut self.adaptive {
             adaptive.sample.times.record(micros);
@@ -155,7 +158,7 @@ impl Meter {
         self.remove(number);
     }
 
-    /// Statement `number` has not run after all, so its token comes back, too.
+    /// Undoes [`Self::take`] for a statement that did not run, and refunds its token.
     pub(super) fn withdraw(&mut self, number: u64) {
         self.debt = (self.debt - TOKEN).max(0);
         self.remove(number);
@@ -171,7 +174,7 @@ impl Meter {
         }
     }
 
-    /// What it lacks.
+    /// Names the exhausted limit, for error messages.
     pub(super) fn shortage(&self) -> String {
         if self.is_full() || self.allowance.max_rps == 0 {
             format!("max_concurrency {}", self.allowance.max_concurrency)
@@ -180,7 +183,7 @@ impl Meter {
         }
     }
 
-    /// Why it refuses a statement; `what` has happened to that.
+    /// Builds the cause of a refusal. `what` describes the event, such as `queue full 2/2`.
     pub(super) fn cause(&self, verdict: Verdict, what: &str) -> Cause {
         if let Some(retry_after) = self.breaker_retry {
             return Cause {

@@ -1,12 +1,14 @@
-//! Workload control: classes of statements, routes for them, and their admission under limits.
+//! Workload control: admits, queues or refuses statements under limits, tenant shares and circuit
+//! breakers.
 //!
 //! ```text
 //! plan: class ─► route ─► Ticket ─► gate: breakers ─► meters ─► (queue) ─► connection
 //! ```
-//! Every statement is counted by class in its worker's own cells (`stats`). Only a statement that
-//! a limit, a tenant or a breaker concerns takes the lock of its protocol's `gate`, which decides
-//! without I/O or a clock of its own. `admission` is a session's side of that. `breaker` and
-//! `adaptive` steer the gate by what they measure, outside the query path.
+//!
+//! Each worker counts every statement by class in its own counters. Only a statement that a limit,
+//! tenant or breaker applies to takes the lock of its protocol's `gate`, which decides without I/O
+//! or a clock. `admission` is the sessions' interface to the gate. Outside the query path,
+//! [`Workload::steer`] lets `breaker` and `adaptive` adjust the gate from measurements.
 
 mod adaptive;
 mod admission;
@@ -43,75 +45,75 @@ pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Tr
 pub use refusal::Refusal;
 pub use stats::{LimitRow, TenantRow};
 
-/// What an open breaker asks of admission.
+/// The restrictions that an open breaker imposes on admission.
 ///
 /// | level | `rag_ingest`, `vector_admin`, `mirror` | `mcp` | `vector` | `analytic` |
 /// |---|---|---|---|---|
-/// | 1 | refused | half | half | as ever |
+/// | 1 | refused | half | half | unchanged |
 /// | 2 | refused | refused | a tenth, and no tenant above its share | half |
 /// | 3 | refused | refused | refused | refused |
 ///
-/// The fractions are of the class's `max_concurrency`, or without one of what ran when the breaker
-/// opened.
+/// The fractions apply to the class's `max_concurrency`, or, if it has none, to the number of
+/// statements that were running when the breaker opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shedding {
     /// `breaker_id`.
     pub breaker: Arc<str>,
-    /// 1 to 3.
+    /// The shedding level, from 1 to 3.
     pub level: u8,
-    /// While it is half open: this many of 100 statements that the level refuses run all the same.
+    /// While the breaker is half open, the percentage of otherwise refused statements that run.
     pub trial_pct: u8,
-    /// What it sheds. OLTP and `vector_write` never are.
+    /// The classes to shed. OLTP and `vector_write` are never shed.
     pub classes: Vec<Class>,
-    /// Where; empty = in every hostgroup.
+    /// The hostgroups to shed in; empty = all.
     pub hostgroups: Vec<HostgroupId>,
-    /// Why, for clients: `OLTP p99 48ms > 20ms`.
+    /// The reason shown to clients, such as `OLTP p99 48ms > 20ms`.
     pub reason: Arc<str>,
-    /// When clients should try again.
+    /// The retry delay suggested to clients.
     pub retry_after: Duration,
 }
 
-/// How many statements of a hostgroup's adaptive limit run at once.
+/// The current value of a hostgroup's adaptive concurrency limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AdaptiveLimit {
-    /// At least 1. The row's `max_concurrency` still holds.
+    /// How many statements may run at once; at least 1. The row's `max_concurrency` also applies.
     pub concurrency: u32,
-    /// A statement that has run for longer, such as one that waits for a lock, no longer counts.
+    /// A statement that has run longer than this, for example in a lock wait, stops counting.
     pub long: Duration,
 }
 
-/// What has passed a hostgroup's adaptive limit since the last sample.
+/// The traffic under a hostgroup's adaptive limit since the previous sample.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AdaptiveSample {
-    /// The hostgroup.
     pub hostgroup: HostgroupId,
-    /// Statements that run now and count.
+    /// Running statements that count against the limit.
     pub running: u32,
-    /// Those that run and no longer count, because they are long.
+    /// Running statements that have stopped counting because they are long.
     pub long: u32,
-    /// Those that wait now.
+    /// Waiting statements.
     pub queued: u32,
-    /// Most that counted at once.
+    /// The highest value of `running`.
     pub peak: u32,
-    /// Whether a statement has had to wait.
+    /// Whether any statement had to wait.
     pub was_full: bool,
-    /// From admission to end, of the statements that have ended.
+    /// The times from admission to end of the finished statements.
     pub times: Percentiles,
     /// The sum of those times in microseconds.
     pub sum_micros: u64,
 }
 
-/// A node's admission, as the control plane steers and reads it: `DataPlane::workload`.
+/// The admission state of a node, shared by all workers. The control plane configures, steers and
+/// reads it through this type.
 #[derive(Debug, Default)]
 pub struct Workload {
-    /// MySQL's and PostgreSQL's.
+    /// Indexed by protocol.
     sides: [Side; 2],
 }
 
 #[derive(Debug, Default)]
 struct Side {
     gate: Mutex<Gate>,
-    /// Which meters of the gate a statement needs. Workers read it without the lock.
+    /// Maps a statement to the gate's meters. Workers read it without the gate's lock.
     policy: ArcSwap<Policy>,
     classes: ClassRegistry,
     breakers: Mutex<Breakers>,
@@ -123,7 +125,8 @@ impl Workload {
         &self.sides[protocol.index()]
     }
 
-    /// Puts the rows of `state` in force. Statements that run go on counting in rows that stay.
+    /// Applies the workload configuration of `state`. Running statements keep counting against the
+    /// rows that remain.
     pub fn follow(&self, state: &RuntimeState) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let (side, config) = (self.side(protocol), state.config.side(protocol));
@@ -138,7 +141,7 @@ impl Workload {
         }
     }
 
-    /// Moves the breakers and the adaptive limits of a protocol.
+    /// Advances the breakers and adaptive limits of one protocol. Called periodically.
     pub fn steer(&self, scene: &Scene<'_>) {
         let side = self.side(scene.protocol);
         let open = (side.breakers.lock()).advance(scene, || side.classes.rows(), micros());
@@ -147,14 +150,14 @@ impl Workload {
         let earlier = std::mem::take(&mut *governors);
         for sample in gate.take_samples(micros()) {
             let governor = earlier.get(&sample.hostgroup).copied();
-            // The first sample was taken without a limit.
+            // Ignore a hostgroup's first sample, which was taken without a limit.
             let governor = governor.map_or_else(Governor::default, |it| it.after(&sample));
             gate.set_adaptive(sample.hostgroup, governor.limit(), micros());
             governors.insert(sample.hostgroup, governor);
         }
     }
 
-    /// The breakers of a protocol, and their moves.
+    /// The state and transition history of a protocol's breakers.
     #[must_use]
     pub fn breakers(&self, protocol: Protocol) -> BreakerReport {
         self.side(protocol).breakers.lock().report()
@@ -167,8 +170,9 @@ impl Workload {
         }
     }
 
-    /// The counters of each class in each hostgroup that has had it, since the start. It waits for
-    /// no worker; `DataPlane::classes` tells what runs.
+    /// The cumulative counters of each class in each hostgroup where the class has occurred. Does
+    /// not wait for the workers, so it lacks the running statements, which `DataPlane::classes`
+    /// adds.
     #[must_use]
     pub fn classes(&self, protocol: Protocol) -> Vec<ClassRow> {
         self.side(protocol).classes.rows()

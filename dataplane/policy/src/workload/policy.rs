@@ -1,4 +1,5 @@
-//! The limits in force with their meters, and which meters a statement needs.
+//! Maps the configured limits and tenants to the gate's meters, and finds the meters that apply to
+//! a statement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,31 +9,31 @@ use quorumsql_config::{HostgroupId, Server, ServerStatus};
 
 use super::meter::MeterId;
 
-/// The rows in force, each with its meter in the gate.
+/// The active workload configuration, with the ids of each row's meters.
 #[derive(Debug, Default)]
 pub(super) struct Policy {
     pub(super) config: Arc<WorkloadConfig>,
-    /// For each row of limits: its own, and that of its adaptive limit.
+    /// For each limit row: its meter, and the meter of its adaptive limit if it has one.
     pub(super) limits: Vec<(MeterId, Option<MeterId>)>,
-    /// For each row of tenants.
+    /// The meter of each tenant row.
     pub(super) tenants: Vec<MeterId>,
 }
 
-/// What a statement needs of the gate.
+/// A statement's request for admission.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Demand {
     pub(super) class: Class,
     pub(super) hostgroup: HostgroupId,
-    /// The meter of its tenant.
+    /// The meter of the statement's tenant.
     pub(super) tenant: Option<MeterId>,
-    /// All meters that must have room. It waits in the queue of the first that has none.
+    /// The meters that must all have room. The statement queues at the first one that has none.
     pub(super) meters: Vec<MeterId>,
-    /// Its tenant has counted it at an earlier admission, which it has withdrawn.
+    /// The tenant's statistics already counted the statement, at an admission that was withdrawn.
     pub(super) is_counted: bool,
 }
 
 impl Policy {
-    /// `None` = nothing limits the statement.
+    /// Returns `None` if no limit, tenant or breaker applies to the statement.
     pub(super) fn demand(&self, account: &Account, statement: Criteria) -> Option<Demand> {
         let Criteria {
             class, hostgroup, ..
@@ -57,7 +58,7 @@ impl Policy {
     }
 }
 
-/// The sum of `max_connections` of each hostgroup's servers that take work.
+/// The sum of `max_connections` over each hostgroup's online servers with a weight above 0.
 pub(super) fn connections(servers: &[Arc<Server>]) -> BTreeMap<HostgroupId, u64> {
     let mut sums = BTreeMap::new();
     for server in servers {

@@ -1,8 +1,8 @@
-//! The statements that wait, and whose turn it is.
+//! The admission queue, with weighted fair scheduling among tenants.
 //!
-//! Statements with equal demands stand in one lane, in the order of their arrival. Among the lanes
-//! that have room, the highest class goes first, then the highest priority, and then tenants take
-//! turns by weight.
+//! Statements with equal demands wait in one lane, in order of arrival. Among the lanes whose
+//! meters have room, the highest class goes first, then the highest tenant priority; the remaining
+//! tenants take turns by weight.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,18 +15,19 @@ use super::meter::{MeterId, Refused};
 use super::policy::Demand;
 use super::refusal::Cause;
 
-/// The weight of statements that have no tenant: the column's default.
+/// The weight of statements without a tenant, equal to the default of the `weight` column.
 const DEFAULT_WEIGHT: u32 = 100;
 
-/// A tenant, or with `None` all statements that have none.
+/// A tenant's meter id. `None` stands for all statements without a tenant.
 pub(super) type TenantId = Option<MeterId>;
 
-/// A tenant's standing in the queues, and its counters.
+/// A tenant's scheduling state and counters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Share {
     pub(super) weight: u32,
     pub(super) priority: u32,
-    /// Grows by its weight with each turn for which it competes; who has most takes the turn.
+    /// Grows by `weight` in each round that the tenant competes in. The highest credit wins the
+    /// round.
     credit: i64,
     pub(super) admitted: u64,
     pub(super) refused: Refused,
@@ -56,13 +57,13 @@ impl Shares {
         self.0.get(&tenant).copied().unwrap_or_default()
     }
 
-    /// A tenant that a LOAD has removed meanwhile counts as none.
+    /// A tenant that a LOAD has removed is treated as no tenant.
     pub(super) fn get_mut(&mut self, tenant: TenantId) -> &mut Share {
         let tenant = tenant.filter(|_| self.0.contains_key(&tenant));
         self.0.entry(tenant).or_default()
     }
 
-    /// The lower, the sooner it is served.
+    /// The scheduling rank; a lower rank is served first.
     fn rank(&self, demand: &Demand) -> (Class, Reverse<u32>) {
         (demand.class, Reverse(self.get(demand.tenant).priority))
     }
@@ -70,22 +71,22 @@ impl Shares {
 
 #[derive(Debug)]
 pub(super) struct Waiter {
-    /// Grows with time.
+    /// Increases in order of arrival.
     pub(super) number: u64,
     pub(super) arrived: u64,
     pub(super) answer: oneshot::Sender<Result<Grant, Cause>>,
 }
 
-/// It is never empty.
+/// The waiting statements that have the same demand, oldest first. A lane is never empty.
 #[derive(Debug)]
 pub(super) struct Lane {
     pub(super) demand: Demand,
-    /// The meter in whose queue its statements count.
+    /// The meter whose queue the statements count against.
     pub(super) home: MeterId,
     pub(super) waiters: VecDeque<Waiter>,
 }
 
-/// Where a statement stands: its lane, and its position there.
+/// The index of a lane, and a statement's position in that lane.
 pub(super) type Place = (usize, usize);
 
 #[derive(Debug, Default)]
@@ -114,7 +115,7 @@ impl Queue {
         })
     }
 
-    /// Takes a statement out; returns its demand and its home, too.
+    /// Removes a statement, and returns it with its lane's demand and meter.
     pub(super) fn remove(&mut self, (index, position): Place) -> Option<(Waiter, Demand, MeterId)> {
         let lane = self.lanes.get_mut(index)?;
         let taken = (
@@ -128,8 +129,8 @@ impl Queue {
         Some(taken)
     }
 
-    /// Whose turn it is among the lanes that have room: smooth weighted round robin. Only tenants
-    /// that compete for this turn gain or lose by it, so nobody saves up credit while idle.
+    /// Picks the next statement among the lanes that have room, by smooth weighted round robin.
+    /// Only competing tenants gain or lose credit, so an idle tenant cannot save any up.
     pub(super) fn next(
         &self,
         shares: &mut Shares,
@@ -159,9 +160,10 @@ impl Queue {
         Some((index, 0))
     }
 
-    /// Who leaves the full queue of `home` for a `newcomer`: the latest statement of the lowest
-    /// rank, of the tenant that has most there for its weight. Without this, whoever sends most
-    /// would keep the others out of the queue, where fairness begins.
+    /// Picks a statement to evict from the full queue of `home` in favour of `newcomer`: the newest
+    /// of the lowest rank, from the tenant with the most waiters relative to its weight. Returns
+    /// `None` if the newcomer has no better claim. Without eviction, the busiest tenant could fill
+    /// the queue and keep others from being scheduled at all.
     pub(super) fn victim(
         &self,
         home: MeterId,

@@ -1,4 +1,4 @@
-//! Why admission refuses a statement, in the client's words.
+//! The errors with which admission control refuses a statement.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,16 +6,16 @@ use std::time::Duration;
 use quorumsql_config::workload::Class;
 use quorumsql_types::HostgroupId;
 
-/// Who or what has refused a statement.
+/// The kind of refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
-    /// A limit that does not queue, or whose queue is full.
+    /// A limit was reached that does not queue, or whose queue is full.
     Rejected,
-    /// A breaker.
+    /// A breaker shed the statement.
     Shed,
-    /// The deadline of a queue.
+    /// The statement reached its queue timeout.
     TimedOut,
-    /// `vector_enabled` of its tenant.
+    /// The statement is a vector search, and its tenant has `vector_enabled` 0.
     Forbidden,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Cause {
     pub(super) retry_after: Duration,
 }
 
-/// A statement that admission has refused. No server has seen it.
+/// The error for a statement that admission control refused. No server has seen the statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
     pub(super) class: Class,
@@ -35,13 +35,13 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Whether another attempt would be refused, too.
+    /// Whether a retry would be refused as well.
     pub fn is_final(&self) -> bool {
         self.cause.verdict == Verdict::Forbidden
     }
 }
 
-/// Programs read the beginning and the end of this text.
+/// Client programs parse the beginning and the end of this text, so keep both stable.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_final() {

@@ -1,4 +1,4 @@
-//! What the level of an open breaker means for each class.
+//! Load shedding: the effect of an open breaker's level on each workload class.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use super::policy::Demand;
 use super::queue::{Shares, TenantId};
 use super::refusal::{Cause, Verdict};
 
-/// A tenant has a share of a class while its last statement of it is at most so old.
+/// A tenant counts towards the fair shares of a class for this long after its last statement.
 const ACTIVE_MICROS: u64 = 10_000_000;
 
-/// What a level does to a class.
+/// The effect of a breaker level on a class.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
     None,
-    /// Half as many run at once.
+    /// The concurrency is halved.
     Half,
-    /// A tenth as many, and no tenant of priority 0 more than its share of that.
+    /// The concurrency drops to a tenth, and tenants of priority 0 are held to their fair share.
     Tenth,
     Refuse,
 }
@@ -42,7 +42,7 @@ impl Shedding {
         }
     }
 
-    /// What clients read of it.
+    /// The description of the breaker in error messages.
     pub(super) fn name(&self) -> String {
         format!(
             "breaker '{}' level {} ({})",
@@ -59,7 +59,7 @@ impl Shedding {
     }
 }
 
-/// Of the `open` breakers, the one that sheds a class in a hostgroup most.
+/// The `open` breaker that sheds `class` in `hostgroup` most strictly.
 pub(super) fn strictest(
     open: &[Shedding],
     class: Class,
@@ -69,15 +69,16 @@ pub(super) fn strictest(
     covering.max_by_key(|one| (one.level, std::cmp::Reverse(one.trial_pct)))
 }
 
-/// A class in a hostgroup that breakers watch. Its meter has no limit while they are closed.
+/// The shedding state of one class in one hostgroup. Its meter is unlimited while all breakers are
+/// closed.
 #[derive(Debug)]
 pub(super) struct Watched {
     pub(super) meter: MeterId,
-    /// While a breaker is open: what ran when it opened.
+    /// While a breaker is open, the number of statements that were running when it opened.
     pub(super) ran: Option<u32>,
-    /// Adds up `trial_pct`; a statement runs for each full hundred.
+    /// Accumulates `trial_pct`; one trial statement runs for each full hundred.
     trials: u32,
-    /// Each tenant's running statements, and when it sent the last.
+    /// For each tenant, the number of running statements and the time of the latest.
     tenants: BTreeMap<TenantId, (u32, u64)>,
 }
 
@@ -91,7 +92,8 @@ impl Watched {
         }
     }
 
-    /// Why `open` refuses a statement at once; `None` = it does not. `most` may run.
+    /// The cause, if `open` refuses the statement outright. `most` is the class's current
+    /// concurrency limit.
     pub(super) fn judge(
         &mut self,
         open: &Shedding,
@@ -127,13 +129,13 @@ impl Watched {
         share.priority == 0 && running >= fair.max(1)
     }
 
-    /// A statement of `tenant` begins.
+    /// Counts the start of a statement of `tenant`.
     pub(super) fn take(&mut self, tenant: TenantId, now: u64) {
         let own = self.tenants.entry(tenant).or_default();
         *own = (own.0 + 1, now);
     }
 
-    /// One has ended.
+    /// Counts the end of a statement of `tenant`.
     pub(super) fn give_back(&mut self, tenant: TenantId) {
         if let Some((running, _)) = self.tenants.get_mut(&tenant) {
             *running -= 1;

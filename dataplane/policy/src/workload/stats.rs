@@ -1,51 +1,52 @@
-//! The rows of the statistics on tenants and limits.
+//! The rows of the statistics tables for tenants and limits.
 
 use std::sync::Arc;
 
 use quorumsql_config::workload::Limit;
 
-/// What one tenant has done since its name was loaded.
+/// The counters of one tenant since it was first loaded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TenantRow {
-    /// Its name.
+    /// The tenant's name.
     pub tenant: Arc<str>,
-    /// `weight`.
+    /// The configured `weight`.
     pub weight: u32,
-    /// `priority`.
+    /// The configured `priority`.
     pub priority: u32,
-    /// Statements that run now.
+    /// Running statements.
     pub running: u64,
-    /// Statements that wait now, for any limit.
+    /// Statements that are waiting for any limit.
     pub queued: u64,
     /// Statements that were admitted.
     pub queries: u64,
-    /// As `ClassRow::rejected`.
+    /// Statements that a limit refused, other than by queue timeout.
     pub rejected: u64,
-    /// As `ClassRow::shed`.
+    /// Statements that a breaker refused.
     pub shed: u64,
-    /// As `ClassRow::queue_timeouts`.
+    /// Statements that were refused after waiting for `queue_timeout_ms`.
     pub queue_timeouts: u64,
-    /// From admission to end, of all its statements.
+    /// The total time from admission to end of the tenant's statements.
     pub sum_micros: u64,
-    /// Their waits for admission.
+    /// The total time that the tenant's statements waited for admission.
     pub wait_micros: u64,
 }
 
 /// The state of one row of `workload_limits` on this node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LimitRow {
-    /// The row.
+    /// The configured row.
     pub limit: Limit,
-    /// Statements that may run at once, by scope, connections and the adaptive limit; 0 = any.
+    /// The effective concurrency limit on this node, after scope, `max_connections_pct` and the
+    /// adaptive limit; 0 = unlimited.
     pub concurrency: u32,
-    /// Statements a second, by scope; 0 = any.
+    /// This node's share of `max_rps`; 0 = unlimited.
     pub rps: u32,
-    /// Statements that run now.
+    /// Running statements.
     pub running: u64,
-    /// Statements that wait for it now.
+    /// Statements that are waiting for this limit.
     pub queued: u64,
-    /// Statements that it has refused, other than after their `queue_timeout_ms`.
+    /// Statements that this limit refused, other than by queue timeout.
     pub rejected: u64,
-    /// Statements that have waited for it for their `queue_timeout_ms`.
+    /// Statements that were refused after waiting for this limit for `queue_timeout_ms`.
     pub queue_timeouts: u64,
 }

@@ -1,30 +1,31 @@
-//! A breaker's decision at the end of a window. Pure; times are microseconds.
+//! The state machine of a circuit breaker, advanced at the end of each measurement window. Pure;
+//! times are in microseconds.
 
 use std::time::Duration;
 
 use quorumsql_config::workload::Breaker;
 
-/// Calm windows after which a half-open breaker closes.
+/// The number of consecutive calm windows after which a half-open breaker closes.
 const TRIAL_WINDOWS: u32 = 5;
-/// A step down that fails doubles the calm windows before the next one, up to so many times.
+/// Each failed step down doubles the calm windows needed for the next one, at most this many times.
 const MAX_DOUBLINGS: u32 = 3;
-/// A relative limit is never lower: below it, a p99 is mostly the scheduler's noise.
+/// The floor for a limit derived from `p99_factor`. Below it, a p99 is mostly scheduler noise.
 const LEAST_RELATIVE_LIMIT: Duration = Duration::from_millis(5);
 
-/// What a window has shown. `None` = there is no evidence, which is never bad.
+/// The measurements of one window. `None` means no data, which never counts as over a limit.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Reading {
-    /// OLTP statements that have ended.
+    /// The number of OLTP statements that finished.
     pub samples: u64,
-    /// Their 99th percentile.
+    /// The 99th percentile of their latency.
     pub p99: Option<Duration>,
-    /// What that usually is.
+    /// The usual p99: the median over recent healthy windows.
     pub baseline: Option<Duration>,
-    /// The 99th percentile of their waits for admission and for connections.
+    /// The 99th percentile of the time spent waiting for admission and for connections.
     pub queue_p99: Option<Duration>,
-    /// The share of them that has failed.
+    /// The fraction of the statements that failed.
     pub error_rate: Option<f64>,
-    /// Of the replica that is furthest behind.
+    /// The replication lag of the replica that is furthest behind.
     pub lag: Option<Duration>,
 }
 
@@ -34,48 +35,48 @@ pub enum Position {
     /// Nothing is shed.
     #[default]
     Closed,
-    /// Level 1, but a part of what that refuses runs.
+    /// Sheds as level 1 does, but lets a fraction of the refused statements run as a trial.
     HalfOpen,
-    /// At this level, from 1 to 3.
+    /// Sheds at this level, from 1 to 3.
     Open(u8),
 }
 
-/// Why a breaker has moved.
+/// The cause of a breaker's transition.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Trigger {
-    /// `p99_limit_ms` or `p99_factor`.
+    /// OLTP latency exceeded `p99_limit_ms`, or `p99_factor` times the baseline.
     P99,
-    /// `queue_limit_ms`.
+    /// OLTP waits exceeded `queue_limit_ms`.
     Queue,
-    /// `lag_limit_ms`.
+    /// Replication lag exceeded `lag_limit_ms`.
     Lag,
-    /// `error_rate_limit`.
+    /// The OLTP error rate exceeded `error_rate_limit`.
     Errors,
-    /// All inputs have been calm.
+    /// All measurements are back below their limits.
     Recovered,
-    /// A LOAD has removed or switched off its row.
+    /// A LOAD removed or deactivated the breaker's row.
     Removed,
 }
 
-/// What a breaker remembers between windows.
+/// The state that a breaker keeps between windows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct State {
     pub(super) position: Position,
-    /// Bad and calm windows in a row.
+    /// The numbers of consecutive bad and calm windows.
     bad: u32,
     calm: u32,
     moved_at: u64,
-    /// Its last move was a step down, which one bad window undoes.
+    /// The last transition was a step down, which a single bad window reverts.
     is_on_trial: bool,
     failed_trials: u32,
 }
 
-/// What a window says of OLTP.
+/// The health of OLTP traffic in one window.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
-    /// An input is above its limit.
+    /// A measurement exceeds its limit.
     Bad(Trigger, String),
-    /// One is between `close_ratio` of its limit and the limit.
+    /// A measurement is between `close_ratio` times its limit and the limit.
     Tense,
     Calm,
 }
@@ -91,7 +92,7 @@ impl Position {
         }
     }
 
-    /// From 0 to 3.
+    /// The shedding level, from 0 to 3.
     #[must_use]
     pub const fn level(self) -> u8 {
         match self {
@@ -103,7 +104,7 @@ impl Position {
 }
 
 impl Trigger {
-    /// As in tables and metrics.
+    /// The name used in tables and metrics.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -118,7 +119,7 @@ impl Trigger {
 }
 
 impl Reading {
-    /// Whether it has no input at all.
+    /// Whether the window has no measurement at all.
     #[must_use]
     pub fn is_blind(&self) -> bool {
         self.p99.is_none() && self.queue_p99.is_none() && self.lag.is_none()
@@ -167,7 +168,7 @@ pub(super) fn judge(row: &Breaker, reading: &Reading) -> Verdict {
     verdict
 }
 
-/// The state after a window that has ended at `now`.
+/// Returns the breaker's state after a window that ended at `now`.
 pub(super) fn decide(row: &Breaker, state: State, verdict: &Verdict, now: u64) -> State {
     let (bad, calm) = match verdict {
         Verdict::Bad(..) => (state.bad.saturating_add(1), 0),
@@ -232,7 +233,8 @@ mod tests {
         }
     }
 
-    /// One character a second: `X` is bad, `~` tense and `.` calm. `h` is half open.
+    /// Each character is a window of one second: `X` is bad, `~` tense and `.` calm. The expected
+    /// string has the level after each window, or `h` for half open.
     #[test]
     fn windows_move_the_breaker() {
         for (case, max_level, windows, expected) in [

@@ -1,4 +1,8 @@
-//! One protocol's breakers on this node: their windows, their moves, and the record of those.
+//! The circuit breakers of one protocol on this node. A breaker watches the health of OLTP traffic,
+//! and sheds other workload classes while OLTP suffers.
+//!
+//! `windows` measures and `decide` is the state machine. This file drives both and records the
+//! transitions.
 
 mod decide;
 mod windows;
@@ -19,59 +23,63 @@ use super::Shedding;
 
 pub use self::decide::{Position, Reading, Trigger};
 
-/// Moves that are kept.
+/// The number of transitions kept in the history.
 const MAX_EVENTS: usize = 1000;
 
-/// A breaker now.
+/// The current state of a breaker.
 #[derive(Clone, PartialEq, Debug)]
 pub struct BreakerRow {
     /// `breaker_id`.
     pub id: Arc<str>,
-    /// How far it is open.
+    /// How far the breaker is open.
     pub position: Position,
-    /// When it has moved last, or was loaded.
+    /// The time of the last transition, or of loading the breaker.
     pub since: SystemTime,
-    /// Why it has opened; empty while it is closed.
+    /// The reason why the breaker opened; empty while it is closed.
     pub reason: Arc<str>,
-    /// Its last window.
+    /// The measurements of the last window.
     pub reading: Reading,
 }
 
-/// A move of a breaker.
+/// A transition of a breaker.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BreakerEvent {
-    /// When.
+    /// The time of the transition.
     pub time: SystemTime,
     /// `breaker_id`.
     pub id: Arc<str>,
-    /// Where it was.
+    /// The position before the transition.
     pub from: Position,
-    /// Where it is since.
+    /// The position after the transition.
     pub to: Position,
-    /// Why.
+    /// The cause of the transition.
     pub trigger: Trigger,
-    /// The same with figures.
+    /// The cause as text, with the measured value if a limit was exceeded.
     pub reason: Arc<str>,
 }
 
-/// All that breakers show.
+/// The state and history of one protocol's breakers, for statistics.
 #[derive(Clone, Debug, Default)]
 pub struct BreakerReport {
-    /// Those in force.
+    /// The active breakers.
     pub breakers: Vec<BreakerRow>,
-    /// The newest moves, the oldest first.
+    /// The most recent transitions, oldest first.
     pub events: VecDeque<BreakerEvent>,
-    /// The moves of those in force, by where they have led and why.
+    /// The transition counts of the active breakers, by breaker, new position and trigger.
     pub moves: BTreeMap<(Arc<str>, Position, Trigger), u64>,
 }
 
-/// What breakers look at.
+/// The configuration and measurements of one protocol that breakers evaluate.
 pub struct Scene<'a> {
+    /// The protocol whose breakers are evaluated.
     pub protocol: Protocol,
+    /// The protocol's configuration.
     pub side: &'a ProtocolConfig,
+    /// The protocol's servers in the current placement.
     pub servers: &'a [Arc<Server>],
+    /// Returns the cumulative waits for pooled connections, by hostgroup.
     pub waits: &'a dyn Fn() -> BTreeMap<HostgroupId, ConnectionWaits>,
-    /// `None` = the monitor does not know.
+    /// Returns a server's replication lag, or `None` if the monitor does not know it.
     pub lag: &'a dyn Fn(&Server) -> Option<Duration>,
 }
 
@@ -88,7 +96,7 @@ struct Watch {
 #[derive(Debug, Default)]
 pub(super) struct Breakers {
     watches: BTreeMap<Arc<str>, Watch>,
-    /// Without its rows.
+    /// The history and counts. Its `breakers` stays empty; `report` fills that in.
     record: BreakerReport,
 }
 
@@ -206,7 +214,7 @@ impl Watch {
         now: u64,
     ) -> Option<BreakerEvent> {
         let window = u64::try_from(row.window.as_micros()).unwrap_or(u64::MAX);
-        // Counted from the last end, so that late looks do not add up.
+        // Count from the previous window's end, so that late calls do not accumulate drift.
         self.window_ends = self.window_ends.saturating_add(window);
         if self.window_ends <= now {
             self.window_ends = now.saturating_add(window);
@@ -266,7 +274,8 @@ fn traffic(protected: &BTreeSet<HostgroupId>, classes: &[ClassRow], scene: &Scen
         sum.waits.add(&row.waits);
         sum.errors += row.errors;
     }
-    // All classes stand in one queue for connections, so the wait of any is what OLTP would have.
+    // All classes share one queue for connections, so OLTP would wait as long as any other class
+    // did.
     for (hostgroup, waits) in (scene.waits)() {
         if protected.contains(&hostgroup) {
             sum.waits.add(&waits.times);
@@ -275,7 +284,8 @@ fn traffic(protected: &BTreeSet<HostgroupId>, classes: &[ClassRow], scene: &Scen
     sum
 }
 
-/// A replica that is shunned for its lag counts, too: its reads fall on the others.
+/// The highest lag among the protected replicas. A replica that is shunned for lag counts too,
+/// because its reads move to the others.
 fn worst_lag(protected: &BTreeSet<HostgroupId>, scene: &Scene<'_>) -> Option<Duration> {
     let servers = || scene.servers.iter();
     let is_writer = |server: &Server| {
@@ -293,8 +303,9 @@ fn worst_lag(protected: &BTreeSet<HostgroupId>, scene: &Scene<'_>) -> Option<Dur
         .max()
 }
 
-/// Where a breaker sheds: in the protected hostgroups, in those that share a server with them, and
-/// in those to which routes and limits send their statements. Other databases are left alone.
+/// The hostgroups in which a breaker sheds: the protected ones with their replication pairs, those
+/// that share a server with them, and those to which routes and limits send their statements.
+/// Unrelated databases are not affected.
 fn reach(row: &Breaker, config: &WorkloadConfig, scene: &Scene<'_>) -> Vec<HostgroupId> {
     let mut all = row.protected_with_readers(&scene.side.pairs);
     let pairs = scene.side.pairs.iter();

@@ -1,4 +1,4 @@
-//! From counters that only grow to the reading of a window.
+//! Turns cumulative counters into the measurements of one breaker window.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,29 +7,29 @@ use quorumsql_observe::stats::Percentiles;
 
 use super::Reading;
 
-/// A window with too few statements takes in earlier ones, up to so many in all.
+/// A window with too few statements is merged with earlier ones, up to this many windows in total.
 const MAX_WINDOWS: usize = 10;
-/// The baseline is the median p99 of at least and at most so many good windows.
+/// The minimum and maximum number of healthy windows whose median p99 forms the baseline.
 const BASELINE_WINDOWS: [usize; 2] = [30, 3600];
 
-/// OLTP in the protected hostgroups since the start.
+/// Cumulative OLTP counters of the protected hostgroups.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Traffic {
     pub(super) latency: Percentiles,
-    /// Of those that have waited, for admission or for a connection.
+    /// The waits for admission or for a connection. Statements that did not wait are not recorded.
     pub(super) waits: Percentiles,
     pub(super) errors: u64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Windows {
-    /// At the ends of the last windows, the newest first.
+    /// The counters at the end of each recent window, newest first.
     earlier: VecDeque<Traffic>,
     usual: VecDeque<Duration>,
 }
 
 impl Windows {
-    /// Ends a window.
+    /// Ends a window at the counters `now`, and returns its measurements.
     pub(super) fn read(&mut self, now: Traffic, min_samples: u64) -> Reading {
         let mut reading = Reading {
             baseline: self.baseline(),
@@ -54,7 +54,7 @@ impl Windows {
         reading
     }
 
-    /// The p99 of a window in which OLTP was well.
+    /// Adds the p99 of a healthy window to the baseline.
     pub(super) fn learn(&mut self, p99: Duration) {
         self.usual.truncate(BASELINE_WINDOWS[1] - 1);
         self.usual.push_front(p99);
@@ -67,7 +67,8 @@ impl Windows {
     }
 }
 
-/// The 99th percentile of the waits of so many `statements`, of which the others have not waited.
+/// The 99th percentile of the wait over all `statements`, counting those missing from `waits` as
+/// zero.
 fn p99_among(waits: &Percentiles, statements: u64) -> Duration {
     let (waited, longest) = (waits.count(), statements.max(waits.count()) / 100);
     if waited <= longest {

@@ -1,8 +1,8 @@
-//! One protocol's admission: who runs, who waits and who is refused. It is given the time, in
-//! microseconds.
+//! The gate makes the admission decisions of one protocol: run, queue, divert or refuse. It does no
+//! I/O and reads no clock; callers pass the time in microseconds.
 //!
-//! After each change [`Gate::dispatch`] admits all waiting statements that have room. So a
-//! newcomer that finds room overtakes nobody.
+//! After every change, [`Gate::dispatch`] admits all waiting statements that fit. A new statement
+//! that fits therefore never overtakes a waiter that could have run.
 
 mod settings;
 
@@ -21,10 +21,11 @@ use super::refusal::{Cause, Verdict};
 use super::shedding::{self, Watched};
 use super::{Shedding, Standing};
 
-/// Idle pairs of class and hostgroup are forgotten beyond so many: a hint can name any hostgroup.
+/// The number of watched (class, hostgroup) pairs at which the idle ones are dropped. The bound is
+/// needed because a hint can name any hostgroup.
 const MAX_WATCHED: usize = 4096;
-/// Least time between two looks of a statement that waits for a token. The bucket holds a second's
-/// worth, so a late look loses none.
+/// The minimum polling interval of a statement that waits for a rate token. The bucket holds one
+/// second's tokens, so a late poll loses none.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
@@ -35,13 +36,13 @@ pub(super) struct Gate {
     queue: Queue,
     open: Vec<Shedding>,
     watched: BTreeMap<(Class, HostgroupId), Watched>,
-    /// Live nodes; 0 counts as 1.
+    /// The number of live nodes; 0 counts as 1.
     nodes: u32,
     /// The sum of `max_connections` of each hostgroup.
     connections: BTreeMap<HostgroupId, u64>,
-    /// How long a statement waits for an adaptive limit.
+    /// The queue timeout of adaptive limits.
     patience: Duration,
-    /// The last number that was given to a meter, a wait or a grant.
+    /// The last id given to a meter, a waiter or a grant.
     count: u64,
 }
 
@@ -51,11 +52,11 @@ pub(super) struct Grant {
     number: u64,
     demand: Demand,
     began: u64,
-    /// The time before that in a queue.
+    /// The microseconds that the statement was queued.
     pub(super) waited: u64,
 }
 
-/// A statement's place in the queue, until it is answered or [`Gate::leave`]s.
+/// A waiting statement's handle to its queue entry. It ends with an answer or with [`Gate::leave`].
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) number: u64,
@@ -63,7 +64,7 @@ pub(super) struct Queued {
     pub(super) answer: oneshot::Receiver<Result<Grant, Cause>>,
 }
 
-/// What becomes of a statement that arrives.
+/// The gate's decision on a new statement.
 #[derive(Debug)]
 pub(super) enum Outcome {
     Run(Grant),
@@ -88,7 +89,7 @@ impl Gate {
         self.dispatch(now);
         if self.policy.config.is_watched(demand.class) {
             let meter = self.watch(demand.class, demand.hostgroup);
-            // Before the adaptive limit, whose queue has no bound of its own.
+            // Insert the breaker's meter before the adaptive limit, whose queue is unbounded.
             let is_adaptive = |id| self.meters.get(id).is_some_and(|it| it.adaptive.is_some());
             let position = demand.meters.iter().position(is_adaptive);
             demand
@@ -108,7 +109,8 @@ impl Gate {
                 .filter_map(|id| Some((*id, self.meters.get(id)?)));
             known.filter(|(_, meter)| !meter.has_room())
         };
-        // Within a transaction only a row refuses, and only what is not OLTP.
+        // In a transaction, only a configured limit rejects, never a breaker, and only classes that
+        // may be shed.
         let rejects = |meter: &Meter| {
             meter.over_action == OverAction::Reject
                 && (standing == Standing::Free
@@ -133,7 +135,7 @@ impl Gate {
         }
     }
 
-    /// The meter of a class that breakers watch.
+    /// Returns the meter of a class that breakers may shed, creating it on first use.
     fn watch(&mut self, class: Class, hostgroup: HostgroupId) -> MeterId {
         if let Some(watched) = self.watched.get(&(class, hostgroup)) {
             return watched.meter;
@@ -153,7 +155,7 @@ impl Gate {
         meter
     }
 
-    /// Why an open breaker refuses a statement at once.
+    /// The cause, if an open breaker refuses the statement outright.
     fn shed(&mut self, demand: &Demand, now: u64) -> Option<Cause> {
         let open = shedding::strictest(&self.open, demand.class, demand.hostgroup)?;
         let watched = self.watched.get_mut(&(demand.class, demand.hostgroup))?;
@@ -194,7 +196,7 @@ impl Gate {
         })
     }
 
-    /// Counts a statement that meter `by` refuses.
+    /// Counts a refusal for the statement's tenant and for the meter `by`.
     fn count_refusal(&mut self, demand: &Demand, by: MeterId, verdict: Verdict) {
         self.shares.get_mut(demand.tenant).refused.add(verdict);
         if let Some(meter) = self.meters.get_mut(&by) {
@@ -207,7 +209,7 @@ impl Gate {
         Outcome::Refuse(cause)
     }
 
-    /// Counts a statement that its tenant may not send.
+    /// Counts a vector search by a tenant that is not allowed any.
     pub(super) fn forbid(&mut self, demand: &Demand) {
         let refused = &mut self.shares.get_mut(demand.tenant).refused;
         refused.add(Verdict::Forbidden);
@@ -221,11 +223,11 @@ impl Gate {
         Some((waiter, demand, home))
     }
 
-    /// Refuses a statement that waits.
+    /// Removes a waiting statement from the queue and refuses it.
     fn evict(&mut self, place: Place, cause: Cause) {
         if let Some((waiter, demand, home)) = self.take_out(place) {
             self.count_refusal(&demand, home, cause.verdict);
-            // Nobody listens only if the waiter is gone.
+            // The send fails only if the waiter is gone.
             let _ = waiter.answer.send(Err(cause));
         }
     }
@@ -256,13 +258,13 @@ impl Gate {
         watched.filter(|watched| demand.meters.contains(&watched.meter))
     }
 
-    /// A statement has ended.
+    /// Releases the grant of a finished statement, and admits waiters.
     pub(super) fn release(&mut self, grant: Grant, now: u64) {
         self.give_back(&grant, now);
         self.dispatch(now);
     }
 
-    /// A statement has not run, and will ask again.
+    /// Releases the grant of a statement that did not run and will ask again.
     pub(super) fn withdraw(&mut self, grant: &Grant, now: u64) {
         for id in &grant.demand.meters {
             if let Some(meter) = self.meters.get_mut(id) {
@@ -288,7 +290,7 @@ impl Gate {
         self.shares.get_mut(grant.demand.tenant).sum_micros += micros;
     }
 
-    /// Admits waiting statements as long as one has room.
+    /// Admits waiting statements until none fits.
     fn dispatch(&mut self, now: u64) {
         for lane in &self.queue.lanes {
             advance(&mut self.meters, &lane.demand, now);
@@ -309,8 +311,9 @@ impl Gate {
         }
     }
 
-    /// A waiting statement looks whether time has made room, or has run out. Returns when it
-    /// should look again; `None` = it has its answer.
+    /// Polls for a waiting statement: admits waiters for which time has made room, and enforces the
+    /// statement's deadline. Returns the time until the next poll, or `None` once the statement is
+    /// answered.
     pub(super) fn look(&mut self, queued: &Queued, now: u64) -> Option<Duration> {
         self.dispatch(now);
         let place @ (index, position) = self.queue.find(queued.number)?;
@@ -326,7 +329,7 @@ impl Gate {
                 .deadline
                 .saturating_sub(lane.waiters[position].arrived);
             let what = format!("queue timeout {}ms", waited / 1000);
-            // It has no room, or it would have been admitted.
+            // Some meter lacks room, or `dispatch` would have admitted the statement.
             let cause = meters()
                 .find(|meter| !meter.has_room())?
                 .cause(Verdict::TimedOut, &what);
@@ -340,7 +343,7 @@ impl Gate {
         Some(for_tokens.map_or(left, |time| time.max(LOOK_AGAIN).min(left)))
     }
 
-    /// A statement stops waiting. What it has been granted meanwhile is given back.
+    /// Cancels a wait. If the statement was admitted in the meantime, releases its grant.
     pub(super) fn leave(&mut self, queued: &mut Queued, now: u64) {
         if let Some(place) = self.queue.find(queued.number) {
             self.take_out(place);

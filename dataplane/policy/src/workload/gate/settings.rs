@@ -1,4 +1,4 @@
-//! What steers the gate, and what is read from it.
+//! The gate's control interface: configuration, breaker and adaptive limits, and statistics.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,15 +13,16 @@ use crate::workload::policy::Policy;
 use crate::workload::shedding::{self, Effect};
 use crate::workload::{AdaptiveLimit, AdaptiveSample, LimitRow, Shedding, TenantRow};
 
-/// The lower of two limits, of which 0 is none.
+/// The lower of two limits, where 0 means unlimited.
 fn lower(one: u32, other: u32) -> u32 {
     let set = [one, other].into_iter().filter(|most| *most > 0);
     set.min().unwrap_or(0)
 }
 
 impl Gate {
-    /// Takes over other rows; [`Self::set_pools`] then puts their numbers in force. A row with the
-    /// criteria of an old one keeps its meter, and with it what runs and waits.
+    /// Installs a new configuration; [`Self::set_pools`] must follow to apply its allowances. A row
+    /// with the same criteria as an old one keeps its meter, including running and waiting
+    /// statements.
     pub(in crate::workload) fn configure(&mut self, config: Arc<WorkloadConfig>) -> Arc<Policy> {
         let watched: Vec<_> = self.watched.values().map(|one| one.meter).collect();
         let mut old = std::mem::take(&mut self.meters);
@@ -68,7 +69,8 @@ impl Gate {
         Arc::clone(&self.policy)
     }
 
-    /// `patience` is how long a statement may wait for a connection.
+    /// Sets each hostgroup's total `max_connections` and recomputes all allowances. `patience` is
+    /// how long a statement may wait for a connection.
     pub(in crate::workload) fn set_pools(
         &mut self,
         connections: BTreeMap<HostgroupId, u64>,
@@ -85,7 +87,7 @@ impl Gate {
         }
     }
 
-    /// Gives each meter the numbers that hold on this node now.
+    /// Recomputes this node's allowance for every meter.
     fn apply(&mut self, now: u64) {
         let policy = Arc::clone(&self.policy);
         for (row, id) in policy.config.tenants.iter().zip(&policy.tenants) {
@@ -97,7 +99,8 @@ impl Gate {
             if let Some(meter) = self.set_allowance(*id, allowance, now) {
                 meter.over_action = row.over_action;
             }
-            // It takes the place of a wait for a connection, and has that one's bounds.
+            // Waiting for an adaptive limit replaces waiting for a connection, so it has the same
+            // bounds.
             if let Some(meter) = adaptive.and_then(|id| self.meters.get_mut(&id)) {
                 (meter.allowance.max_queue, meter.allowance.queue_timeout) =
                     (u32::MAX, self.patience);
@@ -114,7 +117,7 @@ impl Gate {
         Some(meter)
     }
 
-    /// This node's part of an allowance.
+    /// This node's share of an allowance.
     fn part_of(&self, allowance: Allowance) -> Allowance {
         let nodes = match allowance.scope {
             Scope::Node => 1,
@@ -127,7 +130,7 @@ impl Gate {
         }
     }
 
-    /// What `max_connections_pct` allows; 0 = any number.
+    /// The concurrency that `max_connections_pct` allows; 0 = unlimited.
     fn by_connections(&self, row: &Limit) -> u32 {
         let all = row.hostgroup.and_then(|id| self.connections.get(&id));
         let most = all.zip(row.max_connections_pct);
@@ -137,7 +140,8 @@ impl Gate {
         })
     }
 
-    /// Replaces the open breakers. Waiting statements of a class that is refused now are refused.
+    /// Replaces the set of open breakers, and refuses the waiting statements of classes that they
+    /// shed completely.
     pub(in crate::workload) fn set_shedding(&mut self, open: Vec<Shedding>, now: u64) {
         if self.open == open {
             return;
@@ -164,8 +168,8 @@ impl Gate {
         }
     }
 
-    /// Gives the meter of a watched class the limit that the open breakers ask for. It is a part
-    /// of the class's own limit, whose queue settings it takes, too.
+    /// Sets the limit that the open breakers impose on a watched class. The limit is a fraction of
+    /// the class's configured limit, and uses that limit's queue settings.
     pub(super) fn limit_watched(&mut self, class: Class, hostgroup: HostgroupId) {
         let rows = self.policy.config.limits.iter().zip(&self.policy.limits);
         let own = rows

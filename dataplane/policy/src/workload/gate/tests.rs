@@ -9,7 +9,7 @@ use crate::workload::{AdaptiveLimit, Refusal};
 const HOSTGROUP: HostgroupId = HostgroupId(1);
 const SECOND: u64 = 1_000_000;
 
-/// A gate with a clock, and statements named by their users.
+/// A gate with a simulated clock. Statements are identified by their user's name.
 #[derive(Default)]
 struct Bench {
     gate: Gate,
@@ -135,7 +135,7 @@ impl Bench {
         (0..count).for_each(|_| self.send_as(user, class, Standing::Free));
     }
 
-    /// Moves the statements that have been answered.
+    /// Moves answered statements from `waiting` to `running` or `refused`.
     fn collect(&mut self) {
         for (user, mut queued) in std::mem::take(&mut self.waiting) {
             match queued.answer.try_recv() {
@@ -176,7 +176,7 @@ impl Bench {
         self.collect();
     }
 
-    /// Running, waiting and refused statements.
+    /// The numbers of running, waiting and refused statements.
     fn counts(&self) -> [usize; 3] {
         [self.running.len(), self.waiting.len(), self.refused.len()]
     }
@@ -205,7 +205,7 @@ fn some_run_some_wait_and_the_rest_hear_why_not() {
     bench.send(1, "app", Class::Oltp);
     bench.send_as("app", Class::Vector, Standing::Holding);
     assert_eq!(bench.counts(), [6, 2, 2]);
-    // The statement of the transaction counts, so the first that ends makes no room.
+    // The transaction's statement counts too, so the first finish frees no slot.
     bench.finish();
     assert_eq!(bench.counts(), [5, 2, 2]);
     bench.finish();
@@ -370,7 +370,7 @@ fn a_node_takes_its_part_of_the_cluster_and_of_the_connections() {
 
 #[test]
 fn levels_shed_in_order_and_never_oltp() {
-    // Of 20 statements of each class in `Class::ALL`, with limits of 20: how many run.
+    // Send 20 statements of each class in `Class::ALL`, each limited to 20, and count how many run.
     for (level, expected) in [
         (0, [20, 20, 20, 20, 20, 20, 20, 20]),
         (1, [20, 20, 10, 20, 10, 0, 0, 0]),
