@@ -20,8 +20,7 @@ mod timeout;
 
 use std::time::Duration;
 
-use quorumsql_config::CacheSettings;
-use quorumsql_config::HostgroupId;
+use quorumsql_config::{CacheSettings, HostgroupId};
 
 pub use key::CacheKey;
 pub use read::{CacheStep, CachedRead};
@@ -36,7 +35,7 @@ pub struct CachePolicy {
     pub hostgroup: HostgroupId,
     pub(crate) ttl: Duration,
     /// The longest time to wait for an identical running statement (`cache_timeout`).
-    pub(crate) patience: Duration,
+    pub(crate) max_wait: Duration,
     /// The time of the session's last write. A usable result's query must have begun after it.
     pub(crate) wrote: u64,
     /// The hostgroup that received all of the session's writes, if there was only one. A result
@@ -51,7 +50,7 @@ pub struct CachePolicy {
 impl CachePolicy {
     /// The time up to which a result from `hostgroup` must be known to reflect the writer's
     /// commits.
-    fn needed_of(&self, hostgroup: HostgroupId) -> u64 {
+    fn required_time(&self, hostgroup: HostgroupId) -> u64 {
         if self.wrote_in == Some(hostgroup) {
             0
         } else {

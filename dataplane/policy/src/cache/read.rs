@@ -110,12 +110,12 @@ impl CachedRead {
             State::New => {
                 stats.cache_gets.add(1);
                 (self.began, self.node_timeout) = (now, Timeout::new(TimeoutKind::Node, limit));
-                self.deadline = now.saturating_add(micros_of(self.policy.patience));
+                self.deadline = now.saturating_add(micros_of(self.policy.max_wait));
             }
             State::Waiting(flight) => {
                 let outcome = flight.borrow().clone();
                 match outcome {
-                    Some(Outcome::Result(result)) if result.suits(&self.policy) => {
+                    Some(Outcome::Result(result)) if result.has_required_writes(&self.policy) => {
                         stats.cache_shared.add(1);
                         return hit(result);
                     }
@@ -185,10 +185,10 @@ impl CachedRead {
         };
         let (mut flight, ticker) = (flight.clone(), ticker.clone());
         let now = micros();
-        let patience = Duration::from_micros(self.deadline.saturating_sub(now));
+        let max_wait = Duration::from_micros(self.deadline.saturating_sub(now));
         let left = self
             .time_left(now)
-            .map_or(patience, |left| left.min(patience));
+            .map_or(max_wait, |left| left.min(max_wait));
         // To the ticker, zero means no limit.
         let left = left.max(Duration::from_micros(1));
         Some(async move {
@@ -208,10 +208,10 @@ impl CachedRead {
         } = &mut self.state
         {
             (*hostgroup, *sent) = (row.hostgroup(), micros());
-            let needed = self.policy.needed_of(*hostgroup);
+            let needed = self.policy.required_time(*hostgroup);
             *applied = readers
                 .proven_time((self.protocol, side), row, needed)
-                .min(claim.asked);
+                .min(claim.started);
             bytes.clear();
         }
     }
@@ -279,7 +279,7 @@ impl CachedRead {
         let settings = &self.policy.settings;
         let rows = check(&mut bytes, &self.policy);
         let Some(rows) = rows.filter(|rows| *rows > 0 || settings.stores_empty_result) else {
-            return claim.tell(Outcome::Private);
+            return claim.notify_waiters(Outcome::Private);
         };
         let (now, length) = (micros(), bytes.len() as u64);
         let result = CachedResult {
@@ -287,7 +287,7 @@ impl CachedRead {
             rows,
             hostgroup,
             key: self.key.bytes().into(),
-            asked: claim.asked,
+            started: claim.started,
             applied,
             stored: now,
             expires: now.saturating_add(micros_of(self.policy.ttl)),
@@ -300,7 +300,7 @@ impl CachedRead {
 
     fn end_recording(&mut self, outcome: Outcome) {
         if let State::Recording { claim, .. } = std::mem::replace(&mut self.state, State::Private) {
-            claim.tell(outcome);
+            claim.notify_waiters(outcome);
         }
     }
 }

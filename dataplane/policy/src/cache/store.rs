@@ -23,7 +23,7 @@ const SHARDS: usize = 64;
 const OVERHEAD: usize = 192;
 /// The maximum number of results that one sweep removes from a shard, so that it cannot stall its
 /// worker.
-const SWEEP: usize = 256;
+const MAX_SWEPT: usize = 256;
 
 /// A result as its first client received it. Times are microseconds of the monotonic clock.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub struct CachedResult {
     /// The hostgroup that ran the statement.
     pub(super) hostgroup: HostgroupId,
     /// The time at which the statement began.
-    pub(super) asked: u64,
+    pub(super) started: u64,
     /// The server had applied everything that the writer had committed at this time.
     pub(super) applied: u64,
     pub(super) stored: u64,
@@ -49,13 +49,13 @@ impl CachedResult {
     }
 
     /// Whether the result reflects all writes that the session must see.
-    pub(super) fn suits(&self, policy: &CachePolicy) -> bool {
-        self.asked > policy.wrote && self.applied >= policy.needed_of(self.hostgroup)
+    pub(super) fn has_required_writes(&self, policy: &CachePolicy) -> bool {
+        self.started > policy.wrote && self.applied >= policy.required_time(self.hostgroup)
     }
 
     /// Whether the result's age has reached `percent` of its own TTL or of the policy's TTL,
     /// whichever is shorter.
-    fn has_lived(&self, percent: u8, policy: &CachePolicy, now: u64) -> bool {
+    fn has_reached_age(&self, percent: u8, policy: &CachePolicy, now: u64) -> bool {
         let ttl = micros_of(policy.ttl).min(self.expires - self.stored);
         now.saturating_sub(self.stored) >= (ttl / 100).saturating_mul(percent.into())
     }
@@ -80,7 +80,7 @@ pub(super) enum Outcome {
 #[derive(Debug)]
 struct Flight {
     key: Box<[u8]>,
-    asked: u64,
+    started: u64,
     outcome: watch::Receiver<Option<Outcome>>,
 }
 
@@ -108,7 +108,7 @@ pub(super) struct Claim {
     cache: Arc<QueryCache>,
     hash: u64,
     flushes: u64,
-    pub(super) asked: u64,
+    pub(super) started: u64,
     /// `None` if another statement's flight already has this hash, so nobody waits for this one.
     waiters: Option<watch::Sender<Option<Outcome>>>,
 }
@@ -159,30 +159,30 @@ impl QueryCache {
         let flight = shard.flights.get(&hash);
         if let Some(result) = shard.results.get(&hash)
             && *result.key == *key.bytes()
-            && result.suits(policy)
+            && result.has_required_writes(policy)
         {
             // After the soft TTL, one statement refreshes the result while the others still hit it.
             let percent = match policy.settings.soft_ttl_pct {
                 soft @ 1..100 if flight.is_none() => soft,
                 _ => 100,
             };
-            if !result.has_lived(percent, policy, now) {
+            if !result.has_reached_age(percent, policy, now) {
                 return Found::Result(Arc::clone(result));
             }
         }
         let waiters = match flight {
             Some(flight)
-                if may_wait && flight.asked > policy.wrote && *flight.key == *key.bytes() =>
+                if may_wait && flight.started > policy.wrote && *flight.key == *key.bytes() =>
             {
                 return Found::Flight(flight.outcome.clone());
             }
             Some(_) => None,
             None => {
                 let (sender, outcome) = watch::channel(None);
-                let (key, asked) = (key.bytes().into(), now);
+                let (key, started) = (key.bytes().into(), now);
                 let flight = Flight {
                     key,
-                    asked,
+                    started,
                     outcome,
                 };
                 shard.flights.insert(hash, flight);
@@ -193,7 +193,7 @@ impl QueryCache {
             cache: Arc::clone(self),
             hash,
             flushes: shard.flushes,
-            asked: now,
+            started: now,
             waiters,
         })
     }
@@ -240,7 +240,7 @@ impl QueryCache {
         }
         for shard in &self.shards {
             let mut shard = shard.lock();
-            for _ in 0..SWEEP {
+            for _ in 0..MAX_SWEPT {
                 let is_full = self.bytes.load(Relaxed) > limit;
                 if !self.remove_first(&mut shard, if is_full { u64::MAX } else { now }) {
                     break;
@@ -275,13 +275,13 @@ impl Claim {
     /// Returns whether the result was stored.
     pub(super) fn store(self, result: CachedResult, limit: usize) -> bool {
         let (cache, result) = (&self.cache, Arc::new(result));
-        self.tell(Outcome::Result(Arc::clone(&result)));
+        self.notify_waiters(Outcome::Result(Arc::clone(&result)));
         if !cache.reserve(result.size(), limit) {
             return false;
         }
         let mut shard = cache.shard(self.hash).lock();
         let stored = shard.results.get(&self.hash);
-        let is_outdated = stored.is_some_and(|stored| stored.asked > result.asked);
+        let is_outdated = stored.is_some_and(|stored| stored.started > result.started);
         if shard.flushes != self.flushes || is_outdated {
             cache.bytes.fetch_sub(result.size(), Relaxed);
             return false;
@@ -293,7 +293,7 @@ impl Claim {
         true
     }
 
-    pub(super) fn tell(&self, outcome: Outcome) {
+    pub(super) fn notify_waiters(&self, outcome: Outcome) {
         if let Some(waiters) = &self.waiters {
             waiters.send_replace(Some(outcome));
         }

@@ -12,7 +12,7 @@ fn policy() -> CachePolicy {
     CachePolicy {
         hostgroup: HostgroupId(1),
         ttl: Duration::from_secs(10),
-        patience: Duration::MAX,
+        max_wait: Duration::MAX,
         wrote: 0,
         wrote_in: None,
         since: 0,
@@ -38,10 +38,10 @@ fn store(claim: Claim, name: u32, length: usize, limit: usize) -> bool {
         rows: 1,
         hostgroup: HostgroupId(1),
         key: CacheKey::of(name).bytes().into(),
-        asked: claim.asked,
-        applied: claim.asked - SECOND,
-        stored: claim.asked,
-        expires: claim.asked + 10 * SECOND,
+        started: claim.started,
+        applied: claim.started - SECOND,
+        stored: claim.started,
+        expires: claim.started + 10 * SECOND,
     };
     claim.store(result, limit)
 }

@@ -20,7 +20,7 @@ use quorumsql_config::rules::{RuleInput, RuleOutcome};
 use quorumsql_config::workload::Class;
 use quorumsql_config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuleId,
-    RuntimeConfig, RuntimeState, User,
+    RuntimeConfig, RuntimeState, User, VersionSource,
 };
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
 use quorumsql_observe::stats::PoolRow;
@@ -98,19 +98,15 @@ pub fn explain(
     pool: &[PoolRow],
     refusals: &Refusals,
     databases: &Databases,
-    question: &ExplainQuery,
+    query: &ExplainQuery,
 ) -> Vec<ExplainStep> {
-    let session = NewSession::new(state.config.side(question.protocol), question);
-    let side = state.config.side(question.protocol);
+    let side = state.config.side(query.protocol);
+    let session = NewSession::new(side, query);
+    let server_steps = |hostgroup| servers(&state.placement, pool, query.protocol, hostgroup);
     if let Some(user) = (session.user).filter(|user| side.forwards_fast(user, &session.origin)) {
         let hostgroup = session.mapping.hostgroup.unwrap_or(user.default_hostgroup);
         let mut steps = vec![steps::fast_forward(user, hostgroup)];
-        steps.extend(servers(
-            &state.placement,
-            pool,
-            question.protocol,
-            hostgroup,
-        ));
+        steps.extend(server_steps(hostgroup));
         return steps;
     }
     let recorder = Recorder {
@@ -120,11 +116,11 @@ pub fn explain(
         pool,
         route: Cell::new(None),
         consistency: Cell::new(None),
-        statements: RefCell::new(StatementCache::new(question.protocol)),
+        statements: RefCell::new(StatementCache::new(query.protocol)),
         steps: RefCell::default(),
     };
     let text = Text {
-        sql: question.sql.as_bytes(),
+        sql: query.sql.as_bytes(),
         scanned: None,
     };
     let Plan {
@@ -156,54 +152,46 @@ pub fn explain(
                     hostgroup,
                 ));
             }
-            steps.extend(servers(
-                &state.placement,
-                pool,
-                question.protocol,
-                hostgroup,
-            ));
+            steps.extend(server_steps(hostgroup));
         }
     }
-    steps.extend(logs::explain(
-        &state.config.side(question.protocol).variables,
-        log,
-    ));
+    steps.extend(logs::explain(&side.variables, log));
     steps
 }
 
 /// The simulated session, which has just logged in.
 struct NewSession<'a> {
-    question: &'a ExplainQuery,
+    query: &'a ExplainQuery,
     user: Option<&'a Arc<User>>,
     mapping: Mapping<'a>,
-    version_source: quorumsql_config::VersionSource,
+    version_source: VersionSource,
     origin: Arc<Origin>,
 }
 
 impl<'a> NewSession<'a> {
-    fn new(side: &'a ProtocolConfig, question: &'a ExplainQuery) -> Self {
-        let user = side.user(&question.user);
-        let schema = question
+    fn new(side: &'a ProtocolConfig, query: &'a ExplainQuery) -> Self {
+        let user = side.user(&query.user);
+        let schema = query
             .schema
             .as_deref()
             .or_else(|| user?.default_schema.as_deref());
-        let schema = schema.unwrap_or(match question.protocol {
+        let schema = schema.unwrap_or(match query.protocol {
             Protocol::Mysql => &side.variables.default_schema,
-            Protocol::Pgsql => &question.user,
+            Protocol::Pgsql => &query.user,
         });
-        let (proxy_addr, proxy_port) = &question.proxy;
+        let (proxy_addr, proxy_port) = &query.proxy;
         let origin = Arc::new(Origin {
-            user: question.user.as_str().into(),
-            is_looked_up: side.template_for(&question.user).is_some(),
+            user: query.user.as_str().into(),
+            is_looked_up: side.template_for(&query.user).is_some(),
             schema: schema.into(),
-            client_addr: question.client.as_str().into(),
+            client_addr: query.client.as_str().into(),
             proxy_addr: proxy_addr.as_str().into(),
             proxy_port: *proxy_port,
         });
         Self {
-            question,
+            query,
             user,
-            mapping: side.mapping(&question.user, schema).unwrap_or_default(),
+            mapping: side.mapping(&query.user, schema).unwrap_or_default(),
             version_source: side.variables.options.version_source,
             origin,
         }
@@ -215,7 +203,7 @@ impl SessionFacts for NewSession<'_> {
     type Local = ExplainStep;
 
     fn protocol(&self) -> Protocol {
-        self.question.protocol
+        self.query.protocol
     }
 
     fn text_mode(&self, _sql: &[u8], _options: &mut ScanOptions) -> Encoding {
@@ -238,7 +226,7 @@ impl SessionFacts for NewSession<'_> {
     ) -> Option<ExplainStep> {
         let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
         answered(facts, self.version_source)
-            .or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
+            .or_else(|| has_no_hostgroup.then(|| default(None, None, self.query)))
     }
 
     fn route_input<'a>(
@@ -362,7 +350,7 @@ impl Context for Recorder<'_> {
             steps.push(default(
                 self.session.user,
                 self.session.mapping.hostgroup,
-                self.session.question,
+                self.session.query,
             ));
         }
         if !input.rules.is_answer() {

@@ -46,7 +46,7 @@ pub(super) fn explain(
         }
         _ => {}
     }
-    let mut reasons = of_text(session.question.protocol, facts);
+    let mut reasons = of_text(session.query.protocol, facts);
     if let Some(reason) = of_stored_code(databases, session, side.writer_of(hostgroup), facts) {
         reasons.push(reason);
         if side.variables.routing_guard != GuardMode::Off {
@@ -96,7 +96,7 @@ fn of_stored_code(
         UserSharing::Never => return Some(pins::USER),
         UserSharing::Verified => {}
     }
-    let (protocol, origin) = (session.question.protocol, &session.origin);
+    let (protocol, origin) = (session.query.protocol, &session.origin);
     let (scope, schema) = match protocol {
         Protocol::Mysql => (
             session

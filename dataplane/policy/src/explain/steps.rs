@@ -83,7 +83,7 @@ pub(super) fn answered(scan: &StatementFacts, version: VersionSource) -> Option<
 }
 
 /// The routing step for a `fast_forward` user, whose statements bypass the rules.
-pub(super) fn fast_forward(user: &User, hostgroup: quorumsql_config::HostgroupId) -> ExplainStep {
+pub(super) fn fast_forward(user: &User, hostgroup: HostgroupId) -> ExplainStep {
     let detail = format!("'{}' has fast_forward: no rule applies", user.name);
     let effect = format!("hostgroup {}", hostgroup.0);
     ExplainStep::new("default", "applied", detail, effect)
@@ -92,8 +92,8 @@ pub(super) fn fast_forward(user: &User, hostgroup: quorumsql_config::HostgroupId
 /// The step for falling back to the database's or the user's hostgroup when no rule names one.
 pub(super) fn default(
     user: Option<&Arc<User>>,
-    of_database: Option<quorumsql_config::HostgroupId>,
-    question: &ExplainQuery,
+    of_database: Option<HostgroupId>,
+    query: &ExplainQuery,
 ) -> ExplainStep {
     let no_rule = "no rule names a hostgroup";
     if let Some(hostgroup) = of_database {
@@ -114,10 +114,10 @@ pub(super) fn default(
             format!("hostgroup {}", user.default_hostgroup.0),
         );
     }
-    let who = if question.user.is_empty() {
+    let who = if query.user.is_empty() {
         "say USER '…'".to_owned()
     } else {
-        format!("there is no active user '{}'", question.user)
+        format!("there is no active user '{}'", query.user)
     };
     ExplainStep::new(
         "default",
@@ -138,13 +138,7 @@ pub(super) fn guard(input: &RouteInput<'_>, destination: Destination) -> Explain
         Route::Server(Destination { guarded, .. }) => destination.guarded.or(guarded),
         _ => None,
     };
-    let detail = match (
-        reason,
-        input
-            .pairs
-            .iter()
-            .find(|pair| pair.reader == to && pair.writer != to),
-    ) {
+    let detail = match (reason, input.pair_of_reader(to)) {
         (Some(reason), _) => reason.to_owned(),
         (None, Some(pair)) => format!(
             "may run on reader hostgroup {} of writer {}",

@@ -97,9 +97,9 @@ fn state(mode: GuardMode) -> RuntimeState {
     }
 }
 
-fn told(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
+fn explain_lines(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
     let proxy = ("127.0.0.1".to_owned(), 6033);
-    let question = ExplainQuery {
+    let query = ExplainQuery {
         protocol: Protocol::Mysql,
         sql: sql.into(),
         user: user.into(),
@@ -112,7 +112,7 @@ fn told(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
         &[],
         &Refusals::default(),
         &Default::default(),
-        &question,
+        &query,
     );
     let line = |step: ExplainStep| {
         let rule = step
@@ -142,7 +142,7 @@ fn a_read_is_followed_to_its_candidates() {
         "server | not eligible | a:3306 ONLINE weight 0, connections 0 of 10, latency 0 us | weight 0: never chosen",
         "server | not eligible | b:3306 SHUNNED weight 5, connections 0 of 10, latency 0 us | shunned",
     ];
-    assert_eq!(told(GuardMode::Redirect, "SELECT 1", "app"), want);
+    assert_eq!(explain_lines(GuardMode::Redirect, "SELECT 1", "app"), want);
 }
 
 #[test]
@@ -150,12 +150,18 @@ fn what_a_reader_must_have_is_told() {
     let asks =
         "guard | redirected | a question about the server's role or replication | hostgroup 10";
     for mode in [GuardMode::Redirect, GuardMode::Reject] {
-        assert_eq!(told(mode, "SELECT @@read_only", "app")[4], asks);
+        assert_eq!(explain_lines(mode, "SELECT @@read_only", "app")[4], asks);
     }
     let left = "guard | kept | may run on reader hostgroup 20 of writer 10 (routing_guard is off) | hostgroup 20";
-    assert_eq!(told(GuardMode::Off, "SELECT @@read_only", "app")[4], left);
+    assert_eq!(
+        explain_lines(GuardMode::Off, "SELECT @@read_only", "app")[4],
+        left
+    );
     let strong = "consistency | applied | read_consistency is strong | a reader that has every acknowledged write, else hostgroup 10";
-    assert_eq!(told(GuardMode::Redirect, "SELECT 1", "strong")[5], strong);
+    assert_eq!(
+        explain_lines(GuardMode::Redirect, "SELECT 1", "strong")[5],
+        strong
+    );
 }
 
 #[test]
@@ -164,16 +170,16 @@ fn the_guard_says_its_part() {
     let redirected = "guard | redirected | a locking read | hostgroup 10";
     let writer = "server | eligible | w:3306 ONLINE weight 1, connections 0 of 10, latency 0 us | chosen by weight";
     assert_eq!(
-        told(GuardMode::Redirect, sql, "app"),
+        explain_lines(GuardMode::Redirect, sql, "app"),
         [NOT_ROOT, LATER, ALLOWED, TO_READER, redirected, writer]
     );
-    let refused = told(GuardMode::Reject, sql, "app");
+    let refused = explain_lines(GuardMode::Reject, sql, "app");
     assert!(
         refused[4].starts_with("guard | refused | a locking read | error: routing guard"),
         "{refused:?}"
     );
     assert_eq!(refused.len(), 5);
-    let off = told(GuardMode::Off, sql, "app");
+    let off = explain_lines(GuardMode::Off, sql, "app");
     assert_eq!(
         off[4],
         "guard | kept | a locking read (routing_guard is off) | hostgroup 20"
@@ -182,7 +188,7 @@ fn the_guard_says_its_part() {
 
 #[test]
 fn answers_defaults_pins_and_strangers() {
-    let last = |sql, user| told(GuardMode::Redirect, sql, user).pop().unwrap();
+    let last = |sql, user| explain_lines(GuardMode::Redirect, sql, user).pop().unwrap();
     assert_eq!(
         last("UPDATE forbidden SET a = 1", "app"),
         "answer | refused | error_msg of a rule | error: no"
@@ -191,7 +197,7 @@ fn answers_defaults_pins_and_strangers() {
         last("COMMIT", "app"),
         "answer | applied | no transaction is open | OK"
     );
-    let default = told(GuardMode::Redirect, "UPDATE t SET a = @x", "app");
+    let default = explain_lines(GuardMode::Redirect, "UPDATE t SET a = @x", "app");
     assert_eq!(
         default[4],
         "default | applied | no rule names a hostgroup: default_hostgroup of 'app' | hostgroup 10"

@@ -11,8 +11,7 @@ mod unlisted;
 use quorumsql_config::whitelist::Mode;
 
 pub use learn::learn;
-pub use unlisted::UnlistedRow;
-pub use unlisted::{Unlisted, merge};
+pub use unlisted::{Unlisted, UnlistedRow, merge};
 
 /// The result of checking a statement against the firewall.
 #[derive(Clone, Copy, Debug)]

@@ -36,8 +36,7 @@ pub(super) fn apply(
     let ttl = Duration::from_millis(actions.cache_ttl.filter(|ttl| *ttl > 0)?);
     let (own, hostgroup) = (session.reader_facts(), input.wanted());
     let (rules, settings) = (input.rules, side.variables.cache);
-    let level = rules.read_consistency.or(own.consistency);
-    let level = level.unwrap_or(side.variables.read_consistency);
+    let level = own.level(side, rules);
     let is_plain_read = input.class == StatementClass::Read
         && input.effects.without(HARMLESS).is_empty()
         && !(facts.writes || read.may_write);
@@ -72,7 +71,7 @@ pub(super) fn apply(
     Some(Ok(CachePolicy {
         hostgroup,
         ttl,
-        patience: actions
+        max_wait: actions
             .cache_timeout
             .map_or(Duration::MAX, Duration::from_millis),
         wrote: own.wrote,

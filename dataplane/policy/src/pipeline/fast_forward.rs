@@ -3,7 +3,6 @@
 
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::consistency::ReadRoute;
 
 use super::route::Destination;
 use super::{Action, Run, SessionFacts};
@@ -21,15 +20,6 @@ pub(super) fn plan<S: SessionFacts>(
     if let Some(local) = session.answer_after_rules(sql, facts, &RuleOutcome::default()) {
         return Action::Local(local);
     }
-    Action::Run(Run {
-        destination,
-        read: ReadRoute::default(),
-        class: session.workload_class().unwrap_or(facts.workload),
-        ticket: None,
-        mirror: None,
-        multiplex: None,
-        timeout: None,
-        actions: None,
-        cache: None,
-    })
+    let class = session.workload_class().unwrap_or(facts.workload);
+    Action::Run(Run::plain(destination, class))
 }

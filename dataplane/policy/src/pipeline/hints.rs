@@ -36,12 +36,12 @@ pub(super) fn apply(
     rules: &mut RuleOutcome,
 ) {
     if let Some(hints) = &facts.hints {
-        follow(context, side, origin, hints, rules);
+        merge_and_report(context, side, origin, hints, rules);
     }
 }
 
 #[inline(never)]
-fn follow(
+fn merge_and_report(
     context: &impl Context,
     side: &ProtocolConfig,
     origin: &Origin,

@@ -13,7 +13,7 @@ use quorumsql_servers::fence;
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use super::route::RouteInput;
-use super::scan::scan;
+use super::scan::scan_in_session;
 use super::{Context, SessionFacts, rules};
 
 /// The maximum size in bytes of a mirrored statement with its parameters. Copying a longer one
@@ -22,7 +22,7 @@ pub const MAX_STATEMENT: usize = 1 << 20;
 
 /// Effects that change the session or make sense only within it. A statement with any of them is
 /// not mirrored.
-const OF_SESSION: Effects = Effects::PINS
+const SESSION_EFFECTS: Effects = Effects::PINS
     .without(Effects::NEXTVAL)
     .with(Effects::SHOW_WARNINGS)
     .with(Effects::READS_CLIENT)
@@ -53,9 +53,7 @@ pub(super) fn apply(
         None => actions.mirror_hostgroup.map(|_| RuleOutcome::default())?,
     };
     let rewritten = own.rewritten.take().map(|text| {
-        let facts = scan(context, protocol, side, &text.sql, |options| {
-            session.text_mode(&text.sql, options)
-        });
+        let facts = scan_in_session(context, side, session, &text.sql);
         (text.sql, facts)
     });
     let hostgroup = own.destination.or(actions.mirror_hostgroup);
@@ -69,13 +67,16 @@ pub(super) fn apply(
         skipped: None,
     };
     let copied = plan.facts_or(facts);
-    let (stands_alone, may_write) = (stands_alone(facts) && stands_alone(copied), writes(copied));
+    let (is_session_independent, may_write) = (
+        is_session_independent(facts) && is_session_independent(copied),
+        writes(copied),
+    );
     plan.may_write = may_write;
     plan.repeats_write =
         may_write && side.variables.routing_guard != GuardMode::Off && plan.sql_or(sql) == sql;
     plan.skipped = if own.is_answer() {
         Some("a rule answers the copy")
-    } else if !stands_alone {
+    } else if !is_session_independent {
         Some("the statement concerns its own session")
     } else if plan.sql_or(sql).len() > MAX_STATEMENT {
         Some("the statement is longer than 1 MiB")
@@ -86,11 +87,14 @@ pub(super) fn apply(
 }
 
 /// Whether the statement behaves the same on any connection that has the session's settings.
-fn stands_alone(facts: &StatementFacts) -> bool {
+fn is_session_independent(facts: &StatementFacts) -> bool {
     use StatementClass::{Call, Ddl, LockingRead, Neutral, Other, Read, Write};
     let is_about_data = matches!(facts.class, Read | LockingRead | Write | Ddl | Call | Other)
         || facts.class == Neutral && facts.statements == 1 && facts.verb() == "SHOW";
-    is_about_data && !facts.begins_or_sets && !facts.ends && !facts.effects.intersects(OF_SESSION)
+    is_about_data
+        && !facts.begins_or_sets
+        && !facts.ends
+        && !facts.effects.intersects(SESSION_EFFECTS)
 }
 
 fn writes(facts: &StatementFacts) -> bool {
@@ -143,10 +147,12 @@ mod tests {
             let (mut mysql, mut pgsql) = (StatementFacts::new(), StatementFacts::new());
             scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut mysql);
             scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut pgsql);
-            let kinds = [mysql, pgsql].map(|facts| match (stands_alone(&facts), writes(&facts)) {
-                (false, _) => '-',
-                (true, false) => 'r',
-                (true, true) => 'w',
+            let kinds = [mysql, pgsql].map(|facts| {
+                match (is_session_independent(&facts), writes(&facts)) {
+                    (false, _) => '-',
+                    (true, false) => 'r',
+                    (true, true) => 'w',
+                }
             });
             assert_eq!(String::from_iter(kinds), expected, "{sql}");
         }

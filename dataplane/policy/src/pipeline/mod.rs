@@ -55,8 +55,7 @@ use quorumsql_config::{
 };
 use quorumsql_observe::mirror::MirrorPlan;
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
-use quorumsql_servers::consistency::ReadRoute;
-use quorumsql_servers::consistency::{ReaderChoice, Refusals};
+use quorumsql_servers::consistency::{ReadRoute, ReaderChoice, Refusals};
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
 use crate::cache::CachePolicy;
@@ -274,27 +273,23 @@ pub fn plan<S: SessionFacts>(
 ) -> Plan<S::Local> {
     let (protocol, is_prepared) = (session.protocol(), scanned.is_some());
     let side = config.side(protocol);
-    let mut facts = scanned.unwrap_or_else(|| {
-        scan::scan(context, protocol, side, sql, |options| {
-            session.text_mode(sql, options)
-        })
-    });
+    let mut facts = scanned.unwrap_or_else(|| scan::scan_in_session(context, side, session, sql));
     if let Some(local) = session.answer_before_rules(&facts) {
-        return Plan::unruled(facts, Action::Local(local), session.flag());
+        return Plan::with_defaults(facts, Action::Local(local), session.flag());
     }
     if session.is_private() {
         if let Some(destination) = session.fast_forward(config) {
             let action = fast_forward::plan(session, sql, &facts, destination);
-            return Plan::unruled(facts, action, 0);
+            return Plan::with_defaults(facts, action, 0);
         }
         let (action, log) = private::plan(context, config, session, sql, &facts);
         return Plan {
             log,
-            ..Plan::unruled(facts, action, 0)
+            ..Plan::with_defaults(facts, action, 0)
         };
     }
     let mut rules = rules::apply(context, side, session, sql, &facts);
-    let next_flag = rules::follow_actions(&mut rules);
+    let next_flag = rules::apply_actions(&mut rules);
     let log = rules.log();
     let mut rewritten = None;
     if rules.rewritten.is_some()
@@ -304,12 +299,12 @@ pub fn plan<S: SessionFacts>(
             .answer_before_rules(&sent)
             .filter(|_| !rules.is_answer())
         {
-            return Plan::unruled(sent, Action::Local(local), next_flag);
+            return Plan::with_defaults(sent, Action::Local(local), next_flag);
         }
         (rewritten, facts) = (Some(text), sent);
     }
     let sql = rewritten.as_deref().unwrap_or(sql);
-    rules::follow_schema(side, session, sql, &facts, &mut rules);
+    rules::route_schema_change(side, session, sql, &facts, &mut rules);
     Plan {
         action: decide(context, config, session, sql, &facts, rules),
         facts,
@@ -327,9 +322,26 @@ impl<L> Action<L> {
     }
 }
 
+impl Run {
+    /// Runs the statement with no admission ticket and no setting from the rules.
+    fn plain(destination: Destination, class: Class) -> Self {
+        Self {
+            destination,
+            read: ReadRoute::default(),
+            class,
+            ticket: None,
+            mirror: None,
+            multiplex: None,
+            timeout: None,
+            cache: None,
+            actions: None,
+        }
+    }
+}
+
 impl<L> Plan<L> {
     /// A plan with no rewritten text and no `log` setting.
-    fn unruled(facts: Rc<KnownStatement>, action: Action<L>, next_flag: u32) -> Self {
+    fn with_defaults(facts: Rc<KnownStatement>, action: Action<L>, next_flag: u32) -> Self {
         Self {
             facts,
             action,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::{GuardMode, Protocol, RuntimeConfig};
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::consistency::ReadRoute;
 
 use super::route::{self, Route, RouteError, RouteInput};
 use super::{Action, Context, Run, SessionFacts, firewall, rules, workload};
@@ -68,15 +67,9 @@ fn decide<S: SessionFacts>(
         Route::Answer(text) => Action::Answer(text),
         Route::Refuse(refusal) => Action::Refuse(refusal),
         Route::Server(destination) => Action::Run(Run {
-            destination,
-            read: ReadRoute::default(),
-            class,
             ticket: (side.workload.as_ref()).and_then(|rows| Ticket::new(rows, class, facts)),
-            mirror: None,
-            multiplex: None,
             timeout: of_rules.timeout,
-            actions: None,
-            cache: None,
+            ..Run::plain(destination, class)
         }),
     }
 }

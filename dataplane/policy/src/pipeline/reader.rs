@@ -5,15 +5,14 @@
 //! time each reader has applied the writer's commits, and which writer a hostgroup outside the
 //! replication pairs follows.
 
-use quorumsql_config::rules::{Multiplex, RuleActions};
+use quorumsql_config::rules::{Multiplex, RuleActions, RuleOutcome};
 use quorumsql_config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
 use quorumsql_io::ticker::micros;
 use quorumsql_observe::statement::KnownStatement;
-use quorumsql_servers::consistency::ReadRoute;
-use quorumsql_servers::consistency::ReaderChoice;
+use quorumsql_servers::consistency::{ReadRoute, ReaderChoice};
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::route::{Affinity, Destination, RouteInput};
+use super::route::{Destination, RouteInput};
 use super::{Context, SessionFacts};
 
 /// The reason given when a read is kept off replicas that may lag.
@@ -34,6 +33,15 @@ pub struct ReaderFacts {
     pub wrote_in: Option<HostgroupId>,
 }
 
+impl ReaderFacts {
+    /// A statement's read consistency: from the rules and hints, else the user, else the variable.
+    #[inline]
+    pub(super) fn level(&self, side: &ProtocolConfig, rules: &RuleOutcome) -> ReadConsistency {
+        let level = rules.read_consistency.or(self.consistency);
+        level.unwrap_or(side.variables.read_consistency)
+    }
+}
+
 /// Moves `destination` to the writer if a reader might answer differently. Returns the conditions
 /// that a reader must meet otherwise.
 #[inline]
@@ -45,9 +53,7 @@ pub(super) fn apply(
     facts: &KnownStatement,
     destination: &mut Destination,
 ) -> ReadRoute {
-    let is_tied = input
-        .held
-        .is_some_and(|held| held.affinity != Affinity::None);
+    let is_tied = input.is_tied();
     let pair = input.pair_of_reader(destination.hostgroup);
     let actions = input.rules.actions.as_deref();
     if let Some(source) = actions.and_then(|actions| actions.gtid_from_hostgroup)
@@ -82,8 +88,7 @@ pub(super) fn apply(
             };
         }
     }
-    let level = input.rules.read_consistency.or(own.consistency);
-    let mut level = level.unwrap_or(side.variables.read_consistency);
+    let mut level = own.level(side, input.rules);
     if level == ReadConsistency::Eventual
         && actions.is_some_and(|actions| actions.gtid_from_hostgroup.is_some())
     {
@@ -118,7 +123,7 @@ pub(super) fn apply(
 
 /// The reason why a workload route or limit cannot move the statement to `pair.reader`, or `None`
 /// if it can. [`choose_follower`] separately checks that those replicas are current enough.
-pub(super) fn keeps_from(
+pub(super) fn reason_not_to_move(
     context: &impl Context,
     side: &ProtocolConfig,
     session: &impl SessionFacts,
@@ -126,10 +131,7 @@ pub(super) fn keeps_from(
     facts: &KnownStatement,
     pair: ReplicationPair,
 ) -> Option<&'static str> {
-    if input
-        .held
-        .is_some_and(|held| held.affinity != Affinity::None)
-    {
+    if input.is_tied() {
         return Some("a statement of a session that keeps its connection");
     }
     if input.class != StatementClass::Read {
@@ -158,8 +160,7 @@ fn requirement(
     input: &RouteInput<'_>,
 ) -> (ReadConsistency, u64) {
     let own = session.reader_facts();
-    let level = input.rules.read_consistency.or(own.consistency);
-    match level.unwrap_or(side.variables.read_consistency) {
+    match own.level(side, input.rules) {
         level @ ReadConsistency::Eventual => (level, 0),
         level => (
             level,

@@ -11,7 +11,7 @@ use quorumsql_config::rules::RuleOutcome;
 use quorumsql_config::{HintOrder, ProtocolConfig};
 use quorumsql_observe::statement::{KnownStatement, Written};
 
-use super::scan::scan;
+use super::scan::scan_in_session;
 use super::{Context, SessionFacts, hints};
 
 /// Takes the rewritten text out of `rules` and returns it with its scan. Returns `None` for a
@@ -25,9 +25,7 @@ pub(super) fn apply(
     rules: &mut RuleOutcome,
 ) -> Option<(Vec<u8>, Rc<KnownStatement>)> {
     let sql = rules.rewritten.take().filter(|_| !is_prepared)?.sql;
-    let facts = scan(context, session.protocol(), side, &sql, |options| {
-        session.text_mode(&sql, options)
-    });
+    let facts = scan_in_session(context, side, session, &sql);
     context.on_rewrite(&sql, &facts);
     if side.variables.hint_order == HintOrder::AlsoRewritten {
         hints::apply(context, side, session.origin(), &facts, rules);

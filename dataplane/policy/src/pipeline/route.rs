@@ -153,7 +153,7 @@ pub(crate) fn route(input: &RouteInput<'_>) -> Route {
     }
     let wanted = input.wanted();
     if let Some(held) = held.filter(|held| held.affinity != Affinity::None) {
-        return match input.keeps_off(held, wanted) {
+        return match input.affinity_error(held, wanted) {
             Some(refusal) => Route::Refuse(refusal),
             None => Route::Server(Destination {
                 hostgroup: held.hostgroup,
@@ -210,6 +210,13 @@ impl<'a> RouteInput<'a> {
         self.rules.destination.unwrap_or(self.default_hostgroup)
     }
 
+    /// Whether the statement must run on the connection that its session holds.
+    #[inline]
+    pub(super) fn is_tied(&self) -> bool {
+        self.held
+            .is_some_and(|held| held.affinity != Affinity::None)
+    }
+
     /// The pair whose reader is `hostgroup`, unless that hostgroup is also the pair's writer.
     #[inline]
     pub(crate) fn pair_of_reader(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
@@ -225,7 +232,7 @@ impl<'a> RouteInput<'a> {
     }
 
     /// The error for a statement that is tied to `held` but cannot run there.
-    fn keeps_off(&self, held: HeldConnection, wanted: HostgroupId) -> Option<RouteError> {
+    fn affinity_error(&self, held: HeldConnection, wanted: HostgroupId) -> Option<RouteError> {
         let here = held.hostgroup;
         let guarded = self.guarded_pair(here);
         // Taking a lock counts as a write: a lock on a reader does not exclude the writer's
@@ -253,12 +260,12 @@ impl<'a> RouteInput<'a> {
         let has = |pair: &ReplicationPair, hostgroup| {
             pair.writer == hostgroup || pair.reader == hostgroup
         };
-        let is_near = wanted == here
+        let is_same_pair = wanted == here
             || self
                 .pairs
                 .iter()
                 .any(|pair| has(pair, here) && has(pair, wanted));
-        (!is_near).then_some(RouteError::Locked { here, wanted })
+        (!is_same_pair).then_some(RouteError::Locked { here, wanted })
     }
 
     /// The reason why the statement must not go to a reader, or `None` if it may.
@@ -304,7 +311,7 @@ mod tests {
     }];
 
     /// Summarises the route as `20`, `10 instead`, `held 10`, `OK text`, or the error message.
-    fn told(input: &RouteInput<'_>) -> String {
+    fn summary(input: &RouteInput<'_>) -> String {
         match route(input) {
             Route::Answer(text) => format!("OK {text}"),
             Route::Server(Destination {
@@ -438,7 +445,7 @@ mod tests {
             };
             for scan in scans(sql) {
                 assert_eq!(
-                    told(&input(&rules, &scan, held)),
+                    summary(&input(&rules, &scan, held)),
                     want,
                     "{sql} {destination:?} {held:?}"
                 );
@@ -463,7 +470,7 @@ mod tests {
                 ok_msg: text("fine"),
                 ..refused
             };
-            assert_eq!(told(&input(&both, &scan, held)), "OK fine");
+            assert_eq!(summary(&input(&both, &scan, held)), "OK fine");
         }
     }
 
@@ -476,7 +483,7 @@ mod tests {
         for scan in scans("SELECT 1 FROM t FOR UPDATE") {
             let on_reader = |guard, affinity: Option<Affinity>| {
                 let held = affinity.map(|affinity| (READER, affinity));
-                told(&RouteInput {
+                summary(&RouteInput {
                     guard,
                     ..input(&rules, &scan, held)
                 })
@@ -544,7 +551,7 @@ mod tests {
             (effects(Effects::LAST_INSERT_ID), "10 instead"),
             (effects(Effects::LOCK), "10 instead"),
         ] {
-            assert_eq!(told(&input), want, "{input:?}");
+            assert_eq!(summary(&input), want, "{input:?}");
         }
     }
 }

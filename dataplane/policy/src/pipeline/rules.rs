@@ -39,7 +39,7 @@ pub fn apply(
 /// Turns `sticky_conn` into a pin, unless `multiplex` is set. Returns the `flagIN` for the
 /// session's next statement.
 #[inline]
-pub(super) fn follow_actions(rules: &mut RuleOutcome) -> u32 {
+pub(super) fn apply_actions(rules: &mut RuleOutcome) -> u32 {
     let Some(actions) = &rules.actions else {
         return 0;
     };
@@ -52,7 +52,7 @@ pub(super) fn follow_actions(rules: &mut RuleOutcome) -> u32 {
 /// Routes a statement that changes the schema by the rules for the new schema, unless the statement
 /// has hints.
 #[inline]
-pub(super) fn follow_schema(
+pub(super) fn route_schema_change(
     side: &ProtocolConfig,
     session: &impl SessionFacts,
     sql: &[u8],

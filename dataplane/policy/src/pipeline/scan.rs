@@ -9,7 +9,7 @@ use quorumsql_config::{Protocol, ProtocolConfig};
 use quorumsql_observe::statement::KnownStatement;
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
-use super::Context;
+use super::{Context, SessionFacts};
 
 /// Scans `sql`, or returns the cached scan of a text that differs only in literals. `mode` supplies
 /// the session's quoting rules and encoding, and is called only on a cache miss.
@@ -23,4 +23,17 @@ pub fn scan(
 ) -> Rc<KnownStatement> {
     let options = &side.variables.digest_options;
     context.statements(protocol).scan(sql, options, mode)
+}
+
+/// Scans `sql` with the quoting rules and encoding of `session`.
+#[inline]
+pub(super) fn scan_in_session(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    sql: &[u8],
+) -> Rc<KnownStatement> {
+    scan(context, session.protocol(), side, sql, |options| {
+        session.text_mode(sql, options)
+    })
 }

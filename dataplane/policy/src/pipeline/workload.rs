@@ -22,11 +22,11 @@ pub fn class(of_user: Option<Class>, facts: &StatementFacts, rules: &RuleOutcome
     let own = of_user.unwrap_or(facts.workload);
     match rules.actions.as_deref() {
         None => own,
-        Some(actions) => overruled(own, actions),
+        Some(actions) => override_class(own, actions),
     }
 }
 
-fn overruled(own: Class, actions: &RuleActions) -> Class {
+fn override_class(own: Class, actions: &RuleActions) -> Class {
     let hinted = actions.hinted_class.filter(|hinted| own.outranks(*hinted));
     actions.workload_class.or(hinted).unwrap_or(own)
 }
@@ -59,10 +59,11 @@ pub(super) fn apply(
     let source = input.wanted();
     let writer = side.writer_of(source);
     let pair = |reader| ReplicationPair { writer, reader };
-    let stays = |reader| reader::keeps_from(context, side, session, input, facts, pair(reader));
-    let is_its = |row: &&config::Route| row.class == class && row.source == source;
+    let stays =
+        |reader| reader::reason_not_to_move(context, side, session, input, facts, pair(reader));
+    let is_match = |row: &&config::Route| row.class == class && row.source == source;
     let mut taken = None;
-    if let Some(&row) = config.routes.iter().find(is_its) {
+    if let Some(&row) = config.routes.iter().find(is_match) {
         let mut result = match stays(row.destination) {
             Some(reason) => RouteResult::Stays(reason),
             None if context.has_server(session.protocol(), row.destination) => RouteResult::Taken,

@@ -14,19 +14,17 @@ use quorumsql_config::origin::Origin;
 use quorumsql_config::workload::{Account, Class, Criteria, WorkloadConfig};
 use quorumsql_io::driver;
 use quorumsql_io::ticker::micros;
-use quorumsql_observe::stats::classes::ClassCells;
-use quorumsql_observe::stats::classes::WorkerClasses;
+use quorumsql_observe::stats::classes::{ClassCells, WorkerClasses};
 use quorumsql_servers::pool::WorkerResources;
 use quorumsql_types::{HostgroupId, Protocol};
 use quorumsql_wire::sql::{
     Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction,
 };
 
-use super::Side;
-use super::Workload;
 use super::gate::{Grant, Outcome, Queued};
 use super::policy::Policy;
 use super::refusal::{Cause, Refusal, Verdict};
+use super::{Side, Workload};
 
 /// The size at which a worker's cache of accounts is cleared.
 const MAX_ACCOUNTS: usize = 4096;
@@ -128,18 +126,18 @@ impl Admission {
 
 /// A worker's handle to the gate of one protocol.
 #[derive(Clone)]
-struct Access {
+struct GateHandle {
     admission: Rc<Admission>,
     protocol: Protocol,
 }
 
-impl Access {
+impl GateHandle {
     fn side(&self) -> &Side {
         self.admission.workload.side(self.protocol)
     }
 }
 
-impl fmt::Debug for Access {
+impl fmt::Debug for GateHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.protocol.fmt(f)
     }
@@ -147,7 +145,7 @@ impl fmt::Debug for Access {
 
 #[derive(Debug)]
 struct Slot {
-    access: Access,
+    handle: GateHandle,
     /// `None` only while the slot is being released.
     grant: Option<Grant>,
 }
@@ -155,14 +153,14 @@ struct Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         if let Some(grant) = self.grant.take() {
-            self.access.side().gate.lock().release(grant, micros());
+            self.handle.side().gate.lock().release(grant, micros());
         }
     }
 }
 
 #[derive(Debug)]
 struct Wait {
-    access: Access,
+    handle: GateHandle,
     hostgroup: HostgroupId,
     cells: Arc<ClassCells>,
     queued: Queued,
@@ -172,7 +170,7 @@ struct Wait {
 impl Wait {
     async fn answer(&mut self) -> Option<Result<Grant, Cause>> {
         loop {
-            let pause = self.access.side().gate.lock().look(&self.queued, micros());
+            let pause = self.handle.side().gate.lock().poll(&self.queued, micros());
             tokio::select! {
                 biased;
                 answer = &mut self.queued.answer => {
@@ -189,7 +187,7 @@ impl Drop for Wait {
     fn drop(&mut self) {
         self.cells.queued.sub(1);
         if !self.is_answered {
-            let mut gate = self.access.side().gate.lock();
+            let mut gate = self.handle.side().gate.lock();
             gate.leave(&mut self.queued, micros());
         }
     }
@@ -197,7 +195,7 @@ impl Drop for Wait {
 
 /// Whether a statement is real work for a server, and so needs admission. Plain settings are
 /// exempt, and so are statements such as COMMIT: a session must be able to finish its work.
-fn needs_room(facts: &StatementFacts) -> bool {
+fn needs_admission(facts: &StatementFacts) -> bool {
     let is_setting = matches!(
         facts.command.as_deref(),
         Some(MysqlCommand::Set(MysqlSet::Settings(_)))
@@ -223,7 +221,7 @@ impl Ticket {
 
     /// Returns `None` if the statement needs no admission.
     pub fn new(config: &WorkloadConfig, class: Class, facts: &StatementFacts) -> Option<Box<Self>> {
-        (config.concerns(class) && needs_room(facts)).then(|| {
+        (config.concerns(class) && needs_admission(facts)).then(|| {
             let only_begins = facts.begins() && facts.statements == 1;
             Box::new(Self {
                 class,
@@ -311,7 +309,7 @@ impl Ticket {
         if let State::Admitted(Some(mut slot)) = std::mem::replace(&mut self.state, State::New)
             && let Some(grant) = slot.grant.take()
         {
-            slot.access.side().gate.lock().withdraw(&grant, micros());
+            slot.handle.side().gate.lock().withdraw(&grant, micros());
             self.has_withdrawn = true;
         }
     }
@@ -391,14 +389,14 @@ impl Ticket {
         };
         demand.is_counted = self.has_withdrawn;
         let outcome = (side.gate.lock()).arrive(demand, standing, self.may_divert, micros());
-        let access = Access {
+        let handle = GateHandle {
             admission: Rc::clone(admission),
             protocol,
         };
         match outcome {
             Outcome::Run(grant) => {
                 let grant = Some(grant);
-                self.state = State::Admitted(Some(Slot { access, grant }));
+                self.state = State::Admitted(Some(Slot { handle, grant }));
                 Entry::Run
             }
             Outcome::Refuse(cause) => Entry::Refuse(self.refusal(&cells(), hostgroup, cause)),
@@ -418,7 +416,7 @@ impl Ticket {
                 let cells = cells();
                 cells.queued.add(1);
                 self.state = State::Waiting(Wait {
-                    access,
+                    handle,
                     hostgroup,
                     cells,
                     queued,
@@ -442,8 +440,8 @@ impl Ticket {
         match wait.answer().await {
             Some(Ok(grant)) => {
                 wait.cells.record_wait(grant.waited);
-                let (access, grant) = (wait.access.clone(), Some(grant));
-                self.state = State::Admitted(Some(Slot { access, grant }));
+                let (handle, grant) = (wait.handle.clone(), Some(grant));
+                self.state = State::Admitted(Some(Slot { handle, grant }));
                 Ok(())
             }
             Some(Err(cause)) => Err(self.refusal(&wait.cells, wait.hostgroup, cause)),

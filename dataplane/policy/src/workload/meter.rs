@@ -145,7 +145,6 @@ impl Meter {
         self.debt = (self.debt + TOKEN).min(2 * self.rate() * TOKEN);
         if let Some(adaptive) = &mut self.adaptive {
             adaptive.counted.insert(number, now);
-            adaptive.sample.peak = adaptive.sample.peak.max(self.running);
         }
     }
 

@@ -40,8 +40,7 @@ use gate::Gate;
 use policy::Policy;
 
 pub use admission::{Admission, Entry, Standing, Ticket};
-pub use breaker::Scene;
-pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Trigger};
+pub use breaker::{BreakerEvent, BreakerReport, BreakerRow, Position, Reading, Scene, Trigger};
 pub use refusal::Refusal;
 pub use stats::{LimitRow, TenantRow};
 
@@ -56,50 +55,48 @@ pub use stats::{LimitRow, TenantRow};
 /// The fractions apply to the class's `max_concurrency`, or, if it has none, to the number of
 /// statements that were running when the breaker opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Shedding {
+struct Shedding {
     /// `breaker_id`.
-    pub breaker: Arc<str>,
+    breaker: Arc<str>,
     /// The shedding level, from 1 to 3.
-    pub level: u8,
+    level: u8,
     /// While the breaker is half open, the percentage of otherwise refused statements that run.
-    pub trial_pct: u8,
+    trial_pct: u8,
     /// The classes to shed. OLTP and `vector_write` are never shed.
-    pub classes: Vec<Class>,
+    classes: Vec<Class>,
     /// The hostgroups to shed in; empty = all.
-    pub hostgroups: Vec<HostgroupId>,
+    hostgroups: Vec<HostgroupId>,
     /// The reason shown to clients, such as `OLTP p99 48ms > 20ms`.
-    pub reason: Arc<str>,
+    reason: Arc<str>,
     /// The retry delay suggested to clients.
-    pub retry_after: Duration,
+    retry_after: Duration,
 }
 
 /// The current value of a hostgroup's adaptive concurrency limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct AdaptiveLimit {
+struct AdaptiveLimit {
     /// How many statements may run at once; at least 1. The row's `max_concurrency` also applies.
-    pub concurrency: u32,
+    concurrency: u32,
     /// A statement that has run longer than this, for example in a lock wait, stops counting.
-    pub long: Duration,
+    long: Duration,
 }
 
 /// The traffic under a hostgroup's adaptive limit since the previous sample.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct AdaptiveSample {
-    pub hostgroup: HostgroupId,
+struct AdaptiveSample {
+    hostgroup: HostgroupId,
     /// Running statements that count against the limit.
-    pub running: u32,
+    running: u32,
     /// Running statements that have stopped counting because they are long.
-    pub long: u32,
+    long: u32,
     /// Waiting statements.
-    pub queued: u32,
-    /// The highest value of `running`.
-    pub peak: u32,
+    queued: u32,
     /// Whether any statement had to wait.
-    pub was_full: bool,
+    was_full: bool,
     /// The times from admission to end of the finished statements.
-    pub times: Percentiles,
+    times: Percentiles,
     /// The sum of those times in microseconds.
-    pub sum_micros: u64,
+    sum_micros: u64,
 }
 
 /// The admission state of a node, shared by all workers. The control plane configures, steers and
@@ -136,8 +133,8 @@ impl Workload {
                 side.policy.store(gate.configure(rows));
             }
             let servers = state.placement.servers(protocol);
-            let patience = config.variables.connect_timeout_server_max;
-            gate.set_pools(policy::connections(servers), patience, micros());
+            let connect_timeout = config.variables.connect_timeout_server_max;
+            gate.set_pools(policy::connections(servers), connect_timeout, micros());
         }
     }
 

@@ -96,8 +96,8 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn push(&mut self, demand: Demand, home: MeterId, waiter: Waiter) {
-        let is_its = |lane: &&mut Lane| lane.home == home && lane.demand == demand;
-        match self.lanes.iter_mut().find(is_its) {
+        let is_match = |lane: &&mut Lane| lane.home == home && lane.demand == demand;
+        match self.lanes.iter_mut().find(is_match) {
             Some(lane) => lane.waiters.push_back(waiter),
             None => self.lanes.push(Lane {
                 demand,

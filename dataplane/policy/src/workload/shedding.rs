@@ -75,7 +75,7 @@ pub(super) fn strictest(
 pub(super) struct Watched {
     pub(super) meter: MeterId,
     /// While a breaker is open, the number of statements that were running when it opened.
-    pub(super) ran: Option<u32>,
+    pub(super) running_at_open: Option<u32>,
     /// Accumulates `trial_pct`; one trial statement runs for each full hundred.
     trials: u32,
     /// For each tenant, the number of running statements and the time of the latest.
@@ -86,7 +86,7 @@ impl Watched {
     pub(super) fn new(meter: MeterId) -> Self {
         Self {
             meter,
-            ran: None,
+            running_at_open: None,
             trials: 0,
             tenants: BTreeMap::new(),
         }
@@ -108,14 +108,14 @@ impl Watched {
                 self.trials %= 100;
                 (!is_trial).then(|| open.cause(""))
             }
-            Effect::Tenth if self.has_its_share(demand.tenant, most, shares, now) => {
+            Effect::Tenth if self.has_used_share(demand.tenant, most, shares, now) => {
                 Some(open.cause(": the tenant has its share"))
             }
             _ => None,
         }
     }
 
-    fn has_its_share(&mut self, tenant: TenantId, most: u32, shares: &Shares, now: u64) -> bool {
+    fn has_used_share(&mut self, tenant: TenantId, most: u32, shares: &Shares, now: u64) -> bool {
         let own = self.tenants.entry(tenant).or_default();
         own.1 = now;
         let (running, share) = (u64::from(own.0), shares.get(tenant));

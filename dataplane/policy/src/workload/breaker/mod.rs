@@ -84,8 +84,8 @@ pub struct Scene<'a> {
 }
 
 #[derive(Debug)]
-struct Watch {
-    shown: BreakerRow,
+struct ActiveBreaker {
+    status: BreakerRow,
     state: State,
     /// The hostgroups that `windows` has counted.
     protected: Vec<HostgroupId>,
@@ -95,7 +95,7 @@ struct Watch {
 
 #[derive(Debug, Default)]
 pub(super) struct Breakers {
-    watches: BTreeMap<Arc<str>, Watch>,
+    active: BTreeMap<Arc<str>, ActiveBreaker>,
     /// The history and counts. Its `breakers` stays empty; `report` fills that in.
     record: BreakerReport,
 }
@@ -112,14 +112,14 @@ impl Breakers {
         self.forget_all_but(scene.protocol, &config.breakers);
         let mut open = Vec::new();
         for row in &config.breakers {
-            let watch = self.watches.entry(Arc::clone(&row.id));
-            let watch = watch.or_insert_with(|| Watch::new(row));
-            if now >= watch.window_ends
-                && let Some(event) = watch.end_window(row, scene, &classes(), now)
+            let breaker = self.active.entry(Arc::clone(&row.id));
+            let breaker = breaker.or_insert_with(|| ActiveBreaker::new(row));
+            if now >= breaker.window_ends
+                && let Some(event) = breaker.end_window(row, scene, &classes(), now)
             {
                 self.record.add(scene.protocol, event);
             }
-            let position = watch.state.position;
+            let position = breaker.state.position;
             open.extend((position != Position::Closed).then(|| Shedding {
                 breaker: Arc::clone(&row.id),
                 level: position.level(),
@@ -129,8 +129,8 @@ impl Breakers {
                     0
                 },
                 classes: row.classes.clone(),
-                hostgroups: reach(row, &config, scene),
-                reason: Arc::clone(&watch.shown.reason),
+                hostgroups: shed_hostgroups(row, &config, scene),
+                reason: Arc::clone(&breaker.status.reason),
                 retry_after: row.step.max(row.window),
             }));
         }
@@ -139,12 +139,12 @@ impl Breakers {
 
     fn forget_all_but(&mut self, protocol: Protocol, rows: &[Breaker]) {
         let is_in_force = |id: &Arc<str>| rows.iter().any(|row| row.id == *id);
-        for (id, watch) in self.watches.iter().filter(|(id, _)| !is_in_force(id)) {
-            if watch.state.position != Position::Closed {
+        for (id, breaker) in self.active.iter().filter(|(id, _)| !is_in_force(id)) {
+            if breaker.state.position != Position::Closed {
                 let event = BreakerEvent {
                     time: SystemTime::now(),
                     id: Arc::clone(id),
-                    from: watch.state.position,
+                    from: breaker.state.position,
                     to: Position::Closed,
                     trigger: Trigger::Removed,
                     reason: "its row is no longer in force".into(),
@@ -152,16 +152,16 @@ impl Breakers {
                 self.record.add(protocol, event);
             }
         }
-        self.watches.retain(|id, _| is_in_force(id));
+        self.active.retain(|id, _| is_in_force(id));
         self.record.moves.retain(|(id, ..), _| is_in_force(id));
     }
 
     pub(super) fn report(&self) -> BreakerReport {
         BreakerReport {
             breakers: self
-                .watches
+                .active
                 .values()
-                .map(|watch| watch.shown.clone())
+                .map(|breaker| breaker.status.clone())
                 .collect(),
             ..self.record.clone()
         }
@@ -189,10 +189,10 @@ impl BreakerReport {
     }
 }
 
-impl Watch {
+impl ActiveBreaker {
     fn new(row: &Breaker) -> Self {
         Self {
-            shown: BreakerRow {
+            status: BreakerRow {
                 id: Arc::clone(&row.id),
                 position: Position::Closed,
                 since: SystemTime::now(),
@@ -232,7 +232,7 @@ impl Watch {
         let (from, verdict) = (self.state.position, decide::judge(row, &reading));
         self.state = decide::decide(row, self.state, &verdict, now);
         let to = self.state.position;
-        (self.shown.position, self.shown.reading) = (to, reading);
+        (self.status.position, self.status.reading) = (to, reading);
         let (trigger, reason) = match verdict {
             Verdict::Bad(trigger, reason) => (trigger, Arc::from(reason)),
             Verdict::Tense | Verdict::Calm => {
@@ -248,14 +248,14 @@ impl Watch {
         if to == from {
             return None;
         }
-        self.shown.since = SystemTime::now();
+        self.status.since = SystemTime::now();
         if to > from {
-            self.shown.reason = Arc::clone(&reason);
+            self.status.reason = Arc::clone(&reason);
         } else if to == Position::Closed {
-            self.shown.reason = "".into();
+            self.status.reason = "".into();
         }
         Some(BreakerEvent {
-            time: self.shown.since,
+            time: self.status.since,
             id: Arc::clone(&row.id),
             from,
             to,
@@ -306,7 +306,7 @@ fn worst_lag(protected: &BTreeSet<HostgroupId>, scene: &Scene<'_>) -> Option<Dur
 /// The hostgroups in which a breaker sheds: the protected ones with their replication pairs, those
 /// that share a server with them, and those to which routes and limits send their statements.
 /// Unrelated databases are not affected.
-fn reach(row: &Breaker, config: &WorkloadConfig, scene: &Scene<'_>) -> Vec<HostgroupId> {
+fn shed_hostgroups(row: &Breaker, config: &WorkloadConfig, scene: &Scene<'_>) -> Vec<HostgroupId> {
     let mut all = row.protected_with_readers(&scene.side.pairs);
     let pairs = scene.side.pairs.iter();
     let writers = pairs.filter(|pair| all.contains(&pair.reader));

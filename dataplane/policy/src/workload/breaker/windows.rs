@@ -25,7 +25,7 @@ pub(super) struct Traffic {
 pub(super) struct Windows {
     /// The counters at the end of each recent window, newest first.
     earlier: VecDeque<Traffic>,
-    usual: VecDeque<Duration>,
+    healthy_p99s: VecDeque<Duration>,
 }
 
 impl Windows {
@@ -56,12 +56,12 @@ impl Windows {
 
     /// Adds the p99 of a healthy window to the baseline.
     pub(super) fn learn(&mut self, p99: Duration) {
-        self.usual.truncate(BASELINE_WINDOWS[1] - 1);
-        self.usual.push_front(p99);
+        self.healthy_p99s.truncate(BASELINE_WINDOWS[1] - 1);
+        self.healthy_p99s.push_front(p99);
     }
 
     fn baseline(&self) -> Option<Duration> {
-        let mut all = Vec::from(self.usual.clone());
+        let mut all = Vec::from(self.healthy_p99s.clone());
         let middle = all.len() / 2;
         (all.len() >= BASELINE_WINDOWS[0]).then(|| *all.select_nth_unstable(middle).1)
     }

@@ -26,7 +26,7 @@ use super::{Shedding, Standing};
 const MAX_WATCHED: usize = 4096;
 /// The minimum polling interval of a statement that waits for a rate token. The bucket holds one
 /// second's tokens, so a late poll loses none.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Gate {
@@ -41,9 +41,9 @@ pub(super) struct Gate {
     /// The sum of `max_connections` of each hostgroup.
     connections: BTreeMap<HostgroupId, u64>,
     /// The queue timeout of adaptive limits.
-    patience: Duration,
+    connect_timeout: Duration,
     /// The last id given to a meter, a waiter or a grant.
-    count: u64,
+    last_id: u64,
 }
 
 /// The right of one statement to run, until [`Gate::release`].
@@ -75,8 +75,8 @@ pub(super) enum Outcome {
 
 impl Gate {
     fn next_number(&mut self) -> u64 {
-        self.count += 1;
-        self.count
+        self.last_id += 1;
+        self.last_id
     }
 
     pub(super) fn arrive(
@@ -101,7 +101,7 @@ impl Gate {
                 return self.refuse(&demand, meter, cause);
             }
         }
-        advance(&mut self.meters, &demand, now);
+        for_each_meter(&mut self.meters, &demand, |meter| meter.advance(now));
         let lacking = || {
             let known = demand
                 .meters
@@ -234,11 +234,7 @@ impl Gate {
 
     fn grant(&mut self, demand: Demand, arrived: u64, now: u64) -> Grant {
         let (number, waited) = (self.next_number(), now.saturating_sub(arrived));
-        for id in &demand.meters {
-            if let Some(meter) = self.meters.get_mut(id) {
-                meter.take(number, now);
-            }
-        }
+        for_each_meter(&mut self.meters, &demand, |meter| meter.take(number, now));
         if let Some(watched) = self.watched_by(&demand) {
             watched.take(demand.tenant, now);
         }
@@ -266,11 +262,9 @@ impl Gate {
 
     /// Releases the grant of a statement that did not run and will ask again.
     pub(super) fn withdraw(&mut self, grant: &Grant, now: u64) {
-        for id in &grant.demand.meters {
-            if let Some(meter) = self.meters.get_mut(id) {
-                meter.withdraw(grant.number);
-            }
-        }
+        for_each_meter(&mut self.meters, &grant.demand, |meter| {
+            meter.withdraw(grant.number)
+        });
         if let Some(watched) = self.watched_by(&grant.demand) {
             watched.give_back(grant.demand.tenant);
         }
@@ -279,11 +273,9 @@ impl Gate {
 
     fn give_back(&mut self, grant: &Grant, now: u64) {
         let micros = now.saturating_sub(grant.began);
-        for id in &grant.demand.meters {
-            if let Some(meter) = self.meters.get_mut(id) {
-                meter.give_back(grant.number, micros);
-            }
-        }
+        for_each_meter(&mut self.meters, &grant.demand, |meter| {
+            meter.give_back(grant.number, micros)
+        });
         if let Some(watched) = self.watched_by(&grant.demand) {
             watched.give_back(grant.demand.tenant);
         }
@@ -293,7 +285,7 @@ impl Gate {
     /// Admits waiting statements until none fits.
     fn dispatch(&mut self, now: u64) {
         for lane in &self.queue.lanes {
-            advance(&mut self.meters, &lane.demand, now);
+            for_each_meter(&mut self.meters, &lane.demand, |meter| meter.advance(now));
         }
         while !self.queue.lanes.is_empty() {
             let has_room = |demand: &Demand| {
@@ -314,7 +306,7 @@ impl Gate {
     /// Polls for a waiting statement: admits waiters for which time has made room, and enforces the
     /// statement's deadline. Returns the time until the next poll, or `None` once the statement is
     /// answered.
-    pub(super) fn look(&mut self, queued: &Queued, now: u64) -> Option<Duration> {
+    pub(super) fn poll(&mut self, queued: &Queued, now: u64) -> Option<Duration> {
         self.dispatch(now);
         let place @ (index, position) = self.queue.find(queued.number)?;
         let lane = &self.queue.lanes[index];
@@ -340,7 +332,7 @@ impl Gate {
             .filter_map(|meter| meter.time_for(position + 1))
             .max();
         let left = Duration::from_micros(queued.deadline - now);
-        Some(for_tokens.map_or(left, |time| time.max(LOOK_AGAIN).min(left)))
+        Some(for_tokens.map_or(left, |time| time.max(MIN_POLL_INTERVAL).min(left)))
     }
 
     /// Cancels a wait. If the statement was admitted in the meantime, releases its grant.
@@ -353,10 +345,11 @@ impl Gate {
     }
 }
 
-fn advance(meters: &mut Meters, demand: &Demand, now: u64) {
+/// Updates each meter of `demand`, skipping those whose row a LOAD has removed.
+fn for_each_meter(meters: &mut Meters, demand: &Demand, mut update: impl FnMut(&mut Meter)) {
     for id in &demand.meters {
         if let Some(meter) = meters.get_mut(id) {
-            meter.advance(now);
+            update(meter);
         }
     }
 }

@@ -69,15 +69,15 @@ impl Gate {
         Arc::clone(&self.policy)
     }
 
-    /// Sets each hostgroup's total `max_connections` and recomputes all allowances. `patience` is
-    /// how long a statement may wait for a connection.
+    /// Sets each hostgroup's total `max_connections` and recomputes all allowances.
+    /// `connect_timeout` is how long a statement may wait for a connection.
     pub(in crate::workload) fn set_pools(
         &mut self,
         connections: BTreeMap<HostgroupId, u64>,
-        patience: Duration,
+        connect_timeout: Duration,
         now: u64,
     ) {
-        (self.connections, self.patience) = (connections, patience);
+        (self.connections, self.connect_timeout) = (connections, connect_timeout);
         self.apply(now);
     }
 
@@ -91,10 +91,10 @@ impl Gate {
     fn apply(&mut self, now: u64) {
         let policy = Arc::clone(&self.policy);
         for (row, id) in policy.config.tenants.iter().zip(&policy.tenants) {
-            self.set_allowance(*id, self.part_of(row.allowance), now);
+            self.set_allowance(*id, self.node_share(row.allowance), now);
         }
         for (row, (id, adaptive)) in policy.config.limits.iter().zip(&policy.limits) {
-            let mut allowance = self.part_of(row.allowance);
+            let mut allowance = self.node_share(row.allowance);
             allowance.max_concurrency = lower(allowance.max_concurrency, self.by_connections(row));
             if let Some(meter) = self.set_allowance(*id, allowance, now) {
                 meter.over_action = row.over_action;
@@ -103,7 +103,7 @@ impl Gate {
             // bounds.
             if let Some(meter) = adaptive.and_then(|id| self.meters.get_mut(&id)) {
                 (meter.allowance.max_queue, meter.allowance.queue_timeout) =
-                    (u32::MAX, self.patience);
+                    (u32::MAX, self.connect_timeout);
             }
         }
         self.limit_all_watched();
@@ -118,7 +118,7 @@ impl Gate {
     }
 
     /// This node's share of an allowance.
-    fn part_of(&self, allowance: Allowance) -> Allowance {
+    fn node_share(&self, allowance: Allowance) -> Allowance {
         let nodes = match allowance.scope {
             Scope::Node => 1,
             Scope::Cluster => self.nodes.max(1),
@@ -185,12 +185,12 @@ impl Gate {
             return;
         };
         let Some(open) = shedding::strictest(&self.open, class, hostgroup) else {
-            (watched.ran, meter.allowance.max_concurrency) = (None, 0);
+            (watched.running_at_open, meter.allowance.max_concurrency) = (None, 0);
             return;
         };
-        let ran = *watched.ran.get_or_insert(meter.running);
+        let running_at_open = *watched.running_at_open.get_or_insert(meter.running);
         let (allowance, over_action) = own.unwrap_or_default();
-        let whole = own.map_or(ran, |(own, _)| own.max_concurrency);
+        let whole = own.map_or(running_at_open, |(own, _)| own.max_concurrency);
         meter.allowance = Allowance {
             max_concurrency: match open.effect(class) {
                 Effect::None | Effect::Refuse => 0,
@@ -228,7 +228,6 @@ impl Gate {
             let next = AdaptiveSample {
                 hostgroup: sample.hostgroup,
                 long: sample.long,
-                peak: running,
                 was_full: queued > 0,
                 ..AdaptiveSample::default()
             };

@@ -157,7 +157,7 @@ impl Bench {
     fn pass(&mut self, micros: u64) {
         self.now += micros;
         for (_, queued) in &self.waiting {
-            self.gate.look(queued, self.now);
+            self.gate.poll(queued, self.now);
         }
         self.collect();
     }
@@ -269,7 +269,7 @@ fn a_rate_allows_one_second_at_once_and_transactions_owe_theirs() {
             .1
             .ends_with("max_rps 10); retry after 400ms")
     );
-    let pause = bench.gate.look(&bench.waiting[1].1, 0);
+    let pause = bench.gate.poll(&bench.waiting[1].1, 0);
     assert_eq!(pause, Some(Duration::from_millis(200)));
     bench.pass(SECOND / 10);
     assert_eq!(bench.counts(), [11, 2, 1]);
