@@ -1,4 +1,8 @@
-//! Connections to servers: logging in, and what is known of each.
+//! The client side of both protocols: logging in to a server, tracking the state of each
+//! connection, and running the proxy's internal commands on it.
+//!
+//! [`mysql`] and [`pgsql`] each implement the pool's [`Dialect`](crate::pool::Dialect). This module
+//! has their common parts: the login target, the TLS start and background cancellation.
 
 pub mod mysql;
 pub mod pgsql;
@@ -18,18 +22,18 @@ use crate::dialer::Dialer;
 use crate::known_servers::{Fingerprint, UnknownServer};
 use crate::pool::WorkerResources;
 
-/// A server to log in at, with what a login needs of this node.
+/// The server to log in to, and the resources of this node that a login needs.
 #[derive(Clone, Copy)]
 pub struct LoginTarget<'a> {
     pub(crate) address: &'a ServerAddress,
     pub(crate) tls: &'a ServerTls,
     pub(crate) dialer: &'a Dialer,
-    /// Of the thread that the connection will belong to.
+    /// The buffers of the thread that will own the connection.
     pub(crate) chunks: &'a ChunkPool,
 }
 
 impl<'a> LoginTarget<'a> {
-    /// For a connection of a worker.
+    /// The target for a connection that `worker` opens to `server`.
     pub fn of_worker(worker: &'a WorkerResources, server: &'a Server) -> Self {
         Self {
             address: &server.address,
@@ -39,21 +43,24 @@ impl<'a> LoginTarget<'a> {
         }
     }
 
-    /// With the TLS settings that this server has for `user`.
+    /// Selects the TLS settings that the server has for `user`.
     fn for_user(self, user: &str) -> Self {
         let tls = self.tls.of_user(user);
         Self { tls, ..self }
     }
 
-    /// Opens a socket.
     async fn connect(&self, protocol: Protocol) -> io::Result<Link> {
         self.dialer.names[protocol.index()]
             .connect(self.address, self.chunks)
             .await
     }
 
-    /// Asked before a login reveals a password to the server itself, which does it by encrypting it with `key`, or by sending it as it is.
-    /// A server that an authority vouches for may have it, and so may a Unix socket and, in plain text, this machine.
+    /// Checks whether the server may learn the password. `key` is the RSA key that would encrypt
+    /// the password, or `None` if the login sends it as it is.
+    ///
+    /// A server with a verified certificate and a Unix socket are trusted. Any other server's key
+    /// or certificate must be known to the node. Without either, the login sends a password only to
+    /// this machine, so there is nothing to check.
     fn may_read_password(
         &self,
         link: &Link,
@@ -76,22 +83,23 @@ impl<'a> LoginTarget<'a> {
     }
 }
 
-/// What a server says of commits that wait for the acknowledgement of a synchronous replica.
+/// Whether commits on a server are waiting for a synchronous replica to acknowledge them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum AckWait {
-    /// It has no synchronous replication.
+    /// The server has no synchronous replication.
     #[default]
     Never,
-    /// It has, or does not say.
+    /// The server has synchronous replication or does not say; no commit is seen waiting.
     Possible,
-    /// Other connections wait now.
+    /// Commits of other connections are waiting.
     Others,
-    /// The connection in question waits now.
+    /// The commit of the connection that was asked about is waiting.
     Own,
 }
 
 impl AckWait {
-    /// Of a server with synchronous replication, by the maximum of "it is the connection in question" (0, 1) over those that wait.
+    /// Interprets `MAX(id = <connection asked about>)` over the waiting connections of a server
+    /// with synchronous replication. NULL means that no connection waits.
     pub(crate) fn of_waiters(is_own: Option<&[u8]>) -> Self {
         is_own.map_or(Self::Possible, |is_own| {
             if is_own == b"1" {
@@ -103,11 +111,14 @@ impl AckWait {
     }
 }
 
-/// How long it may take to stop a statement on its server.
+/// The time limit for cancelling a statement on its server.
 pub const STOP_LIMIT: Duration = Duration::from_secs(5);
 
-/// Stops a statement by a connection of its own, without waiting for it. What is returned is ready when the server has done so, and an error if
-/// that is not known: until then, the next statement would be hit.
+/// Runs `work`, which cancels a statement over a separate connection, as a background task.
+/// `request` names the work in the log.
+///
+/// The receiver completes when the server has processed the cancellation, and fails if the outcome
+/// is unknown. Until then the cancellation could hit the connection's next statement.
 pub fn stop_in_background<E: Display>(
     ticker: &Ticker,
     request: String,
@@ -116,7 +127,7 @@ pub fn stop_in_background<E: Display>(
     let ((done, over), ticker) = (oneshot::channel(), ticker.clone());
     driver::spawn(async move {
         match ticker.guard(STOP_LIMIT, Box::pin(work)).await {
-            // Whoever asked may be gone.
+            // The caller may have dropped the receiver.
             Ok(Ok(())) => drop(done.send(())),
             Ok(Err(error)) => tracing::warn!("{request} failed: {error}"),
             Err(error) => tracing::warn!("{request} failed: {error}"),
@@ -125,7 +136,7 @@ pub fn stop_in_background<E: Display>(
     over
 }
 
-/// Starts TLS with a server that has agreed to it. Not cancel-safe: drop the link when it fails.
+/// Starts TLS after the server has agreed to it. Not cancel-safe: drop the link on failure.
 async fn start_tls(link: &mut Link, connector: &Connector, host: &str) -> Result<(), TlsError> {
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| TlsError::Setup(format!("{host:?} is no name that a certificate can have")))?;

@@ -1,5 +1,8 @@
-//! Why sessions are pinned, and by which statements: for the process list, `stats_*_pins` and the
-//! error of a full pool.
+//! Pins: the reasons for which a session keeps its server connection between statements.
+//!
+//! [`mysql`] and [`pgsql`] derive a session's pins from its statements. This module counts each pin
+//! with the statement that caused it, for the process list, `stats_*_pins` and the error of a full
+//! pool.
 
 pub mod mysql;
 pub mod pgsql;
@@ -21,9 +24,9 @@ pub const ROUTINE: &str = "routine that may leave state";
 pub(crate) const STORED_CODE: &str = "stored code of the database";
 pub const USER: &str = "sharing attribute of the user";
 
-/// Pairs of reason and digest that are counted apart.
+/// The most pairs of reason and digest that are counted separately.
 const MAX_CAUSES: usize = 2000;
-/// Those that an error names.
+/// The most causes that the error of a full pool names.
 const NAMED: usize = 3;
 
 type CauseKey = (Protocol, HostgroupId, &'static str, u64);
@@ -31,17 +34,18 @@ type CauseKey = (Protocol, HostgroupId, &'static str, u64);
 /// A row of `stats_*_pins`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PinRow {
-    /// The hostgroup of the connections.
+    /// The hostgroup of the pinned connections.
     pub hostgroup: HostgroupId,
-    /// Why they are kept.
+    /// Why the connections are pinned.
     pub reason: &'static str,
-    /// The statement that caused it; 0 = one of too many to tell apart.
+    /// The digest of the statement that caused the pin; 0 collects the statements beyond the
+    /// table's limit.
     pub digest: u64,
-    /// Its digest text.
+    /// The statement's digest text.
     pub digest_text: String,
-    /// Sessions that it pins now.
+    /// The number of sessions that this cause pins now.
     pub sessions: u64,
-    /// How often it has pinned one.
+    /// How often this cause has pinned a session.
     pub count: u64,
 }
 
@@ -57,7 +61,8 @@ struct Cause {
     count: AtomicU64,
 }
 
-/// The causes of one connection's pins. A cause pins as many sessions as refer to it.
+/// The causes of one connection's pins. A cause's reference count gives the number of sessions that
+/// it pins.
 #[derive(Clone, Default)]
 pub struct PinTickets(Vec<Arc<Cause>>);
 
@@ -85,7 +90,7 @@ impl PinCauses {
         Arc::clone(cause)
     }
 
-    /// Those that pin most sessions come first.
+    /// The rows of `stats_*_pins`, beginning with the causes that pin the most sessions.
     pub fn rows(&self, protocol: Protocol) -> Vec<PinRow> {
         let row = |(key, cause): (&CauseKey, &Arc<Cause>)| PinRow {
             hostgroup: key.1,
@@ -112,8 +117,8 @@ impl PinCauses {
         rows
     }
 
-    /// Adds to the cause of a wait in vain what pins the hostgroup's connections. It names digests
-    /// but not their texts, which are other clients'.
+    /// Adds the hostgroup's main pin causes to the message of a pool timeout. The message names
+    /// digests but no texts, because the statements belong to other clients.
     pub fn explain(&self, protocol: Protocol, error: &mut AcquireError) {
         let AcquireError::Timeout {
             hostgroup, cause, ..
@@ -140,7 +145,8 @@ impl PinCauses {
 }
 
 impl PinTickets {
-    /// The connection is now pinned for these `reasons`; the new ones are due to the text of `facts`.
+    /// Sets the reasons for which the connection is pinned. New reasons are attributed to the
+    /// statement in `facts`.
     #[cold]
     pub fn update(
         &mut self,
@@ -159,7 +165,7 @@ impl PinTickets {
         }
     }
 
-    /// Forgets all but these.
+    /// Drops all causes except those with these `reasons`.
     pub fn retain(&mut self, reasons: impl Iterator<Item = &'static str> + Clone) {
         self.0
             .retain(|cause| reasons.clone().any(|reason| reason == cause.reason));

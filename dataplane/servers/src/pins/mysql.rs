@@ -1,4 +1,7 @@
-//! Why a session keeps its server connection between statements.
+//! The reasons for which a MySQL session keeps its server connection between statements.
+//!
+//! The session updates its [`ConnectionAffinity`] before and after each statement, from the
+//! statement's [`StatementTraits`] and the server's status flags.
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_wire::sql::{
@@ -9,72 +12,83 @@ use quorumsql_wire::sql::{
 use crate::fence::UNSEEN_WRITES;
 use crate::pins::PinTickets;
 
-/// The reasons. *Hard* ones hold the connection whatever comes; *soft* ones give it up when time passes, or somebody waits for it.
+/// The reasons for which a session keeps its connection.
+///
+/// *Hard* reasons hold the connection until they end. *Soft* reasons (`warnings`, `found_rows`,
+/// `insert_id`, `routine`) are dropped after some time, or when another client waits for a
+/// connection.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConnectionAffinity {
     /// A transaction is open, or may be after an error.
     pub transaction: bool,
-    /// The statement that was sent last is a write to a fence, or its transaction has had one.
+    /// The last statement sent, or an earlier one of its transaction, counts as a write for the
+    /// route lease.
     pub writes: bool,
-    /// The open transaction has had a statement that changes rows, or a CALL.
+    /// The open transaction has run a statement that changes rows, or a CALL.
     pub has_written: bool,
-    /// With autocommit off: a savepoint or a metadata lock may be there until the next COMMIT, though the server reports no transaction.
+    /// With autocommit off, a savepoint or metadata lock may exist until the next COMMIT, although
+    /// the server reports no transaction.
     pub needs_commit: bool,
-    /// A rule with `multiplex = 0`; until one with `multiplex = 1`.
+    /// A rule with `multiplex = 0` has matched. Ends at a rule with `multiplex = 1`.
     pub by_rule: bool,
-    /// Session state that is not tracked; until reset or the end of the session.
+    /// The session has state that the proxy does not track. Ends with a reset or with the session.
     pub state: bool,
-    /// The effects that have made `state`.
+    /// The effects that caused `state`.
     state_effects: Effects,
-    /// Why stored code may have left state; until reset or the end of the session.
+    /// The reason why stored code may have left state. Ends with a reset or with the session.
     pub hidden: Option<&'static str>,
     pub named: NamedState,
-    /// The statements that have pinned the session.
+    /// The statements that pinned the session, for the statistics.
     pub tickets: PinTickets,
-    /// The next transaction has another isolation level or access mode than the session; until a COMMIT or ROLLBACK succeeds. A transaction
-    /// that ends otherwise, as by a deadlock, leaves its own to the next.
+    /// The next transaction has another isolation level or access mode than the session. Ends when
+    /// a COMMIT or ROLLBACK succeeds. A transaction that ends otherwise, as by a deadlock, passes
+    /// its mode on to the next.
     pub next_transaction: bool,
-    /// The open transaction has begun with READ ONLY.
+    /// The open transaction began with READ ONLY.
     is_read_only: bool,
-    /// GET_LOCK; until RELEASE_ALL_LOCKS, or until the server says that none of `named` is left.
+    /// GET_LOCK has run. Ends with RELEASE_ALL_LOCKS, or when the server reports that no lock in
+    /// `named` is held.
     pub locks: bool,
-    /// LOCK TABLES; until UNLOCK TABLES.
+    /// LOCK TABLES has run. Ends with UNLOCK TABLES.
     pub tables: bool,
-    /// Client's ids of the statements with an open cursor.
+    /// The client's ids of the statements with an open cursor.
     pub cursors: Vec<u32>,
-    /// The last statement left warnings or an error, which SHOW WARNINGS would tell.
+    /// The last statement left warnings or an error for SHOW WARNINGS.
     pub warnings: bool,
-    /// SQL_CALC_FOUND_ROWS; until a statement after it.
+    /// The last statement had SQL_CALC_FOUND_ROWS.
     pub found_rows: bool,
-    /// `FOUND_ROWS()` of the connection in hand is the session's, not that of the client before. No reason to keep it.
+    /// The connection's `FOUND_ROWS()` comes from this session, not from an earlier client. Does
+    /// not pin.
     pub has_selected: bool,
-    /// `ROW_COUNT()` of the connection in hand is that of a query of the proxy's own.
+    /// An internal query has overwritten the connection's `ROW_COUNT()`. Does not pin.
     pub has_lost_row_count: bool,
-    /// Statements for which an insert id keeps the connection.
+    /// The number of further statements for which a generated insert id keeps the connection.
     pub insert_id: u32,
-    /// A procedure or function has run, whose counts the next statement may ask for.
+    /// A procedure or function has run, and the next statement may ask for its counts.
     pub routine: bool,
-    /// The id that the connection has told last, which its `LAST_INSERT_ID()` is not if a statement has chosen it itself; 0 = none.
+    /// The last insert id that the connection reported; 0 if none. It differs from
+    /// `LAST_INSERT_ID()` if the statement gave the id explicitly.
     pub told_id: u64,
-    /// `LAST_INSERT_ID()` may be another, and no answer has told it, as behind a CALL. No reason to keep the connection, but to ask it.
+    /// `LAST_INSERT_ID()` may have changed without a response reporting it, as after a CALL. Does
+    /// not pin, but the value must be read before the connection is released.
     pub untold_id: bool,
 }
 
-/// The locks and temporary tables of a session, as far as texts have named them.
+/// The locks and temporary tables of a session whose names are known from its statements.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NamedState {
     /// The names of the locks, as SQL expressions.
     pub locks: Vec<Box<str>>,
     pub has_other_locks: bool,
-    /// A statement has tried to take or release a lock since the server was asked last.
+    /// A statement has tried to take or release a lock since the server was last asked about them.
     pub has_unchecked_locks: bool,
-    /// Each with its schema.
+    /// The temporary tables, each with its schema.
     pub tables: Vec<TableName>,
-    /// `state` stands for more than these tables.
+    /// The session has untracked state besides these tables.
     pub has_other_state: bool,
 }
 
-/// Effects after which the connection is the session's until reset.
+/// Effects that pin the session until a reset.
 const STATE: Effects = Effects::USER_VARIABLE
     .with(Effects::TEMP_TABLE)
     .with(Effects::PREPARE_TEXT)
@@ -89,7 +103,7 @@ const STATE: Effects = Effects::USER_VARIABLE
     .with(Effects::CONNECTION_ID)
     .with(Effects::INSTANCE_LOCK);
 
-/// The same in words.
+/// The names of the pinning effects, for operators.
 const STATE_NAMES: [(Effects, &str); 11] = [
     (Effects::USER_VARIABLE, "user variable"),
     (Effects::TEMP_TABLE, "temporary table"),
@@ -104,7 +118,7 @@ const STATE_NAMES: [(Effects, &str); 11] = [
     (Effects::INSTANCE_LOCK, "instance lock"),
 ];
 
-/// Effects that a rule with `multiplex = 2` takes for none.
+/// Effects that a rule with `multiplex = 2` ignores.
 const VOUCHED: Effects = Effects::USER_VARIABLE
     .with(Effects::NEXTVAL)
     .with(Effects::CONNECTION_ID);
@@ -116,18 +130,18 @@ pub enum Failed {
     Yes,
 }
 
-/// A statement's part in it.
+/// The properties of a statement that decide whether it pins its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StatementTraits {
-    /// Class.
+    /// The statement's class.
     pub class: StatementClass,
-    /// Effects; a SET that cannot be followed is one that hides something.
+    /// The statement's effects. A SET that the proxy cannot track has [`Effects::HIDDEN`].
     pub effects: Effects,
-    /// `multiplex` of the matching rule.
+    /// The `multiplex` of the matching rule.
     pub multiplex: Option<Multiplex>,
 }
 
-/// Whether a rule says that a statement leaves nothing on its connection.
+/// Whether a rule declares that the statement leaves no state on its connection.
 pub fn is_vouched(multiplex: Option<Multiplex>) -> bool {
     matches!(
         multiplex,
@@ -136,7 +150,7 @@ pub fn is_vouched(multiplex: Option<Multiplex>) -> bool {
 }
 
 impl StatementTraits {
-    /// Whether it ends an open transaction; a BEGIN commits one.
+    /// Whether the statement ends an open transaction. A BEGIN commits one.
     pub fn ends_transaction(self) -> bool {
         matches!(
             self.class,
@@ -146,7 +160,7 @@ impl StatementTraits {
         )
     }
 
-    /// Of a text, and the rule that matches it.
+    /// The traits of a scanned statement, with the `multiplex` of its rule.
     pub fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
         let StatementFacts {
             class, mut effects, ..
@@ -155,7 +169,7 @@ impl StatementTraits {
             Some(MysqlCommand::Set(set)) => {
                 *set != MysqlSet::Untracked || effects.contains(Effects::TRANSACTION_SETTING)
             }
-            // A server gets it only in a transaction, and the id is valid no longer than that.
+            // The query reaches a server only in a transaction, and the id is valid only that long.
             Some(MysqlCommand::Select(SessionValue::ConnectionId, _)) => {
                 effects = effects.without(Effects::CONNECTION_ID);
                 true
@@ -172,17 +186,19 @@ impl StatementTraits {
         }
     }
 
-    /// A plain read: it may run twice, and nothing comes of the first time.
+    /// Whether the statement is a read without side effects, and so is safe to retry.
     pub fn may_run_again(&self) -> bool {
         self.class == StatementClass::Read && self.effects.without(Effects::QUESTIONS).is_empty()
     }
 
-    /// What it does to the session does not show in its text, and no rule vouches for it.
+    /// Whether the statement calls code with unknown effects on the session, and no rule declares
+    /// it stateless.
     pub fn is_opaque(&self) -> bool {
         self.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched(self.multiplex)
     }
 
-    /// An open transaction is as open behind it: if its connection is lost, the transaction is surely rolled back.
+    /// Whether the statement cannot commit an open transaction. If the connection is lost
+    /// meanwhile, the transaction is certainly rolled back.
     pub fn cannot_commit(&self) -> bool {
         let ends = matches!(
             self.class,
@@ -192,7 +208,7 @@ impl StatementTraits {
             || self.class != StatementClass::Ddl && self.is_single_plain()
     }
 
-    /// It may change `LAST_INSERT_ID()` without telling.
+    /// Whether the statement may change `LAST_INSERT_ID()` without the response reporting it.
     pub fn hides_insert_id(&self) -> bool {
         self.class == StatementClass::Call
             || self.class == StatementClass::Other
@@ -201,7 +217,7 @@ impl StatementTraits {
                     .intersects(Effects::MULTI | Effects::CALLS_UNKNOWN)
     }
 
-    /// It changes no data.
+    /// Whether the statement changes no data.
     pub fn only_reads(&self) -> bool {
         matches!(
             self.class,
@@ -212,7 +228,8 @@ impl StatementTraits {
         ) && !self.effects.intersects(UNSEEN_WRITES)
     }
 
-    /// A single statement that cannot begin a transaction by failing: no procedure, no text of several statements.
+    /// Whether this is a single statement that cannot leave a new transaction open by failing.
+    /// Procedure calls and multi-statement texts can.
     pub fn is_single_plain(&self) -> bool {
         let hides = Effects::MULTI | Effects::EXECUTE_TEXT | Effects::HIDDEN | Effects::AMBIGUOUS;
         matches!(
@@ -226,8 +243,8 @@ impl StatementTraits {
         ) && !self.effects.intersects(hides)
     }
 
-    /// The session is surely as its text says, whatever the server reports: a SET, what a rule vouches for, and a read that has set variables for
-    /// itself alone.
+    /// Whether to trust the text over the server's report of a state change. That holds for a SET,
+    /// for a statement under `multiplex = 2`, and for a read that sets variables only for itself.
     pub fn tells_all(&self) -> bool {
         let sets_for_itself =
             self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
@@ -238,24 +255,24 @@ impl StatementTraits {
 }
 
 impl ConnectionAffinity {
-    /// Holds the connection whatever the next statement is.
+    /// Whether a hard reason holds the connection, whatever the next statement is.
     pub fn hard(&self) -> bool {
         self.transaction || self.needs_commit || self.beyond_transaction()
     }
 
-    /// Hard, by more than a transaction.
+    /// Whether a hard reason other than a transaction holds the connection.
     pub fn beyond_transaction(&self) -> bool {
         self.hidden.is_some() || self.is_pinned_by_texts()
     }
 
-    /// The last temporary table is gone; `true` = and with it all of `state`.
+    /// Records that the last temporary table is dropped. Returns whether that ends `state`.
     pub fn end_temporary_tables(&mut self) -> bool {
         self.state_effects = self.state_effects.without(Effects::TEMP_TABLE);
         self.state = self.state_effects.intersects(STATE);
         !self.state
     }
 
-    /// Nothing but stored code pins the session.
+    /// Whether only stored code pins the session.
     pub fn is_only_hidden(&self) -> bool {
         self.hidden.is_some()
             && !(self.transaction || self.needs_commit || self.is_pinned_by_texts())
@@ -297,12 +314,12 @@ impl ConnectionAffinity {
             || !self.cursors.is_empty()
     }
 
-    /// The session loses more than a transaction with its connection.
+    /// Whether losing the connection would cost the session more than a transaction.
     pub fn is_irreplaceable(&self) -> bool {
         self.beyond_transaction() || self.untold_id
     }
 
-    /// Any reason.
+    /// Whether any reason, hard or soft, holds the connection.
     pub fn any(&self) -> bool {
         self.hard() || self.warnings || self.found_rows || self.insert_id > 0 || self.routine
     }
@@ -312,7 +329,8 @@ impl ConnectionAffinity {
         (self.warnings, self.found_rows, self.insert_id, self.routine) = (false, false, 0, false);
     }
 
-    /// Whether a statement may need what those before it have left.
+    /// Whether a statement may read what earlier statements left on the connection, such as
+    /// warnings.
     pub fn concerns(&self, sent: &StatementTraits) -> bool {
         let reads = Effects::SHOW_WARNINGS | Effects::LAST_INSERT_ID | Effects::FOUND_ROWS;
         let may_need_all =
@@ -320,7 +338,7 @@ impl ConnectionAffinity {
         sent.effects.intersects(reads) || self.routine && may_need_all
     }
 
-    /// A statement is about to run: soft reasons end with it.
+    /// Ends the soft reasons that do not outlast `sent`, which is about to run.
     pub fn before(&mut self, sent: &StatementTraits) {
         self.routine &= self.concerns(sent);
         self.warnings &= sent.effects.contains(Effects::SHOW_WARNINGS);
@@ -328,7 +346,7 @@ impl ConnectionAffinity {
         self.insert_id = self.insert_id.saturating_sub(1);
     }
 
-    /// A client's statement has an open cursor, or has none any more.
+    /// Records whether the client's statement `id` has an open cursor.
     pub fn note_cursor(&mut self, id: u32, is_open: bool) {
         self.cursors.retain(|other| *other != id);
         if is_open {
@@ -336,14 +354,17 @@ impl ConnectionAffinity {
         }
     }
 
-    /// Whether a transaction is open now.
+    /// Records whether a transaction is open.
     pub fn in_transaction(&mut self, open: bool) {
         self.next_transaction |= !open && std::mem::take(&mut self.is_read_only);
         self.transaction = open;
     }
 
-    /// A statement has run, and `autocommit` is now on or off. Its text says what it leaves behind. One that fails leaves nothing that its client
-    /// could expect, unless there were others before it.
+    /// Records the state that `sent` left, judging by its text. `autocommit` is the value
+    /// afterwards.
+    ///
+    /// A failed statement leaves nothing that its client can rely on, unless the text had several
+    /// statements.
     pub fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
         let StatementTraits { class, effects, .. } = sent;
         let ends = sent.ends_transaction();
@@ -354,16 +375,16 @@ impl ConnectionAffinity {
         }
         self.routine |=
             sent.is_opaque() && !matches!(class, StatementClass::Read | StatementClass::Write);
-        // The trigger for which the rule is there may have run before the error.
+        // The trigger that the rule exists for may have run before the error.
         self.by_rule |= sent.multiplex == Some(Multiplex::Pin);
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
             return;
         }
-        // The server has stopped at the error, perhaps before the statement that gives something up.
+        // After an error, the server may have stopped before the statement that releases a lock.
         let gives_up = |effect| failed == Failed::No && effects.contains(effect);
         self.by_rule &= sent.multiplex != Some(Multiplex::Unpin);
         self.state |= match sent.multiplex {
-            // The operator vouches for user variables, SETs, sequences and ids of this statement.
+            // The rule declares this statement's user variables, SETs, sequences and ids harmless.
             Some(Multiplex::AssumeStateless) => {
                 class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE)
             }
@@ -408,7 +429,7 @@ mod tests {
         StatementTraits::new(&facts, None)
     }
 
-    /// The affinity behind statements that were answered.
+    /// The affinity after these statements have succeeded.
     fn behind(statements: &[&str]) -> ConnectionAffinity {
         let mut affinity = ConnectionAffinity::default();
         for sql in statements {

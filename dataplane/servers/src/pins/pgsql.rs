@@ -1,14 +1,18 @@
-//! What ties a session to its server connection beyond a transaction.
+//! The reasons for which a PostgreSQL session keeps its server connection beyond a transaction.
+//!
+//! Where only the server knows whether a pin has ended, the session asks it with
+//! [`PinSet::question`].
 
 use quorumsql_config::rules::Multiplex;
 use quorumsql_wire::sql::Effects;
 
 use crate::pins;
 
-/// A reason for which a client keeps its connection until what made it is over, it disconnects or discards all.
+/// A reason for which a session keeps its connection. It lasts until its cause is gone, the client
+/// disconnects, or DISCARD ALL runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pin {
-    /// A setting that is not followed.
+    /// A setting that the proxy cannot replay on another connection.
     Set,
     /// Temporary objects.
     Temporary,
@@ -16,25 +20,27 @@ pub enum Pin {
     Lock,
     /// LISTEN.
     Listen,
-    /// Statements that were prepared as text.
+    /// Statements prepared with SQL's PREPARE.
     Prepare,
     /// Cursors WITH HOLD.
     Cursor,
-    /// A body or function that may do any of this, a seed, a library: not even DISCARD ALL surely ends it.
+    /// A code block or function that may leave any state, a random seed, or a loaded library. Even
+    /// DISCARD ALL may not clear these.
     Hidden,
-    /// Sequence state (`currval`), for some statements.
+    /// Sequence state (`currval`). Lasts for a limited number of statements.
     Sequence,
     /// A rule says `multiplex=0`.
     Rule,
-    /// The database has triggers, policies or the like that may leave what [`Self::Hidden`] stands for.
+    /// The database has triggers, policies or other stored code that may leave state like
+    /// [`Self::Hidden`].
     StoredCode,
     /// The user's attributes forbid sharing.
     User,
-    /// Settings are to be read from the server when the transaction is over.
+    /// Settings must be read from the server when the transaction ends.
     Unread,
 }
 
-/// Several reasons.
+/// A set of [`Pin`]s.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PinSet(u16);
 
@@ -53,7 +59,8 @@ const NAMES: [(Pin, &str); 12] = [
     (Pin::Unread, "SET"),
 ];
 
-/// Pins that a statement makes by being run. Settings and sequences are judged by how it ends.
+/// The pins that a statement causes just by running. Pins for settings and sequences depend on its
+/// outcome.
 const BY_EFFECT: [(Effects, Pin); 6] = [
     (Effects::TEMP_TABLE, Pin::Temporary),
     (Effects::LOCK, Pin::Lock),
@@ -68,8 +75,11 @@ const BY_EFFECT: [(Effects, Pin); 6] = [
     ),
 ];
 
-/// What a server can be asked about: rows that there are of it as long as what made the pin lives. Everything that is made in the temporary schema
-/// (2615 = pg_namespace) depends on it; that is how the server itself finds what DISCARD TEMP drops.
+/// The pins that the server can be asked about, each with a relation that has rows while the pin's
+/// cause exists.
+///
+/// Every temporary object depends on the temporary schema (2615 is `pg_namespace`). The server
+/// finds the objects for DISCARD TEMP in the same way.
 const ASKED: [(Pin, &str); 5] = [
     (
         Pin::Temporary,
@@ -85,7 +95,7 @@ const ASKED: [(Pin, &str); 5] = [
 ];
 
 impl Pin {
-    /// By the reason of a judgement.
+    /// The pin for the reason in a [`Judgement`](crate::sharing::Judgement).
     pub fn of_stored_code(reason: &str) -> Self {
         if reason == pins::ROUTINE {
             Self::Hidden
@@ -100,8 +110,8 @@ impl Pin {
 }
 
 impl PinSet {
-    /// The pins that a statement of these effects makes. Where in doubt there is a pin: a needless one costs a connection, a missing one a wrong
-    /// answer.
+    /// The pins that a statement with these effects causes. In doubt the statement pins: a needless
+    /// pin costs a connection, but a missing pin causes wrong results.
     pub fn of(effects: Effects) -> Self {
         let made = BY_EFFECT
             .iter()
@@ -109,43 +119,44 @@ impl PinSet {
         Self(made.fold(0, |all, (_, pin)| all | pin.bit()))
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Whether this is among them.
+    /// Whether the set contains `pin`.
     pub fn has(self, pin: Pin) -> bool {
         self.0 & pin.bit() != 0
     }
 
-    /// Whether no reset surely ends what is on the connection.
+    /// Whether the connection may have state that a reset does not clear.
     pub fn outlive_reset(self) -> bool {
         self.0 & (Pin::Hidden.bit() | Pin::StoredCode.bit() | Pin::User.bit()) != 0
     }
 
-    /// Whether no statement's own text has pinned the session.
+    /// Whether only stored code or the user's attributes pin the session, apart from sequence
+    /// state.
     pub fn is_only_stored_code(self) -> bool {
         let unseen = Pin::StoredCode.bit() | Pin::User.bit();
         self.0 & unseen != 0 && self.0 & !(unseen | Pin::Sequence.bit()) == 0
     }
 
-    /// Adds one.
+    /// Adds a pin.
     pub fn add(&mut self, pin: Pin) {
         self.0 |= pin.bit();
     }
 
-    /// Adds others.
+    /// Adds all pins of `others`.
     pub fn join(&mut self, others: Self) {
         self.0 |= others.0;
     }
 
-    /// Takes one away.
+    /// Removes a pin.
     pub fn remove(&mut self, pin: Pin) {
         self.0 &= !pin.bit();
     }
 
-    /// A rule for a statement says that the session is to keep its connection (`multiplex=0`), or not any more (1).
+    /// Applies a rule's `multiplex`: 0 pins the session, and 1 ends that pin.
     pub fn follow_rule(&mut self, multiplex: Option<Multiplex>) {
         match multiplex {
             Some(Multiplex::Pin) => self.add(Pin::Rule),
@@ -154,17 +165,19 @@ impl PinSet {
         }
     }
 
-    /// DISCARD ALL ended what lives on the server; a rule's pin stays.
+    /// Removes the pins that DISCARD ALL ends: all except a rule's.
     pub fn discard(&mut self) {
         self.0 &= Pin::Rule.bit();
     }
 
-    /// Whether the connection holds state of the session that would be lost with it. A rule stands for state that nobody can see.
+    /// Whether losing the connection would lose session state. A rule's pin counts, because it
+    /// stands for state that the proxy cannot see.
     pub fn hold_state(self) -> bool {
         self.0 & !Pin::Sequence.bit() != 0
     }
 
-    /// A query without rows if all of them, but for a sequence's, are over; `None` = one is there of which no server knows.
+    /// A query that returns no rows if the causes of all pins, sequence state aside, are gone.
+    /// `None` if there is nothing to ask, or if the server cannot answer for one of the pins.
     pub fn question(self) -> Option<String> {
         let asked: Vec<_> = ASKED.iter().filter(|(pin, _)| self.has(*pin)).collect();
         let known = asked
@@ -178,12 +191,12 @@ impl PinSet {
             .then(|| format!("{} LIMIT 1", parts.join(" UNION ALL ")))
     }
 
-    /// There were no rows.
+    /// Removes the pins that [`Self::question`] covers, after the query returned no rows.
     pub fn remove_asked(&mut self) {
         ASKED.iter().for_each(|(pin, _)| self.remove(*pin));
     }
 
-    /// The names of those that outlast the transaction.
+    /// The names of the pins that outlast the transaction.
     pub fn names(self) -> impl Iterator<Item = &'static str> + Clone {
         NAMES
             .iter()
@@ -191,7 +204,7 @@ impl PinSet {
             .map(|(_, name)| *name)
     }
 
-    /// Their names, for messages.
+    /// The names of all pins as one text, for messages.
     pub fn reasons(self) -> String {
         NAMES
             .iter()

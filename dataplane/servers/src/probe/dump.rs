@@ -1,4 +1,4 @@
-//! The binary log of a MySQL or MariaDB server, read as a replica reads it. Events are not decoded.
+//! Reads the binary log of a MySQL or MariaDB server, as a replica does. Events are not decoded.
 
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::PacketWriter;
@@ -15,15 +15,15 @@ const THROUGH_GTID: u16 = 4;
 const FIRST_EVENT: u32 = 4;
 /// The largest event that is read whole.
 const MAX_EVENT_BYTES: usize = 8 << 20;
-/// How much of a larger one is kept: enough to tell its kind and its table.
+/// How much of a larger event is kept: enough to identify its type and table.
 const HEAD_BYTES: usize = 4 << 10;
 
 /// Where a dump begins.
 #[derive(Clone, Copy, Debug)]
 pub enum DumpStart<'a> {
-    /// MariaDB: behind the session's `@slave_connect_state`.
+    /// MariaDB: after the position in the session's `@slave_connect_state`.
     ConnectState,
-    /// MySQL: with whatever is not in this encoded GTID set.
+    /// MySQL: with the transactions that are missing from this encoded GTID set.
     GtidSet(&'a [u8]),
 }
 
@@ -35,10 +35,11 @@ pub struct Dump {
 }
 
 impl ProbeConnection {
-    /// Asks for the binary log. A server ends the dump of another replica with the same `server_id`.
+    /// Requests the binary log. The server ends the dump of any other replica with the same
+    /// `server_id`.
     ///
     /// # Errors
-    /// The connection has ended. A refusal comes from [`Dump::read`].
+    /// The connection has ended. If the server refuses the request, [`Dump::read`] reports that.
     pub async fn dump(
         mut self,
         server_id: u32,
@@ -56,10 +57,11 @@ impl ProbeConnection {
 }
 
 impl Dump {
-    /// The events that have arrived; at least one. Of an event above 8 MiB, only its beginning.
+    /// Waits for at least one event, and returns all that have arrived. An event above 8 MiB is
+    /// truncated.
     ///
     /// # Errors
-    /// The server's refusal, or the end of the connection.
+    /// The server refused the dump, or the connection ended.
     pub async fn read(&mut self) -> Result<Vec<Vec<u8>>, ConnectError> {
         let mut events = Vec::new();
         while events.is_empty() {
@@ -101,13 +103,14 @@ fn command(server_id: u32, start: DumpStart<'_>) -> Vec<u8> {
     }
 }
 
-/// Puts packets together from bytes as they come. A packet may have a gigabyte, and is never held.
+/// Reassembles packets from received bytes. A packet can be a gigabyte long, so a large one is
+/// truncated.
 #[derive(Debug, Default)]
 struct Assembly {
     header: Vec<u8>,
-    /// What is missing of the part that `header` announces.
+    /// The bytes still missing from the part that `header` announces.
     missing: usize,
-    /// Of all its parts so far.
+    /// The total length of the packet's parts so far.
     length: usize,
     payload: Vec<u8>,
 }
@@ -165,7 +168,7 @@ mod tests {
         for length in lengths {
             PacketWriter::new(&mut stream, 0).payload(&vec![7; length]);
         }
-        // The first pieces cut a header.
+        // The single-byte pieces split a header.
         let (head, rest) = stream.split_at(12);
         let (mut assembly, mut kept) = (Assembly::default(), Vec::new());
         for mut piece in head.chunks(1).chain(rest.chunks(16_381)) {

@@ -1,4 +1,5 @@
-//! The identity of a server, under whatever name and hostgroup: its machine, and whose writes it gets.
+//! Identifies a server independently of its host name and hostgroup: which machine it is, and which
+//! servers it replicates from.
 
 use quorumsql_config::Protocol;
 
@@ -11,14 +12,15 @@ const MYSQL_VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('ho
     'group_replication_group_name')";
 const MYSQL_STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
     ('wsrep_cluster_state_uuid', 'Slaves_running')";
-/// Standbys and restored backups share the system identifier, so the start time tells machines apart.
+/// Standbys and restored backups share the system identifier, so the start time tells machines
+/// apart.
 const PGSQL: &str = "SELECT extract(epoch FROM pg_catalog.pg_postmaster_start_time()) AS started, \
     pg_catalog.pg_is_in_recovery() AS in_recovery";
 const PGSQL_SUBSCRIBERS: &str = "SELECT DISTINCT datname FROM pg_catalog.pg_subscription \
     JOIN pg_catalog.pg_database d ON d.oid = subdbid";
 const PGSQL_SYSTEM: &str = "SELECT system_identifier FROM pg_catalog.pg_control_system()";
 
-/// Whether a server applies another's writes.
+/// Whether a server applies another server's writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Replication {
     #[default]
@@ -31,10 +33,10 @@ pub enum Replication {
     Unknown,
 }
 
-/// A server's own account of itself.
+/// A server's identity and replication role, as the server reports them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Identity {
-    /// Equal only for the same server.
+    /// A fingerprint that is equal only for the same server.
     pub machine: String,
     /// The Galera cluster or replication group.
     pub cluster: Option<String>,
@@ -42,14 +44,14 @@ pub struct Identity {
     pub is_read_only: bool,
     /// The id by which replicas know this server: system identifier, `server_uuid` or `server_id`.
     pub id: Option<String>,
-    /// The ids of the servers that a replica follows, also through other replicas.
+    /// The ids of the servers that a replica follows, directly or through other replicas.
     pub sources: Vec<String>,
-    /// PostgreSQL's databases with a subscription.
+    /// The PostgreSQL databases that have a logical subscription.
     pub subscribers: Vec<String>,
 }
 
 impl Identity {
-    /// Whether both are one server, or members of one cluster.
+    /// Whether both are the same server, or members of the same cluster.
     pub fn is_peer_of(&self, other: &Self) -> bool {
         self.machine == other.machine || self.cluster.is_some() && self.cluster == other.cluster
     }
@@ -59,7 +61,8 @@ impl Identity {
         ids.any(|id| self.sources.contains(id))
     }
 
-    /// Whether all its data are written on the server itself, so that no read there lags.
+    /// Whether all of the server's data is written on the server itself, so that its reads never
+    /// lag.
     pub(crate) fn is_sole_writer(&self) -> bool {
         self.replication == Replication::Primary
             && self.cluster.is_none()
@@ -110,7 +113,7 @@ impl ProbeConnection {
         Ok(mysql_identity(&values, None))
     }
 
-    /// `None` = the server refuses the statement.
+    /// Runs a query; `None` if the server rejects it.
     async fn query_if_allowed(&mut self, sql: &str) -> Result<Option<QueryRows>, ConnectError> {
         match self.query(sql).await {
             Err(ConnectError::Server { .. }) => Ok(None),
@@ -119,7 +122,8 @@ impl ProbeConnection {
     }
 }
 
-/// Reads a server's variables and status `values`, and its replica status if the account sees that.
+/// Builds the identity from a server's variables and status (`values`) and from its replica status
+/// (`channels`), which is `None` if the account may not read it.
 fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity {
     let value = |name: &str| {
         values.rows.iter().find_map(|row| match &row[..] {
@@ -139,7 +143,7 @@ fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity 
     };
     let mut sources = Vec::new();
     if replication != Replication::Primary {
-        // A GTID names the server that has run the transaction first.
+        // A GTID names the server on which the transaction originated.
         let gtids = applied.into_iter().flat_map(|list| list.split(','));
         sources.extend(gtids.filter_map(|gtid| gtid.split('-').nth(1)));
         for name in [
@@ -171,7 +175,7 @@ fn mysql_identity(values: &QueryRows, channels: Option<&QueryRows>) -> Identity 
     }
 }
 
-/// The values of a column, without NULLs.
+/// The values of the column `name`, without NULLs.
 fn column<'a>(answer: &'a QueryRows, name: &str) -> impl Iterator<Item = &'a String> + use<'a> {
     let index = answer.columns.iter().position(|known| known == name);
     answer

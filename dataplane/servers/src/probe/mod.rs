@@ -1,11 +1,14 @@
-//! Questions to servers that no client asks: what a monitor does.
+//! Connections for the node's own queries to servers, such as the monitor's health checks.
 //!
 //! ```text
 //! Prober::spawn ─► ProbeConnector::connect ─► ProbeConnection::query ─► QueryRows
 //! ```
-//! Logins are those of sessions: the same TLS, and a password goes only to a server that is verified or known ([`crate::known_servers::KnownServers`]).
-//! Probes run on a thread of their own, so that they neither wait for busy workers nor take their time. There are no deadlines here:
-//! whoever stops waiting ends the question, and its connection with it.
+//! A probe logs in as pooled connections do: with the same TLS, and it reveals a password only to a
+//! verified or [known](crate::known_servers::KnownServers) server. A [`Prober`] has its own thread,
+//! so health checks stay on time while workers are busy, and take no time from them.
+//!
+//! This module sets no deadlines. Dropping a query's future abandons the query and closes its
+//! connection.
 
 mod dump;
 mod identity;
@@ -38,17 +41,17 @@ use crate::pool::{ConnectError, DatabaseUse, Dialect as _, WorkerResources, clos
 pub use dump::{Dump, DumpStart};
 pub use identity::{Identity, Replication};
 
-/// Longest answer.
+/// The most bytes of a response.
 const MAX_ANSWER: usize = 1 << 20;
 
-/// Whom to ask.
+/// A server to probe.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ProbedServer {
-    /// What it speaks.
+    /// The server's protocol.
     pub protocol: Protocol,
-    /// Where it is.
+    /// The server's address.
     pub address: ServerAddress,
-    /// How the connection is protected.
+    /// The TLS settings for connections to the server.
     pub tls: ServerTls,
 }
 
@@ -62,16 +65,16 @@ impl ProbedServer {
     }
 }
 
-/// What a statement returned: texts, as the server writes them.
+/// The result of a statement, with values in the server's text format.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct QueryRows {
-    /// Names of the columns.
+    /// The column names.
     pub columns: Vec<String>,
-    /// As many values a row; `None` = NULL.
+    /// The rows, each with one value per column; `None` is NULL.
     pub rows: Vec<Vec<Option<String>>>,
 }
 
-/// The thread on which probes run. Dropping it ends its tasks, and waits until they have ended.
+/// The thread on which probes run. Dropping the prober ends its tasks and waits for the thread.
 pub struct Prober {
     /// `None` stops the thread.
     tasks: mpsc::UnboundedSender<Option<TaskStart>>,
@@ -88,14 +91,14 @@ pub struct ProbeConnector {
     is_looking_up: Rc<Cell<bool>>,
 }
 
-/// A connection, logged in. It is closed when it is dropped.
+/// A logged-in connection outside the pools. Dropping it closes the connection.
 pub struct ProbeConnection {
     protocol: Protocol,
-    /// Taken while a statement runs, so that an answer that is not read to its end closes it.
+    /// Taken while a statement runs, so that abandoning the response closes the connection.
     link: Option<Link>,
     id: u32,
     is_mariadb: bool,
-    /// `None` = the server has no host name.
+    /// `None` if the server is not configured by host name.
     address: Option<(IpAddr, AddressWatch)>,
     /// The databases whose PAUSE waits for the end of this connection.
     pub uses: Vec<DatabaseUse>,
@@ -109,7 +112,7 @@ impl Prober {
             reason = "holds tasks until they start: one for each configured server"
         )]
         let (tasks, mut waiting) = mpsc::unbounded_channel::<Option<TaskStart>>();
-        // Probes come one by one: io_uring would find nothing to do in batches.
+        // Probes run one at a time, so io_uring would have nothing to batch.
         let thread =
             driver::start_thread(name.into(), driver::DriverKind::Epoll, async move || {
                 let (_timers, chunks) = (timers.enter(), ChunkPool::new());
@@ -127,7 +130,8 @@ impl Prober {
         })
     }
 
-    /// Runs a task on the thread. It may use the timers of the tokio runtime in which the prober was started.
+    /// Runs a task on the prober's thread. The task may use the timers of the tokio runtime in
+    /// which the prober was started.
     pub fn spawn<F: Future<Output = ()> + 'static>(
         &self,
         task: impl FnOnce(ProbeConnector) -> F + Send + 'static,
@@ -140,7 +144,8 @@ impl Prober {
 }
 
 impl Drop for Prober {
-    /// A task that outlived the runtime would panic at its next timer.
+    /// Waits for the thread, because a task that outlived the runtime would panic at its next
+    /// timer.
     fn drop(&mut self) {
         let _ = self.tasks.send(None);
         drop(self.thread.take().map(JoinHandle::join));
@@ -148,7 +153,7 @@ impl Drop for Prober {
 }
 
 impl ProbeConnector {
-    /// For a task on a worker's thread.
+    /// A connector for a task on a worker's thread.
     pub fn of_worker(worker: &WorkerResources) -> Self {
         Self {
             dialer: Arc::clone(&worker.dialer),
@@ -160,7 +165,8 @@ impl ProbeConnector {
     /// Opens a connection and logs in.
     ///
     /// # Errors
-    /// As for clients' connections: [`ConnectError::Server`], `UnknownServer` and `Unusable` mean that a server has answered.
+    /// As for pooled connections. [`ConnectError::Server`], `UnknownServer` and `Unusable` mean
+    /// that the server responded.
     pub async fn connect(
         &self,
         server: &ProbedServer,
@@ -169,7 +175,8 @@ impl ProbeConnector {
         self.connect_with(server, account, None).await
     }
 
-    /// The same, at a MySQL server by what a client has proved in place of the account's password.
+    /// Like [`Self::connect`], but a MySQL login uses `proved`, the credential from a client's
+    /// login, instead of the account's password.
     pub async fn connect_with(
         &self,
         server: &ProbedServer,
@@ -205,8 +212,8 @@ impl ProbeConnector {
         })
     }
 
-    /// Looks a server's host name up if that is due, or every second if it is `urgent`. Nothing
-    /// waits for the answer: a slow resolver must not make the server look silent.
+    /// Resolves a server's host name again if that is due, or once a second if `urgent`. The lookup
+    /// runs in the background, so that a slow resolver does not make the server look unresponsive.
     pub fn refresh_name(&self, protocol: Protocol, server: &ServerAddress, urgent: bool) {
         if self.is_looking_up.replace(true) {
             return;
@@ -223,19 +230,19 @@ impl ProbeConnector {
 }
 
 impl ProbeConnection {
-    /// What the server calls it: MySQL's connection id, PostgreSQL's process id.
+    /// The server's id for the connection: MySQL's connection id or PostgreSQL's process id.
     #[must_use]
     pub fn id(&self) -> u32 {
         self.id
     }
 
-    /// The address to which the server's host name led; `None` = it has no name.
+    /// The address that the server's host name resolved to; `None` if the server has no host name.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.address.as_ref().map(|(address, _)| *address)
     }
 
-    /// Whether the name no longer has that address.
+    /// Whether the host name no longer resolves to [`Self::address`].
     #[must_use]
     pub fn has_left(&self) -> bool {
         let address = self.address.as_ref();
@@ -260,7 +267,8 @@ impl ProbeConnection {
     /// Runs one statement.
     ///
     /// # Errors
-    /// [`ConnectError::Server`] is the server's own and leaves the connection in use, unless the server closes it; behind all others it is closed.
+    /// After [`ConnectError::Server`] the connection stays usable, unless the server closes it. Any
+    /// other error closes the connection.
     pub async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
         self.query_up_to(sql, MAX_ANSWER).await
     }
@@ -274,7 +282,7 @@ impl ProbeConnection {
         rows
     }
 
-    /// As [`Self::query`] for an answer of at most `limit` bytes.
+    /// Like [`Self::query`], for a response of at most `limit` bytes.
     pub(crate) async fn query_up_to(
         &mut self,
         sql: &str,
@@ -294,7 +302,7 @@ impl ProbeConnection {
 }
 
 impl Drop for ProbeConnection {
-    /// Servers count and log connections that end without a goodbye.
+    /// Says goodbye, because servers count and log connections that end without it.
     fn drop(&mut self) {
         let Some(mut link) = self.link.take() else {
             return;

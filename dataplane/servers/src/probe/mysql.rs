@@ -1,4 +1,4 @@
-//! MySQL and MariaDB.
+//! Probe logins and queries for MySQL and MariaDB.
 
 use quorumsql_config::ProbeAccount;
 use quorumsql_io::Link;
@@ -15,7 +15,8 @@ use crate::backend::mysql::login::{self, LoggedIn, protocol, refuse};
 use crate::backend::mysql::packets::Packets;
 use crate::pool::ConnectError;
 
-/// Logs in without any option that changes the form of answers: [`rows`] reads the plainest.
+/// Logs in without any capability that changes the format of responses, because [`rows`] reads only
+/// the basic format.
 pub(super) async fn log_in(
     target: LoginTarget<'_>,
     account: &ProbeAccount,
@@ -56,8 +57,10 @@ pub(super) async fn ask(
     Ok(rows)
 }
 
+/// Reads the response to a query or ping:
+///
 /// ```text
-/// ERR, or OK, or: column count, a definition each, EOF, rows, EOF or ERR
+/// ERR, or OK, or: column count, column definitions, EOF, rows, EOF or ERR
 /// ```
 async fn rows(packets: &mut Packets<'_>) -> Result<QueryRows, ConnectError> {
     let mut rows = QueryRows::default();

@@ -1,4 +1,4 @@
-//! PostgreSQL.
+//! Probe logins and queries for PostgreSQL.
 
 use quorumsql_config::ProbeAccount;
 use quorumsql_io::Link;
@@ -47,7 +47,7 @@ pub(super) async fn ask_for(
     limit: usize,
 ) -> Result<QueryRows, ConnectError> {
     let length = u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes();
-    // No formats, which means text, and one value.
+    // No format codes, which means text, and one value.
     let values = [&[0, 0, 0, 1][..], &length, value.as_bytes(), &[0, 0]].concat();
     let mut request = Vec::new();
     frontend::parse(&mut request, b"", sql.as_bytes(), &[]);

@@ -1,4 +1,4 @@
-//! The connections of a reader: as the monitor, and as a client.
+//! A catalog reader's two connections to a server: as the monitor's account, and as a client's.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -11,20 +11,21 @@ use crate::backend::mysql::ServerLogin;
 use crate::pool::{ConnectError, DatabaseUse, Fault};
 use crate::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 
-/// Bytes of an answer.
+/// The most bytes of a response.
 const MAX_ANSWER: usize = 256 << 20;
-/// Time after which an account that was refused is tried again.
+/// The time after which a refused monitor login is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// How a session logs in to its servers.
+/// A session's credentials for its servers, which a catalog reader borrows if the monitor's account
+/// is not enough.
 #[derive(Clone, Debug)]
 pub enum ClientLogin {
     Mysql(String, ServerLogin),
     Pgsql {
         user: String,
-        /// As stored.
+        /// The stored password.
         password: String,
-        /// The client's name for the database, by which it is paused.
+        /// The client's name for the database, which PAUSE refers to.
         database: String,
     },
 }
@@ -44,28 +45,28 @@ pub(super) enum Who {
     Client,
 }
 
-/// Why a question has no answer.
+/// Why a catalog query has no result.
 #[derive(Clone, Debug)]
 pub(super) enum Failure {
-    /// The server does not let this account in, or does not tell it.
+    /// The server refuses the account's login or query.
     Refused(String),
     Unreachable(String),
 }
 
-/// Texts, as the server writes them; NULL is empty.
+/// Rows in the server's text format, with NULL as the empty string.
 pub(super) type Rows = Vec<Vec<String>>;
 
 #[derive(Default)]
 struct Account {
     user: String,
     connection: Option<ProbeConnection>,
-    /// MySQL: what SHOW GRANTS has said last.
+    /// MySQL: the last result of SHOW GRANTS.
     grants: Vec<String>,
-    /// The login that was refused, when, and in which words.
+    /// The last refusal: the login (`None` for a client's), the time and the message.
     refused: Option<(Option<ProbeAccount>, Instant, String)>,
 }
 
-/// Both accounts at one server.
+/// The monitor's and a client's connection to one server.
 pub(super) struct Accounts<'a> {
     pub(super) catalogs: &'a Catalogs,
     database: &'a Database,
@@ -95,7 +96,7 @@ impl<'a> Accounts<'a> {
         }
     }
 
-    /// The name by which it has tried to log in.
+    /// The user name of the account's last login attempt.
     pub(super) fn user(&self, who: Who) -> &str {
         &self.both[who as usize].user
     }
@@ -112,7 +113,8 @@ impl<'a> Accounts<'a> {
         self.both[who as usize].connection = None;
     }
 
-    /// MySQL: the account's privileges. New ones are shown at once, but only a new connection has them.
+    /// MySQL: reads the account's privileges. Closes the connection if they have changed, because
+    /// SHOW GRANTS lists new privileges at once but only a new connection has them.
     pub(super) async fn grants(&mut self, who: Who) -> Result<Vec<String>, Failure> {
         let grants = self.ask(who, "SHOW GRANTS").await?.concat();
         let before = std::mem::replace(&mut self.both[who as usize].grants, grants.clone());
@@ -122,7 +124,7 @@ impl<'a> Accounts<'a> {
         Ok(grants)
     }
 
-    /// Runs a query. A connection that has ended while it was idle is opened again.
+    /// Runs a query. Reconnects if the connection was closed while idle.
     pub(super) async fn ask(&mut self, who: Who, sql: &str) -> Result<Rows, Failure> {
         let mut is_new = false;
         loop {
@@ -170,8 +172,8 @@ impl<'a> Accounts<'a> {
             _ => return Err(self.both[who as usize].last_refusal()),
         };
         let known = &mut self.both[who as usize];
-        // Each refused login is a line in the server's log. A client's is tried again when a
-        // session offers it.
+        // Retry rarely, because each refused login is a line in the server's log. A client's login
+        // is retried when a session offers it again.
         let is_recent = |(same, when, _): &(Option<ProbeAccount>, Instant, String)| {
             same.as_ref() == Some(&login) && when.elapsed() < RETRY_AFTER
         };
@@ -220,17 +222,18 @@ impl Account {
     }
 }
 
-/// Whether an error is about the account or the query, and so will come again.
+/// Whether an error concerns the account or the query, so that a retry would fail again.
 fn is_refusal(protocol: Protocol, [first, second, ..]: [u8; 5]) -> bool {
     match protocol {
-        // All but a lost or killed connection.
+        // Every error except a lost or killed connection.
         Protocol::Mysql => !matches!(&[first, second], b"08" | b"70"),
         Protocol::Pgsql => matches!(&[first, second], b"42" | b"28" | b"0A"),
     }
 }
 
-/// Makes the queries independent of the account's own settings. A setting that the server lacks
-/// does not matter, and a connection that has ended fails at the query.
+/// Overrides the account's own settings, so that they do not affect the catalog queries. Errors are
+/// ignored: a setting that the server lacks does not matter, and a closed connection fails at the
+/// next query.
 async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
     let statements: &[&str] = match protocol {
         Protocol::Mysql => &[

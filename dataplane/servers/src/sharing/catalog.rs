@@ -1,4 +1,4 @@
-//! From the stored code of a database to a verdict on it, and on each statement. Pure.
+//! Judges a database's stored code, and from that each statement. Pure functions, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,7 +8,8 @@ use quorumsql_wire::sql::{Code, Effects, StatementClass, StatementFacts};
 use super::may_add_code;
 use crate::pins;
 
-/// Which statements run an object without naming it. The order is that of how many do.
+/// The statements that run an object implicitly, as a write runs a trigger. Each variant includes
+/// the statements of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Runs {
     OnDdl,
@@ -16,23 +17,25 @@ pub(super) enum Runs {
     Always,
 }
 
-/// Something in a database that has code.
+/// A database object that contains code: a routine, trigger, view, policy, default or the like.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Object {
-    /// MySQL: its schema in lower case. A PostgreSQL database is judged as a whole.
+    /// MySQL: the object's schema in lower case. Empty for PostgreSQL, whose databases are judged
+    /// as a whole.
     pub(super) schema: Box<str>,
-    /// Its kind and name, for the operator.
+    /// The object's kind and name, for the operator.
     pub(super) label: String,
     /// A routine's name, as [`routine_key`] spells it.
     pub(super) key: Option<Box<str>>,
     pub(super) runs: Option<Runs>,
-    /// PostgreSQL computes a call of it once, and keeps the value in the plan.
+    /// PostgreSQL evaluates a call of the function once and keeps the value in the plan.
     pub(super) is_immutable: bool,
-    /// Its `calls` are keys.
+    /// The names in its `calls` are spelled by [`routine_key`].
     pub(super) code: Code,
 }
 
-/// What a routine does, with all that it calls.
+/// The effects of an object's code, including the routines that it calls. See [`Code`] for the
+/// fields.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Traces {
     keeps: bool,
@@ -67,55 +70,55 @@ impl Traces {
     }
 }
 
-/// What is known of one schema; of PostgreSQL, the database.
+/// The findings for one MySQL schema or one PostgreSQL database.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Schema {
-    /// As the server spells it.
+    /// The name as the server spells it.
     pub(super) name: String,
-    /// The objects that keep connections or freeze settings, each with its reason.
+    /// The objects that pin sessions or put a setting's value into plans, each with its reason.
     pub(super) objects: BTreeSet<String>,
     pub(super) routines: BTreeSet<String>,
-    /// Why an empty list of objects proves nothing, and what mends that.
+    /// Why the list of objects may be incomplete, and how to fix that.
     pub(super) problem: Option<String>,
 }
 
-/// What a server has told of its stored code.
+/// The stored code of a database, reduced to its effects on sessions.
 #[derive(Debug, Default)]
 pub struct Catalog {
     routines: HashMap<Box<str>, Traces>,
-    /// The schemas whose statements pin their sessions, with which of them do.
+    /// The schemas whose stored code pins sessions, each with the statements that run that code.
     keeps: HashMap<Box<str>, Runs>,
-    /// Statements that may define a custom setting out of sight.
+    /// The statements whose implicit code may define a custom setting.
     names_settings: Option<Runs>,
-    /// Statements that may set a parameter for their transaction out of sight.
+    /// The statements whose implicit code may set a parameter for the transaction.
     sets_locally: Option<Runs>,
-    /// A plan may hold the value of a setting.
+    /// A cached plan may contain the value of a setting.
     freezes_settings: bool,
-    /// A trigger or default asks for the last number of a sequence.
+    /// A trigger or default reads the session's last generated id, as `lastval()` does.
     reads_numbers: bool,
-    /// `routines` has all that a client can call.
+    /// The catalog has been read, so `routines` has every routine that a client can call.
     pub(super) is_read: bool,
-    /// MySQL: the monitor sees everything, so that it holds for all users.
+    /// MySQL: the monitor sees all objects, so the catalog is valid for all users.
     pub(super) is_for_everybody: bool,
     pub(super) account: String,
     pub(super) schemas: BTreeMap<Box<str>, Schema>,
 }
 
-/// What stored code may do in a statement.
+/// The possible effects of the stored code that a statement runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Judgement {
-    /// Why its session keeps the connection afterwards.
+    /// The reason for which the statement pins its session, if it does.
     pub pin: Option<&'static str>,
-    /// It calls a routine that may write or ask for a number, or of which nothing is known.
+    /// The statement calls a routine that may write, may read the last generated id, or is unknown.
     pub calls_write: bool,
-    /// It may define custom settings.
+    /// The statement may define custom settings.
     pub names_settings: bool,
-    /// It may set a parameter for the rest of the transaction.
+    /// The statement may set a parameter for the rest of the transaction.
     pub sets_locally: bool,
 }
 
 impl Judgement {
-    /// Of two texts together.
+    /// Combines the judgements of two statements.
     pub fn with(self, other: Self) -> Self {
         Self {
             pin: self.pin.or(other.pin),
@@ -126,7 +129,7 @@ impl Judgement {
     }
 }
 
-/// By which a routine is found that is called by `name` in `schema`.
+/// The catalog's key for the routine that a statement in `schema` calls as `name`.
 pub(super) fn routine_key(protocol: Protocol, schema: &str, name: &str) -> Box<str> {
     if protocol == Protocol::Pgsql || name.contains('.') {
         name.into()
@@ -136,7 +139,7 @@ pub(super) fn routine_key(protocol: Protocol, schema: &str, name: &str) -> Box<s
 }
 
 impl Catalog {
-    /// Judges all objects. `schemas` has their names and problems.
+    /// Judges all objects. `schemas` supplies the names and problems of the schemas.
     pub(super) fn new(
         protocol: Protocol,
         objects: &[Object],
@@ -151,7 +154,7 @@ impl Catalog {
         graph.spread((0..objects.len()).collect());
         graph.keep_readers_of_numbers(protocol);
         catalog.note_objects(&graph);
-        // A view or routine that reaches into a schema does what that schema's objects do.
+        // A view or routine that uses a schema inherits the pins of that schema's objects.
         while graph.keep_those_that_reach(&catalog.keeps) {
             catalog.note_objects(&graph);
         }
@@ -192,7 +195,8 @@ impl Catalog {
         }
     }
 
-    /// What stays when the server no longer tells its code: all that was found, and no proof.
+    /// The catalog to use once the server refuses to show its code: the findings stay, but nothing
+    /// counts as verified.
     pub(super) fn without_proofs(&self) -> Self {
         Self {
             routines: HashMap::new(),
@@ -204,7 +208,7 @@ impl Catalog {
         }
     }
 
-    /// Whether all objects of a schema are known, by its key.
+    /// Whether all objects are known of the schema with this key (its name in lower case).
     pub fn is_verified(&self, schema: &str) -> bool {
         self.is_read
             && self
@@ -213,7 +217,7 @@ impl Catalog {
                 .is_some_and(|schema| schema.problem.is_none())
     }
 
-    /// The verdict on a schema, by its key.
+    /// The verdict on the schema with this key, as `stats_*_sharing` shows it.
     pub(super) fn verdict(&self, schema: &str) -> &'static str {
         match self.keeps.get(schema) {
             Some(Runs::Always) => "kept",
@@ -225,7 +229,7 @@ impl Catalog {
         }
     }
 
-    /// Whether connections that were shared under `older` may hold what this one finds.
+    /// Whether this catalog finds state that connections shared under `older` may already hold.
     pub(super) fn is_stricter_than(&self, older: &Self) -> bool {
         let is_worse = |key: &str, now: &Traces| {
             older.routines.get(key).is_some_and(|before| {
@@ -243,23 +247,25 @@ impl Catalog {
         self.is_read
     }
 
-    /// Whether a plan may hold the value of a setting.
+    /// Whether a cached plan may contain the value of a setting.
     pub fn may_freeze_settings(&self) -> bool {
         self.freezes_settings
     }
 
-    /// Whether code that no text shows may ask for the last number of a sequence.
+    /// Whether implicitly run code may read the session's last generated id.
     pub fn may_read_numbers(&self) -> bool {
         self.reads_numbers || !self.is_read
     }
 
-    /// Whether it has no routine of that key.
+    /// Whether the catalog has no routine with this key.
     pub(super) fn lacks(&self, key: &str) -> bool {
         !self.routines.contains_key(key)
     }
 
-    /// What the routines do that a text calls. `is_absent` = the server was asked since this name
-    /// was first missed, so it is one of the server's own or a word of the grammar.
+    /// Judges the routines that a statement calls.
+    ///
+    /// `is_absent` says that the catalog was read again after a name was first missed. The name is
+    /// then a built-in function or a keyword.
     pub fn judge_calls(
         &self,
         protocol: Protocol,
@@ -272,7 +278,7 @@ impl Catalog {
             writes: true,
             ..Traces::default()
         };
-        // What stands before a call in its text may define the routine, or change the schema.
+        // An earlier statement in the same text may define the routine or change the schema.
         let is_plain = matches!(
             facts.class,
             StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
@@ -282,7 +288,8 @@ impl Catalog {
             && !facts.effects.contains(Effects::DEFINES_FUNCTION);
         let of_name = |name: &str| {
             let key = routine_key(protocol, schema, name);
-            // The name may be that of a routine which the account does not see.
+            // These calls are never built-in, so a missing routine is one that the account cannot
+            // see.
             let must_exist = name.is_empty()
                 || protocol == Protocol::Mysql
                     && (facts.class == StatementClass::Call
@@ -307,7 +314,8 @@ impl Catalog {
         }
     }
 
-    /// Adds what runs without being named in a text in `schema`. `calls` is the judgement of its calls.
+    /// Adds the code that a statement in `schema` runs implicitly, such as triggers and views, to
+    /// `calls`, the result of [`Self::judge_calls`].
     #[inline]
     pub fn judge(&self, schema: &str, facts: &StatementFacts, calls: Judgement) -> Judgement {
         if self.has_no_hidden_code() {
@@ -316,7 +324,8 @@ impl Catalog {
         self.judge_objects(schema, runs_in(facts), &facts.qualifiers, calls)
     }
 
-    /// The same for what any statement of a PostgreSQL database runs, even one that is only planned.
+    /// Like [`Self::judge`], for the code that any statement in a PostgreSQL database may run, even
+    /// one that is only planned.
     #[inline]
     pub fn judge_any(&self, calls: Judgement) -> Judgement {
         if self.has_no_hidden_code() {
@@ -325,7 +334,7 @@ impl Catalog {
         self.judge_objects("", Runs::Always, &[], calls)
     }
 
-    /// Only routines that a text calls can leave state.
+    /// Whether only explicitly called routines can leave state.
     #[inline]
     pub(super) fn has_no_hidden_code(&self) -> bool {
         self.keeps.is_empty() && self.names_settings.is_none() && self.sets_locally.is_none()
@@ -358,7 +367,7 @@ impl Catalog {
     }
 }
 
-/// The rarest kind of object that a text may run.
+/// The narrowest level of [`Runs`] that includes this statement.
 fn runs_in(facts: &StatementFacts) -> Runs {
     match facts.class {
         StatementClass::Ddl | StatementClass::Other
@@ -382,12 +391,12 @@ fn runs_in(facts: &StatementFacts) -> Runs {
     }
 }
 
-/// Who calls whom.
+/// The call graph of the objects. `effects` and `reasons` are indexed like `objects`.
 struct Graph<'o> {
     objects: &'o [Object],
     callers: HashMap<&'o str, Vec<usize>>,
     traces: Vec<Traces>,
-    /// Why each keeps the connection, if that tells the operator something.
+    /// Why each object pins a session, if the reason is useful to the operator.
     reasons: Vec<Option<String>>,
 }
 
@@ -413,7 +422,7 @@ impl<'o> Graph<'o> {
         }
     }
 
-    /// Gives the traces of the `changed` objects to all that call them.
+    /// Propagates the effects of the `changed` objects to their direct and indirect callers.
     fn spread(&mut self, mut changed: Vec<usize>) {
         while let Some(called) = changed.pop() {
             let object = &self.objects[called];
@@ -431,8 +440,11 @@ impl<'o> Graph<'o> {
         }
     }
 
-    /// A session's numbers go with it only as far as texts ask for them. A PostgreSQL trigger that
-    /// writes asks for a number of its own, and is shown no other client's.
+    /// Makes implicitly run objects pin if they read the last generated id, because that id follows
+    /// a session to another connection only when a statement's text asks for it.
+    ///
+    /// A PostgreSQL trigger that writes is exempt: it reads an id that it generated itself, and is
+    /// never shown another client's.
     fn keep_readers_of_numbers(&mut self, protocol: Protocol) {
         for (index, object) in self.objects.iter().enumerate() {
             let traces = &mut self.traces[index];
@@ -445,7 +457,8 @@ impl<'o> Graph<'o> {
         }
     }
 
-    /// Whether any object is found to run the code of a schema that `keeps` connections.
+    /// Makes objects pin that run the code of a schema in `keeps`. Returns whether any object
+    /// changed.
     fn keep_those_that_reach(&mut self, keeps: &HashMap<Box<str>, Runs>) -> bool {
         let mut changed = Vec::new();
         for (index, object) in self.objects.iter().enumerate() {

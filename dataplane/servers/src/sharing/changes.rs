@@ -1,50 +1,52 @@
-//! Cheap signs that a MySQL catalog has changed, because reading it opens every table of a MariaDB.
+//! Detects cheaply that a MySQL catalog may have changed. A full read is expensive: on MariaDB it
+//! opens every table.
 //!
-//! The server counts DDL when it begins, and DDL may then wait for a lock or copy a table for
-//! hours. So the catalog is read when a counter moves, and again when a statement ends that was
-//! running at that time.
+//! The server counts DDL when it begins, and the DDL may then wait for a lock or copy a table for
+//! hours. So the catalog is read when a counter changes, and again whenever a statement ends that
+//! was running at that time.
 
 use std::time::{Duration, Instant};
 
 use super::accounts::{Accounts, Failure, Rows, Who};
 use super::grants::Grants;
 
-/// The server counts the statements that change code, also those that it replicates. Only MariaDB
-/// allows code in a table's defaults; MySQL skips the comment.
+/// The server's counters of statements that change code, which include replicated statements. Only
+/// MariaDB allows code in column defaults; MySQL skips the comment.
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
     'Com_create_view', 'Com_drop_view', 'Com_create_function', 'Com_drop_function', 'Com_create_procedure', \
     'Com_drop_procedure', 'Com_create_package_body', 'Com_create_db', 'Com_drop_db', 'Com_rename_table', \
     'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all' /*M! , 'Com_alter_table', 'Com_create_table' */)";
 
-/// All statements that are running. Their texts do not tell DDL for sure: comments, procedures.
+/// Lists all running statements. Their texts cannot rule out DDL, because of comments and
+/// procedures.
 const RUNNING: &str = "SELECT ID, CRC32(INFO) FROM information_schema.PROCESSLIST \
     WHERE INFO IS NOT NULL AND ID <> CONNECTION_ID()";
 
-/// Longest time between two reads. For an account that does not see the process list, also the time
-/// for which DDL is taken to be running.
+/// The longest time between two reads. For an account that cannot see the process list, DDL is also
+/// assumed to run this long.
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
 
-/// What a reader remembers between two questions.
+/// The state of change detection between two polls.
 #[derive(Default)]
 pub(super) struct Changes {
     counters: Option<Rows>,
     unfinished: Unfinished,
-    /// When the catalog was read; `None` = a read is due.
+    /// When the catalog was last read; `None` if a read is due.
     read: Option<Instant>,
 }
 
-/// Statements that may be DDL which the last read has not seen.
+/// Running statements that may be DDL whose result the last read has not seen.
 #[derive(Default)]
 enum Unfinished {
     #[default]
     None,
     Listed(Rows),
-    /// The account lacks PROCESS. A counter has moved at this time.
+    /// The account lacks PROCESS and cannot list statements. A counter changed at this time.
     Unseen(Instant),
 }
 
 impl Changes {
-    /// Asks the server for the signs.
+    /// Polls the server's counters and, if needed, its running statements.
     pub(super) async fn look(&mut self, accounts: &mut Accounts<'_>) -> Result<(), Failure> {
         let (who, counters) = match accounts.ask(Who::Monitor, COUNTERS).await {
             Err(Failure::Refused(_)) => (Who::Client, accounts.ask(Who::Client, COUNTERS).await?),
@@ -65,7 +67,8 @@ impl Changes {
         Ok(())
     }
 
-    /// `running` was listed after `counters` were read; `None` = it is not known.
+    /// Decides whether a read is due. `running` was listed after `counters` were read, and is
+    /// `None` if unknown.
     fn note(&mut self, counters: Rows, running: Option<Rows>, now: Instant) {
         let is_first = self.counters.is_none();
         let has_moved = self.counters.as_ref() != Some(&counters);
@@ -91,7 +94,7 @@ impl Changes {
             .take_if(|read| is_due || now - *read >= LONGEST_PAUSE);
     }
 
-    /// Whether the catalog is to be read. That holds until a read succeeds.
+    /// Whether the catalog must be read. Stays true until a read succeeds.
     pub(super) fn is_due(&self) -> bool {
         self.read.is_none()
     }
@@ -115,7 +118,7 @@ impl Unfinished {
     }
 }
 
-/// The running statements, sorted; `None` = the server does not tell them.
+/// The running statements, sorted; `None` if the server refuses to list them.
 async fn running(accounts: &mut Accounts<'_>, who: Who) -> Result<Option<Rows>, Failure> {
     match accounts.ask(who, RUNNING).await {
         Err(Failure::Refused(_)) => Ok(None),

@@ -1,4 +1,5 @@
-//! What the workers of a node share of one database: its catalog, and who waits for a newer one.
+//! The per-database state that all workers of a node share: the catalog, and the requests for a
+//! newer one.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,54 +16,56 @@ use super::accounts::ClientLogin;
 use super::catalog::{Catalog, Schema};
 use crate::hashing::Hashing;
 
-/// Longest wait of statements for a reader. After it they go by the last answer.
+/// The longest that statements wait for a catalog reader. After that they use the last catalog.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// Databases that are read at a time.
+/// The most databases that have a catalog reader at the same time.
 pub(super) const MAX_READERS: usize = 1024;
-/// Databases of which the last answer is kept.
+/// The most databases whose last catalog is kept.
 const MAX_DATABASES: usize = 4 * MAX_READERS;
 
-/// Which catalog.
+/// Identifies a catalog.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Key {
     pub protocol: Protocol,
-    /// Where it is written.
+    /// The writer hostgroup.
     pub hostgroup: HostgroupId,
-    /// PostgreSQL: the database. MySQL has one catalog, of which each user sees another part: the
-    /// user.
+    /// PostgreSQL: the database name. MySQL: the user name, because a server has one catalog of
+    /// which each user sees a different part.
     pub scope: Box<str>,
 }
 
-/// All databases of a node.
+/// The catalogs of all databases that a node uses.
 pub struct Databases {
     all: Mutex<HashMap<Key, Arc<Database>>>,
-    /// MySQL hostgroups whose monitor sees everything, with the one reader that serves all users.
+    /// The MySQL hostgroups whose monitor sees all objects, each with the entry that serves all
+    /// users.
     common: Mutex<HashMap<HostgroupId, Arc<Database>>>,
     pub(super) readers: Arc<Semaphore>,
-    /// Judges catalogs off the workers, one at a time.
+    /// The thread that judges catalogs, one at a time, so that workers are not held up.
     pub(super) judging: Hashing,
 }
 
 pub(super) struct Database {
     pub(super) key: Key,
-    /// Counts the changes of `state` that a statement must see at once.
+    /// Incremented at each change of `state` that statements must see at once.
     pub(super) epoch: AtomicU64,
     pub(super) state: Mutex<State>,
-    /// Ends the reader's pause.
+    /// Wakes the reader before its next poll is due.
     pub(super) wake: Notify,
-    /// Tells that an attempt has ended.
+    /// Signals the end of each read attempt.
     pub(super) attempts: watch::Sender<()>,
 }
 
 #[derive(Default)]
 pub(super) struct State {
     pub(super) catalog: Arc<Catalog>,
-    /// Requests for a new answer, and how many of them came before the last attempt that ended.
+    /// The number of requests for a fresh catalog. `done` counts those that preceded the last
+    /// finished attempt.
     pub(super) wanted: u64,
     pub(super) done: u64,
     pub(super) waits_until: Option<Instant>,
     pub(super) has_reader: bool,
-    /// The reader is to close its connections.
+    /// The reader must close its connections and end.
     pub(super) must_stop: bool,
     pub(super) used: Option<Instant>,
     /// Statements have run without a catalog.
@@ -70,17 +73,18 @@ pub(super) struct State {
     pub(super) answered: Option<Instant>,
     /// Why the last attempt failed.
     pub(super) problem: Option<String>,
-    /// By which the reader logs in if the monitor's account does not do.
+    /// The login that the reader uses if the monitor's account is not enough.
     pub(super) client: Option<ClientLogin>,
-    /// PostgreSQL: a hash of what decides who may log in, and with which settings.
+    /// PostgreSQL: a hash of the roles and defaults that decide who may log in, and with which
+    /// settings.
     pub(super) accounts: Option<String>,
-    /// Connections that were opened before this value of `Dialer::new_defaults` were shared under
-    /// a verdict that has proved too mild.
+    /// Connections opened before this value of `Dialer::new_defaults` were shared under a verdict
+    /// that proved too lenient, and must not be reused.
     pub(super) oldest_connection: u64,
 }
 
 impl State {
-    /// For how long statements still wait.
+    /// How much longer statements wait for the reader; `None` if they do not wait.
     pub(super) fn wait(&self) -> Option<Duration> {
         let until = self.waits_until.filter(|_| self.wanted > self.done)?;
         until.checked_duration_since(Instant::now())
@@ -88,9 +92,9 @@ impl State {
 }
 
 impl Database {
-    /// Statements wait for an attempt that begins after this.
+    /// Requests a fresh catalog. Statements wait for an attempt that begins after this call.
     pub(super) fn ask(&self, state: &mut State) {
-        // A reader that hangs is waited for once.
+        // Further requests do not extend the wait, so a hanging reader delays statements only once.
         if state.wanted == state.done {
             state.waits_until = Some(Instant::now() + PATIENCE);
         }
@@ -139,7 +143,7 @@ impl Default for Databases {
 }
 
 impl Databases {
-    /// The one that serves `key`, if a statement has needed it.
+    /// The entry that serves `key`, if a statement has needed it before.
     fn known(&self, key: &Key) -> Option<Arc<Database>> {
         let common = self.common.lock().get(&key.hostgroup).cloned();
         common
@@ -165,12 +169,12 @@ impl Databases {
         })
     }
 
-    /// The newest catalog for `key`, however old; nothing is asked.
+    /// The newest catalog for `key`, however old. Does not query the server.
     pub fn catalog(&self, key: &Key) -> Option<Arc<Catalog>> {
         Some(Arc::clone(&self.known(key)?.state.lock().catalog))
     }
 
-    /// A reader has found whether its catalog holds for all users of its MySQL hostgroup.
+    /// Records whether the catalog of `database` is valid for all users of its MySQL hostgroup.
     pub(super) fn note_common(&self, database: &Arc<Database>, is_for_everybody: bool) {
         let (mut common, hostgroup) = (self.common.lock(), database.key.hostgroup);
         if is_for_everybody {
@@ -185,8 +189,8 @@ impl Databases {
         }
     }
 
-    /// DDL has ended in a database of the writer `hostgroup`; MySQL: in any. The next statements
-    /// there wait until the catalog is read again.
+    /// Records that DDL has finished in the database `name` of the writer `hostgroup`; for MySQL,
+    /// in any of its schemas. The next statements there wait until the catalog is read again.
     #[cold]
     pub fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str) {
         let is_hit = |key: &Key| {
@@ -206,7 +210,7 @@ impl Databases {
         }
     }
 
-    /// Closes the readers' connections to a PostgreSQL database.
+    /// Closes the catalog readers' connections to the PostgreSQL database `name`.
     pub fn vacate(&self, name: &str) {
         let all = self.all.lock();
         let is_hit = |key: &Key| key.protocol == Protocol::Pgsql && *key.scope == *name;
@@ -217,7 +221,8 @@ impl Databases {
         }
     }
 
-    /// What is known of each database, and of each schema that a MySQL user sees.
+    /// The rows of `stats_*_sharing`: one for each database, or for each schema that a MySQL user
+    /// sees.
     pub fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
         let keys: Vec<_> = self
             .all
@@ -240,8 +245,8 @@ impl Databases {
     }
 }
 
-/// Whether a statement may add or remove stored code. MySQL's catalog is dear to read, so there
-/// tables alone do not count.
+/// Whether a statement may add or remove stored code. Plain table DDL does not count for MySQL,
+/// because its catalog is expensive to read.
 #[inline]
 pub fn may_add_code(protocol: Protocol, facts: &StatementFacts) -> bool {
     matches!(facts.class, StatementClass::Ddl | StatementClass::Other)
@@ -265,7 +270,7 @@ fn has_words_of_code(protocol: Protocol, facts: &StatementFacts) -> bool {
         Protocol::Pgsql => &["create", "alter", "drop", "do", "grant", "revoke"],
     };
     let is_temporary = facts.statements == 1 && facts.effects.contains(Effects::TEMP_TABLE);
-    // MariaDB's column defaults.
+    // A MariaDB column default can use session state.
     let has_default = protocol == Protocol::Mysql
         && facts.effects.intersects(Effects::PINS)
         && facts.class == StatementClass::Ddl;

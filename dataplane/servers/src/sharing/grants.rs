@@ -1,7 +1,7 @@
-//! What a MySQL account may do in a schema, by the lines of SHOW GRANTS. Unlike
-//! `information_schema`, these include the privileges of its active roles.
+//! Evaluates a MySQL account's schema privileges from the output of SHOW GRANTS. Unlike
+//! `information_schema`, that output includes the privileges of active roles.
 
-/// The lines that are about whole schemas.
+/// The global and schema-level lines of SHOW GRANTS.
 #[derive(Debug, Default)]
 pub(super) struct Grants(Vec<Line>);
 
@@ -9,7 +9,7 @@ pub(super) struct Grants(Vec<Line>);
 struct Line {
     is_revoked: bool,
     privileges: Vec<String>,
-    /// A pattern of schemas; `None` = all.
+    /// A LIKE pattern of schema names; `None` for all schemas.
     schemas: Option<String>,
 }
 
@@ -18,7 +18,7 @@ impl Grants {
         Self(lines.into_iter().filter_map(Line::parse).collect())
     }
 
-    /// Whether the account has `privilege` in `schema`; `None` = in every schema.
+    /// Whether the account has `privilege` in `schema`, or in every schema if that is `None`.
     pub(super) fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
         let lines = self.0.iter().filter(|line| {
             line.privileges
@@ -55,10 +55,10 @@ impl Line {
     }
 }
 
-/// LIKE, as grants use it.
+/// Matches `name` against a LIKE pattern, as grants do.
 fn matches(pattern: &str, name: &str) -> bool {
     let name: Vec<char> = name.chars().collect();
-    // The lengths of the beginnings of the name that the pattern so far matches.
+    // The lengths of the name's prefixes that match the pattern so far.
     let mut ends = vec![0];
     let mut pattern = pattern.chars();
     while let Some(symbol) = pattern.next() {

@@ -1,14 +1,17 @@
-//! Sharing on proof: what a database's triggers, policies, views, defaults and routines do to a
-//! session, as its catalog tells.
+//! Decides whether a database's stored code allows sessions to share connections.
+//!
+//! Triggers, policies, views, defaults and routines can leave session state that a statement's text
+//! does not show. So each database in use has a catalog reader, a task that polls the writer every
+//! two seconds over its own connections.
 //!
 //! ```text
-//! session ─► Lookup ─► View (one a worker) ─► Database (one a node) ◄─ reader ─► mysql, pgsql
-//!                        └─ Catalog::judge: whether a statement pins its session
+//! session ─► Lookup ─► View (per worker) ─► Database (per node) ◄─ reader ─► mysql, pgsql
+//!                       └─ Catalog::judge: whether a statement pins its session
 //! ```
-//! A statement's text does not show that code. So each database in use has a reader, which asks
-//! its writer every two seconds, on connections of its own. A statement waits for the reader only
-//! where the last answer may be outdated: before the first, behind DDL through this node, and for
-//! the name of a routine that the answer lacks.
+//! A session judges each statement before it takes a connection, and sends a statement that will
+//! pin to the writer. The statement waits for the reader only if the catalog may be outdated:
+//! before the first read, after DDL through this node, and when it calls a routine that the catalog
+//! lacks.
 
 mod accounts;
 mod catalog;
@@ -38,24 +41,25 @@ pub use view::{Catalogs, Lookup, View};
 pub struct SharingRow {
     /// The hostgroup whose server was asked.
     pub hostgroup: HostgroupId,
-    /// The database; MySQL: the schema.
+    /// The database or, for MySQL, the schema.
     pub database: String,
     /// `shared`, `plans discarded`, `kept after DDL`, `kept after a write`, `kept` or
     /// `not verified`.
     pub verdict: &'static str,
-    /// The objects that cause it, each with its reason.
+    /// The objects that cause the verdict, each with its reason.
     pub objects: Vec<String>,
-    /// Routines whose callers keep their connections.
+    /// The routines that pin the sessions that call them.
     pub routines: Vec<String>,
-    /// Who has read the catalog.
+    /// The accounts that read the catalog.
     pub account: String,
-    /// Time since the server answered last.
+    /// The time since the server last responded.
     pub age: Option<Duration>,
-    /// Why the catalog is not verified or not current, and what mends that.
+    /// Why the catalog is not verified or not current, and how to fix that.
     pub problem: Option<String>,
 }
 
-/// Whether a statement for `wanted` does work in another failover domain than that of `held`.
+/// Whether a statement for the hostgroup `wanted` would do work in another failover domain than
+/// that of the hostgroup `held`.
 pub fn leaves_domain(
     side: &ProtocolConfig,
     class: StatementClass,

@@ -1,8 +1,8 @@
-//! The catalog of MySQL and MariaDB.
+//! Reads the stored code of MySQL and MariaDB.
 //!
-//! `information_schema` shows an account only what it has privileges for, without a word about the
-//! rest. So the answers of the monitor and of the client are put together, and a schema is verified
-//! only if one of them may see its triggers.
+//! `information_schema` silently omits the objects that an account has no privileges for. So the
+//! results of the monitor and of a client are merged, and a schema is verified only if one of the
+//! two accounts may see its triggers.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,7 +18,7 @@ use super::reader::{Answer, Memory, judge_elsewhere};
 
 const NOT_OWN: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
 
-/// Kind, schema, name, definition, `sql_mode`.
+/// The catalog queries. Each row has: kind, schema, name, definition, `sql_mode`.
 fn queries() -> [String; 6] {
     [
         format!(
@@ -38,7 +38,7 @@ fn queries() -> [String; 6] {
             "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '' \
              FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_OWN}"
         ),
-        // MySQL allows nothing of the session in a default, and skips the comment.
+        // MySQL allows no session state in a default, and skips the comment.
         format!(
             "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '' FROM information_schema.COLUMNS \
              WHERE (0 /*M! OR 1 */) AND TABLE_SCHEMA {NOT_OWN} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
@@ -46,7 +46,7 @@ fn queries() -> [String; 6] {
     ]
 }
 
-/// What one account sees.
+/// The privileges of one account, and the catalog rows that it sees.
 #[derive(Hash)]
 struct Sight {
     user: String,
@@ -59,7 +59,7 @@ impl Sight {
         Grants::parse(self.grants.iter().map(String::as_str))
     }
 
-    /// Whether no other account sees more.
+    /// Whether the account sees all objects.
     fn is_complete(&self) -> bool {
         let grants = self.grants();
         ["TRIGGER", "SELECT", "SHOW VIEW"]
@@ -68,7 +68,8 @@ impl Sight {
     }
 }
 
-/// Reads everything if something may have changed, or `is_asked`.
+/// Reads the whole catalog if it may have changed, or if a statement has requested that
+/// (`is_asked`).
 pub(super) async fn read(
     accounts: &mut Accounts<'_>,
     memory: &mut Memory,
@@ -84,7 +85,8 @@ pub(super) async fn read(
     let mut sights = Vec::new();
     for who in [Who::Monitor, Who::Client] {
         match see(accounts, who).await {
-            // What only the client's account has seen is not forgotten because it cannot log in now.
+            // Ignore a client's refusal only before the first catalog. Later, that would drop the
+            // objects that only the client's account sees.
             Err(Failure::Refused(_))
                 if who == Who::Monitor || !sights.is_empty() && !accounts.has_catalog() => {}
             sight => sights.push((who, sight?)),
@@ -96,7 +98,7 @@ pub(super) async fn read(
             break;
         }
     }
-    // The monitor's connection is enough to see changes.
+    // The monitor's connection is enough to detect changes.
     if sights[0].0 == Who::Monitor {
         accounts.close(Who::Client);
     }
@@ -124,16 +126,16 @@ async fn see(accounts: &mut Accounts<'_>, who: Who) -> Result<Sight, Failure> {
     })
 }
 
-/// An object as the server tells it.
+/// An object's definition, as the server returns it.
 #[derive(Default)]
 struct Definition<'r> {
-    /// Empty = no account may see it.
+    /// Empty if no account may see the definition.
     text: &'r str,
     sql_mode: &'r str,
     parameters: Vec<&'r str>,
 }
 
-/// By kind, schema and name.
+/// Definitions by kind, schema and name.
 type Definitions<'r> = HashMap<(&'r str, &'r str, &'r str), Definition<'r>>;
 
 fn definitions<'r>(sights: &'r [(Who, Sight)]) -> Definitions<'r> {
@@ -175,7 +177,7 @@ fn catalog(sights: &[(Who, Sight)]) -> Catalog {
             objects.push(object((kind, name, own), &definition));
         }
     }
-    // Stored code may call routines that its client may not, and so does not see.
+    // Stored code can call routines that the client may not call, and therefore cannot see.
     let known: HashSet<_> = objects
         .iter()
         .filter_map(|object| object.key.clone())
@@ -230,7 +232,8 @@ fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>)
         runs: match kind {
             "trigger" | "default of" => Some(Runs::OnWrite),
             "view" => Some(Runs::Always),
-            // The other product has a function of that name, so a call of it is not noticed.
+            // The name is built into the other product (MySQL or MariaDB), so the lexer reports no
+            // call.
             "function" if is_mysql_builtin(name) => Some(Runs::Always),
             _ => None,
         },

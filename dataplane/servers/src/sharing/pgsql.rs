@@ -1,7 +1,7 @@
-//! PostgreSQL's catalog.
+//! Reads the stored code of a PostgreSQL database.
 //!
-//! The queries lock nothing but catalog tables. Functions like `pg_get_viewdef` would wait behind a
-//! migration, so the functions that an expression calls are taken from its stored tree.
+//! The queries lock only catalog tables. Functions like `pg_get_viewdef` would wait for a
+//! migration's locks, so the functions that an expression calls are taken from its stored tree.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use super::accounts::{Accounts, Failure, Rows, Who};
 use super::catalog::{Catalog, Object, Runs, Schema};
 use super::reader::{Answer, Memory, judge_elsewhere};
 
-/// The tables that hold code. 16384 is the first id that is not the server's own.
+/// The catalog tables that hold code. 16384 is the first OID of user objects.
 const TABLES: [&str; 12] = [
     "pg_proc WHERE oid >= 16384",
     "pg_trigger WHERE NOT tgisinternal",
@@ -28,7 +28,7 @@ const TABLES: [&str; 12] = [
     "pg_cast WHERE oid >= 16384",
 ];
 
-/// What decides whether a role may log in, and with which settings.
+/// Hashes the roles and defaults that decide who may log in, and with which settings.
 const ACCOUNTS: &str = "SELECT hashtext(concat(\
     (SELECT string_agg(concat(rolname, rolcanlogin, rolvaliduntil < now(), rolsuper), ',' ORDER BY oid) FROM pg_roles), \
     (SELECT string_agg(concat(setdatabase, ' ', setrole, setconfig), ',' ORDER BY setdatabase, setrole) FROM pg_db_role_setting), \
@@ -37,8 +37,8 @@ const ACCOUNTS: &str = "SELECT hashtext(concat(\
 
 const OBJECTS: &str = include_str!("pgsql.sql");
 
-/// Libraries whose C functions leave nothing in the session: PostgreSQL's `contrib` and other
-/// common extensions. `dblink` is none of them.
+/// Libraries whose C functions leave no session state: PostgreSQL's `contrib` and other common
+/// extensions. `dblink` is left out on purpose.
 const LIBRARIES: &str = "_int,address_standardizer,adminpack,amcheck,autoinc,bloom,btree_gin,btree_gist,citext,cube,\
     dict_int,dict_xsyn,earthdistance,file_fdw,fuzzystrmatch,hstore,insert_username,libpgrouting,lo,ltree,moddatetime,\
     old_snapshot,pageinspect,pg_buffercache,pg_cron,pg_freespacemap,pg_prewarm,pg_stat_statements,pg_surgery,pg_trgm,\
@@ -46,7 +46,7 @@ const LIBRARIES: &str = "_int,address_standardizer,adminpack,amcheck,autoinc,blo
     postgis_topology,postgres_fdw,refint,seg,sslinfo,tablefunc,tcn,timescaledb,tsm_system_rows,tsm_system_time,unaccent,\
     uuid-ossp,vector";
 
-/// Asks as the monitor, else as a client.
+/// Reads the catalog as the monitor or, if the server refuses that, as a client.
 pub(super) async fn read(
     accounts: &mut Accounts<'_>,
     memory: &mut Memory,
@@ -88,7 +88,7 @@ async fn read_as(
         Err(Failure::Refused(_)) if accounts.is_connected() => {}
         Err(failure) => return Err(failure),
     }
-    // Each change of a row gives it another xmin.
+    // Every change of a row gives it a new xmin.
     let sums = TABLES
         .map(|rows| format!("(SELECT concat(count(*), ' ', sum(xmin::text::bigint)) FROM {rows})"));
     let fingerprint = accounts
@@ -119,7 +119,7 @@ fn catalog(rows: &Rows, account: String) -> Catalog {
     catalog
 }
 
-/// Reads a row of [`OBJECTS`].
+/// Parses a row of [`OBJECTS`].
 fn object(row: &[String]) -> Option<Object> {
     let [
         label,
@@ -139,7 +139,7 @@ fn object(row: &[String]) -> Option<Object> {
     match language.as_str() {
         "" => {}
         "sql" | "plpgsql" => code = read_pgsql_code(source.as_bytes()),
-        // Another name for a function of the server's own.
+        // An alias of a built-in function.
         "internal" => note_pgsql_call(source, &mut code),
         "c" => {
             note_pgsql_call(source, &mut code);
@@ -158,7 +158,8 @@ fn object(row: &[String]) -> Option<Object> {
         "ddl" => Some(Runs::OnDdl),
         "write" => Some(Runs::OnWrite),
         "always" => Some(Runs::Always),
-        // A statement's call of such a name is taken for the server's own function.
+        // The lexer takes a call of this name for the built-in function, so any statement may run
+        // it.
         _ => key
             .as_deref()
             .filter(|key| is_pgsql_builtin(key) && language != "c")
@@ -174,7 +175,8 @@ fn object(row: &[String]) -> Option<Object> {
     })
 }
 
-/// `$libdir/postgis-3` is `postgis`.
+/// Whether `path` names one of [`LIBRARIES`], ignoring the version: `$libdir/postgis-3` is
+/// `postgis`.
 fn is_known_library(path: &str) -> bool {
     let file = path
         .rsplit('/')

@@ -1,4 +1,5 @@
-//! The task that keeps one database's catalog current, for as long as statements need it.
+//! The catalog reader: a task that keeps one database's catalog current for as long as statements
+//! need it.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,38 +17,38 @@ use super::database::{Database, Key, MAX_READERS, State};
 use super::{mysql, pgsql};
 use crate::pool::DatabaseUse;
 
-/// Ticks between two questions (two seconds).
+/// Ticks between two polls (two seconds).
 const PAUSE: u64 = 20;
-/// Time without a statement after which a reader ends.
+/// A reader ends after this time without a statement.
 const UNUSED: Duration = Duration::from_secs(60);
-/// Longest attempt.
+/// The time limit of one read attempt.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(300);
 
-/// What an attempt has found.
+/// The result of a read attempt.
 #[derive(Default)]
 pub(super) struct Answer {
-    /// `None` = as before.
+    /// `None` if the catalog is unchanged.
     pub(super) catalog: Option<Catalog>,
     /// See [`State::accounts`].
     pub(super) accounts: Option<String>,
-    /// Why the server does not tell its code.
+    /// Why the server refuses to show its code.
     pub(super) refusal: Option<String>,
 }
 
-/// What a reader remembers of its server, to see cheaply that nothing has changed.
+/// The state that lets a reader see cheaply that nothing has changed on its server.
 #[derive(Default)]
 pub(super) struct Memory {
-    /// PostgreSQL.
+    /// PostgreSQL: the row counts and xmin sums of the catalog tables.
     pub(super) fingerprint: String,
-    /// MySQL: a hash of the last full answer.
+    /// MySQL: a hash of the last full read.
     pub(super) hash: u64,
     pub(super) changes: Changes,
 }
 
-/// Starts the reader of `database` on this worker. Statements wait for its first answer.
+/// Starts the reader of `database` on this worker. Statements wait for its first result.
 ///
-/// The reader ends with a PAUSE of `client_name`. A client that has another name for the database
-/// then starts the next one.
+/// A PAUSE of `client_name` ends the reader. A client that uses another name for the database then
+/// starts a new one.
 pub(super) fn start(
     catalogs: &Rc<Catalogs>,
     database: &Arc<Database>,
@@ -125,7 +126,8 @@ async fn read_while_needed(catalogs: &Catalogs, database: &Arc<Database>, used: 
     }
 }
 
-/// Waits for the next attempt; `false` = the reader ends. `is_needed` is told of the last use.
+/// Waits for the next attempt; returns `false` if the reader must end. `is_needed` gets the time of
+/// the catalog's last use.
 async fn pause(
     catalogs: &Catalogs,
     database: &Database,
@@ -169,7 +171,7 @@ async fn pause(
     }
 }
 
-/// The writer; while there is none, one of its readers.
+/// The server to read from: the writer or, while there is none, one of its replicas.
 fn server_of(catalogs: &Catalogs, key: &Key) -> Option<Arc<Server>> {
     let (config, candidates) = (catalogs.worker.config(), catalogs.worker.candidates());
     let pairs = &config.side(key.protocol).pairs;
@@ -184,7 +186,8 @@ fn server_of(catalogs: &Catalogs, key: &Key) -> Option<Arc<Server>> {
         .map(|candidate| Arc::clone(&candidate.server))
 }
 
-/// One attempt. It is given up when another server is to be asked, since this one may be frozen.
+/// Makes one read attempt. Gives up when another server becomes the one to read from, because this
+/// server may be frozen.
 async fn attempt(
     key: &Key,
     accounts: &mut Accounts<'_>,
@@ -216,7 +219,7 @@ async fn attempt(
     }
 }
 
-/// Puts an outcome in force. Where there is no new catalog, the last one stays.
+/// Publishes an attempt's outcome to all workers. Without a new catalog, the last one stays.
 fn publish(
     catalogs: &Catalogs,
     database: &Arc<Database>,
@@ -307,7 +310,7 @@ fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
     }
 }
 
-/// Judges on another thread, because a large catalog would hold up this worker's clients.
+/// Runs `judge` on another thread, because a large catalog would hold up this worker's clients.
 pub(super) async fn judge_elsewhere(
     catalogs: &Catalogs,
     judge: impl FnOnce() -> Catalog + Send + 'static,

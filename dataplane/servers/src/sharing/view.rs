@@ -1,4 +1,5 @@
-//! A database as one worker sees it. Per statement that costs one load of a counter.
+//! Each worker's cached view of a database's catalog. Checking that the view is current costs a
+//! statement one atomic load.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -18,17 +19,18 @@ use super::database::{Database, Key};
 use super::reader;
 use crate::pool::WorkerResources;
 
-/// Views of a worker, and names that one has missed, before all are forgotten.
+/// The most views per worker, and the most missed names per view. At the limit, all are dropped.
 const LIMIT: usize = 4096;
 
-/// A session's way to the catalog of the database that it uses.
+/// A session's handle to the catalog of its database.
 #[derive(Default)]
 pub struct Lookup {
     pub mode: UserSharing,
     last: RefCell<Option<Rc<View>>>,
 }
 
-/// One worker's access to the catalogs. Catalog readers run as tasks of the worker that needs them first.
+/// One worker's access to the catalogs. Catalog readers run as tasks of the worker that needs them
+/// first.
 pub struct Catalogs {
     pub(super) worker: Rc<WorkerResources>,
     pub(super) databases: Arc<Databases>,
@@ -36,7 +38,7 @@ pub struct Catalogs {
 }
 
 impl Catalogs {
-    /// `databases` is shared by all workers.
+    /// Creates a worker's access to `databases`, which all workers share.
     #[must_use]
     pub fn new(worker: Rc<WorkerResources>, databases: Arc<Databases>) -> Self {
         Self {
@@ -51,10 +53,10 @@ pub struct View {
     key: Key,
     database: RefCell<Arc<Database>>,
     catalog: RefCell<Arc<Catalog>>,
-    /// The tick and the database's epoch at which `catalog` was found good.
+    /// The tick and the database's epoch at which `catalog` was last found current.
     checked: Cell<(u64, u64)>,
     oldest_connection: Cell<u64>,
-    /// Names that were not in the catalog, and for which it was read again.
+    /// Routine names that the catalog lacked, and for which it was read again.
     missed: RefCell<HashSet<Box<str>>>,
 }
 
@@ -72,8 +74,8 @@ impl Lookup {
         }
     }
 
-    /// The database of statements for `hostgroup`; `scope` as in [`Key`], the same for all of a
-    /// session. `None` = the user's attributes overrule the catalog.
+    /// The view of the database behind `hostgroup`. `scope` is as in [`Key`], and must not change
+    /// within a session. Returns `None` if the user's attributes override the catalog.
     #[inline]
     pub fn view(
         &self,
@@ -103,7 +105,8 @@ impl Lookup {
         last.clone()
     }
 
-    /// Whether, in the database that was viewed last, only routines that a text calls can leave state.
+    /// Whether only explicitly called routines can leave state in the database that was viewed
+    /// last.
     #[inline]
     pub fn has_no_hidden_code(&self) -> bool {
         let last = self.last.borrow();
@@ -136,12 +139,13 @@ impl View {
         Ref::map(self.catalog.borrow(), |catalog| &**catalog)
     }
 
-    /// The least `born` of a connection that may be taken from the pool.
+    /// The lowest `born` value of a connection that may be taken from the pool.
     pub fn oldest_connection(&self) -> u64 {
         self.oldest_connection.get()
     }
 
-    /// Whether a statement can be judged without a wait. `client` is its session's login.
+    /// Whether a statement can be judged without waiting. `client` supplies the session's login,
+    /// which the reader may need.
     #[inline]
     pub fn is_ready(&self, catalogs: &Rc<Catalogs>, client: impl FnOnce() -> ClientLogin) -> bool {
         self.is_checked(catalogs) || self.check(catalogs, client())
@@ -154,7 +158,7 @@ impl View {
         self.checked.get() == (catalogs.worker.ticker().now(), epoch)
     }
 
-    /// Once a tick: tells the reader that it is needed, or starts it.
+    /// Runs once per tick: marks the catalog as in use, and starts its reader if there is none.
     #[cold]
     fn check(&self, catalogs: &Rc<Catalogs>, client: ClientLogin) -> bool {
         let database = catalogs.databases.find(&self.key);
@@ -170,7 +174,7 @@ impl View {
         self.take_over(catalogs)
     }
 
-    /// Takes the newest catalog; `false` = a newer one is to be waited for.
+    /// Adopts the newest catalog. Returns `false` if statements must wait for a newer one.
     fn take_over(&self, catalogs: &Catalogs) -> bool {
         let database = self.database.borrow();
         let mut state = database.state.lock();
@@ -188,7 +192,7 @@ impl View {
         is_ready
     }
 
-    /// Waits for the answers that were asked for so far, but not for long.
+    /// Waits, for a limited time, until the reads that were requested so far have finished.
     pub async fn ready(&self, catalogs: &Catalogs) {
         let database = Arc::clone(&self.database.borrow());
         let (mut attempts, wanted) = (database.attempts.subscribe(), database.state.lock().wanted);
@@ -206,8 +210,8 @@ impl View {
         self.take_over(catalogs);
     }
 
-    /// Has the catalog read again if it lacks a routine that the text calls, which may be new.
-    /// That happens once for a name, unless the server could not be reached.
+    /// Requests a new read if the catalog lacks a routine that the statement calls, because the
+    /// routine may be new. Each name causes one read, unless the server could not be reached.
     pub fn ask_for_calls(&self, schema: &str, facts: &StatementFacts) {
         let (catalog, mut missed) = (self.catalog(), self.missed.borrow_mut());
         let database = self.database.borrow();
@@ -221,19 +225,20 @@ impl View {
         }
         if must_ask {
             let mut state = database.state.lock();
-            // Without a reader, the next check starts one.
+            // If there is no reader, the next check starts one.
             database.ask(&mut state);
         }
     }
 
-    /// What the routines do that a text calls in `schema`.
+    /// Judges the routines that a statement in `schema` calls.
     pub fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> Judgement {
         let missed = self.missed.borrow();
         self.catalog()
             .judge_calls(self.key.protocol, schema, facts, |key| missed.contains(key))
     }
 
-    /// Whether the catalog proves that no routine exists of those that a text calls.
+    /// Whether the catalog proves that none of the names that a statement calls is a stored
+    /// routine.
     pub fn lacks_all(&self, schema: &str, facts: &StatementFacts) -> bool {
         let catalog = self.catalog();
         let lacks = |name: &str| {

@@ -1,5 +1,7 @@
-//! Bringing a connection to a session's settings before a statement. On the usual path nothing differs and nothing is
-//! sent; what differs goes in one piece, and the answers are read behind it.
+//! Gives a connection the settings of a session before a statement runs on it.
+//!
+//! Usually nothing differs and nothing is sent. Otherwise all commands go out in one write, and
+//! their responses are read afterwards.
 
 use std::sync::Arc;
 
@@ -10,12 +12,13 @@ use super::Backend;
 use super::call::{BrokenBackend, query};
 use super::settings::Settings;
 
-/// Why a statement cannot run on the connection.
+/// Why a connection could not be given a session's settings.
 #[derive(Debug)]
 pub enum AlignError {
-    /// The server refused; the payload of its ERR goes to the client, the connection stays good.
+    /// The server rejected a setting. The client gets this ERR payload; the connection stays
+    /// usable.
     Refused(Vec<u8>),
-    /// The connection is of no use any more.
+    /// The connection is unusable.
     Broken(BrokenBackend),
 }
 
@@ -28,8 +31,10 @@ impl From<BrokenBackend> for AlignError {
 const SCHEMA: &str = "";
 
 impl Backend {
-    /// Sends what differs from `goal`. `changes_settings` = the command behind it is a SET or a USE: it runs though the server refuses what it
-    /// may take the place of.
+    /// Sends the commands that change the connection's settings to `goal`.
+    ///
+    /// `changes_settings` says that the client's next command is a SET or USE. That command runs
+    /// even if the server rejects a setting, because the command may replace the setting.
     pub async fn align(
         &mut self,
         goal: &Settings,
@@ -74,14 +79,14 @@ impl Backend {
         let (names, payloads): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
         let (mut settings, mut refused) = (goal.clone(), None);
         if goal.schema.is_empty() {
-            // Nothing takes a schema off a connection, and the USE that is to replace it may fail.
+            // A connection cannot drop its schema, and the USE that should replace it may fail.
             settings.schema.clone_from(&have.schema);
         }
         for (name, outcome) in names.into_iter().zip(self.pipeline(&payloads).await?) {
             let Err(payload) = outcome else { continue };
             match name {
                 Some(SCHEMA) => settings.schema.clone_from(&have.schema),
-                // It is left out quietly: names of the other product are harmless.
+                // Ignore the error: variables that only MySQL or only MariaDB has are harmless.
                 Some(_) if is_unknown_variable(&payload) => continue,
                 Some(name) => {
                     let variables = Arc::make_mut(&mut settings.variables);
@@ -101,7 +106,9 @@ impl Backend {
     }
 }
 
-/// 1064, 1193, 1651, 1210 of `sql_generate_invisible_primary_key`, and 1273 of a collation.
+/// Whether the error means that the server lacks a variable or value: 1064 (syntax), 1193 (unknown
+/// variable), 1651 (query cache disabled), 1210 (for `sql_generate_invisible_primary_key`) or 1273
+/// (unknown collation).
 fn is_unknown_variable(payload: &[u8]) -> bool {
     ErrPacket::decode(payload).is_ok_and(|err| matches!(err.code, 1064 | 1193 | 1210 | 1273 | 1651))
 }

@@ -1,4 +1,5 @@
-//! Commands of our own to a server: whole answers, not forwarded to anybody.
+//! The proxy's internal commands to a MySQL server. Their responses are read whole and reach no
+//! client.
 
 use std::io;
 
@@ -17,24 +18,25 @@ use crate::backend::AckWait;
 /// `ER_NEW_ABORTING_CONNECTION`.
 const ABORTED: u16 = 1184;
 
-/// The connection is of no use any more.
+/// An error after which a server connection is unusable.
 #[derive(Debug, Error)]
 pub enum BrokenBackend {
-    /// Socket.
+    /// The socket failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The server closed.
+    /// The server closed the connection.
     #[error("server closed the connection")]
     Closed,
-    /// The server ends a connection that it has let in: its `init_connect` fails for the account.
+    /// The server ended the connection after the login, because its `init_connect` failed for the
+    /// account.
     #[error("{}", .0.message)]
     Aborted(ErrPacket),
-    /// Bytes.
+    /// The server violated the protocol.
     #[error(transparent)]
     Wire(#[from] WireError),
 }
 
-/// What came of a command: the answer, or the ERR packet's payload.
+/// The result of a command: the response, or the payload of the ERR packet.
 pub(crate) type Outcome = Result<ServerResponse, Vec<u8>>;
 
 /// The payload of a COM_QUERY.
@@ -43,7 +45,7 @@ pub(crate) fn query(sql: &str) -> Vec<u8> {
 }
 
 impl Backend {
-    /// Sends a command and reads its whole answer.
+    /// Sends a command and reads its whole response.
     pub async fn call(
         &mut self,
         question: ResponseKind,
@@ -56,7 +58,8 @@ impl Backend {
         Ok(outcome)
     }
 
-    /// Sends commands in one piece and reads their answers, which must be one packet each (OK, EOF or ERR).
+    /// Sends commands in one write and reads their responses, each of which must be a single packet
+    /// (OK, EOF or ERR).
     pub(crate) async fn pipeline(
         &mut self,
         payloads: &[Vec<u8>],
@@ -72,7 +75,8 @@ impl Backend {
         Ok(outcomes)
     }
 
-    /// Who stops waiting for the answers leaves them behind: the connection is not clean then.
+    /// Sends commands and counts their responses as due, so that the connection is not reused if
+    /// the caller stops waiting for them.
     async fn ask(&mut self, payloads: &[&[u8]]) -> Result<(), BrokenBackend> {
         let mut bytes = Vec::new();
         for payload in payloads {
@@ -87,7 +91,8 @@ impl Backend {
         Ok(())
     }
 
-    /// One answer, and the payloads of its packets. `unread` has what came behind it. Nothing that we ask has a long one.
+    /// Reads one response, and also returns the payloads of its packets. Later bytes stay in
+    /// `unread`. The size is capped, because internal commands have short responses.
     async fn read_answer(
         &mut self,
         question: ResponseKind,
@@ -125,7 +130,8 @@ impl Backend {
         Ok((outcome, payloads))
     }
 
-    /// Whether the server is there and has said nothing unasked. It does only to say why it closes, which stays to be found again.
+    /// Whether the connection is open and the server has sent nothing unrequested. A server does
+    /// that only to say why it closes; the next read returns those bytes.
     pub fn is_quiet(&mut self) -> bool {
         match self.link.check_idle() {
             IdleCheck::Quiet => true,
@@ -137,7 +143,8 @@ impl Backend {
         }
     }
 
-    /// Sends one command, headers included, after which an answer is due. Does not wait: a broken connection shows at its next receive.
+    /// Sends one command that has a response; `bytes` includes the packet headers. Does not wait:
+    /// the next receive reports a broken connection.
     pub fn send(&mut self, bytes: &[u8]) {
         self.state.due += 1;
         self.state.is_new = false;
@@ -145,7 +152,7 @@ impl Backend {
         self.link.send_bytes(bytes);
     }
 
-    /// Counts a command by the beginning of its payload.
+    /// Counts a command in the statistics, by the first bytes of its payload.
     fn count(&self, payload: &[u8]) {
         let stats = self.cells.protocol(Protocol::Mysql);
         match payload {
@@ -160,7 +167,7 @@ impl Backend {
         }
     }
 
-    /// COM_STMT_CLOSE, which has no answer, for statements by the server's ids.
+    /// Sends COM_STMT_CLOSE for these server-side statement ids. The command has no response.
     pub fn close_statements(&mut self, ids: impl IntoIterator<Item = u32>) {
         let mut bytes = Vec::new();
         for id in ids {
@@ -173,13 +180,14 @@ impl Backend {
         }
     }
 
-    /// The first row that a statement of our own selects, as texts; empty = it did not.
+    /// Runs an internal query and returns its first row as text. The result is empty if the query
+    /// fails or has no rows.
     pub async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
         self.ask(&[&query(sql)]).await?;
         let mut unread = Vec::new();
         let (outcome, payloads) = self.read_answer(ResponseKind::Results, &mut unread).await?;
         nothing_behind(&unread)?;
-        // Column count, definitions, their EOF for an old server; then the row.
+        // Before the row come the column count, the definitions and, without DEPRECATE_EOF, an EOF.
         let columns = payloads
             .first()
             .and_then(|count| count.first())
@@ -210,7 +218,8 @@ impl Backend {
         Ok(cells.collect::<Result<_, WireError>>()?)
     }
 
-    /// Asks whether commits of this user, and that of connection `thread`, wait for a semi-synchronous replica.
+    /// Asks whether commits of this user, and the commit of connection `thread` in particular, are
+    /// waiting for a semi-synchronous replica.
     pub async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
         const IS_ON: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
         if self.select_row(IS_ON).await?.is_empty() {
@@ -229,22 +238,22 @@ impl Backend {
         ))
     }
 
-    /// The session's values of these variables; empty = the server does not tell.
+    /// Reads these session variables. The result is empty if the server rejects the query.
     pub async fn select_variables(
         &mut self,
         names: &[&str],
     ) -> Result<Vec<Option<String>>, BrokenBackend> {
-        // As bytes, whatever the character set of results is.
+        // The cast makes the values independent of `character_set_results`.
         let column = |name| format!("CAST(@@SESSION.{name} AS BINARY)");
         let columns: Vec<_> = names.iter().map(column).collect();
         self.select_row(&format!("SELECT {} LIMIT 1", columns.join(", ")))
             .await
     }
 
-    /// Whether the server is in service and has run a KILL since its start.
+    /// Whether the server is in service and has run a KILL since it started.
     pub async fn has_killed(&mut self) -> Result<bool, BrokenBackend> {
         const KILLS: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_kill' AND Value > 0";
-        // Galera ends its connections when it loses its cluster, and goes on taking logins.
+        // A Galera node that loses its cluster closes its connections but still accepts logins.
         const IS_APART: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'wsrep_cluster_status' AND Value = 'non-Primary'";
         Ok(
             !self.select_row(KILLS).await?.is_empty()

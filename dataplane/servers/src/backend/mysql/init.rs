@@ -1,4 +1,4 @@
-//! `init_connect` of a hostgroup on a connection that is new or has been reset.
+//! Runs a hostgroup's `init_connect` on a new or reset connection.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use super::Backend;
 use super::call::{BrokenBackend, query};
 
 impl Backend {
-    /// Runs it, if there is one. The inner error says what is wrong with it; the connection must be closed then.
+    /// Runs the hostgroup's `init_connect`, if any. The inner error says why the statements failed
+    /// or are not allowed; the caller must then close the connection.
     pub(super) async fn run_init_connect(&mut self) -> Result<Result<(), String>, BrokenBackend> {
         let Some(setup) = self
             .state
@@ -19,7 +20,8 @@ impl Backend {
         else {
             return Ok(Ok(()));
         };
-        // Several statements in UTF-8, whatever the first client has. Each client's options and names are aligned before its statement.
+        // Allow several statements in UTF-8, whatever the first client uses. Alignment restores
+        // each client's options and character sets before its statement.
         self.pipeline(&[vec![byte::SET_OPTION, 0, 0], query("SET NAMES utf8mb4")])
             .await?;
         (
@@ -33,7 +35,8 @@ impl Backend {
             Ok(_) if self.state.settings.schema != schema => {
                 Err("it changes the schema, which each client chooses".into())
             }
-            // Drivers escape values by the status that they heard last, which may be ours or another hostgroup's.
+            // Drivers escape values according to the last status flags that they received, and
+            // those may come from the proxy or from another hostgroup.
             Ok(_) if (self.state.status.0 ^ status.0) & Status::NO_BACKSLASH_ESCAPES.0 != 0 => {
                 Err("it changes NO_BACKSLASH_ESCAPES, by which clients escape their values".into())
             }

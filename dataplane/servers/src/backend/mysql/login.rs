@@ -1,4 +1,4 @@
-//! Logging in at a server.
+//! Logging in to a MySQL or MariaDB server: greeting, capabilities, TLS and authentication.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ use crate::known_servers::Fingerprint;
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
 use crate::versions::has_0900_collations;
 
-/// Capabilities that every connection wants.
+/// Capabilities that every connection requests.
 const WANTED: Capabilities = Capabilities(
     Capabilities::LONG_PASSWORD.0
         | Capabilities::PROTOCOL_41.0
@@ -39,10 +39,10 @@ const WANTED: Capabilities = Capabilities(
         | Capabilities::SESSION_TRACK.0,
 );
 
-/// Largest packet that we say to take.
+/// The maximum packet size that the handshake announces.
 const MAX_PACKET: u32 = 1 << 30;
 
-/// A connection behind its login.
+/// A connection that has just logged in.
 pub(crate) struct LoggedIn {
     pub link: Link,
     pub(crate) thread_id: u32,
@@ -51,7 +51,7 @@ pub(crate) struct LoggedIn {
     pub(crate) status: Status,
 }
 
-/// Opens a connection and logs in. `client` are capabilities that it is to have beside [`WANTED`].
+/// Opens a connection and logs in. `client` has the capabilities to request besides [`WANTED`].
 pub(crate) async fn log_in(
     target: LoginTarget<'_>,
     user: &str,
@@ -107,8 +107,8 @@ pub(crate) async fn log_in(
     packets.write(&payload).await?;
     let outcome = authenticate(target, &mut packets, auth, capabilities).await;
     if let Err(ConnectError::Unusable(_) | ConnectError::UnknownServer(_)) = outcome {
-        // A wrong answer: who leaves without any counts as a broken handshake, for some of which a server shuts out this whole host
-        // (`max_connect_errors`).
+        // Send a wrong password. The server counts a disconnect without a reply as a broken
+        // handshake, and blocks this whole host after `max_connect_errors` of them.
         let _may_have_closed = packets.write(&[0]).await;
     }
     let status = outcome?;
@@ -122,7 +122,7 @@ pub(crate) async fn log_in(
     })
 }
 
-/// Opens a connection for the pool, logged in as its key's user.
+/// Opens a connection for the pool, logged in as the user of `key`.
 pub(super) async fn connect(
     worker: &WorkerResources,
     server: &Server,
@@ -196,7 +196,7 @@ fn negotiate(greeting: &Greeting, client: Capabilities) -> Result<Capabilities, 
         );
         return Err(ConnectError::Unusable(text));
     }
-    // The form of every answer depends on these: they cannot be left out quietly.
+    // These capabilities change the format of every response, so they cannot be dropped silently.
     if missing.0 & (Capabilities::DEPRECATE_EOF.0 | Capabilities::MULTI_STATEMENTS.0) != 0 {
         let text = format!(
             "server {} lacks capabilities that the client uses: {:#x}",
@@ -251,7 +251,7 @@ async fn authenticate(
     }
 }
 
-/// One step of the dialogue, on the hashing thread if it takes long.
+/// Handles one authentication packet. Slow key derivation runs on the hashing thread.
 async fn answer(
     target: LoginTarget<'_>,
     mut auth: ClientAuth,
@@ -268,7 +268,8 @@ async fn answer(
         .map_err(unusable)
 }
 
-/// An ERR packet that concerns no account, as one in place of the greeting, is an error.
+/// Fails if `payload` is an ERR packet. For errors that do not concern an account, such as an ERR
+/// in place of the greeting.
 pub(crate) fn refuse(payload: &[u8]) -> Result<(), ConnectError> {
     if payload.first() != Some(&0xff) {
         return Ok(());
@@ -295,16 +296,16 @@ fn refusal(error: ErrPacket, fault: Fault) -> ConnectError {
     }
 }
 
-/// Whose fault it is that a server refuses an account. Each version has new reasons for that, so
-/// the server's own troubles are listed, and all else never shuns it.
+/// Classifies the error of a refused login. Each server version adds reasons to refuse an account,
+/// so only the server's own problems are listed; no other error shuns the server.
 const fn fault_of_login(code: u16) -> Fault {
     match code {
         1040 | 1203 | 1226 => Fault::Full,
-        // Memory, name resolution, a bad handshake; Galera is not ready; shutdown; no thread.
+        // Out of memory, name resolution, bad handshake, Galera not ready, shutdown, no thread.
         1037 | 1038 | 1041..=1043 | 1047 | 1053 | 1135 | 1927
-        // This host is shut out; the network; `offline_mode`; TLS is required of all.
+        // This host is blocked, network errors, `offline_mode`, TLS required of all accounts.
         | 1129 | 1130 | 1152..=1161 | 3032 | 3159
-        // Errors of a client library or of a proxy, which stands between.
+        // Errors of a client library or of another proxy on the way to the server.
         | 2000..=2999 | 9000..=9999 => Fault::Server,
         _ => Fault::Client,
     }
@@ -321,7 +322,7 @@ fn unusable(error: ClientAuthError) -> ConnectError {
     }
 }
 
-/// TLS as the server's row says. A Unix socket needs none.
+/// Starts TLS if the server's row asks for it. A Unix socket needs none.
 async fn encrypt(
     target: LoginTarget<'_>,
     packets: &mut Packets<'_>,

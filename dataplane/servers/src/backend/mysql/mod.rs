@@ -1,4 +1,8 @@
 //! Connections to MySQL and MariaDB servers.
+//!
+//! A [`Backend`] is one connection, and its [`BackendState`] follows what the server's responses
+//! report. [`align`] gives it a session's [`settings`], [`prepared`] tracks its prepared
+//! statements, and [`call`] and [`rows`] run the proxy's internal commands.
 
 pub mod align;
 pub mod call;
@@ -32,7 +36,7 @@ use prepared::PreparedStatements;
 use reset::LoginState;
 use settings::Settings;
 
-/// Capabilities of a client that change what a server answers: part of the pool key.
+/// Client capabilities that change a server's responses, and are therefore part of the pool key.
 pub const KEY_CAPABILITIES: Capabilities = Capabilities(
     Capabilities::FOUND_ROWS.0
         | Capabilities::LONG_FLAG.0
@@ -49,30 +53,30 @@ pub const KEY_CAPABILITIES: Capabilities = Capabilities(
         | Capabilities::EXTENDED_METADATA.0,
 );
 
-/// MySQL and MariaDB for the pool.
+/// The pool's [`Dialect`] for MySQL and MariaDB.
 #[derive(Debug)]
 pub struct Mysql;
 
-/// What a login at a server needs beside the pool key.
+/// The data that a login to a server needs besides the pool key.
 #[derive(Clone, Debug)]
 pub struct ServerLogin {
-    /// What the client proved.
+    /// The credential obtained from the client's login.
     pub proof: Proof,
-    /// Collation id of its handshake.
+    /// The collation id from the client's handshake.
     pub charset: u8,
-    /// Connections that were opened before this value of `Dialer::new_defaults` are not for it.
+    /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
     pub born: u64,
 }
 
-/// A server connection, logged in.
+/// A logged-in server connection.
 pub struct Backend {
     pub link: Link,
     pub state: BackendState,
-    /// Of the worker that has it.
+    /// The counters of the worker that owns the connection.
     cells: Arc<WorkerCells>,
 }
 
-/// Whose server it is.
+/// The server's product.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Product {
     /// MySQL.
@@ -82,7 +86,7 @@ pub enum Product {
 }
 
 impl Product {
-    /// As the version of its greeting says.
+    /// Derives the product from the version in the server's greeting.
     pub(crate) fn of(server_version: &str) -> Self {
         if is_mariadb(server_version) {
             Self::Mariadb
@@ -92,60 +96,65 @@ impl Product {
     }
 }
 
-/// What is known of it.
+/// The proxy's knowledge of a server connection.
 #[derive(Debug)]
 pub struct BackendState {
-    /// The server's id of it, for KILL.
+    /// The server's id for the connection, as KILL takes it.
     pub thread_id: u32,
-    /// Whose server it is.
+    /// MySQL or MariaDB.
     pub product: Product,
-    /// Negotiated.
+    /// The negotiated capabilities.
     pub capabilities: Capabilities,
-    /// That of the hostgroup for which it was opened.
+    /// The `init_connect` and ignored variables of the hostgroup that the connection was opened
+    /// for.
     pub setup: Option<Arc<ConnectionSetup>>,
-    /// What is set on it.
+    /// The connection's current settings.
     pub settings: Settings,
-    /// Commands whose answers have not come to their end.
+    /// The number of commands whose responses are not complete yet.
     pub due: u32,
-    /// Status of the last answer that had one.
+    /// The status flags of the last response that had any.
     pub status: Status,
-    /// Something has run since that may have begun a transaction and whose answer, an error, had no status.
+    /// A transaction may be open despite `status`: a later statement that can begin one failed, and
+    /// an ERR packet has no status flags.
     pub in_doubt: bool,
-    /// KILL QUERYs that were sent for its statement, and would hit the next one: each is ready when the server has it.
+    /// KILL QUERY commands in flight, which could hit the connection's next statement. Each
+    /// receiver completes when the server has processed its command.
     pub kills: Vec<oneshot::Receiver<()>>,
-    /// What others would find on it.
+    /// Leftover state that the next session would see.
     pub traces: Traces,
-    /// Its `LAST_INSERT_ID()` is surely the session's.
+    /// The connection's `LAST_INSERT_ID()` is known to be the session's.
     pub has_insert_id: bool,
-    /// What it had behind its login.
+    /// The state right after the login, which a reset must restore.
     login: LoginState,
-    /// It is as behind its login, or its last reset.
+    /// No command has run since the login or the last reset.
     pub(crate) is_new: bool,
-    /// It must not go to another session, reset or not: it has told its id, or keeps the texts of statements.
+    /// The connection must never serve another session, even after a reset: for example, a client
+    /// has learned its id, or it keeps statement texts.
     pub is_ones_own: bool,
-    /// `Dialer::new_defaults` when it was opened.
+    /// The value of `Dialer::new_defaults` when the connection was opened.
     pub(crate) born: u64,
-    /// Prepared statements.
+    /// The statements prepared on the connection.
     pub prepared: PreparedStatements,
 }
 
-/// What a session may have left on its connection beside its settings.
+/// State besides settings that a session may have left on a connection, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Traces {
-    /// Nothing.
+    /// No leftovers.
     Nothing,
-    /// Of a statement: its warnings, its error, its insert id.
+    /// The warnings, error or insert id of a statement.
     OfStatement,
-    /// What no server tells of, as a statement leaves it that fails halfway: a lock, a role, a variable.
+    /// State that the server does not report, such as a lock, role or variable left by a statement
+    /// that failed halfway.
     OfSession,
 }
 
-/// What an answer changed that the session must know.
+/// The session state changes that a response reported.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SessionChanges {
-    /// The schema; it is in [`BackendState::settings`].
+    /// The schema changed; the new one is in [`BackendState::settings`].
     pub schema: bool,
-    /// Something that is not tracked.
+    /// State changed that the proxy does not track.
     pub untracked: bool,
 }
 
@@ -155,17 +164,18 @@ impl BackendState {
         self.status.contains(Status::IN_TRANS)
     }
 
-    /// MySQL tells that the session has changed with the next OK, not with the EOF of the result set that changed it.
+    /// Whether the server reports a state change only in the next OK packet. MySQL does not report
+    /// it in the EOF of the result set that caused it.
     pub fn tells_late(&self) -> bool {
         self.product == Product::Mysql && !self.capabilities.contains(Capabilities::DEPRECATE_EOF)
     }
 
-    /// It has more of these from now on.
+    /// Records leftover state; a higher level that is already recorded stays.
     pub fn leave(&mut self, traces: Traces) {
         self.traces = self.traces.max(traces);
     }
 
-    /// Takes over what an answer says about the connection.
+    /// Updates the state from a response's status flags and session tracking data.
     pub fn on_answer(&mut self, answer: &ServerResponse) -> SessionChanges {
         if let Some(status) = answer.status {
             (self.status, self.in_doubt) = (status, false);
@@ -183,19 +193,20 @@ impl BackendState {
                     changed.schema = true;
                 }
                 Ok(Change::Variable { name, .. }) if is_tracked(name) => {}
-                // Whatever the server says in a way that is not understood counts as a change.
+                // Tracking data that cannot be decoded counts as a change.
                 Ok(Change::Variable { .. }) | Err(_) => changed.untracked = true,
                 Ok(Change::State(on)) => state |= on,
                 Ok(Change::Other(_)) => {}
             }
         }
-        // A new schema is reported as changed state, too.
+        // The server also sets its "state changed" flag for a new schema.
         changed.untracked |= state && !changed.schema;
         changed
     }
 }
 
-/// Variables whose value the session knows by other means, or that mean nothing to the next client.
+/// Whether the session learns this variable's value by other means, or the value does not matter to
+/// the next client.
 fn is_tracked(name: &[u8]) -> bool {
     matches!(name, b"autocommit" | b"sql_mode" | b"statement_id")
 }
@@ -254,7 +265,7 @@ impl Dialect for Mysql {
     }
 
     fn on_idle_bytes(_backend: &mut Backend, bytes: &Chunk) -> bool {
-        // A server speaks unasked only to say why it closes (timeout, shutdown, KILL).
+        // A server sends unrequested bytes only to say why it closes (timeout, shutdown, KILL).
         tracing::debug!(bytes = bytes.len(), "an idle server connection spoke");
         false
     }

@@ -1,4 +1,5 @@
-//! Whole packets of a server, one at a time: for logins and for questions that no client asks. Sessions relay answers instead.
+//! Reads and writes whole packets, one at a time, for logins and probes. Sessions relay responses
+//! instead.
 
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::mysql::{PacketWriter, decode_packet};
@@ -6,13 +7,13 @@ use quorumsql_wire::mysql::{PacketWriter, decode_packet};
 use super::login::protocol;
 use crate::pool::ConnectError;
 
-/// Reads and writes the packets of one dialogue.
+/// Reads and writes the packets of one exchange, and numbers them.
 pub(crate) struct Packets<'a> {
     pub(crate) link: &'a mut Link,
-    /// What came behind the last packet.
+    /// Bytes received after the last packet that was read.
     early: Option<Chunk>,
     sequence: u8,
-    /// Bytes that the server may still send.
+    /// How many more bytes the server may send.
     limit: usize,
 }
 
@@ -31,7 +32,7 @@ impl<'a> Packets<'a> {
         self.read_with(|payload| Ok(payload.to_vec())).await
     }
 
-    /// What `decode` makes of it.
+    /// Decodes the payload of the next packet without copying it.
     pub(crate) async fn read_with<T>(
         &mut self,
         decode: impl FnOnce(&[u8]) -> Result<T, ConnectError>,
@@ -59,12 +60,12 @@ impl<'a> Packets<'a> {
         }
     }
 
-    /// Whether the server has said more than was read.
+    /// Whether the server has sent bytes that are not read yet.
     pub(crate) fn has_early(&self) -> bool {
         self.early.is_some()
     }
 
-    /// Sends a payload as the next packet of the dialogue.
+    /// Sends a payload as the next packet of the exchange.
     pub(crate) async fn write(&mut self, payload: &[u8]) -> Result<(), ConnectError> {
         let mut bytes = Vec::with_capacity(payload.len() + 4);
         let mut packets = PacketWriter::new(&mut bytes, self.sequence);
@@ -74,7 +75,7 @@ impl<'a> Packets<'a> {
         Ok(())
     }
 
-    /// The dialogue is over: nothing may have come behind it.
+    /// Ends the exchange. Fails if the server has sent more than was read.
     pub(crate) fn end(self) -> Result<(), ConnectError> {
         if self.has_early() {
             Err(ConnectError::Protocol(

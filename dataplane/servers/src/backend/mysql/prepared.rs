@@ -1,4 +1,5 @@
-//! Statements that are prepared on one server connection, and what makes two the same.
+//! The statements prepared on one server connection, and the rules for reusing them across
+//! sessions.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -8,27 +9,30 @@ use quorumsql_wire::mysql::params::ParameterKind;
 use super::Product;
 use super::settings::Variables;
 
-/// Most statements that a connection keeps prepared; the least recently used one is closed for a new one.
+/// The most statements that a connection keeps prepared. Beyond that, a new statement evicts the
+/// least recently used one.
 const MAX_PREPARED: usize = 64;
-/// Bytes of their texts beyond which the longest is closed for a new one.
+/// If a connection's statement texts exceed this many bytes, a new statement evicts the longest.
 const MAX_BYTES: usize = 1 << 20;
 
-/// What makes two prepared statements the same on a server: names, literals and functions of a text are resolved when it is prepared. The
-/// sessions of a worker share those that are equal.
+/// The identity of a prepared statement on a server: its text, schema and variables.
+///
+/// A server resolves names, literals and functions when it prepares the text, so all three must
+/// match. The sessions of a worker share equal values.
 #[derive(PartialEq, Eq, Debug)]
 pub struct StatementText {
-    /// Of the rest: what differs here differs.
+    /// A hash of the other fields, so that unequal statements compare quickly.
     pub hash: u64,
-    /// Text.
+    /// The SQL text.
     pub sql: Box<[u8]>,
-    /// Schema in which it was prepared.
+    /// The schema in which the client prepared the text.
     pub schema: Box<str>,
-    /// Variables under which servers read it.
+    /// The session variables under which servers parse the text.
     pub variables: Arc<Variables>,
 }
 
 impl StatementText {
-    /// Hashes once.
+    /// Computes the hash once.
     pub fn new(sql: &[u8], schema: &str, variables: &Arc<Variables>) -> Self {
         let mut hasher = DefaultHasher::new();
         (sql, schema, variables).hash(&mut hasher);
@@ -40,7 +44,7 @@ impl StatementText {
         }
     }
 
-    /// A text that is prepared in schema `s`.
+    /// For tests: `sql` prepared in schema `s`, without variables.
     #[cfg(any(test, feature = "test-util"))]
     pub fn of(sql: &[u8]) -> Arc<Self> {
         Arc::new(Self::new(sql, "s", &Arc::default()))
@@ -53,14 +57,15 @@ impl Hash for StatementText {
     }
 }
 
-/// A client's statement, bound to values: what decides by which of a server's statements it can be executed.
+/// A client's statement with the kinds of its bound values. Together they decide which server-side
+/// statement may execute it.
 #[derive(Debug)]
 pub struct BoundStatement {
-    /// The client's id of it.
+    /// The statement id that the client uses.
     pub id: u32,
-    /// What it is to servers.
+    /// The text to prepare on servers.
     pub text: Arc<StatementText>,
-    /// Kinds of its values.
+    /// The kinds of the bound values.
     pub kinds: Vec<ParameterKind>,
 }
 
@@ -68,17 +73,20 @@ pub struct BoundStatement {
 struct ServerStatement {
     text: Arc<StatementText>,
     id: u32,
-    /// Kinds of the values with which it has been executed; empty = it has not, or they do not matter. MySQL, since 8.0.22, resolves the
-    /// types of parameters by the first values, and anew when others come: `SELECT ? + 1` is an integer for 1, and a float for 1 behind 0.5.
-    /// So no execution gets a statement that has had values of other kinds, whoever sent them.
+    /// The kinds of the values in earlier executions; empty if there were none or they do not
+    /// matter.
+    ///
+    /// Since 8.0.22, MySQL derives parameter types from the first values and again when other kinds
+    /// come: `SELECT ? + 1` with 1 is an integer, but a float after an execution with 0.5. So no
+    /// execution reuses a statement that any session has run with other kinds.
     kinds: Vec<ParameterKind>,
-    /// The client's id of the statement that has a cursor open: it alone may use this one, and nobody may close it. Such a connection belongs
-    /// to one session.
+    /// The client's id of the statement that has a cursor open here. Only that statement may use
+    /// this entry, and the entry is never evicted. Such a connection is pinned to one session.
     cursor: Option<u32>,
 }
 
 impl ServerStatement {
-    /// Whether it has had no values but of these kinds. NULL is of every kind.
+    /// Whether earlier executions had only values of these kinds. NULL matches every kind.
     fn fits(&self, kinds: &[ParameterKind]) -> bool {
         let fits = |(had, has): (&ParameterKind, &ParameterKind)| {
             had == has || [had, has].contains(&&ParameterKind::Null)
@@ -97,16 +105,16 @@ impl ServerStatement {
     }
 }
 
-/// The statements, most recently used last.
+/// The statements prepared on a connection, most recently used last.
 #[derive(Debug)]
 pub struct PreparedStatements {
     prepared: Vec<ServerStatement>,
-    /// Types of parameters outlive an execution.
+    /// The server keeps parameter types from one execution to the next.
     keeps_types: bool,
 }
 
 impl PreparedStatements {
-    /// Of a new connection. MariaDB resolves types at each execution.
+    /// An empty set for a new connection. MariaDB resolves parameter types at each execution.
     pub(crate) fn new(product: Product) -> Self {
         Self {
             prepared: Vec::new(),
@@ -114,12 +122,12 @@ impl PreparedStatements {
         }
     }
 
-    /// The hashes of their texts.
+    /// The hashes of the prepared texts.
     pub fn keys(&self) -> impl Iterator<Item = u64> {
         self.prepared.iter().map(|prepared| prepared.text.hash)
     }
 
-    /// Where a statement is that a client's may be executed by, as it was bound.
+    /// The index of a server-side statement that may execute the client's `statement`.
     fn position(&self, statement: &BoundStatement) -> Option<usize> {
         let serves = |prepared: &ServerStatement| {
             prepared.cursor.is_none()
@@ -133,12 +141,13 @@ impl PreparedStatements {
         own.or_else(|| self.prepared.iter().rposition(serves))
     }
 
-    /// Whether a client's statement can be executed at once.
+    /// Whether a client's statement can be executed without preparing it first.
     pub fn has(&self, statement: &BoundStatement) -> bool {
         self.position(statement).is_some()
     }
 
-    /// The server's id of the statement by which a client's is to be executed; it becomes the most recently used. `None` = there is none.
+    /// Returns the server's id of a statement that may execute the client's, and marks it as most
+    /// recently used. `None` means that the text must be prepared first.
     pub fn execute(&mut self, statement: &BoundStatement) -> Option<u32> {
         let at = self.position(statement)?;
         self.prepared[at..].rotate_left(1);
@@ -149,12 +158,14 @@ impl PreparedStatements {
         Some(prepared.id)
     }
 
-    /// A client has prepared this text anew: forgets the statements whose place that takes, and returns the server's ids of them.
+    /// Removes the statements with this text, which a client has prepared again. Returns the
+    /// server's ids to close. Statements with an open cursor stay.
     pub fn take(&mut self, text: &StatementText) -> Vec<u32> {
         self.shed(|prepared| *prepared.text == *text)
     }
 
-    /// The server has too many: forgets all that can be closed. Returns the server's ids of them.
+    /// Removes all statements without an open cursor, for a server that has too many. Returns the
+    /// server's ids to close.
     pub fn take_all(&mut self) -> Vec<u32> {
         self.shed(|_| true)
     }
@@ -166,7 +177,7 @@ impl PreparedStatements {
         spare.map(|prepared| prepared.id).collect()
     }
 
-    /// Adds a statement. Returns the server's id of the one that must be closed for it.
+    /// Adds a statement. Returns the server's id of the evicted statement, which must be closed.
     pub fn add(&mut self, text: Arc<StatementText>, id: u32) -> Option<u32> {
         let length = |at: usize| self.prepared[at].text.sql.len();
         let mut spare = (0..self.prepared.len()).filter(|at| self.prepared[*at].cursor.is_none());
@@ -185,14 +196,14 @@ impl PreparedStatements {
         closed
     }
 
-    /// The execution of a client's statement, which was the last one here, has opened a cursor or has not.
+    /// Records whether the last execution, of the client's statement `id`, opened a cursor.
     pub fn executed(&mut self, id: u32, cursor: bool) {
         if let Some(prepared) = self.prepared.last_mut() {
             prepared.cursor = cursor.then_some(id);
         }
     }
 
-    /// The server's id of the statement with a client's open cursor.
+    /// The server's id of the statement on which the client's statement `id` has a cursor open.
     pub fn cursor(&self, id: u32) -> Option<u32> {
         self.prepared
             .iter()
@@ -200,7 +211,7 @@ impl PreparedStatements {
             .map(|prepared| prepared.id)
     }
 
-    /// A client's cursor is closed.
+    /// Records that the cursor of the client's statement `id` is closed.
     pub fn close_cursor(&mut self, id: u32) {
         self.prepared
             .iter_mut()
@@ -208,7 +219,8 @@ impl PreparedStatements {
             .for_each(|prepared| prepared.cursor = None);
     }
 
-    /// Forgets the statement with a client's open cursor. Returns the server's id.
+    /// Removes the statement on which the client's statement `id` has a cursor open. Returns the
+    /// server's id.
     pub fn take_cursor(&mut self, id: u32) -> Option<u32> {
         let at = self
             .prepared
@@ -217,12 +229,13 @@ impl PreparedStatements {
         Some(self.prepared.remove(at).id)
     }
 
-    /// The statement that was executed last serves nobody any more. Returns the server's id.
+    /// Removes the statement that was executed last, so that it is not reused. Returns the server's
+    /// id.
     pub fn forget_last(&mut self) -> Option<u32> {
         self.prepared.pop().map(|prepared| prepared.id)
     }
 
-    /// The server has forgotten all (COM_RESET_CONNECTION).
+    /// Removes all statements, as COM_RESET_CONNECTION does on the server.
     pub(crate) fn clear(&mut self) {
         self.prepared = Vec::new();
     }
@@ -248,7 +261,7 @@ mod tests {
         }
     }
 
-    /// Executes a client's statement, which is prepared as `id` if need be.
+    /// Executes a client's statement, and first prepares it as `id` if necessary.
     fn execute(
         registry: &mut PreparedStatements,
         client: &mut BoundStatement,

@@ -1,5 +1,8 @@
-//! The state of a connection behind its login, and whether a reset brings it back. Both are read
-//! from the server: what it gives a login depends on its version, its options and the account.
+//! Records a connection's state after its login, and resets the connection to that state for the
+//! next client.
+//!
+//! The state is read from the server after the login and after each reset, because it depends on
+//! the server's version, its options and the account.
 
 use std::sync::Arc;
 
@@ -10,32 +13,34 @@ use super::call::{BrokenBackend, query};
 use super::settings::{REPORT_CHANGES, Settings, handshake_id};
 use super::{Backend, Product, Traces};
 
-/// The columns of [`Reading`]. Names are selected as bytes, whatever the character set of results is.
+/// The columns of [`ObservedState`]. Names are cast to binary to be independent of
+/// `character_set_results`.
 const STATE: &str = "@@init_connect, CAST(DATABASE() AS BINARY), @@max_allowed_packet, \
      @@character_set_client, @@collation_connection, @@character_set_results, \
      CAST(CURRENT_USER() AS BINARY), @@wait_timeout, @@sql_mode, @@time_zone";
 
-/// No reset takes a MySQL connection out of a resource group.
+/// Reads a MySQL connection's resource group, which survives a reset.
 const RESOURCE_GROUP: &str = "SELECT RESOURCE_GROUP FROM performance_schema.threads \
      WHERE PROCESSLIST_ID = CONNECTION_ID() LIMIT 1";
 
-/// What a connection had behind its login.
+/// A connection's state right after its login.
 #[derive(Debug, Default)]
 pub(super) struct LoginState {
-    /// Collation id of the client's handshake.
+    /// The collation id from the client's handshake.
     charset: u8,
-    /// The statement that brings back its character sets.
+    /// The statement that restores the login's character sets.
     pub(super) names: String,
-    /// As [`Reading::fixed`].
+    /// See [`ObservedState::fixed`].
     fixed: Vec<Option<String>>,
-    /// No reset brings it back. The server's `init_connect` can set anything, and MariaDB Galera
-    /// ignores `wsrep_sync_wait` behind a reset, although it shows the value: reads would be stale.
+    /// A reset cannot restore this state. The server's `init_connect` can set anything. MariaDB
+    /// Galera ignores `wsrep_sync_wait` after a reset, although it shows the value, so reads would
+    /// be stale.
     is_lost_by_reset: bool,
     /// The account cannot read its resource group.
     hides_resource_group: bool,
 }
 
-/// What a server says of a connection; nothing, if it does not understand the question.
+/// A connection's state as the server reports it; the default if the server rejects the query.
 #[derive(Default)]
 struct Reading {
     has_init_connect: bool,
@@ -43,7 +48,8 @@ struct Reading {
     max_packet: u32,
     /// The statement that sets the same character sets.
     names: Option<String>,
-    /// Account, role, limits and defaults: nothing here sets them for the next client.
+    /// Account, role, limits and defaults. The proxy never sets these for the next client, so a
+    /// reset must restore them.
     fixed: Vec<Option<String>>,
 }
 
@@ -58,7 +64,7 @@ impl Reading {
         };
         let names = name(client).zip(name(collation)).map(|(client, collation)| {
             let results = name(results).unwrap_or_else(|| "NULL".into());
-            // MySQL describes columns by the collation of results, which only SET NAMES can choose.
+            // MySQL describes columns in the collation of results, which only SET NAMES can set.
             if results == client && collation.starts_with(&format!("{client}_")) {
                 return format!("SET NAMES {client} COLLATE {collation}");
             }
@@ -80,14 +86,16 @@ impl Reading {
 }
 
 impl Backend {
-    /// Behind the login: runs the hostgroup's `init_connect`, asks for session state in OK packets,
-    /// and reads the connection's state. A server that cannot tell these is used without. Returns
-    /// the server's `max_allowed_packet`, or what is wrong with `init_connect`.
+    /// Prepares a connection after its login: runs the hostgroup's `init_connect`, turns on session
+    /// state tracking and records the connection's state. A server that supports neither tracking
+    /// nor the state query is still used.
+    ///
+    /// Returns the server's `max_allowed_packet`, or why `init_connect` failed.
     pub(super) async fn get_ready(
         &mut self,
         charset: u8,
     ) -> Result<Result<u32, String>, BrokenBackend> {
-        // Clients get the character sets of their login, whatever the hostgroup's statements set.
+        // Clients get the character sets of their login, whatever `init_connect` sets.
         let names = match &self.state.setup {
             Some(setup) if !setup.statements.is_empty() => self.read_state().await?.names,
             _ => None,
@@ -115,12 +123,13 @@ impl Backend {
         Ok(Ok(read.max_packet))
     }
 
-    /// Whether [`Self::reset`] would try; if not, the connection is closed after its session.
+    /// Whether [`Self::reset`] can succeed. If not, the connection is closed after its session.
     pub fn may_be_reset_for_others(&self) -> bool {
         !self.state.login.is_lost_by_reset && !self.state.is_ones_own
     }
 
-    /// Takes all session state but the schema off the connection, so that it may serve another client. `false` = it must be closed instead.
+    /// Clears all session state except the schema, so that the connection can serve another client.
+    /// `false` means that the connection must be closed instead.
     pub async fn reset(&mut self) -> Result<bool, BrokenBackend> {
         if self.state.is_new {
             return Ok(true);
@@ -136,7 +145,7 @@ impl Backend {
             return Ok(false);
         }
         state.prepared.clear();
-        // The session may have turned off the report of a new schema.
+        // The session may have turned off schema tracking.
         if let Some(schema) = read.schema {
             state.settings.schema = schema;
         }
@@ -149,10 +158,12 @@ impl Backend {
         Ok(true)
     }
 
-    /// COM_RESET_CONNECTION and what follows a login; `false` = the server refuses some of it.
+    /// Sends COM_RESET_CONNECTION and repeats the set-up that follows a login. Returns `false` if
+    /// the server rejects any step.
     async fn send_reset(&mut self) -> Result<bool, BrokenBackend> {
         let mut commands = vec![vec![byte::RESET_CONNECTION]];
-        // As after a login, `init_connect` comes before the reports: it can neither turn them off nor show in them.
+        // As after a login, `init_connect` runs before tracking is turned on, so it can neither
+        // turn tracking off nor be reported as a change.
         if self.state.setup.is_some()
             && !(self.all_succeed(&std::mem::take(&mut commands)).await?
                 && self.run_init_connect().await?.is_ok())
@@ -165,7 +176,7 @@ impl Backend {
         self.all_succeed(&commands).await
     }
 
-    /// Whether it is known to be in another resource group than that of a login.
+    /// Whether the connection is known to have left the default resource group.
     async fn has_resource_group(&mut self) -> Result<bool, BrokenBackend> {
         if self.state.login.hides_resource_group {
             return Ok(false);
@@ -194,7 +205,7 @@ impl Backend {
         Ok(self.pipeline(commands).await?.iter().all(Result::is_ok))
     }
 
-    /// Whether the server can report changes of the session.
+    /// Whether the server supports session state tracking.
     pub fn has_reports(&self) -> bool {
         self.state
             .capabilities

@@ -1,4 +1,5 @@
-//! A result set of our own that may be long. The wait for it can be left and taken up again.
+//! Reads one column of a possibly long result set for an internal query. The caller may stop
+//! waiting and resume later.
 
 use std::future::poll_fn;
 
@@ -10,33 +11,33 @@ use quorumsql_wire::mysql::{Capabilities, PacketWriter, WireError, command::byte
 use super::Backend;
 use super::call::BrokenBackend;
 
-/// The types of a result's columns, and the values of one of them.
+/// The column types of a result set, and the values of one column.
 #[derive(Debug, Default)]
 pub struct Selected {
     pub types: Vec<u8>,
-    /// Without NULLs.
+    /// The values of the chosen column, without NULLs.
     pub values: Vec<Vec<u8>>,
-    /// There were more values than may be kept.
+    /// The values exceeded the size limit, and the rest was dropped.
     pub is_cut: bool,
 }
 
-/// An answer as far as it has come.
+/// A partly read response to [`Backend::select`].
 pub struct Selection {
     scanner: ResponseScanner,
     unread: Vec<u8>,
-    /// The column that is kept.
+    /// The index of the column to keep.
     column: usize,
-    /// Bytes of it that may still be kept.
+    /// How many more bytes of values may be kept.
     room: usize,
-    /// How many columns there are, once that is known.
+    /// The number of columns, once it is known.
     width: Option<u64>,
-    /// An EOF stands between the definitions and the rows, and has not come yet.
+    /// The EOF between the column definitions and the rows is still to come.
     awaits_eof: bool,
     selected: Selected,
 }
 
 impl Backend {
-    /// Sends a statement, of whose result up to `room` bytes of one `column` are wanted.
+    /// Sends a query. [`Self::selected`] then collects up to `room` bytes of values from `column`.
     pub fn select(&mut self, sql: &[u8], column: usize, room: usize) -> Selection {
         let mut bytes = Vec::new();
         PacketWriter::new(&mut bytes, 0).payload(&[&[byte::QUERY], sql].concat());
@@ -53,7 +54,7 @@ impl Backend {
         }
     }
 
-    /// Reads the answer to its end. The inner error is the payload of the server's.
+    /// Reads the response to its end. The inner error is the payload of the server's ERR packet.
     pub async fn selected(
         &mut self,
         selection: &mut Selection,
@@ -78,7 +79,8 @@ impl Backend {
 }
 
 impl Selection {
-    /// Takes more bytes. At the answer's end it returns the payload of the last packet.
+    /// Consumes received bytes. Returns the payload of the last packet once the response is
+    /// complete.
     fn take(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
         self.unread.extend_from_slice(bytes);
         let mut at = 0;
@@ -103,7 +105,7 @@ impl Selection {
         match self.width {
             None => self.width = Some(reader.lenenc("column count")?),
             Some(width) if (selected.types.len() as u64) < width => {
-                // Behind the type come the flags, the decimals and two unused bytes.
+                // After the type come the flags, the decimals and two unused bytes.
                 let column_type = payload.iter().nth_back(5);
                 let column_type = column_type.ok_or(WireError::Malformed("column definition"))?;
                 selected.types.push(*column_type);

@@ -1,4 +1,4 @@
-//! Settings of a session that follow it from connection to connection.
+//! The session settings that the proxy tracks and replays on whichever connection the session uses.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,19 +10,24 @@ use quorumsql_wire::sql::{ACCESS_MODE, Encoding, ISOLATION, NAMES, NAMES_COLLATE
 
 use super::Product;
 
-/// Variables that a session has set, with the literal to set them by, by the words before it: a name in lower case, [`NAMES`],
-/// [`NAMES_COLLATE`], [`ISOLATION`] or [`ACCESS_MODE`]. What is not in it has the server's default.
+/// The variables that a session has set, each with its value as an SQL literal.
+///
+/// A key is a variable's name in lower case, or [`NAMES`], [`NAMES_COLLATE`], [`ISOLATION`] or
+/// [`ACCESS_MODE`]. An absent variable has the server's default.
 pub(crate) type Variables = BTreeMap<&'static str, String>;
 
-/// The one variable whose value the server tells: it may be computed from the old one, and changes how statements are read.
+/// The only variable whose value is taken from the server's report: a SET may compute it from the
+/// old value, and it changes how statements are parsed.
 pub const SQL_MODE: &str = "sql_mode";
 
-/// Stands for the character sets that the server gives a login; its literal is the handshake's.
+/// The key for the character sets that the server gives a login. The value is the handshake's
+/// character set.
 const LOGIN_NAMES: &str = "NAMES OF LOGIN";
-/// The same behind COM_RESET_CONNECTION: MariaDB goes back to those of the login, MySQL to its own.
+/// Like [`LOGIN_NAMES`], after COM_RESET_CONNECTION: MariaDB returns to the login's character sets,
+/// MySQL to the server's defaults.
 const RESET_NAMES: &str = "NAMES OF RESET";
 
-/// What SET NAMES sets, itself first.
+/// The keys that SET NAMES overwrites, beginning with its own.
 const OF_NAMES: [&str; 8] = [
     NAMES,
     NAMES_COLLATE,
@@ -34,45 +39,49 @@ const OF_NAMES: [&str; 8] = [
     "collation_connection",
 ];
 
-/// Variables of which the first also sets the second. They are in that order in [`Variables`].
+/// Pairs in which setting the first variable also sets the second. [`Variables`] sorts each pair in
+/// this order.
 const COUPLED: [[&str; 2]; 3] = [
     ["character_set_connection", "collation_connection"],
     ["character_set_server", "collation_server"],
     ["max_join_size", "sql_big_selects"],
 ];
 
-/// The statement after which a server tells of `sql_mode` and of every other change of the session, beside what it tells clients anyway.
-/// MariaDB's Connector/J must hear of the isolation level, or it leaves out SETs of it. That has a new name since MariaDB 11.1.1 and MySQL 5.7.20.
+/// Turns on tracking of `sql_mode` and of all other session state changes, in addition to the
+/// variables that a server reports by default.
+///
+/// The isolation level is included because MariaDB Connector/J skips SETs of it otherwise. Its
+/// variable has a new name since MariaDB 11.1.1 and MySQL 5.7.20.
 pub const REPORT_CHANGES: &str = "SET session_track_system_variables=CONCAT('autocommit,character_set_client,\
      character_set_connection,character_set_results,time_zone,sql_mode,', \
      IF(0 /*M!110101 +1*/ /*!50720 +1*/, 'transaction_isolation', 'tx_isolation')), \
      session_track_schema=ON, session_track_transaction_info=OFF, session_track_state_change=ON";
 
 thread_local! {
-    /// Sessions and connections of a worker that have set the same share it, and are compared at a glance.
+    /// Equal variables are stored once per worker, so that comparing them compares pointers.
     static KNOWN: RefCell<Interner<Variables>> = RefCell::default();
 }
 
-/// What a session has set, and what a server connection has.
+/// The settings that a session wants or that a server connection has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Settings {
-    /// Current schema, empty if there is none.
+    /// The current schema; empty if there is none.
     pub schema: String,
-    /// `autocommit`.
+    /// The value of `autocommit`.
     pub autocommit: bool,
-    /// MULTI_STATEMENTS, as COM_SET_OPTION changes it.
+    /// Whether a query may hold several statements. COM_SET_OPTION changes this.
     pub multi_statements: bool,
-    /// All else.
+    /// All other tracked variables.
     pub variables: Arc<Variables>,
 }
 
 impl Settings {
-    /// Behind a login with this collation id.
+    /// The settings after a login with the collation id `charset`.
     pub fn of_login(charset: u8, multi_statements: bool) -> Self {
         Self::with_names(LOGIN_NAMES, charset, multi_statements)
     }
 
-    /// The same behind COM_RESET_CONNECTION.
+    /// The settings after COM_RESET_CONNECTION, for a login with the collation id `charset`.
     pub fn of_reset(charset: u8, multi_statements: bool) -> Self {
         Self::with_names(RESET_NAMES, charset, multi_statements)
     }
@@ -87,7 +96,7 @@ impl Settings {
         }
     }
 
-    /// Takes over what a SET says.
+    /// Applies the changes of a SET statement.
     pub fn apply(&mut self, changes: &SettingChanges) {
         self.autocommit = changes.autocommit.unwrap_or(self.autocommit);
         if changes.variables.is_empty() {
@@ -106,8 +115,10 @@ impl Settings {
         self.variables = shared(variables);
     }
 
-    /// Whether a connection with these can get those of `goal` one by one. Nothing takes a schema off it, and a variable only a reset: not
-    /// `= DEFAULT`, which MySQL 9 takes for OFF with `foreign_key_checks`.
+    /// Whether a connection with these settings can reach `goal` without a reset.
+    ///
+    /// A connection cannot drop its schema, and only a reset unsets a variable. `= DEFAULT` does
+    /// not: MySQL 9 reads it as OFF for `foreign_key_checks`.
     pub fn can_become(&self, goal: &Self) -> bool {
         let is_foreign =
             |name: &&str| !goal.variables.contains_key(name) && !OF_NAMES.contains(name);
@@ -115,8 +126,8 @@ impl Settings {
             && !self.variables.keys().any(is_foreign)
     }
 
-    /// The variables that must be set for `goal`, in order, with their statements. `login_names`
-    /// is the one that gives the connection the character sets of its login again.
+    /// The variables to set to reach `goal`, in order, each with its statement. `login_names` is
+    /// the statement that restores the character sets of the connection's login.
     pub(super) fn changes_to(
         &self,
         goal: &Self,
@@ -143,7 +154,7 @@ impl Settings {
             .collect()
     }
 
-    /// How `sql` is to be read; as most texts, if it is ASCII. Cost: a look at each byte.
+    /// The encoding in which to lex `sql`; ASCII text needs no special one. Reads every byte.
     pub fn encoding(&self, sql: &[u8]) -> Encoding {
         if sql.is_ascii() {
             return Encoding::Plain;
@@ -154,7 +165,7 @@ impl Settings {
         Encoding::of_mysql(charset.map_or("", String::as_str))
     }
 
-    /// Double quotes hold names.
+    /// Whether `sql_mode` has `ANSI_QUOTES`, so that double quotes enclose identifiers.
     pub fn ansi_quotes(&self) -> bool {
         self.variables.get(SQL_MODE).is_some_and(|modes| {
             modes
@@ -169,7 +180,8 @@ fn shared(variables: Variables) -> Arc<Variables> {
     KNOWN.with_borrow_mut(|known| known.intern(variables))
 }
 
-/// The literal of `sql_mode` as a server told it. `None` = a mode in which statements are read by another grammar.
+/// Turns the `sql_mode` that a server reported into an SQL literal. Returns `None` for unexpected
+/// characters and for `ORACLE`, under which the server parses another grammar.
 pub fn sql_mode(told: &[u8]) -> Option<String> {
     let mode = std::str::from_utf8(told).ok()?;
     let is_plain = mode.bytes().all(|byte| {
@@ -178,8 +190,8 @@ pub fn sql_mode(told: &[u8]) -> Option<String> {
     (is_plain && !mode.split(',').any(|mode| mode == "ORACLE")).then(|| format!("'{mode}'"))
 }
 
-/// A server without MySQL 8's collations would fall back to its own default character set. It gets
-/// the same character set with a collation that it knows.
+/// The collation id to send in the handshake. A server without MySQL 8's collations would fall back
+/// to its default character set, so it gets the same character set with a collation that it knows.
 pub(super) fn handshake_id(id: u8, has_0900: bool) -> u8 {
     let is_0900 =
         charset::collation(u16::from(id)).is_some_and(|(_, name)| name.contains("_0900_"));
@@ -225,7 +237,7 @@ mod tests {
                 vec!["SET NAMES latin1"],
             ),
             (after(&[(NAMES, "latin1")]), after(&[]), vec!["as at login"]),
-            // The first sets the second, too.
+            // `max_join_size` also sets `sql_big_selects`.
             (
                 after(&[("max_join_size", "5"), ("sql_big_selects", "ON")]),
                 after(&[("max_join_size", "6"), ("sql_big_selects", "ON")]),
@@ -239,7 +251,7 @@ mod tests {
                 after(&[("sql_big_selects", "ON"), ("max_join_size", "6")]),
                 vec!["SET SESSION max_join_size=6"],
             ),
-            // It would set the rest, too.
+            // The character set variables are set as a group, because SET NAMES overwrites them.
             (
                 after(&[(NAMES, "utf8mb4"), results]),
                 after(&[(NAMES, "utf8mb4"), (collation, "utf8mb4_bin"), results]),

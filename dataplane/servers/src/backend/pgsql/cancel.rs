@@ -1,4 +1,4 @@
-//! Cancelling what a server runs.
+//! Cancels a statement on a PostgreSQL server, and checks whether a commit waits for a standby.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{BackendError, Credentials};
 use crate::backend::{AckWait, LoginTarget, stop_in_background};
 use crate::pool::WorkerResources;
 
-/// Where and how to cancel.
+/// The address and key that a cancel request for one connection needs.
 #[derive(Clone, Debug)]
 pub struct CancelKey {
     pub address: ServerAddress,
@@ -22,10 +22,11 @@ pub struct CancelKey {
     pub(crate) secret: Box<[u8]>,
 }
 
-/// Ready when the server has got the request, or nobody tries any more.
+/// Completes when the server has processed the cancel request, or when the attempt is given up.
 pub type CancelRequest = oneshot::Receiver<()>;
 
-/// Sends a cancel request on a connection of its own, in the background, if `is_wanted` says so. The server answers with nothing but closing.
+/// Sends a cancel request in the background over a separate connection, unless `is_wanted` resolves
+/// to `false`. The server's only response is to close that connection.
 pub fn send_cancel(
     worker: &WorkerResources,
     key: CancelKey,
@@ -46,14 +47,15 @@ pub fn send_cancel(
             let mut request = Vec::with_capacity(16);
             startup::cancel_request(&mut request, key.pid, &key.secret);
             link.send_bytes(&request).await?;
-            // Until the server has closed, the signal may still be on its way.
+            // Until the server closes, its signal may not have reached the backend process yet.
             while !link.recv().await?.is_empty() {}
             Ok::<_, TlsError>(())
         },
     )
 }
 
-/// Asks, on a connection of its own, whether commits of this user, and that of the connection with `key`, wait for a synchronous standby.
+/// Asks over a separate connection whether commits of this user, and the commit of the connection
+/// with `key` in particular, are waiting for a synchronous standby.
 pub async fn ack_wait(
     worker: &WorkerResources,
     key: &CancelKey,

@@ -1,4 +1,4 @@
-//! What the pool must know of PostgreSQL.
+//! The pool's [`Dialect`] for PostgreSQL, and the classification of login errors.
 
 use std::io;
 
@@ -15,20 +15,22 @@ use crate::pool::{
     ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
 };
 
-/// PostgreSQL, for the pool.
+/// The pool's [`Dialect`] for PostgreSQL.
 #[derive(Debug)]
 pub struct Pgsql;
 
-/// What a login needs beside the pool key, and what an idle connection must suit.
+/// The data that a login needs besides the pool key, and the session's conditions for reusing an
+/// idle connection.
 #[derive(Clone, Debug, Default)]
 pub struct Login {
-    /// Password as stored, or what the client has revealed in place of a stored hash.
+    /// The stored password or, if only a hash is stored, the secret obtained from the client's
+    /// login.
     pub password: String,
-    /// How often what new sessions begin with had changed before it: older connections are not for it.
+    /// The session takes no connection that was opened before this value of `Dialer::new_defaults`.
     pub born: u64,
     /// The custom settings that the session may have used.
     pub names: SettingNames,
-    /// It takes connections that have seen others.
+    /// The session also accepts connections that have seen other custom settings than `names`.
     pub takes_any_names: bool,
 }
 
@@ -52,7 +54,7 @@ impl Dialect for Pgsql {
             startup: &parts.startup,
         };
         let mut backend = Box::new(connect(worker, server, credentials).await?);
-        // A physical walsender takes no SQL, and a logical one is no application's session.
+        // A physical walsender accepts no SQL, and a logical one is not an application's session.
         if parts
             .startup
             .iter()
@@ -85,7 +87,7 @@ impl Dialect for Pgsql {
     }
 
     fn into_parts(backend: Self::Backend) -> (Link, ConnectionState) {
-        // On a clean connection the rest is as on a new one.
+        // Only clean connections move, and their other fields equal those of a new connection.
         let PgBackend {
             link,
             state,
@@ -112,7 +114,8 @@ impl Dialect for Pgsql {
                 LastWord::InTransaction
             },
             cancelled: backend.tainted || !backend.is_spared(),
-            // The next client's connection is aligned with what functions may have changed when it is taken.
+            // Settings that functions may have changed are aligned when the next client takes the
+            // connection.
             leftovers: false,
             is_ones_own: false,
         }
@@ -171,14 +174,14 @@ fn server_error(fields: &ErrorFields) -> ServerError {
     }
 }
 
-/// Whose fault a refused login is, by SQLSTATE. A login trigger can raise any code, so the server's
-/// own troubles are listed, and all else is told to the client at once.
+/// Classifies a refused login by SQLSTATE. A login trigger can raise any code, so only the server's
+/// own problems are listed; all other errors go to the client at once.
 fn fault(code: &str) -> Fault {
     match (code, code.get(..2)) {
-        // It starts, recovers or stops.
+        // The server is starting, recovering or shutting down.
         (sqlstate::CANNOT_CONNECT_NOW, _) => Fault::Starting,
         (sqlstate::TOO_MANY_CONNECTIONS, _) => Fault::Full,
-        // The role's own time limit, a dropped database, a library that the role is to load.
+        // The role's own timeout, a dropped database, a missing library that the role preloads.
         ("57014" | "57P04" | "58P01", _) => Fault::Client,
         (_, None | Some("08" | "53" | "57" | "58" | "F0" | "XX")) => Fault::Server,
         _ => Fault::Client,

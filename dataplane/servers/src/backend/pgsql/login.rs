@@ -1,4 +1,4 @@
-//! Logging in to a server.
+//! Logging in to a PostgreSQL server: TLS, the start-up packet and authentication.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,31 +20,32 @@ use crate::backend::pgsql::settings::Settings;
 use crate::backend::start_tls;
 use crate::pool::WorkerResources;
 
-/// Most bytes that a server sends during a login.
+/// The most bytes that a server may send during a login.
 const LOGIN_CAP: usize = 65_536;
-/// Most parameters that a server may tell then; PostgreSQL 18 tells 16.
+/// The most parameters that a server may report during a login; PostgreSQL 18 reports 16.
 const MAX_PARAMETERS: usize = 256;
 
-/// As whom, where to, and with what.
+/// The account, database and start-up parameters of a login.
 #[derive(Clone, Copy, Debug)]
 pub struct Credentials<'a> {
     pub user: &'a str,
-    /// As stored, or the text of a key that a client has proved.
+    /// The stored password, or the text form of a key obtained from a client's login.
     pub password: &'a str,
     pub database: &'a str,
-    /// Parameters that RESET leads back to.
+    /// The start-up parameters. RESET returns to these values.
     pub startup: &'a [(String, String)],
 }
 
-/// A connection behind its login.
+/// A connection that has just logged in.
 pub struct LoggedIn {
     pub link: Link,
-    /// Bodies of its ParameterStatus messages.
+    /// The bodies of the login's ParameterStatus messages.
     pub(crate) parameters: Vec<Vec<u8>>,
     pub(crate) key: Option<CancelKey>,
 }
 
-/// Opens a connection and logs in. Bounded by the caller's deadline; dropping the future abandons the attempt.
+/// Opens a connection and logs in. The caller sets the deadline; dropping the future abandons the
+/// attempt.
 pub async fn log_in(
     target: LoginTarget<'_>,
     credentials: Credentials<'_>,
@@ -150,7 +151,7 @@ pub(crate) async fn connect(
 ) -> Result<PgBackend, BackendError> {
     let born = worker.dialer.new_defaults.load(Ordering::Relaxed);
     let setup = server.attributes.setup.clone();
-    // Of equal names the last counts, which is the client's.
+    // The server uses the last value of a repeated name, so the client's parameters win.
     let of_client = credentials
         .startup
         .iter()
@@ -204,7 +205,8 @@ fn is_local(peer: &Endpoint) -> bool {
     peer.ip().is_none_or(|ip| ip.is_loopback())
 }
 
-/// Asks for TLS as the server's row says. A Unix socket needs none, and PostgreSQL offers none there.
+/// Starts TLS if the server's row asks for it. A Unix socket needs none, and PostgreSQL offers none
+/// there.
 pub(super) async fn encrypt(
     link: &mut Link,
     address: &ServerAddress,
@@ -226,7 +228,8 @@ pub(super) async fn encrypt(
             "the server closed when it was asked for it",
         )
         .into()),
-        // An error message of a server that is too old or too busy: plain text that anyone could have put there is not shown.
+        // Probably an error from a server that is too old or too busy. The text is not shown,
+        // because anyone on the network could have sent it.
         _ => Err(TlsError::Setup(
             "the server answered neither yes nor no when it was asked for it".into(),
         )),

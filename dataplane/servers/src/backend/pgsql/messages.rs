@@ -1,5 +1,5 @@
-//! Whole messages of a server, one at a time: for logins, and for commands of our own on a connection that nobody else uses. Sessions relay answers
-//! instead.
+//! Reads a server's messages whole, one at a time, for logins and for internal commands on an
+//! otherwise idle connection. Sessions relay responses instead.
 
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
@@ -11,14 +11,14 @@ use crate::backend::pgsql::names::SettingNames;
 use crate::backend::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::backend::pgsql::settings::{Settings, encode};
 
-/// Most bytes that a server answers to a command of ours.
+/// The most bytes that a server may send in response to an internal command.
 const ANSWER_LIMIT: usize = 1 << 20;
 
-/// Reads what a server says.
+/// Reads whole messages from a server, up to a total size.
 pub struct MessageReader<'a> {
     pub link: &'a mut Link,
     buffer: Vec<u8>,
-    /// Bytes that the server may still send.
+    /// How many more bytes the server may send.
     limit: usize,
 }
 
@@ -31,7 +31,7 @@ impl<'a> MessageReader<'a> {
         }
     }
 
-    /// Tag and body of the next message.
+    /// The tag and body of the next message.
     pub async fn next(&mut self) -> Result<(u8, Vec<u8>), BackendError> {
         loop {
             if let Some(frame) = frame::decode(&self.buffer, self.limit)? {
@@ -49,7 +49,8 @@ impl<'a> MessageReader<'a> {
         }
     }
 
-    /// The answer to a Query, up to its ReadyForQuery, also behind an error unless the connection ends with it.
+    /// Reads a response up to its ReadyForQuery, and passes each message to `on_message`. Reading
+    /// continues after an error unless the error ends the connection.
     pub(crate) async fn answer(
         mut self,
         mut on_message: impl FnMut(u8, &[u8]) -> Result<(), WireError>,
@@ -73,12 +74,12 @@ impl<'a> MessageReader<'a> {
         }
     }
 
-    /// Whoever reads next reads what has come already.
+    /// Puts the buffered bytes back into the link for its next reader.
     pub fn unread(self) {
         self.link.unread(Chunk::from_vec(self.buffer));
     }
 
-    /// The dialogue is over: nothing may have come behind it.
+    /// Ends the exchange. Fails if the server has sent more than was read.
     pub(crate) fn end(self) -> Result<(), BackendError> {
         self.buffer
             .first()
@@ -90,7 +91,8 @@ impl PgBackend {
     /// Gives the connection the settings of a session.
     ///
     /// # Errors
-    /// The server refuses a value ([`BackendError::Server`]), or the connection must be closed.
+    /// [`BackendError::Server`] if the server rejects a value. After any other error the connection
+    /// must be closed.
     pub async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
         let steps = self.state.steps_to(want);
         if !steps.is_empty() {
@@ -102,7 +104,7 @@ impl PgBackend {
         Ok(())
     }
 
-    /// Defines those of the custom settings that the connection does not know, without a value.
+    /// Defines, without a value, each of these custom settings that the connection has not seen.
     pub async fn define(&mut self, names: &SettingNames) -> Result<(), BackendError> {
         let unknown = names.iter().filter(|name| !self.state.names.has(name));
         let steps: Vec<_> = unknown.map(|name| (name, None)).collect();
@@ -114,11 +116,11 @@ impl PgBackend {
         self.run(&request).await.map(drop)
     }
 
-    /// Ends what a client left behind: a transaction, then every state of the session. Older servers leave the role that the connection began with
-    /// behind DISCARD ALL ([`Settings::discarded`]).
+    /// Rolls back a client's open transaction and clears all session state. `RESET ROLE` is needed
+    /// because DISCARD ALL drops the login's role on older servers ([`Settings::discarded`]).
     ///
     /// # Errors
-    /// The connection must be closed.
+    /// After any error the connection must be closed.
     pub async fn reset(&mut self) -> Result<(), BackendError> {
         let rollback = if self.status == TransactionStatus::Idle {
             ""
@@ -135,8 +137,9 @@ impl PgBackend {
         is_restored.then_some(()).ok_or(BackendError::NotRestored)
     }
 
-    /// What the connection is like: the parameters that the server reports, and on servers that have
-    /// login triggers (17 and later), what those commonly set.
+    /// Returns a fingerprint of the connection's state: the reported parameters and, on servers
+    /// with login triggers (17 and later), the user and `search_path`, which such triggers often
+    /// set.
     pub(super) async fn read_state(&mut self) -> Result<Vec<u8>, BackendError> {
         const QUESTION: &[u8] = b"SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
     current_user, pg_catalog.current_setting('search_path')";
@@ -155,7 +158,8 @@ impl PgBackend {
         Ok(state)
     }
 
-    /// Runs `init_connect`, if it does more than set parameters. Then the client's start-up parameters are put back, because they win.
+    /// Runs `init_connect` if it does more than set parameters. Then restores the client's start-up
+    /// parameters, which take precedence.
     pub(super) async fn run_init_connect(&mut self) -> Result<(), BackendError> {
         let Some(sql) = self.state.init_connect() else {
             return Ok(());
@@ -166,19 +170,19 @@ impl PgBackend {
         self.run(&resets).await.map(drop)
     }
 
-    /// Runs a statement whose answer does not matter; an empty one asks whether the server is well.
+    /// Runs a statement and discards its rows. An empty statement serves as a ping.
     ///
     /// # Errors
-    /// The connection must be closed.
+    /// After any error the connection must be closed.
     pub(crate) async fn query(&mut self, sql: &str) -> Result<(), BackendError> {
         let mut request = Vec::with_capacity(sql.len() + 6);
         frontend::query(&mut request, sql.as_bytes());
         self.run(&request).await.map(drop)
     }
 
-    /// Sends what yields one ReadyForQuery, and waits for that. Returns the last row.
+    /// Sends a request that yields one ReadyForQuery and waits for it. Returns the last row.
     async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
-        // Who stops waiting leaves it behind: the connection is not clean then.
+        // The pending entry keeps the connection from being reused if the caller stops waiting.
         self.due.push(PendingResponse::own(
             Expects::OwnCommands,
             OnSuccess::Nothing,

@@ -1,4 +1,8 @@
 //! Connections to PostgreSQL servers.
+//!
+//! A [`PgBackend`] is one connection. [`pending`] lists the responses that it owes, [`settings`]
+//! and [`names`] track its parameters, [`prepared`] tracks its prepared statements, and
+//! [`messages`] runs the proxy's internal commands.
 
 mod cancel;
 mod dialect;
@@ -37,99 +41,100 @@ pub use login::{Credentials, nonce};
 /// The start-up parameter that asks for a replication connection.
 pub const REPLICATION: &str = "replication";
 
-/// PostgreSQL 18 reports 16 parameters; a server that invents names is not followed.
+/// The most reported parameters that are remembered. PostgreSQL 18 reports 16.
 const REPORT_LIMIT: usize = 64;
 
 /// Name and value of a ParameterStatus.
 type ReportedParameter = (Box<[u8]>, Box<[u8]>);
 
-/// One connection with everything that we know of its state.
+/// A server connection and its known state.
 pub struct PgBackend {
     pub link: Link,
     pub scanner: Scanner,
     pub status: TransactionStatus,
-    /// What it still owes.
+    /// The responses that the server still owes.
     pub due: PendingResponses,
-    /// A cancel request that is under way: it would hit whatever runs next.
+    /// A cancel request in flight, which could hit whatever runs next.
     pub cancel: Option<CancelRequest>,
-    /// Something is there that no reset ends: it must not go to another client.
+    /// The connection has state that no reset clears, and must not serve another client.
     pub tainted: bool,
     pub state: ConnectionState,
 }
 
-/// What is known of a connection on which nothing runs.
+/// The state of a connection that outlasts its statements and moves with it between workers.
 #[derive(Default)]
 pub struct ConnectionState {
     pub prepared: HeldStatements,
-    /// Settings that it was opened with: what RESET leads to.
+    /// The settings that the connection was opened with. RESET returns to these.
     pub opened: Settings,
-    /// That of the hostgroup for which it was opened.
+    /// The `init_connect` and ignored parameters of the hostgroup that the connection was opened
+    /// for.
     pub(crate) setup: Option<Arc<ConnectionSetup>>,
-    /// Settings that it has.
+    /// The connection's current settings.
     pub settings: Settings,
-    /// How often what new sessions begin with had changed before it was opened.
+    /// The value of `Dialer::new_defaults` when the connection was opened.
     pub(crate) born: u64,
-    /// The stamp of the session that was the last to use sequences on it; 0 = none has.
+    /// The stamp of the last session that used sequences on the connection; 0 if none has.
     pub sequences: u64,
-    /// Its role or database is read-only by default, though its server is not.
+    /// The role or database is read-only by default, although the server accepts writes.
     pub is_read_only_account: bool,
-    /// The custom settings that it may have seen.
+    /// The custom settings that the connection may have seen.
     pub names: SettingNames,
-    /// The session whose plans it has; 0 = none.
+    /// The session whose cached plans the connection holds; 0 if none, `u32::MAX` if several.
     pub planned_by: u32,
-    /// Settings that decide what literals mean have changed since its plans were discarded last.
+    /// Settings that affect literals have changed since the connection's plans were last discarded.
     pub has_other_literals: bool,
-    /// An event trigger has run at its login.
+    /// A login event trigger may have run on the connection.
     pub has_login_trigger: bool,
-    /// What it has said of itself behind its login, which a reset must bring back.
+    /// The fingerprint of the state after the login, which a reset must restore.
     at_login: Vec<u8>,
-    /// As reported last, in the order in which they first came.
+    /// The last value of each reported parameter, in the order of first appearance.
     report: Vec<ReportedParameter>,
-    /// To cancel what it runs; `None` for servers that tell no key.
+    /// The key for cancel requests; `None` if the server sent none.
     pub key: Option<CancelKey>,
-    /// Tells listeners whose notifications come from it.
+    /// Tells listening sessions which session sent a notification from this connection.
     pub notifier: Option<Notifier>,
 }
 
-/// Whether an error of this severity ends the connection it came on.
+/// Whether the server closes the connection after an error of this severity.
 pub fn ends_connection(severity: Severity) -> bool {
     matches!(severity, Severity::Fatal | Severity::Panic)
 }
 
-/// Why a connection cannot be used.
+/// Why a login or an internal command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackendError {
-    /// The server refused, in its own words.
+    /// The server sent an ErrorResponse.
     #[error("{}", .0.message)]
     Server(Box<ErrorFields>),
-    /// The socket.
+    /// The socket failed.
     #[error("{0}")]
     Io(#[from] std::io::Error),
-    /// A reset has not brought back the state of the login.
+    /// A reset did not restore the state of the login.
     #[error("a reset does not restore the state of its login")]
     NotRestored,
-    /// It closed.
+    /// The server closed the connection.
     #[error("server closed the connection unexpectedly")]
     Closed,
-    /// What it said is not PostgreSQL.
+    /// The server sent a malformed message.
     #[error("protocol error of the server: {0}")]
     Protocol(#[from] quorumsql_wire::pgsql::WireError),
-    /// A message that does not belong there.
+    /// The server sent a message that is not valid at this point.
     #[error("unexpected message \"{}\" from server", *.0 as char)]
     Unexpected(u8),
-    /// We cannot prove who we are.
+    /// The proxy could not authenticate.
     #[error("server login failed: {0}")]
     Auth(#[from] quorumsql_wire::pgsql::auth::ClientAuthError),
-    /// It would read the password, and is not the server that was there before.
+    /// The server asked for the password itself, and its certificate is not the known one.
     #[error("{0}")]
     UnknownServer(#[from] Box<UnknownServer>),
-    /// TLS was wanted and there is none.
+    /// TLS could not be established.
     #[error("TLS: {0}")]
     Tls(#[from] TlsError),
 }
 
 impl ConnectionState {
-    /// Notes a ParameterStatus.
+    /// Records a parameter that the server reported.
     pub fn note_parameter(&mut self, name: &[u8], value: &[u8]) {
         if let Some((_, known)) = self.report.iter_mut().find(|(known, _)| **known == *name) {
             *known = value.into();
@@ -138,14 +143,14 @@ impl ConnectionState {
         }
     }
 
-    /// The same by the body of its message.
+    /// Records the parameter in the body of a ParameterStatus.
     pub(crate) fn on_parameter_status(&mut self, body: &[u8]) {
         if let Ok((name, value)) = backend::decode_parameter_status(body) {
             self.note_parameter(name, value);
         }
     }
 
-    /// What it reported last of `name`.
+    /// The last value that the server reported for `name`.
     pub fn reported(&self, name: &str) -> Option<&str> {
         let (_, value) = self
             .report
@@ -159,14 +164,15 @@ impl ConnectionState {
         self.report.iter().map(|(name, value)| (&**name, &**value))
     }
 
-    /// The ParameterStatus messages of a welcome.
+    /// Appends a ParameterStatus for each reported parameter, as a server does after a login.
     pub fn welcome(&self, out: &mut Vec<u8>) {
         self.report
             .iter()
             .for_each(|(name, value)| backend::parameter_status(out, name, value));
     }
 
-    /// What gives it the settings of a session. Those that its hostgroup ignores go back to their first values.
+    /// The changes that give the connection the settings `want`. Parameters that its hostgroup
+    /// ignores are reset instead of set.
     pub fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
         let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
         want.align(&self.settings)
@@ -185,9 +191,9 @@ impl ConnectionState {
             .ok()
     }
 
-    /// Appends what takes these steps on this server.
+    /// Appends the messages that make these changes, in the form that the server's version needs.
     pub fn encode_steps(&self, out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
-        // The name is the last step.
+        // `application_name` is always the last step.
         if let [others @ .., (APPLICATION_NAME, Some(name))] = steps
             && name.contains('\\')
             && self.major_version() < Some(16)
@@ -206,7 +212,7 @@ impl ConnectionState {
             .filter(|sql| !sql.is_empty())
     }
 
-    /// DISCARD ALL has been done on it.
+    /// Records that DISCARD ALL has run on the connection.
     pub fn forget(&mut self) {
         self.prepared.clear();
         (self.sequences, self.planned_by) = (0, 0);
@@ -214,7 +220,7 @@ impl ConnectionState {
 }
 
 impl PgBackend {
-    /// A connection on which nothing runs.
+    /// An idle connection.
     pub(crate) fn new(link: Link, state: ConnectionState) -> Self {
         let (scanner, due, status) = (
             Scanner::default(),
@@ -232,7 +238,7 @@ impl PgBackend {
         }
     }
 
-    /// Whether no cancel request is under way.
+    /// Whether no cancel request is in flight.
     pub fn is_spared(&mut self) -> bool {
         if self
             .cancel
@@ -244,8 +250,10 @@ impl PgBackend {
         self.cancel.is_none()
     }
 
-    /// An idle connection said something: parameters and notices are noted. A notification means a LISTEN that we do not know of;
-    /// anything else, that the connection is ending: false.
+    /// Handles bytes that arrive on an idle connection: records parameters and skips notices.
+    ///
+    /// Returns `false` if the connection must be closed. A notification means an untracked LISTEN,
+    /// and any other message means that the server is closing.
     pub(crate) fn on_idle_bytes(&mut self, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
             match self.scanner.next(bytes) {
@@ -262,7 +270,7 @@ impl PgBackend {
                     size,
                     ..
                 }) => bytes = &bytes[size..],
-                // Half a message is as good as another: the connection can be done without.
+                // A partial message also closes the connection, which is easy to replace.
                 Ok(_) | Err(_) => return false,
             }
         }

@@ -1,22 +1,22 @@
-//! The names of custom settings, such as `app.tenant`, that a session or a connection has had.
+//! The names of custom settings, such as `app.tenant`, that a session or a connection has used.
 //!
-//! PostgreSQL never forgets one: where a new connection says 42704 or NULL, one that has seen the
-//! name says `''`, also behind DISCARD ALL. So a connection fits only clients that have used all of
-//! its names themselves.
+//! A PostgreSQL connection never forgets such a name. Where a new connection returns error 42704 or
+//! NULL, a connection that has seen the name returns `''`, even after DISCARD ALL. So a connection
+//! suits only clients that have used all of its names themselves.
 
 use quorumsql_wire::sql::SessionChange;
 
-/// Stands for names that no text tells, such as those that a function sets.
+/// A placeholder for names that no statement text shows, such as those that a function sets.
 pub const UNKNOWN_NAMES: &str = "";
-/// Names that are told apart.
+/// The most names in a set. Further names count as [`UNKNOWN_NAMES`].
 const LIMIT: usize = 256;
 
-/// Sorted.
+/// A sorted set of custom setting names.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
 pub struct SettingNames(Vec<Box<str>>);
 
 impl SettingNames {
-    /// Adds a name, unless it is one of the server's own settings.
+    /// Adds a name, unless it is a built-in setting (one without a dot).
     pub fn add(&mut self, name: &str) {
         let name = if self.0.len() < LIMIT || self.has(name) {
             name
@@ -30,7 +30,7 @@ impl SettingNames {
         }
     }
 
-    /// Adds those that these changes define. A RESET does, too.
+    /// Adds the names that these changes define. A RESET also defines its name.
     pub fn add_those_of(&mut self, changes: &[SessionChange]) {
         for change in changes {
             match change {

@@ -1,4 +1,5 @@
-//! Connections that are read-only because of their account, on a server that takes writes.
+//! Detects connections that are read-only because of their role or database, on a server that
+//! accepts writes.
 
 use quorumsql_wire::pgsql::backend::tag;
 use quorumsql_wire::pgsql::frontend;
@@ -6,16 +7,16 @@ use quorumsql_wire::pgsql::frontend;
 use super::messages::MessageReader;
 use super::{BackendError, PgBackend};
 
-/// Has a row if the default comes from `ALTER ROLE`, `ALTER DATABASE` or the session.
+/// Returns a row if the default comes from `ALTER ROLE`, `ALTER DATABASE` or the session.
 const QUESTION: &[u8] = b"SELECT 1 FROM pg_catalog.pg_settings \
     WHERE name OPERATOR(pg_catalog.=) 'default_transaction_read_only' AND source \
     OPERATOR(pg_catalog.=) ANY ('{global,database,user,database user,client,session}')";
-/// Longest answer.
+/// The most bytes of the response.
 const LIMIT: usize = 16 * 1024;
 
 impl PgBackend {
-    /// Finds out why a new connection to a primary is read-only, if it is. Only a server that is
-    /// read-only for all may be about to give up its role.
+    /// If a new connection to a primary is read-only, records whether its account is the reason.
+    /// Only a server that is read-only for everybody may be about to give up the writer's role.
     pub(super) async fn note_read_only_account(&mut self) -> Result<(), BackendError> {
         let is_on = |name| self.state.reported(name) == Some("on");
         if !is_on("default_transaction_read_only") || is_on("in_hot_standby") {

@@ -1,8 +1,9 @@
-//! Settings of sessions and of server connections.
+//! The settings of PostgreSQL sessions and server connections, and the steps that align the two.
 //!
-//! What a client gives at start-up, its server connections are opened with, and it is part of the pool key: so the server itself knows what RESET
-//! leads to. What the client sets later is aligned: before it uses a connection, that is given the difference between what it has and what the
-//! client wants. Equal parameters are kept once per worker, so that on the usual path two pointers are compared.
+//! A client's start-up parameters are part of the pool key, and its server connections are opened
+//! with them, so RESET on the server returns to the client's own values. Later changes are
+//! replayed: before a session uses a connection, the proxy sets whatever differs. Equal parameters
+//! are stored once per worker, so the usual check compares two pointers.
 
 use std::sync::Arc;
 
@@ -10,38 +11,40 @@ use quorumsql_config::intern::Interner;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{SessionChange, SettingValue};
 
-/// The parameter that tells clients of one application apart: they make it up of host and process, and it means nothing to a statement. So it is
-/// aligned, though it comes at start-up, and apart from all others.
+/// The only start-up parameter that is aligned instead of being part of the pool key. Clients often
+/// put their host and process into it, and it does not affect statements.
 pub const APPLICATION_NAME: &str = "application_name";
-/// The parameter of which a value may name one half (`ISO`, `DMY`), and leaves the other as it was.
+/// A value of this parameter may name only one half (`ISO` or `DMY`) and leave the other unchanged.
 pub const DATE_STYLE: &str = "datestyle";
-/// Parameters that one client may have; start-up packets are bounded by their length.
+/// The most parameters that a client may set. Start-up packets are bounded by their length instead.
 const LIMIT: usize = 256;
-/// The parameter that decides what may be set, and so is set last and reset first.
+/// The role decides which parameters may be set, so it is reset first and set last.
 const ROLE: &str = "role";
-/// The parameter that decides how the values behind it are read.
+/// The encoding decides how the server reads the values that follow, so it is set before them.
 const ENCODING: &str = "client_encoding";
 
-/// What a session wants, or a connection has.
+/// The settings that a session wants or that a server connection has.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Settings {
     parameters: Arc<Parameters>,
     application_name: Arc<str>,
 }
 
-/// Parameters by name: names in lower case, sorted, each once.
+/// Parameters with their values, sorted by name. Names are unique and in lower case.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Parameters(Vec<(String, String)>);
 
-/// A parameter and its new value; `None` = what the connection was opened with.
+/// A parameter and its new value. `None` resets it to the value that the connection was opened
+/// with.
 pub(crate) type ParameterChange<'s> = (&'s str, Option<&'s str>);
 
-/// A change that no other connection can be given: the session must keep its own.
+/// The error for a change that cannot be replayed on another connection. The session must stay
+/// pinned.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotFollowed;
 
 impl Settings {
-    /// Those of a start-up packet; of equal names the last one counts.
+    /// The settings of a start-up packet. The last value of a repeated name wins.
     pub fn from_startup(mut parameters: Vec<(String, String)>) -> Self {
         parameters.reverse();
         parameters.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -50,7 +53,7 @@ impl Settings {
         parameters.retain_mut(|(name, value)| {
             match name.as_str() {
                 APPLICATION_NAME => application_name = escaped_name(value).into(),
-                // Spelled in many ways, of which each would have its own connections.
+                // UTF-8 has many spellings, and each would get its own pool.
                 ENCODING if is_utf8(value) => "UTF8".clone_into(value),
                 _ => {}
             }
@@ -62,7 +65,7 @@ impl Settings {
         }
     }
 
-    /// Those with which a server connection was opened.
+    /// The settings of a server connection that was opened with these start-up parameters.
     pub(crate) fn opened_with(parameters: &[(String, String)]) -> Self {
         Self {
             parameters: Arc::new(Parameters(
@@ -76,12 +79,12 @@ impl Settings {
         }
     }
 
-    /// Those with which a server connection is opened.
+    /// The start-up parameters for a new server connection, without `application_name`.
     pub fn opening(&self) -> Vec<(String, String)> {
         self.parameters.0.clone()
     }
 
-    /// The same with the parameters that others have, too.
+    /// Interns the parameters in `known`, so that equal settings share one allocation.
     pub fn shared(self, known: &mut Interner<Parameters>) -> Self {
         Self {
             parameters: known.intern(Arc::unwrap_or_clone(self.parameters)),
@@ -89,7 +92,8 @@ impl Settings {
         }
     }
 
-    /// All that means something to the text of a statement: an application's own, which have a dot in their names, do not.
+    /// The parameters that can affect how a statement is parsed: all but custom settings, which
+    /// have a dot in their names.
     pub fn of_texts(&self) -> Arc<Parameters> {
         let is_own = |(name, _): &(String, String)| name.contains('.');
         if !self.parameters.0.iter().any(is_own) {
@@ -105,12 +109,12 @@ impl Settings {
         ))
     }
 
-    /// The names of its parameters.
+    /// The names of the parameters, without `application_name`.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.parameters.iter().map(|(name, _)| name)
     }
 
-    /// Whether the literals of a text mean what they do under `others`.
+    /// Whether literals mean the same under these settings as under `others`.
     #[inline]
     pub fn reads_literals_as(&self, others: &Arc<Parameters>) -> bool {
         let of_literals = |(name, _): &(&str, &str)| means_literals(name);
@@ -122,7 +126,7 @@ impl Settings {
                 .eq(others.iter().filter(of_literals))
     }
 
-    /// The value of `name`, if it is not the server's own.
+    /// The value of `name`; `None` if the server's default applies.
     pub fn get(&self, name: &str) -> Option<&str> {
         if name == APPLICATION_NAME {
             Some(&self.application_name)
@@ -131,7 +135,8 @@ impl Settings {
         }
     }
 
-    /// Why no client can start with these: what they make of the session is not told by its statements.
+    /// The reason to refuse these start-up parameters, if any. The refused ones change the session
+    /// in ways that its statements do not show.
     pub fn unsuitable(&self) -> Option<&'static str> {
         let off = |value: &str| {
             ["off", "false", "no", "0"]
@@ -159,10 +164,10 @@ impl Settings {
         None
     }
 
-    /// A statement of a session that began with `start` has changed them.
+    /// Applies a statement's change. `start` has the session's start-up settings, for RESET.
     ///
     /// # Errors
-    /// What it did cannot be followed.
+    /// The change cannot be replayed on another connection.
     pub fn apply(&mut self, change: &SessionChange, start: &Self) -> Result<(), NotFollowed> {
         match change {
             SessionChange::Set(name, SettingValue::Text(value)) if name == APPLICATION_NAME => {
@@ -200,7 +205,8 @@ impl Settings {
         }
     }
 
-    /// Whether a connection can be told of them: what we say is UTF-8, which is another text in another `client_encoding`.
+    /// Whether the settings can be sent to a connection. The proxy sends values in UTF-8, so under
+    /// another `client_encoding` only ASCII is safe.
     fn can_be_said(&self) -> bool {
         let is_ascii = || {
             self.application_name.is_ascii()
@@ -209,7 +215,8 @@ impl Settings {
         self.get(ENCODING).is_none_or(is_utf8) || is_ascii()
     }
 
-    /// What a connection has on which a session that wants these has just made `change`: RESET has led it back to what it was opened with.
+    /// The connection's settings after a session with these settings has run `change` on it. A
+    /// RESET clears the connection's `application_name`, because it was opened without one.
     pub fn behind(&self, change: &SessionChange) -> Self {
         let resets_name = matches!(change, SessionChange::ResetAll)
             || matches!(change, SessionChange::Reset(name) if name == APPLICATION_NAME);
@@ -220,7 +227,8 @@ impl Settings {
         }
     }
 
-    /// What a connection has that was opened for a session which began with these.
+    /// These settings without `application_name`, as a connection has them that was opened for
+    /// them.
     pub fn without_name(&self) -> Self {
         Self {
             application_name: Arc::default(),
@@ -228,15 +236,18 @@ impl Settings {
         }
     }
 
-    /// The same behind DISCARD ALL, which ends SESSION AUTHORIZATION. That leaves no role, whatever the session began with, on servers older than the
-    /// repair of CVE-2024-10978; on others it does no harm to set it once more.
+    /// The connection's settings after DISCARD ALL, given the session's start-up settings.
+    ///
+    /// DISCARD ALL resets SESSION AUTHORIZATION. On servers without the fix for CVE-2024-10978,
+    /// that also clears a role given at start-up. On other servers, setting the role again is
+    /// harmless.
     pub fn discarded(&self) -> Self {
         let mut discarded = self.without_name();
         let _has_room = Arc::make_mut(&mut discarded.parameters).set(ROLE, "none");
         discarded
     }
 
-    /// What turns a connection that has `have` into one that has `self`, in order; empty = nothing to do.
+    /// The changes, in order, that turn a connection's settings `have` into `self`.
     pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         let mut steps = if self.parameters == have.parameters {
             Vec::new()
@@ -251,7 +262,8 @@ impl Settings {
 }
 
 impl Parameters {
-    /// What turns a connection that has `have` into one that has `self`, in order. What only `have` has was set since the connection was opened.
+    /// The changes, in order, that turn a connection's parameters `have` into `self`. A parameter
+    /// that only `have` contains was set after the connection was opened, and is reset.
     pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         let is_reset = |name: &str, had: &str| {
             self.get(name)
@@ -277,7 +289,8 @@ impl Parameters {
         steps
     }
 
-    /// The same of those that decide what the literals of a text mean. Names are resolved anew under the `search_path` and role of each execution.
+    /// The changes from `have` to `self` of only the parameters that affect literals. The server
+    /// resolves names again under the `search_path` and role of each execution.
     pub fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         self.align(have)
             .into_iter()
@@ -297,7 +310,7 @@ impl Parameters {
         Ok(())
     }
 
-    /// Notes the value that `others` have, or that there is none.
+    /// Copies the value of `name` from `others`, or removes `name` if `others` lacks it.
     fn set_as(&mut self, name: &str, others: &Self) {
         match others.get(name) {
             Some(value) => drop(self.set(name, value)),
@@ -319,7 +332,8 @@ impl Parameters {
     }
 }
 
-/// Whether a parameter decides what the literals of a text mean; empty = it is not known which it is.
+/// Whether a parameter affects the meaning of literals. The empty name stands for an unknown
+/// parameter.
 pub fn means_literals(name: &str) -> bool {
     matches!(
         name,
@@ -335,7 +349,7 @@ pub fn means_literals(name: &str) -> bool {
     )
 }
 
-/// Whether a change may be of such a parameter.
+/// Whether `change` may set a parameter that affects the meaning of literals.
 pub fn changes_literals(change: &SessionChange) -> bool {
     match change {
         SessionChange::Set(name, _)
@@ -356,7 +370,8 @@ fn is_utf8(encoding: &str) -> bool {
     matches!(plain.as_str(), "utf8" | "unicode")
 }
 
-/// An `application_name` as PostgreSQL 16 and later clean it, which have it in no encoding.
+/// Escapes an `application_name` as PostgreSQL 16 and later do. The result is ASCII, and so the
+/// same in every encoding.
 fn escaped_name(name: &str) -> String {
     let clean = |byte: u8| match byte {
         b' '..=b'~' => char::from(byte).to_string(),
@@ -365,7 +380,8 @@ fn escaped_name(name: &str) -> String {
     name.bytes().map(clean).collect()
 }
 
-/// The same name as older servers clean it: with a question mark for each escaped byte.
+/// Converts an escaped name to the form of older servers, with a question mark for each escaped
+/// byte.
 pub(crate) fn name_before_16(escaped: &str) -> String {
     let mut pieces = escaped.split("\\x");
     let mut name = pieces.next().unwrap_or_default().to_owned();
@@ -381,12 +397,13 @@ pub(crate) fn name_before_16(escaped: &str) -> String {
     name
 }
 
-/// What takes a step, by its values.
+/// The statement that sets one parameter; its values are the name and the new value.
 pub const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
 
-/// Appends what takes a step by the statement of this name, which is [`SET`], in a portal of the same name.
+/// Appends the Bind and Execute for one change. `statement` names the prepared [`SET`] and also the
+/// portal.
 pub fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): ParameterChange<'_>) {
-    // No formats (2), two values (2), each with its length (4), no formats of results (2).
+    // No parameter formats (2), two values (2), each with its length (4), no result formats (2).
     let mut rest = vec![0, 0, 0, 2];
     for text in [Some(name), value] {
         let length = text.map_or(-1, |text| i32::try_from(text.len()).unwrap_or(i32::MAX));
@@ -398,8 +415,10 @@ pub fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): Parameter
     frontend::execute(out, statement, 0);
 }
 
-/// Appends what takes these steps, all or none: the values are parameters of one constant statement, so that none of them is ever read as SQL. Each
-/// is read in the encoding that the ones before it have set.
+/// Appends a batch that makes all of these changes or none.
+///
+/// The values are bound to one constant statement, so the server never parses them as SQL. It reads
+/// each value in the encoding that the earlier steps have set.
 pub(crate) fn encode(out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
     frontend::parse(out, b"", SET, b"");
     steps.iter().for_each(|step| encode_step(out, b"", *step));

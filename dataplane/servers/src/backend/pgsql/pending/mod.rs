@@ -1,10 +1,13 @@
-//! What a server owes, in order: the one place that knows what is outstanding on a connection.
+//! The queue of responses that a server owes: the only record of what is outstanding on a
+//! connection.
 //!
-//! One entry per message that was sent. What a message does to the session waits in its entry, and happens with its success: an entry that is
-//! skipped or fails takes it along, so that nothing is ever undone. Whatever does not fit the head of the queue is a protocol error; nothing is
-//! "resynchronised".
+//! Each message sent has one entry. The entry holds the message's effect on the session, which is
+//! applied only when the message succeeds. A failed or skipped entry is dropped with its effect, so
+//! nothing is ever undone. A server message that does not fit the head of the queue is a protocol
+//! error; there is no resynchronisation.
 //!
-//! A client's unit (a Query, or a batch up to its Sync) is sent when all before it is answered; commands of our own may stand before it.
+//! A client's unit (a Query, or a batch up to its Sync) is sent once the earlier units are
+//! answered. The proxy's internal commands may precede it in the queue.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -22,42 +25,44 @@ use super::prepared::PreparedStatement;
 use super::settings::{Settings, changes_literals};
 use crate::pins::pgsql::PinSet;
 
-/// Places for responses that an idle connection keeps.
+/// The queue capacity that an idle connection keeps.
 const ROOM: usize = 16;
-/// Responses behind which nothing more is sent: all of them are looked at for names.
+/// Nothing more is sent once this many responses are due, because looking up a statement's name
+/// scans the whole queue.
 const LIMIT: usize = 1000;
 
-/// The queue of one server connection.
+/// The outstanding responses of one server connection, oldest first.
 #[derive(Debug, Default)]
 pub struct PendingResponses {
     due: VecDeque<PendingResponse>,
-    /// Something was sent behind the last Sync: it is one transaction until the next, though all of it may be answered.
+    /// Messages were sent after the last Sync. The server stays in one transaction until the next
+    /// Sync, even if all of them are answered.
     awaits_sync: bool,
-    /// The server has only a part of the last message.
+    /// Only a part of the last message has been sent.
     is_cut: bool,
 }
 
-/// One response, or group of responses, that is due.
+/// The outstanding response to one message.
 #[derive(Debug)]
 pub struct PendingResponse {
     pub expects: Expects,
     pub audience: Audience,
     pub on_success: OnSuccess,
     pub timer: Option<StatementTimer>,
-    /// Milliseconds for which the statement of an Execute may run.
+    /// The time limit of an Execute's statement, in milliseconds.
     pub limit: Option<NonZeroU32>,
-    /// It ends the oldest execution of the session's trace.
+    /// This response ends the oldest execution in the session's trace.
     pub is_logged: bool,
-    /// What is kept of the answer, if its statement is to be copied.
+    /// The summary of the response, collected if the statement is mirrored.
     pub mirrored: Option<Box<Capture>>,
 }
 
-/// What a server sends in answer.
+/// The messages that make up a response, by the kind of request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expects {
-    /// Everything up to one ReadyForQuery; also of a FunctionCall.
+    /// Everything up to one ReadyForQuery, for a Query or a FunctionCall.
     Query,
-    /// The same of commands of our own, whatever they are.
+    /// Any messages up to one ReadyForQuery, for the proxy's internal commands.
     OwnCommands,
     /// ReadyForQuery.
     Sync,
@@ -65,63 +70,66 @@ pub enum Expects {
     Parse,
     /// BindComplete.
     Bind,
-    /// RowDescription or NoData, of a statement behind its ParameterDescription.
+    /// RowDescription or NoData. For a statement, a ParameterDescription comes first.
     Describe,
-    /// Rows and an end, or COPY.
+    /// Rows or COPY data, then CommandComplete, EmptyQueryResponse or PortalSuspended.
     Execute,
     /// CloseComplete.
     Close,
 }
 
-/// Who reads the answer.
+/// The recipient of a response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Audience {
     /// The client.
     Client,
-    /// We alone, unless it is an error within the client's batch.
+    /// Only the proxy, except that an error within the client's batch goes to the client.
     Proxy,
-    /// The client, who reads this in place of the server's error: it comes by design.
+    /// The proxy provokes a server error on purpose, and the client gets this error instead.
     ClientRefused(Box<ErrorFields>),
 }
 
-/// What becomes of session and connection when the answer is good.
+/// The effect of a message on the session and the connection, applied if the message succeeds.
 #[derive(Debug, Default)]
 pub enum OnSuccess {
     #[default]
     Nothing,
-    /// The client has a statement of this name, and the server by the name with this number; 0 = as its unnamed one.
+    /// The client has prepared `statement` as `name`. The server holds it under the name with
+    /// `number`, or as the unnamed statement if `number` is 0.
     Define {
         name: Box<[u8]>,
         statement: PreparedStatement,
         number: u64,
     },
-    /// The server holds the statement with this key by the name with this number.
+    /// The server holds the statement with `key` under the name with `number`.
     Hold { key: u64, number: u64 },
-    /// The server has described the client's statement of this name; `types` are those of its parameters, which come first.
+    /// The server has described the client's statement `name`. `types` keeps the parameter types,
+    /// which arrive before the row description.
     Describe { name: Box<[u8]>, types: Box<[u8]> },
-    /// The server has described the statement with this key again: whether its rows are those that the client knows.
+    /// The server has described the statement with `key` again. Its row shape must equal `rows`,
+    /// the shape that the client knows.
     Compare { key: u64, rows: u64 },
-    /// The client has no statement of this name any more.
+    /// The client's statement of this name is closed.
     Forget(Box<[u8]>),
-    /// A text has run that does more than read and write.
+    /// A statement has run that may change the session's state.
     Run(Box<TextEffects>),
     /// The connection has these settings.
     Align(Settings),
-    /// The server has the transaction of a deferred BEGIN.
+    /// The server has begun the transaction of a deferred BEGIN.
     Begin,
-    /// The rows are settings of the session.
+    /// The rows hold the current values of session settings.
     ReadSettings,
-    /// What pins the session is over if there are no rows.
+    /// If there are no rows, the state that pinned the session is gone.
     Unpin,
 }
 
-/// What a text leaves in its session.
+/// The effects of a statement on its session.
 #[derive(Debug)]
 pub struct TextEffects {
     pub text: Rc<KnownStatement>,
-    /// Its changes with the values of its Bind.
+    /// The statement's changes with the values of its Bind filled in.
     pub bound: Option<Vec<SessionChange>>,
-    /// These it leaves, too, if it fails.
+    /// The pins that the statement causes even if it fails.
     pub pins: PinSet,
 }
 
@@ -131,22 +139,22 @@ impl TextEffects {
     }
 }
 
-/// A statement that is being counted.
+/// The measurements of a running statement, for the statistics.
 #[derive(Debug)]
 pub struct StatementTimer {
     pub facts: Rc<KnownStatement>,
     pub workload: quorumsql_config::workload::Class,
-    /// Of [`quorumsql_io::ticker::micros`].
+    /// The start time, from [`quorumsql_io::ticker::micros`].
     pub started: u64,
     pub rows: RowCounts,
 }
 
-/// The server said something that was not due.
+/// The tag of a server message that fits no outstanding response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("unexpected message \"{}\" from server", self.0 as char)]
 pub struct Unexpected(pub u8);
 
-/// The client's unit, if not all of it is answered.
+/// The kind of client request that is not completely answered yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unfinished {
     /// A Query or FunctionCall.
@@ -164,7 +172,7 @@ impl Expects {
 }
 
 impl PendingResponse {
-    /// The client's message, which changes nothing.
+    /// The response to a client's message that has no effect on the session.
     pub fn new(expects: Expects) -> Self {
         Self {
             expects,
@@ -177,7 +185,7 @@ impl PendingResponse {
         }
     }
 
-    /// Of a message of our own.
+    /// The response to one of the proxy's internal messages.
     pub fn own(expects: Expects, on_success: OnSuccess) -> Self {
         Self {
             audience: Audience::Proxy,
@@ -186,7 +194,7 @@ impl PendingResponse {
         }
     }
 
-    /// Whether it is all that `message` is due for; an error = it is not due.
+    /// Whether `message` completes this response. Fails if `message` cannot be part of it.
     fn is_over(&self, message: u8) -> Result<bool, Unexpected> {
         let is_over = match (self.expects, message) {
             (Expects::OwnCommands, _) => message == tag::READY,
@@ -218,58 +226,59 @@ impl PendingResponse {
 }
 
 impl PendingResponses {
-    /// The first statement that is timed and has not ended.
+    /// The oldest timed statement that has not ended.
     pub fn running(&self) -> Option<&Rc<KnownStatement>> {
         self.due
             .iter()
             .find_map(|response| Some(&response.timer.as_ref()?.facts))
     }
 
-    /// The time limit of the first statement of a batch that has not ended.
+    /// The time limit of the oldest unfinished statement that has one.
     pub fn limit(&self) -> Option<Duration> {
         let millis = self.due.iter().find_map(|response| response.limit)?;
         Some(Duration::from_millis(millis.get().into()))
     }
 
-    /// Whether a deferred BEGIN is on its way.
+    /// Whether a deferred BEGIN is outstanding.
     pub fn is_beginning(&self) -> bool {
         (self.due.iter()).any(|due| matches!(due.on_success, OnSuccess::Begin))
     }
 
-    /// Gives room back that only a long pipeline needs.
+    /// Frees the capacity that only a long pipeline needs.
     pub(crate) fn shrink(&mut self) {
         if self.due.capacity() > ROOM {
             self.due.shrink_to(ROOM);
         }
     }
 
-    /// A message was sent.
+    /// Adds the response to a message that was sent.
     pub fn push(&mut self, response: PendingResponse) {
         self.awaits_sync = !response.expects.ends_unit();
         self.due.push_back(response);
     }
 
-    /// Of the last message a part is still to be sent, or none any more.
+    /// Records whether a part of the last message is still to be sent.
     pub fn set_cut(&mut self, is_cut: bool) {
         self.is_cut = is_cut;
     }
 
-    /// So much is due that nothing more is to be sent.
+    /// Whether so many responses are due that nothing more may be sent.
     pub fn is_full(&self) -> bool {
         self.due.len() >= LIMIT
     }
 
-    /// Nothing is due.
+    /// Whether no response is due.
     pub fn is_empty(&self) -> bool {
         self.due.is_empty()
     }
 
-    /// Nothing is due, and the server waits neither for a Sync nor for the rest of a message.
+    /// Whether no response is due, and the server waits for neither a Sync nor the rest of a
+    /// message.
     pub fn is_idle(&self) -> bool {
         self.due.is_empty() && !self.awaits_sync && !self.is_cut
     }
 
-    /// The server is in a batch.
+    /// Whether the server is in a batch whose Sync has not been sent.
     pub fn awaits_sync(&self) -> bool {
         self.awaits_sync
     }
@@ -286,7 +295,7 @@ impl PendingResponses {
             .is_some_and(|head| head.audience == Audience::Proxy)
     }
 
-    /// Rows may come next, and the client reads them.
+    /// Whether rows for the client may come next.
     pub fn relays_rows(&self) -> bool {
         self.head().is_some_and(|head| {
             matches!(
@@ -296,15 +305,16 @@ impl PendingResponses {
         })
     }
 
-    /// The same, to note what it has told so far.
+    /// The response that comes next, for recording its progress.
     pub fn head_mut(&mut self) -> Option<&mut PendingResponse> {
         self.due.front_mut()
     }
 
-    /// The server has sent this message: the response that is complete with it.
+    /// Matches a server message to the head of the queue. Removes and returns the response if the
+    /// message completes it.
     ///
     /// # Errors
-    /// It was not due.
+    /// The message does not fit the head of the queue.
     pub fn take(&mut self, message: u8) -> Result<Option<PendingResponse>, Unexpected> {
         let is_over = self
             .due
@@ -314,8 +324,10 @@ impl PendingResponses {
         Ok(if is_over { self.due.pop_front() } else { None })
     }
 
-    /// The server has sent an error: the response that has failed. In a batch nothing up to its Sync is answered, nor happens; of a whole unit
-    /// the ReadyForQuery is still to come.
+    /// Handles an ErrorResponse, and returns the response that failed.
+    ///
+    /// In a batch the server skips all messages up to the Sync, so their entries are dropped. An
+    /// entry that ends with ReadyForQuery stays queued without its effect.
     pub fn fail(&mut self) -> Option<PendingResponse> {
         let head = self.due.front_mut()?;
         if head.expects.ends_unit() {
@@ -333,27 +345,29 @@ impl PendingResponses {
             .iter()
             .position(|due| due.expects == Expects::Sync)
             .unwrap_or(self.due.len());
-        // What fails at its Bind is a statement that has run.
+        // A statement that fails at its Bind counts as executed.
         let timer = self.due.drain(..skipped).find_map(|due| due.timer);
         failed.timer = failed.timer.or(timer);
-        // A Query behind the error was thrown away, too.
+        // The server also discards a Query that follows the error, and still waits for a Sync.
         self.awaits_sync |= self.due.is_empty();
         Some(failed)
     }
 
-    /// Whether the client has ended the batch that has failed.
+    /// Whether the client has sent the Sync of the batch that failed.
     pub fn has_client_sync(&self) -> bool {
         self.due
             .front()
             .is_some_and(|next| next.audience == Audience::Client)
     }
 
-    /// What was sent last, the latest first.
+    /// The outstanding responses, newest first.
     fn latest(&self) -> impl Iterator<Item = &PendingResponse> {
         self.due.iter().rev()
     }
 
-    /// What the client will mean by the name of a statement when all is answered. Outer `None`: what is due is not about it.
+    /// The statement that the client's `name` will refer to once everything is answered;
+    /// `Some(None)` if it will be closed. `None` means that no outstanding message affects the
+    /// name.
     pub fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
@@ -367,12 +381,12 @@ impl PendingResponses {
             {
                 Some(None)
             }
-            // A Query ends the unnamed one.
+            // A Query destroys the unnamed statement.
             _ => (name.is_empty() && due.expects == Expects::Query).then_some(None),
         })
     }
 
-    /// The number of the name by which the server will hold the statement with this key.
+    /// The number in the server-side name of the statement with `key`, if its Parse is outstanding.
     pub fn number_of(&self, key: u64) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
@@ -383,7 +397,8 @@ impl PendingResponses {
         })
     }
 
-    /// The statement that the server will hold as its unnamed one, by its id. `None` = what is due is not about it.
+    /// The id of the server's unnamed statement once everything is answered; 0 if there will be
+    /// none. `None` means that no outstanding message affects it.
     pub fn unnamed(&self) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
             OnSuccess::Define {
@@ -395,7 +410,8 @@ impl PendingResponses {
         })
     }
 
-    /// Whether the message at the front of the client waits for a description of ours.
+    /// Whether the client's next message waits for the proxy's own Describe
+    /// ([`OnSuccess::Compare`]).
     pub fn is_comparing(&self) -> bool {
         matches!(
             self.due.back(),
@@ -406,20 +422,20 @@ impl PendingResponses {
         )
     }
 
-    /// Whether a statement is under way that does more than read and write.
+    /// Whether an outstanding statement may change the session's state.
     pub fn may_change_session(&self) -> bool {
         self.due
             .iter()
             .any(|due| matches!(due.on_success, OnSuccess::Run(_)))
     }
 
-    /// Whether a statement is under way that may change what literals mean.
+    /// Whether an outstanding statement may change a setting that affects literals.
     #[inline]
     pub fn may_change_literals(&self) -> bool {
         self.due.iter().any(|due| matches!(&due.on_success, OnSuccess::Run(effects) if effects.changes().iter().any(changes_literals)))
     }
 
-    /// What the client waits for.
+    /// The client request that is not completely answered, if any.
     pub fn unfinished(&self) -> Option<Unfinished> {
         match self.due.back() {
             _ if self.awaits_sync => Some(Unfinished::OpenBatch),
@@ -441,7 +457,7 @@ impl PendingResponses {
     }
 }
 
-/// Whether a change takes away a statement of this name.
+/// Whether `change` deallocates the statement `name`.
 fn forgets(change: &SessionChange, name: &[u8]) -> bool {
     match change {
         SessionChange::DeallocateAll => !name.is_empty(),

@@ -13,7 +13,8 @@ fn parse(name: &str, number: u64) -> PendingResponse {
     }
 }
 
-/// Feeds tags: `.` = more is due of the same, `+` = it is over, `!` = unexpected; an error ends what it ends. And how many are left.
+/// Queues `due` and feeds it the server's `tags`. Returns a symbol for each tag (`.` = the response
+/// continues, `+` = it is complete, `!` = unexpected), and the number of responses left.
 fn run(due: &[Expects], tags: &[u8]) -> (String, usize) {
     let mut pending = PendingResponses::default();
     due.iter()
@@ -104,7 +105,7 @@ fn what_fails_has_not_happened() {
         Some(Expects::Sync)
     );
     assert!(pending.is_idle());
-    // Of a Query, the end is still to come.
+    // After a Query fails, its ReadyForQuery is still due.
     pending.push(PendingResponse {
         on_success: OnSuccess::Unpin,
         ..PendingResponse::new(Expects::Query)
@@ -190,7 +191,7 @@ fn a_unit_that_is_not_finished() {
     }
 }
 
-/// Whatever is sent and whatever comes, in any order: no panic, and a queue that is empty owes nothing.
+/// No sequence of requests and server messages causes a panic or an inconsistent queue.
 #[test]
 fn any_order_of_messages_is_survived() {
     const TAGS: &[u8] = b"TDCINEZ123ntsGHWdcVSA?";
@@ -222,7 +223,7 @@ fn any_order_of_messages_is_survived() {
         });
 }
 
-/// The text of a statement costs its clients nothing that do not use it.
+/// An entry stays small, so that rarely used effects cost other messages nothing.
 #[test]
 fn entries_are_small() {
     assert!(

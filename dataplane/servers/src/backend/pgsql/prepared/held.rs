@@ -1,40 +1,42 @@
-//! What one server connection has prepared.
+//! The statements prepared on one server connection.
 
 use quorumsql_config::intern::HashedMap;
 
-/// Statements that a connection holds when a unit begins; if there are more, all are parsed anew when they are needed.
+/// The most statements that a connection holds when a client's unit begins. Beyond that, all are
+/// closed and parsed again on demand.
 const LIMIT: usize = 200;
-/// Statements that nobody uses any more are closed when there are so many of them.
+/// Retired statements are closed together once there are more than this many.
 const FEW: usize = 50;
 
-/// The statements of a connection.
+/// The statements prepared on a connection. Each is known by the number in its server-side name.
 #[derive(Debug, Default)]
 pub struct HeldStatements {
-    /// The numbers of their names there, by [`super::PreparedStatement::key`].
+    /// The numbers by [`super::PreparedStatement::key`].
     held: HashedMap<u64>,
-    /// Numbers of those that nobody uses any more.
+    /// The numbers of retired statements that are not closed yet.
     replaced: Vec<u64>,
-    /// Id of the unnamed statement; 0 = none that we know.
+    /// The id of the unnamed statement; 0 if none is known.
     pub unnamed: u64,
 }
 
 impl HeldStatements {
-    /// The number of a statement that it holds.
+    /// The number of the statement with `key`, if the connection holds it.
     pub fn find(&self, key: u64) -> Option<u64> {
         self.held.get(&key).copied()
     }
 
-    /// The keys of all that it holds.
+    /// The keys of all held statements.
     pub fn keys(&self) -> impl Iterator<Item = u64> {
         self.held.keys().copied()
     }
 
-    /// It holds the statement by the name with this number.
+    /// Records a prepared statement, and retires an earlier one with the same key.
     pub fn add(&mut self, key: u64, number: u64) {
         self.replaced.extend(self.held.insert(key, number));
     }
 
-    /// The statement that was added by the key `own` means the same as that of the key `shared`, of which it is the latest.
+    /// Moves the statement with the key `own` to the key `shared`, after the two proved equal. An
+    /// earlier statement with `shared` is retired.
     pub fn settle(&mut self, own: u64, shared: u64) {
         if own != shared
             && let Some(number) = self.held.remove(&own)
@@ -43,19 +45,19 @@ impl HeldStatements {
         }
     }
 
-    /// The statement is not to be used again.
+    /// Stops using a statement; [`Self::take_old`] returns it later for closing.
     pub fn retire(&mut self, key: u64) {
         self.replaced.extend(self.held.remove(&key));
     }
 
-    /// Retires the copies that were parsed under other settings than the connection has. Without
-    /// their plans they would mean something else.
+    /// Retires the private copies, which were parsed under other settings than the connection has.
+    /// Once their plans are discarded, the server would read them differently.
     pub fn retire_private(&mut self) {
         let private = self.held.extract_if(|key, _| key.leading_zeros() == 0);
         self.replaced.extend(private.map(|(_, number)| number));
     }
 
-    /// By which key it holds the statement with this number.
+    /// The key of the statement with `number`.
     pub fn key_of(&self, number: u64) -> Option<u64> {
         self.held
             .iter()
@@ -63,13 +65,13 @@ impl HeldStatements {
             .map(|(key, _)| *key)
     }
 
-    /// Everything is gone (DISCARD ALL, DEALLOCATE ALL).
+    /// Forgets all statements, after DISCARD ALL or DEALLOCATE ALL.
     pub fn clear(&mut self) {
         self.held.clear();
         self.replaced.clear();
     }
 
-    /// The numbers of the statements that are to be closed now.
+    /// Removes and returns the numbers of the statements to close now.
     pub fn take_old(&mut self) -> Vec<u64> {
         if self.held.len() > LIMIT {
             self.replaced

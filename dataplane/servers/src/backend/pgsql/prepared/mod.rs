@@ -1,8 +1,11 @@
-//! Prepared statements.
+//! PostgreSQL prepared statements, shared among clients on server connections.
 //!
-//! A [`StatementText`] is what the lexer said of what a client wrote, a [`PreparedStatement`] what one client has prepared, and its [`ParsedStatement`]
-//! what a server made of that: which types its parameters have and which rows it yields. Clients whose statements mean the same share them on server
-//! connections. [`registry`] finds what is equal, [`held`] knows what one connection holds, by which [`name`].
+//! A [`StatementText`] is a client's SQL with the lexer's findings. A [`PreparedStatement`] is one
+//! client's statement. Its [`ParsedStatement`] is the server's description: parameter types and row
+//! shape. Clients share a server-side statement only if all of these agree.
+//!
+//! A worker's [`Registry`] finds equal statements. `HeldStatements` lists the statements on one
+//! connection, where each has a [`ServerName`].
 
 mod held;
 mod name;
@@ -23,44 +26,47 @@ pub(crate) use held::HeldStatements;
 pub use name::{ServerName, is_ours, renamed};
 pub use registry::Registry;
 
-/// Ids are unique in the process, because a connection may go to another worker with its statements.
+/// Ids are unique in the process, because a connection may go to another worker with its
+/// statements.
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
-/// An id that nothing has.
+/// Returns a new id, never 0.
 pub fn next_id() -> u64 {
     NEXT_ID.fetch_add(1, Ordering::Relaxed)
 }
 
-/// A text with the parameter types that its client gave, and what the lexer said of it.
+/// A statement's SQL, the parameter types that its client gave, and the lexer's findings.
 #[derive(Debug, Default)]
 pub struct StatementText {
     pub id: u64,
     pub sql: Box<[u8]>,
-    /// Oids as in Parse.
+    /// The parameter type OIDs, encoded as in Parse.
     pub types: Box<[u8]>,
-    /// `client_encoding` of its text, if the client has named one and that matters.
+    /// The `client_encoding` of the text, if the client has set one and it matters for this text.
     pub encoding: Option<Box<str>>,
-    /// What its text scanned to, and what came of its last execution.
+    /// The lexer's findings, and the outcome of the last execution.
     pub scanned: Rc<KnownStatement>,
 }
 
 impl StatementText {
-    /// The text of its client, if rules have rewritten that.
+    /// The client's original text, if rules have rewritten it.
     pub fn written(&self) -> Option<&[u8]> {
         self.scanned.written.as_ref().map(|written| &*written.sql)
     }
 
-    /// The bytes of both texts.
+    /// The combined length of the sent and the original text.
     pub fn bytes(&self) -> usize {
         self.sql.len() + self.scanned.written_len()
     }
 
-    /// Whether it means the same to every server at any time: it names nothing, has no parameters and yields no rows.
+    /// Whether the statement means the same on every server at any time. Transaction control does:
+    /// it names no object, has no parameters and returns no rows.
     pub fn says_all(&self) -> bool {
         matches!(self.scanned.class, StatementClass::Transaction(_))
     }
 
-    /// Whether what it means may depend on when it is parsed: a server reads 'now' and its like as a constant then.
+    /// Whether the meaning may depend on the time of parsing: a server turns literals such as
+    /// `'now'` into constants when it parses them.
     fn may_name_a_moment(&self) -> bool {
         const MOMENTS: [&[u8]; 4] = [b"now", b"today", b"tomorrow", b"yesterday"];
         let is_call = |rest: &[u8]| rest.trim_ascii_start().starts_with(b"(");
@@ -79,19 +85,21 @@ impl StatementText {
     }
 }
 
-/// What a server has made of a text. Statements are shared only if all of it is equal.
+/// A server's description of a text. Clients share a statement only if the descriptions are equal.
 #[derive(Debug, Default)]
 pub struct ParsedStatement {
-    /// By which connections know that they hold it.
+    /// The key under which connections hold the statement.
     pub id: u64,
     pub text: Rc<StatementText>,
-    /// Under which it was parsed: literals and names take their meaning from them.
+    /// The settings under which the text was parsed, which give its literals and names their
+    /// meaning.
     pub settings: Arc<Parameters>,
-    /// Oids of its parameters.
+    /// The parameter type OIDs.
     pub types: Box<[u8]>,
-    /// [`shape`] of its rows.
+    /// The [`shape`] of the result rows.
     pub rows: u64,
-    /// The connection was in a state that no other client can have been in.
+    /// The text was parsed under state of its session alone, such as `SET LOCAL`, and is never
+    /// shared.
     pub is_private: bool,
 }
 
@@ -100,12 +108,12 @@ pub struct ParsedStatement {
 pub struct PreparedStatement {
     id: u64,
     pub text: Rc<StatementText>,
-    /// `None` until a server has said it.
+    /// The server's description; `None` until it arrives.
     pub parsed: Option<Rc<ParsedStatement>>,
 }
 
 impl PreparedStatement {
-    /// One that a server is to parse.
+    /// A statement that no server has described yet.
     pub fn new(text: Rc<StatementText>) -> Self {
         Self {
             id: next_id(),
@@ -114,30 +122,33 @@ impl PreparedStatement {
         }
     }
 
-    /// By which a connection knows that it holds the statement.
+    /// The key under which connections hold the statement: shared once it is described, else
+    /// [`Self::id`].
     pub fn key(&self) -> u64 {
         self.parsed.as_ref().map_or(self.id, |parsed| parsed.id)
     }
 
-    /// The same for a copy that no other client gets.
+    /// The key of a copy that no other client uses.
     pub fn private_key(&self) -> u64 {
         !self.id
     }
 
-    /// The same before it was known what it means.
+    /// The statement's own id, which is its key until a server has described it.
     pub fn id(&self) -> u64 {
         self.id
     }
 }
 
-/// A client's prepared statements by its names for them; the unnamed one has the empty name. Most clients have few: comparing is cheaper than hashing.
+/// A client's prepared statements by name; the unnamed statement has the empty name. Most clients
+/// have few, so comparing is cheaper than hashing.
 pub type Names = BTreeMap<Box<[u8]>, PreparedStatement>;
 
-/// What a RowDescription (or the empty NoData) says that a plan may not change, in one number: names, types and type modifiers of the columns.
+/// Hashes the parts of a RowDescription that must not change when a statement is planned again:
+/// column names, types and type modifiers. NoData has an empty `description`.
 pub fn shape(description: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
     let mut rest = description.get(2..).unwrap_or_default();
-    // Behind the name: table (4), column (2), type (4), its length (2), modifier (4), format (2).
+    // After the name: table (4), column (2), type (4), type length (2), modifier (4), format (2).
     while let Some(end) = rest.iter().position(|byte| *byte == 0)
         && let Some(field) = rest.get(end + 1..end + 19)
     {

@@ -1,10 +1,12 @@
-//! Names of statements on servers: no client's name ever gets there, so nothing clashes.
+//! Server-side names of prepared statements. A client's names never reach a server, so clients
+//! cannot clash.
 
 use std::ops::Deref;
 
 use quorumsql_wire::sql::RESERVED_PREFIX as PREFIX;
 
-/// The name of a statement on a server: [`PREFIX`] and a number in hexadecimal digits. Each Parse has a number of its own.
+/// A statement's name on a server: [`PREFIX`] and a hexadecimal number. Each Parse gets a new
+/// number.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServerName {
     text: [u8; PREFIX.len() + 16],
@@ -12,7 +14,7 @@ pub struct ServerName {
 }
 
 impl ServerName {
-    /// The name of no statement.
+    /// A name that no statement ever has.
     pub const NONE: &[u8] = b"__qsql_0";
 
     /// The name with this number.
@@ -39,13 +41,14 @@ impl Deref for ServerName {
     }
 }
 
-/// Whether a name could be one of ours: a client never reaches a statement by it, for it may be another's.
+/// Whether `name` has the proxy's prefix. A client must not reach a statement by such a name,
+/// because the statement may be another client's.
 pub fn is_ours(name: &[u8]) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// An ErrorResponse that names a statement as the server knows it, with the client's name, which `name_of` knows by the number; `None` = it names
-/// none.
+/// Replaces the server-side statement name in an ErrorResponse with the client's name, which
+/// `name_of` finds by number. Returns `None` if the message names no known statement.
 pub fn renamed<'n>(
     message: &[u8],
     name_of: impl FnOnce(u64) -> Option<&'n [u8]>,

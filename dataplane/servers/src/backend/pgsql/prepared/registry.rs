@@ -1,4 +1,5 @@
-//! What the clients of one worker share: texts that the lexer has read, and what servers have made of them.
+//! Interns the statement texts and server descriptions of one worker, so that its clients share
+//! them.
 
 use std::rc::Rc;
 
@@ -7,14 +8,14 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{ParsedStatement, PreparedStatement, StatementText, next_id, shape};
 
-/// Texts that a worker keeps though no client refers to them, and as many of what servers made of them.
+/// The capacity for texts, and again for descriptions. Unused entries stay until it is reached.
 const LIMIT: usize = 10_000;
 /// Texts up to this length are shared among clients.
 const SHARED_TEXT: usize = 64 * 1024;
-/// A text that is longer takes the places of several.
+/// A text counts as one more entry for each multiple of this many bytes.
 const PLACE: usize = 8 * 1024;
 
-/// The texts of one worker, and what servers made of them.
+/// The interned statement texts and server descriptions of one worker.
 #[derive(Debug, Default)]
 pub struct Registry {
     texts: Shared<StatementText>,
@@ -22,8 +23,8 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// The text that reads so, in this encoding, with these types; `make` describes it if it is new.
-    /// `written` is the client's text, if rules have rewritten it.
+    /// Returns the interned text with this SQL, encoding and parameter types; `make` builds it if
+    /// it is new. `written` is the client's original text, if rules have rewritten it.
     pub fn text(
         &mut self,
         (sql, encoding): (&[u8], Option<&str>),
@@ -53,7 +54,8 @@ impl Registry {
         made
     }
 
-    /// What a server has made of a statement, as all have it who got the same.
+    /// Interns a server's description, so that clients with equal descriptions get the same key.
+    /// Private, very long and time-dependent statements are not shared.
     pub fn settle(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
         let is_private = parsed.is_private
             || parsed.text.sql.len() > SHARED_TEXT
@@ -65,7 +67,7 @@ impl Registry {
         }
     }
 
-    /// A statement of which no server needs to say what it means.
+    /// Makes a statement that needs no description from a server (see [`StatementText::says_all`]).
     pub fn plain(&mut self, text: Rc<StatementText>) -> PreparedStatement {
         let types = text.types.clone();
         let parsed = ParsedStatement {
@@ -81,7 +83,7 @@ impl Registry {
         }
     }
 
-    /// The one that equals this; itself if there is none yet.
+    /// Returns the interned description that equals `parsed`, or interns `parsed`.
     fn shared(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
         let hash = hash(&parsed.text.sql, &parsed.types, parsed.rows);
         if let Some(known) = self.parsed.find(hash, |known| known.equals(&parsed)) {
@@ -106,7 +108,7 @@ impl ParsedStatement {
     }
 }
 
-/// Equal things, each once, by their hashes.
+/// A bounded set of interned values, by hash.
 #[derive(Debug)]
 struct Shared<T> {
     by_hash: HashedMap<Vec<Rc<T>>>,
@@ -135,7 +137,7 @@ impl<T> Shared<T> {
         self.count >= LIMIT
     }
 
-    /// Adds one that takes so many places, unless all are taken by what is in use.
+    /// Adds a value that counts as `places` entries, unless the set is full.
     fn add(&mut self, hash: u64, made: &Rc<T>, places: usize) {
         if !self.is_full() {
             self.by_hash.entry(hash).or_default().push(Rc::clone(made));
@@ -189,7 +191,8 @@ mod tests {
         registry.text((sql.as_bytes(), encoding), None, types, make)
     }
 
-    /// By which connections know a statement that was parsed under these settings, and turned out to have these types and rows.
+    /// The key of a statement that was parsed in time zone `zone` and described with these types
+    /// and rows.
     fn key(
         registry: &mut Registry,
         sql: &str,
