@@ -1,5 +1,7 @@
-//! Addresses of servers' host names (`*-monitor_local_dns_cache_*`). Clients' connections and the monitor's share them, so that the
-//! machine that is probed is the one that gets the statements.
+//! The DNS cache for server host names (`*-monitor_local_dns_cache_*`).
+//!
+//! The pools and the monitor share the cache, so that the monitor probes the same machine that gets
+//! the statements.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,14 +14,16 @@ use parking_lot::Mutex;
 use quorumsql_config::{ServerAddress, Variables};
 use quorumsql_io::{ChunkPool, Link, connect};
 
-/// A name at whose addresses nobody answers is looked up this often: the server may have moved.
-const RETRY: Duration = Duration::from_secs(1);
+/// Lookup interval for a name whose addresses accept no connection: the server may have moved.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Without the cache every connection looks its name up, and the answers may rotate. An address has
-/// left the name when no answer has had it for this long.
-const ABSENCE: Duration = Duration::from_secs(10);
+/// With the cache disabled, an address counts as removed from its name only after it has been
+/// missing from all answers for this long. Every connection then does its own lookup, and DNS
+/// answers may rotate.
+const REMOVAL_DELAY: Duration = Duration::from_secs(10);
 
-/// Tells the connections to one address of a name when the name no longer has that address.
+/// A flag shared by the connections to one IP address. It is set when the server's host name no
+/// longer resolves to that address.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AddressWatch(Arc<AtomicBool>);
 
@@ -33,19 +37,19 @@ impl AddressWatch {
     }
 }
 
-/// The names of one protocol's servers.
+/// The DNS cache for the servers of one protocol.
 #[derive(Default)]
 pub struct NameCache(Mutex<Names>);
 
 #[derive(Default)]
 struct Names {
-    /// Between two lookups of a name.
+    /// Interval between two lookups of a name.
     refresh: Duration,
-    /// For how long addresses are used while lookups fail; zero = there is no cache.
+    /// How long cached addresses stay in use while lookups fail. Zero disables the cache.
     ttl: Duration,
     keepalive: connect::Keepalive,
     entries: HashMap<ServerAddress, CachedName>,
-    /// The addresses that have connections, each with the time of the last answer that had it.
+    /// The addresses that have connections, each with the time of the last answer that listed it.
     watched: HashMap<ServerAddress, HashMap<IpAddr, (AddressWatch, Instant)>>,
 }
 
@@ -61,12 +65,12 @@ struct CachedName {
     resolved: Instant,
     /// When the last lookup began.
     asked: Instant,
-    /// No attempt to connect has succeeded since the last one began.
+    /// The latest connection attempt has failed or is still running.
     in_doubt: bool,
 }
 
 impl NameCache {
-    /// Takes over the variables, and forgets what has expired.
+    /// Applies the DNS and keepalive variables, and drops expired entries.
     pub fn configure(&self, variables: &Variables) {
         let mut names = self.0.lock();
         let ttl = if variables.dns_refresh_interval.is_zero() {
@@ -101,14 +105,15 @@ impl NameCache {
                 connect::addresses(&server.host, server.port),
             )
             .await?;
-        // Set beforehand, as an attempt that times out is dropped.
-        self.doubt(server, true);
+        // Set before the attempt, because a timeout drops this future.
+        self.set_in_doubt(server, true);
         let link = connect::connect_to(&addresses, keepalive, chunks).await?;
-        self.doubt(server, false);
+        self.set_in_doubt(server, false);
         Ok(link)
     }
 
-    /// One caller waits for a lookup that is due; the others go on with the old addresses meanwhile.
+    /// Returns the cached addresses, or runs `lookup` if they are due for a refresh. Only one
+    /// caller waits for a refresh; the others keep using the old addresses.
     async fn addresses(
         &self,
         server: &ServerAddress,
@@ -128,7 +133,7 @@ impl NameCache {
             {
                 Some(entry)
                     if now - entry.asked < *refresh
-                        && (!entry.in_doubt || now - entry.asked < RETRY) =>
+                        && (!entry.in_doubt || now - entry.asked < RETRY_INTERVAL) =>
                 {
                     return Ok(entry.addresses.clone());
                 }
@@ -139,18 +144,21 @@ impl NameCache {
                 None => None,
             }
         };
-        let keep = |found: &Vec<SocketAddr>| self.keep(server, found, now);
-        lookup.await.inspect(keep).or_else(|error| old.ok_or(error))
+        let store = |found: &Vec<SocketAddr>| self.store_lookup(server, found, now);
+        lookup
+            .await
+            .inspect(store)
+            .or_else(|error| old.ok_or(error))
     }
 
-    /// Looks a name up if that is due, although no connection is opened. If it is `urgent`, a
-    /// lookup is due every second.
+    /// Refreshes a name that is due, without opening a connection. If `urgent`, a lookup is due
+    /// every second.
     pub(crate) async fn refresh(&self, server: &ServerAddress, urgent: bool) {
         let now = Instant::now();
         {
             let names = &mut *self.0.lock();
             let pause = if urgent || names.refresh.is_zero() {
-                RETRY
+                RETRY_INTERVAL
             } else {
                 names.refresh
             };
@@ -161,12 +169,12 @@ impl NameCache {
             }
         }
         if let Ok(found) = connect::addresses(&server.host, server.port).await {
-            self.keep(server, &found, now);
+            self.store_lookup(server, &found, now);
         }
     }
 
-    /// Takes the answer to a lookup that began at `now`.
-    fn keep(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
+    /// Caches the result of a lookup that began at `now`, and updates the name's watches.
+    fn store_lookup(&self, server: &ServerAddress, found: &[SocketAddr], now: Instant) {
         let names = &mut *self.0.lock();
         let entry = CachedName {
             addresses: found.to_vec(),
@@ -184,14 +192,14 @@ impl NameCache {
             if is_found {
                 *seen = now;
             }
-            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= ABSENCE);
+            let has_left = !is_found && (!names.ttl.is_zero() || now - *seen >= REMOVAL_DELAY);
             if !watch.0.swap(has_left, Ordering::Relaxed) && has_left {
                 tracing::info!(%server, %address, "the name no longer has this address; its connections end");
             }
         }
     }
 
-    /// The watch for a new connection; `None` = the server has no host name.
+    /// Returns the watch for a new connection, or `None` if the server has no host name.
     pub(crate) fn watch(&self, server: &ServerAddress, link: &Link) -> Option<AddressWatch> {
         let address = link.peer_addr().ip().filter(|_| is_name(server))?;
         Some(self.watch_address(server, address, Instant::now()))
@@ -199,26 +207,26 @@ impl NameCache {
 
     fn watch_address(&self, server: &ServerAddress, address: IpAddr, now: Instant) -> AddressWatch {
         let mut names = self.0.lock();
-        // The name may have moved during the login.
+        // The name may have changed its address during the login.
         let has_left = !names.ttl.is_zero() && names.has_left(server, address);
         let watched = names.watched.entry(server.clone()).or_default();
         let new = || (AddressWatch(Arc::new(has_left.into())), now);
         watched.entry(address).or_insert_with(new).0.clone()
     }
 
-    /// Whether the last lookup of a name did not give `address`.
+    /// Whether `address` was missing from the last lookup of the server's name.
     pub(crate) fn has_left(&self, server: &ServerAddress, address: IpAddr) -> bool {
         self.0.lock().has_left(server, address)
     }
 
-    fn doubt(&self, server: &ServerAddress, in_doubt: bool) {
+    fn set_in_doubt(&self, server: &ServerAddress, in_doubt: bool) {
         if let Some(entry) = self.0.lock().entries.get_mut(server) {
             entry.in_doubt = in_doubt;
         }
     }
 }
 
-/// Whether it is neither an IP address nor a Unix socket.
+/// Whether the server has a host name, as opposed to an IP address or a Unix socket.
 fn is_name(server: &ServerAddress) -> bool {
     server.port != 0 && server.host.parse::<IpAddr>().is_err()
 }
@@ -226,15 +234,13 @@ fn is_name(server: &ServerAddress) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::server;
 
     #[test]
     fn connections_learn_that_their_address_has_left_the_name() {
-        let server = ServerAddress {
-            host: "db".into(),
-            port: 1,
-        };
+        let server = server(1, "db", 1).address;
         let address = |last: u8| SocketAddr::from(([127, 0, 0, last], 1));
-        // Seconds and the addresses that a lookup gives; whether the first has left then.
+        // Each case: the time in seconds, the lookup's result, and whether address 1 has left.
         let cached: &[(u64, &[u8], bool)] =
             &[(1, &[2, 1], false), (2, &[2], true), (3, &[1], false)];
         let uncached: &[(u64, &[u8], bool)] =
@@ -248,7 +254,7 @@ mod tests {
             let watch = cache.watch_address(&server, address(1).ip(), start);
             for (second, found, has_left) in lookups {
                 let found: Vec<_> = found.iter().copied().map(address).collect();
-                cache.keep(&server, &found, start + Duration::from_secs(*second));
+                cache.store_lookup(&server, &found, start + Duration::from_secs(*second));
                 assert_eq!(watch.has_left(), *has_left, "{refresh} {second}");
             }
         }
@@ -258,10 +264,7 @@ mod tests {
     async fn a_name_is_looked_up_when_it_is_due_and_outlives_its_resolver_for_the_ttl() {
         let (cache, server, start) = (
             NameCache::default(),
-            ServerAddress {
-                host: "db".into(),
-                port: 1,
-            },
+            server(1, "db", 1).address,
             Instant::now(),
         );
         // Addresses are told apart by their ports.
@@ -287,7 +290,7 @@ mod tests {
             (360, false, None, Some(3)),
             (361, false, None, None),
         ] {
-            cache.doubt(&server, in_doubt);
+            cache.set_in_doubt(&server, in_doubt);
             assert_eq!(ask(second, resolver).await, expected, "second {second}");
         }
         cache.configure(&Variables {

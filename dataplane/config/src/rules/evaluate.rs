@@ -1,4 +1,4 @@
-//! A statement through the rules.
+//! Evaluates the query rules for one statement.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,33 +15,34 @@ use super::{Multiplex, RuleActions, flags};
 use crate::consistency::ReadConsistency;
 use crate::origin::{Origin, OriginCache};
 
-/// What rules can match on.
+/// The properties of a statement that rules can match on.
 #[derive(Clone, Copy, Debug)]
 pub struct RuleInput<'a> {
-    /// Who asks.
+    /// The session's user, schema and addresses.
     pub origin: &'a Arc<Origin>,
-    /// Digest hash.
+    /// The hash of the digest text.
     pub digest: u64,
-    /// Digest text.
+    /// The normalised statement text.
     pub digest_text: &'a [u8],
-    /// The statement as the client has written it.
+    /// The statement as the client sent it.
     pub sql: &'a [u8],
     /// The flag at which the evaluation starts.
     pub flag: u32,
-    /// Decides the draws among `flagOUTs`; 0 = they are random.
+    /// Seeds the weighted choice among `flagOUTs`; 0 seeds it from the clock.
     pub seed: u32,
 }
 
-/// What the rules said; a later matching rule overwrites an earlier one column by column.
+/// The combined result of all matching rules. A later rule overwrites an earlier one column by
+/// column.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RuleOutcome {
-    /// `destination_hostgroup`; `None` = the user's default.
+    /// `destination_hostgroup`; `None` uses the user's default.
     pub destination: Option<HostgroupId>,
-    /// Position of the rule that gave the destination, for the counter of the routing guard.
+    /// The position of the rule that set the destination, for its `guarded` counter.
     pub destination_rule: Option<usize>,
-    /// `error_msg`: do not run, answer with this error.
+    /// `error_msg`: answer with this error instead of running the statement.
     pub error_msg: Option<Arc<str>>,
-    /// `OK_msg`: do not run, answer OK; comes before `error_msg`.
+    /// `OK_msg`: answer OK instead of running the statement. Takes precedence over `error_msg`.
     pub ok_msg: Option<Arc<str>>,
     /// `timeout`, in milliseconds.
     pub timeout: Option<u32>,
@@ -49,31 +50,32 @@ pub struct RuleOutcome {
     pub multiplex: Option<Multiplex>,
     /// `attributes.read_consistency`.
     pub read_consistency: Option<ReadConsistency>,
-    /// The other columns; `None` = no rule has set any.
+    /// The rarely used columns; `None` if no rule has set any.
     pub actions: Option<Box<RuleActions>>,
-    /// The flag that the last matching rule has left.
+    /// The flag at the end of the evaluation.
     pub flag: u32,
-    /// The statement behind all `replace_pattern`s; `None` = no rule has rewritten it.
+    /// The statement after all `replace_pattern`s; `None` if no rule has rewritten it.
     pub rewritten: Option<Box<Rewritten>>,
 }
 
 /// A statement that rules have rewritten.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rewritten {
-    /// Its new text.
+    /// The rewritten text.
     pub sql: Vec<u8>,
-    /// Positions of those rules. None of them rewrites it again behind a restart.
+    /// The positions of the rules that rewrote the text. After a restart they do not rewrite it
+    /// again.
     by: Vec<usize>,
 }
 
-/// An evaluation under way.
-pub(super) struct Walk {
+/// The state of an evaluation in progress.
+pub(super) struct Evaluation {
     pub(super) outcome: RuleOutcome,
-    /// How often it has returned to the first rule.
+    /// How often the evaluation has restarted at the first rule.
     pub(super) restarts: u32,
 }
 
-/// What follows a rule that has matched.
+/// The next step of an evaluation after a rule has matched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Next {
     Rule,
@@ -82,22 +84,22 @@ pub(super) enum Next {
 }
 
 impl RuleOutcome {
-    /// `log`.
+    /// The `log` column of the matching rules.
     pub fn log(&self) -> Option<bool> {
         self.actions.as_ref()?.log
     }
 
-    /// The rules answer the statement themselves.
+    /// Whether a rule answers the statement with `OK_msg` or `error_msg`.
     pub fn is_answer(&self) -> bool {
         self.ok_msg.is_some() || self.error_msg.is_some()
     }
 
-    pub(super) fn route_fast(&mut self, destination: HostgroupId) {
+    pub(super) fn set_fast_route(&mut self, destination: HostgroupId) {
         (self.destination, self.destination_rule) = (Some(destination), None);
     }
 }
 
-impl Walk {
+impl Evaluation {
     #[inline]
     pub(super) fn new(input: &RuleInput<'_>) -> Self {
         let outcome = RuleOutcome {
@@ -110,7 +112,8 @@ impl Walk {
         }
     }
 
-    /// `input` with the text as it is rewritten so far. The digest stays the client's.
+    /// Returns `input` with the text as rewritten so far. The digest stays that of the client's
+    /// text.
     #[inline]
     pub(super) fn current<'a>(&'a self, input: &RuleInput<'a>) -> RuleInput<'a> {
         let rewritten = self.outcome.rewritten.as_ref();
@@ -122,10 +125,11 @@ impl Walk {
 }
 
 impl RuleSet {
-    /// Evaluates the rules ([`RuleSet::explain`] is the same without memory); `hit` is called with
-    /// the position of every rule that matches. `last` belongs to the text and is tried first.
-    /// Allocates only for rare columns, and for a combination of digest, user, schema and listener
-    /// that neither knows.
+    /// Evaluates the rules, and calls `hit` with the position of every rule that matches.
+    ///
+    /// `last` is the statement text's own one-entry cache, and is tried before `cache`. The
+    /// function allocates only for rare columns, for matches in the pattern index, and when both
+    /// caches miss. [`RuleSet::explain`] gives the same outcome without caches.
     pub fn evaluate(
         &self,
         input: &RuleInput<'_>,
@@ -134,14 +138,15 @@ impl RuleSet {
         hit: impl FnMut(usize),
     ) -> RuleOutcome {
         if self.rules.is_empty() && self.fast_routes.is_none() {
-            return Walk::new(input).outcome;
+            return Evaluation::new(input).outcome;
         }
-        // A flag that an earlier rule set has left may start where no rule of this one does.
+        // The cached candidates of a linear rule set assume a start at flag 0, but a session may
+        // still carry a `next_query_flagIN` from an earlier rule set.
         if input.digest_text.len() > MAX_TEXT || input.flag != 0 && self.is_linear {
             return self.run(input, &self.candidates(input), hit);
         }
         let find = || cache.get(self.stamp, input, || self.candidates(input));
-        let is_for = |known: &Rc<CandidateRules>| known.are_for(input.origin);
+        let is_for = |known: &Rc<CandidateRules>| known.fits_origin(input.origin);
         last.with(
             input.origin,
             |known| known.stamp == self.stamp,
@@ -151,7 +156,7 @@ impl RuleSet {
         )
     }
 
-    /// The hostgroup that `evaluate` would give. Counts no hits and remembers nothing.
+    /// The hostgroup that [`Self::evaluate`] would choose. Counts no hits and uses no cache.
     pub fn destination(&self, input: &RuleInput<'_>) -> Option<HostgroupId> {
         self.run(input, &self.candidates(input), |_| {}).destination
     }
@@ -164,59 +169,59 @@ impl RuleSet {
         mut hit: impl FnMut(usize),
     ) -> RuleOutcome {
         let with_indexed = |sql: &[u8]| self.index.as_ref()?.merge(sql, &candidates.positions);
-        let (mut walk, mut merged, mut at) = (Walk::new(input), with_indexed(input.sql), 0);
+        let (mut state, mut merged, mut at) = (Evaluation::new(input), with_indexed(input.sql), 0);
         while let Some(&position) = merged.as_deref().unwrap_or(&candidates.positions).get(at) {
             let rule = &self.rules[position as usize];
             at += 1;
-            if rule.flag_in != walk.outcome.flag
-                || !rule.is_static && !rule.matches(&walk.current(input), |of| !of.is_static())
+            if rule.flag_in != state.outcome.flag
+                || !rule.is_static && !rule.matches(&state.current(input), |of| !of.is_static())
             {
                 continue;
             }
             hit(position as usize);
-            let first_open = match self.follow(rule, position as usize, input, &mut walk) {
+            let first_open = match self.apply_rule(rule, position as usize, input, &mut state) {
                 Next::Rule if rule.replacement.is_none() => continue,
                 Next::Rule => position + 1,
                 Next::Restart => 0,
-                Next::End => return walk.outcome,
+                Next::End => return state.outcome,
             };
             if rule.replacement.is_some() {
-                merged = with_indexed(walk.current(input).sql);
+                merged = with_indexed(state.current(input).sql);
             }
             let positions = merged.as_deref().unwrap_or(&candidates.positions);
             at = positions.partition_point(|other| *other < first_open);
         }
-        let fast_route = match walk.outcome.flag {
+        let fast_route = match state.outcome.flag {
             0 => candidates.fast_route,
             flag => self
                 .fast_route(input.origin, flag)
                 .map(|route| route.destination),
         };
         if let Some(destination) = fast_route {
-            walk.outcome.route_fast(destination);
+            state.outcome.set_fast_route(destination);
         }
-        walk.outcome
+        state.outcome
     }
 
-    /// Does what a rule says that has matched.
+    /// Applies the actions of a matching rule, and decides how the evaluation continues.
     #[inline]
-    pub(super) fn follow(
+    pub(super) fn apply_rule(
         &self,
         rule: &Rule,
         position: usize,
         input: &RuleInput<'_>,
-        walk: &mut Walk,
+        state: &mut Evaluation,
     ) -> Next {
-        let (outcome, flag) = (&mut walk.outcome, rule.flag_in);
+        let (outcome, flag) = (&mut state.outcome, rule.flag_in);
         rule.write(position, outcome);
-        if rule.is_rare && rule.write_rare(position, input, outcome).is_err() {
+        if rule.has_rare_columns && rule.write_rare(position, input, outcome).is_err() {
             return Next::End;
         }
         outcome.flag = rule.flag_out.unwrap_or(outcome.flag);
         if rule.apply {
             Next::End
-        } else if outcome.flag != flag && walk.restarts < self.restarts {
-            walk.restarts += 1;
+        } else if outcome.flag != flag && state.restarts < self.restarts {
+            state.restarts += 1;
             Next::Restart
         } else {
             Next::Rule
@@ -227,8 +232,8 @@ impl RuleSet {
         self.fast_routes.as_ref()?.find(origin, flag)
     }
 
-    /// The rules that digest, user, schema and listener do not exclude. Where each is passed once,
-    /// from flag 0, they end with the one that surely applies.
+    /// Finds the rules whose static criteria match. In a linear rule set, the list ends at the
+    /// first rule that is certain to match and has `apply`.
     #[cold]
     fn candidates(&self, input: &RuleInput<'_>) -> Candidates {
         let mut positions = Vec::new();
@@ -271,7 +276,7 @@ impl Rule {
         outcome.multiplex = self.multiplex.or(outcome.multiplex);
     }
 
-    /// Writes the columns that few rules have. A rewrite that fails becomes the statement's error.
+    /// Applies the rarely used columns. A failed rewrite becomes the statement's error.
     #[cold]
     fn write_rare(
         &self,

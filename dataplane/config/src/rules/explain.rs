@@ -1,44 +1,44 @@
-//! The way of a statement through the rules, with reasons.
+//! Evaluates the rules step by step with reasons, for EXPLAIN RULES.
 
 use quorumsql_types::RuleId;
 
 use super::compile::{Rule, RuleSet};
-use super::evaluate::{Next, RuleInput, RuleOutcome, Walk};
+use super::evaluate::{Evaluation, Next, RuleInput, RuleOutcome};
 
-/// How one rule took part.
+/// One step of an explained evaluation: a rule and its result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tried {
-    /// The rule; `None` = a fast route.
+    /// The rule's id; `None` for a fast route.
     pub rule_id: Option<RuleId>,
-    /// `matched`, `applied` (it matched, and evaluation ended with it), `not matched`, `skipped`
-    /// (its `flagIN` is another).
+    /// `matched`, `applied` (matched and ended the evaluation), `not matched`, or `skipped` (the
+    /// rule's `flagIN` differs from the current flag).
     pub result: &'static str,
-    /// Why: the first of its criteria that did not hold, with both values; both flags.
+    /// The reason for the result, such as the first criterion that failed.
     pub detail: String,
-    /// What it said of the statement, if it matched.
+    /// The rule's actions, if it matched.
     pub effect: String,
 }
 
 impl RuleSet {
-    /// The decision of `evaluate`, with reasons: tries the rules in order up to the one that ends
-    /// it. Behind a restart it tells only of rules with the current flag. Counts no hits.
+    /// Returns the outcome of [`Self::evaluate`] with a step for each rule that was tried. After a
+    /// restart, skipped rules are omitted. Counts no hits.
     #[must_use]
     pub fn explain(&self, input: &RuleInput<'_>) -> (Vec<Tried>, RuleOutcome) {
-        let (mut tried, mut walk, mut position) = (Vec::new(), Walk::new(input), 0);
+        let (mut tried, mut state, mut position) = (Vec::new(), Evaluation::new(input), 0);
         while let Some(rule) = self.rules.get(position) {
-            let (step, next) = self.try_rule(rule, position, input, &mut walk);
-            if step.result != "skipped" || walk.restarts == 0 {
+            let (step, next) = self.try_rule(rule, position, input, &mut state);
+            if step.result != "skipped" || state.restarts == 0 {
                 tried.push(step);
             }
             position = match next {
                 Next::Rule => position + 1,
                 Next::Restart => 0,
-                Next::End => return (tried, walk.outcome),
+                Next::End => return (tried, state.outcome),
             };
         }
-        let flag = walk.outcome.flag;
+        let flag = state.outcome.flag;
         if let Some(route) = self.fast_route(input.origin, flag) {
-            walk.outcome.route_fast(route.destination);
+            state.outcome.set_fast_route(route.destination);
             let (user, schema) = (&route.user, &input.origin.schema);
             tried.push(Tried {
                 rule_id: None,
@@ -47,7 +47,7 @@ impl RuleSet {
                 effect: format!("destination_hostgroup={}", route.destination.0),
             });
         }
-        (tried, walk.outcome)
+        (tried, state.outcome)
     }
 
     fn try_rule(
@@ -55,7 +55,7 @@ impl RuleSet {
         rule: &Rule,
         position: usize,
         input: &RuleInput<'_>,
-        walk: &mut Walk,
+        state: &mut Evaluation,
     ) -> (Tried, Next) {
         let tried = |result, detail, effect| Tried {
             rule_id: Some(rule.id),
@@ -63,7 +63,7 @@ impl RuleSet {
             detail,
             effect,
         };
-        let (flag, current) = (walk.outcome.flag, walk.current(input));
+        let (flag, current) = (state.outcome.flag, state.current(input));
         if rule.flag_in != flag {
             let detail = format!("flagIN {}, current {flag}", rule.flag_in);
             return (tried("skipped", detail, String::new()), Next::Rule);
@@ -73,8 +73,8 @@ impl RuleSet {
             let detail = failed.failure(&current);
             return (tried("not matched", detail, String::new()), Next::Rule);
         }
-        let next = self.follow(rule, position, input, walk);
-        let changes_flag = walk.outcome.flag != flag;
+        let next = self.apply_rule(rule, position, input, state);
+        let changes_flag = state.outcome.flag != flag;
         let (result, detail) = match next {
             Next::End if rule.apply => ("applied", "apply=1: the last rule"),
             Next::End => ("applied", "the statement cannot be rewritten"),
@@ -84,13 +84,13 @@ impl RuleSet {
             }
             Next::Rule => ("matched", ""),
         };
-        let effect = rule.effect(walk.outcome.flag);
+        let effect = rule.effect(state.outcome.flag);
         (tried(result, detail.into(), effect), next)
     }
 }
 
 impl Rule {
-    /// Its actions; it has left this `flag`.
+    /// Describes the rule's actions. `flag` is the flag after the rule.
     fn effect(&self, flag: u32) -> String {
         let drawn = self.flag_out.is_none() && !self.flag_outs.is_empty();
         let parts = [

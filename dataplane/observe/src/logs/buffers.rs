@@ -1,12 +1,11 @@
-//! A worker's records, until they are many or old enough to be handed over.
+//! Per-worker log buffers. A batch goes to its writer thread when it is large or old enough.
 
 use std::cell::RefCell;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use quorumsql_config::Protocol;
-use quorumsql_config::RuntimeState;
 use quorumsql_config::logs::{FileSettings, Format, LogKind, LogSettings};
+use quorumsql_config::{Protocol, RuntimeState};
 use quorumsql_io::random::Random;
 use quorumsql_io::ticker::micros;
 use quorumsql_io::{TICK, Ticker};
@@ -17,16 +16,16 @@ use super::writer::Batch;
 use super::{Logs, binary, json};
 use crate::stats::WorkerCells;
 
-/// Bytes of events that a worker collects within a tick before it takes the ring's lock.
+/// A worker moves its events to the shared ring at each tick, or earlier at this many bytes.
 const RING_BATCH_BYTES: usize = 256 << 10;
 
-/// Of [`WorkerLogs::log_trouble`], for each protocol.
+/// The rate limit of [`WorkerLogs::log_error_or_warnings`], for each protocol.
 const LINES_PER_SECOND: u32 = 50;
 
-/// What one worker has collected for one protocol.
+/// The records that one worker has buffered for one protocol.
 #[derive(Default)]
 struct LogBuffers {
-    /// By [`LogKind`], each with the tick at which it is due.
+    /// Indexed by [`LogKind`]. Each batch has the tick at which it must be flushed.
     batches: [Option<(Batch, u64)>; 3],
     for_ring: Vec<QueryEvent>,
     ring_bytes: usize,
@@ -43,7 +42,7 @@ pub struct WorkerLogs {
 }
 
 impl WorkerLogs {
-    /// For the worker that counts in `cells` and has this `ticker`.
+    /// Creates the log buffers of the worker that owns `cells` and `ticker`.
     #[must_use]
     pub fn new(
         shared: Arc<Logs>,
@@ -61,7 +60,7 @@ impl WorkerLogs {
         }
     }
 
-    /// Whether somebody reads the tail, for which statements are followed without any log.
+    /// Whether `ctl tail` has a reader. Statements are then traced even if no log is enabled.
     #[inline]
     pub fn is_tailed(&self) -> bool {
         self.shared.tail.is_read()
@@ -75,15 +74,20 @@ impl WorkerLogs {
     }
 
     /// Adds an event to the event log and to the ring.
-    pub(super) fn log_event(&self, protocol: Protocol, to: &LogSettings, mut event: QueryEvent) {
-        if let Some(file) = to.file(LogKind::Events) {
+    pub(super) fn log_event(
+        &self,
+        protocol: Protocol,
+        settings: &LogSettings,
+        mut event: QueryEvent,
+    ) {
+        if let Some(file) = settings.file(LogKind::Events) {
             self.append(protocol, LogKind::Events, file, |out| match file.format {
                 Format::Binary => binary::encode(&event, out),
-                Format::Json => json::encode(&event, protocol, to.extended, out),
+                Format::Json => json::encode(&event, protocol, settings.extended, out),
             });
         }
-        if to.ring_events > 0 {
-            event.text.truncate(to.ring_text_bytes);
+        if settings.ring_events > 0 {
+            event.text.truncate(settings.ring_text_bytes);
             event.text.shrink_to_fit();
             let buffers = &mut *self.buffers[protocol.index()].borrow_mut();
             buffers.ring_bytes += event.bytes();
@@ -94,17 +98,21 @@ impl WorkerLogs {
         }
     }
 
-    /// Adds a statement to the slow log, unless that has had its share of this second.
+    /// Adds a statement to the slow log, or counts it as dropped if it exceeds `slowlog_rate`.
     pub(super) fn log_slow(
         &self,
         protocol: Protocol,
-        to: &LogSettings,
+        settings: &LogSettings,
         event: impl FnOnce() -> QueryEvent,
     ) {
-        let (Some(file), logs) = (to.file(LogKind::Slow), self.shared.of(protocol)) else {
+        let (Some(file), logs) = (settings.file(LogKind::Slow), self.shared.of(protocol)) else {
             return;
         };
-        if super::admits(&logs.slow_records, micros() / 1_000_000, to.slow_rate) {
+        if super::within_rate(
+            &logs.slow_log_rate,
+            micros() / 1_000_000,
+            settings.slow_rate,
+        ) {
             self.append(protocol, LogKind::Slow, file, |out| {
                 json::encode(&event(), protocol, true, out);
             });
@@ -113,15 +121,15 @@ impl WorkerLogs {
         }
     }
 
-    /// Tells the node's own log of a statement's error or warnings.
-    pub(super) fn log_trouble(
+    /// Reports a statement's error or warnings in the node's own log.
+    pub(super) fn log_error_or_warnings(
         &self,
         protocol: Protocol,
         warnings: u16,
         event: impl FnOnce() -> QueryEvent,
     ) {
-        if !super::admits(
-            &self.shared.of(protocol).lines,
+        if !super::within_rate(
+            &self.shared.of(protocol).node_log_rate,
             micros() / 1_000_000,
             LINES_PER_SECOND,
         ) {
@@ -144,12 +152,13 @@ impl WorkerLogs {
         );
     }
 
-    /// Hands over what is due at `tick`; `u64::MAX` = everything.
+    /// Sends the batches that are due at `tick` to their writers, and the buffered events to the
+    /// ring. `u64::MAX` flushes everything.
     pub fn flush(&self, tick: u64) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let buffers = &mut *self.buffers[protocol.index()].borrow_mut();
             for (kind, slot) in LogKind::ALL.into_iter().zip(&mut buffers.batches) {
-                self.hand_over(protocol, kind, slot.take_if(|(_, due)| *due <= tick));
+                self.send_batch(protocol, kind, slot.take_if(|(_, due)| *due <= tick));
             }
             if !buffers.for_ring.is_empty() {
                 self.fill_ring(protocol, buffers);
@@ -166,7 +175,7 @@ impl WorkerLogs {
     ) {
         let slot = &mut self.buffers[protocol.index()].borrow_mut().batches[kind as usize];
         let outdated = slot.take_if(|(batch, _)| !Arc::ptr_eq(&batch.file, file));
-        self.hand_over(protocol, kind, outdated);
+        self.send_batch(protocol, kind, outdated);
         let (batch, _) = slot.get_or_insert_with(|| {
             let ticks = (file.flush_after.as_millis() / TICK.as_millis()) as u64;
             (Batch::new(file), self.ticker.now() + ticks)
@@ -174,11 +183,11 @@ impl WorkerLogs {
         encode(&mut batch.bytes);
         batch.records += 1;
         if batch.bytes.len() >= file.flush_bytes || file.flush_after.is_zero() {
-            self.hand_over(protocol, kind, slot.take());
+            self.send_batch(protocol, kind, slot.take());
         }
     }
 
-    fn hand_over(&self, protocol: Protocol, kind: LogKind, batch: Option<(Batch, u64)>) {
+    fn send_batch(&self, protocol: Protocol, kind: LogKind, batch: Option<(Batch, u64)>) {
         if let Some((batch, _)) = batch {
             let logs = &*self.shared;
             logs.of(protocol).writer(kind).send(&logs.directory, batch);

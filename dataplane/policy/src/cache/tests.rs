@@ -12,7 +12,7 @@ fn policy() -> CachePolicy {
     CachePolicy {
         hostgroup: HostgroupId(1),
         ttl: Duration::from_secs(10),
-        patience: Duration::MAX,
+        max_wait: Duration::MAX,
         wrote: 0,
         wrote_in: None,
         since: 0,
@@ -31,17 +31,17 @@ fn claim(found: Found) -> Claim {
     }
 }
 
-/// The answer of a server that lags by a second.
+/// Stores a result from a server that lags by one second.
 fn store(claim: Claim, name: u32, length: usize, limit: usize) -> bool {
     let result = CachedResult {
         bytes: vec![0; length].into(),
         rows: 1,
         hostgroup: HostgroupId(1),
         key: CacheKey::of(name).bytes().into(),
-        asked: claim.asked,
-        applied: claim.asked - SECOND,
-        stored: claim.asked,
-        expires: claim.asked + 10 * SECOND,
+        started: claim.started,
+        applied: claim.started - SECOND,
+        stored: claim.started,
+        expires: claim.started + 10 * SECOND,
     };
     claim.store(result, limit)
 }
@@ -134,7 +134,7 @@ fn equal_statements_wait_for_the_first_and_outlive_it() {
     };
     let first = claim(find(&cache, 1, policy(), 5 * SECOND));
     let waiter = wait(6 * SECOND);
-    // It may lack what this session has written since.
+    // The running statement may miss this session's later write, so the session does not wait.
     let has_written = CachePolicy {
         wrote: 6 * SECOND,
         ..policy()

@@ -1,7 +1,7 @@
-//! EXPLAIN RULES: the way of a statement, told step by step.
+//! `EXPLAIN RULES`: reports, step by step, how a statement would be handled.
 //!
-//! It observes `pipeline::plan` for a session that has just logged in. No hit is counted and no
-//! server is touched.
+//! It runs the real [`pipeline::plan`] for a simulated session that has just logged in, and records
+//! each step. It counts no rule hits and contacts no server.
 
 mod actions;
 mod firewall;
@@ -20,7 +20,7 @@ use quorumsql_config::rules::{RuleInput, RuleOutcome};
 use quorumsql_config::workload::Class;
 use quorumsql_config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuleId,
-    RuntimeConfig, RuntimeState, User,
+    RuntimeConfig, RuntimeState, User, VersionSource,
 };
 use quorumsql_observe::statement::{KnownStatement, StatementCache};
 use quorumsql_observe::stats::PoolRow;
@@ -38,37 +38,39 @@ use crate::pipeline::workload::RouteResult;
 use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
 use steps::{answered, consistency, default, guard, parsed, refused, rule, servers};
 
-/// What is asked. The session that is imagined has just logged in: no transaction, no pin.
+/// The statement to explain, and the simulated session that sends it. That session has no open
+/// transaction and no pinned connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainQuery {
-    /// Which data plane.
+    /// The session's protocol.
     pub protocol: Protocol,
     /// The statement.
     pub sql: String,
-    /// Its user; empty = nobody's.
+    /// The user name; empty if none was given.
     pub user: String,
-    /// Its schema or database; `None` = the user's default.
+    /// The schema or database; `None` = the user's default.
     pub schema: Option<String>,
     /// Address of the client.
     pub client: String,
-    /// Address and port of ours to which the client connected.
+    /// The proxy's address and port that the client connected to.
     pub proxy: (String, u16),
 }
 
-/// One step.
+/// One row of the output of `EXPLAIN RULES`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`, `answer`, `class`,
-    /// `route`, `guard`, `consistency`, `cache`, `delay`, `retries`, `mirror`, `pin`, `tenant`,
-    /// `limit`, `breaker`, `server`, `log`.
+    /// The kind of step: `parse`, `rule`, `fast_routing`, `hint`, `rewrite`, `firewall`, `default`,
+    /// `answer`, `class`, `route`, `guard`, `consistency`, `cache`, `delay`, `retries`, `mirror`,
+    /// `pin`, `tenant`, `limit`, `breaker`, `server` or `log`.
     pub kind: &'static str,
-    /// The rule, where it is one.
+    /// The rule's id, for a step of the kind `rule`.
     pub rule_id: Option<RuleId>,
-    /// `matched`, `not matched`, `skipped`, `applied`, `kept`, `redirected`, `refused`, `eligible`, `not eligible`.
+    /// The step's outcome: `matched`, `not matched`, `skipped`, `applied`, `kept`, `redirected`,
+    /// `refused`, `eligible` or `not eligible`. Empty for `parse`.
     pub result: &'static str,
-    /// Why.
+    /// The reason for the outcome.
     pub detail: String,
-    /// What follows.
+    /// The consequence for the statement.
     pub effect: String,
 }
 
@@ -89,25 +91,22 @@ impl ExplainStep {
     }
 }
 
-/// Tells what would become of the statement in this state; `pool` says how its servers are now.
+/// Explains how the statement would be handled under `state`. `pool` supplies the servers' current
+/// status and connection counts.
 pub fn explain(
     state: &RuntimeState,
     pool: &[PoolRow],
     refusals: &Refusals,
     databases: &Databases,
-    question: &ExplainQuery,
+    query: &ExplainQuery,
 ) -> Vec<ExplainStep> {
-    let session = NewSession::new(state.config.side(question.protocol), question);
-    let side = state.config.side(question.protocol);
+    let side = state.config.side(query.protocol);
+    let session = NewSession::new(side, query);
+    let server_steps = |hostgroup| servers(&state.placement, pool, query.protocol, hostgroup);
     if let Some(user) = (session.user).filter(|user| side.forwards_fast(user, &session.origin)) {
         let hostgroup = session.mapping.hostgroup.unwrap_or(user.default_hostgroup);
         let mut steps = vec![steps::fast_forward(user, hostgroup)];
-        steps.extend(servers(
-            &state.placement,
-            pool,
-            question.protocol,
-            hostgroup,
-        ));
+        steps.extend(server_steps(hostgroup));
         return steps;
     }
     let recorder = Recorder {
@@ -117,11 +116,11 @@ pub fn explain(
         pool,
         route: Cell::new(None),
         consistency: Cell::new(None),
-        statements: RefCell::new(StatementCache::new(question.protocol)),
+        statements: RefCell::new(StatementCache::new(query.protocol)),
         steps: RefCell::default(),
     };
     let text = Text {
-        sql: question.sql.as_bytes(),
+        sql: query.sql.as_bytes(),
         scanned: None,
     };
     let Plan {
@@ -153,54 +152,46 @@ pub fn explain(
                     hostgroup,
                 ));
             }
-            steps.extend(servers(
-                &state.placement,
-                pool,
-                question.protocol,
-                hostgroup,
-            ));
+            steps.extend(server_steps(hostgroup));
         }
     }
-    steps.extend(logs::explain(
-        &state.config.side(question.protocol).variables,
-        log,
-    ));
+    steps.extend(logs::explain(&side.variables, log));
     steps
 }
 
-/// The session that is imagined: it has just logged in.
+/// The simulated session, which has just logged in.
 struct NewSession<'a> {
-    question: &'a ExplainQuery,
+    query: &'a ExplainQuery,
     user: Option<&'a Arc<User>>,
     mapping: Mapping<'a>,
-    version_source: quorumsql_config::VersionSource,
+    version_source: VersionSource,
     origin: Arc<Origin>,
 }
 
 impl<'a> NewSession<'a> {
-    fn new(side: &'a ProtocolConfig, question: &'a ExplainQuery) -> Self {
-        let user = side.user(&question.user);
-        let schema = question
+    fn new(side: &'a ProtocolConfig, query: &'a ExplainQuery) -> Self {
+        let user = side.user(&query.user);
+        let schema = query
             .schema
             .as_deref()
             .or_else(|| user?.default_schema.as_deref());
-        let schema = schema.unwrap_or(match question.protocol {
+        let schema = schema.unwrap_or(match query.protocol {
             Protocol::Mysql => &side.variables.default_schema,
-            Protocol::Pgsql => &question.user,
+            Protocol::Pgsql => &query.user,
         });
-        let (proxy_addr, proxy_port) = &question.proxy;
+        let (proxy_addr, proxy_port) = &query.proxy;
         let origin = Arc::new(Origin {
-            user: question.user.as_str().into(),
-            is_looked_up: side.template_for(&question.user).is_some(),
+            user: query.user.as_str().into(),
+            is_looked_up: side.template_for(&query.user).is_some(),
             schema: schema.into(),
-            client_addr: question.client.as_str().into(),
+            client_addr: query.client.as_str().into(),
             proxy_addr: proxy_addr.as_str().into(),
             proxy_port: *proxy_port,
         });
         Self {
-            question,
+            query,
             user,
-            mapping: side.mapping(&question.user, schema).unwrap_or_default(),
+            mapping: side.mapping(&query.user, schema).unwrap_or_default(),
             version_source: side.variables.options.version_source,
             origin,
         }
@@ -208,11 +199,11 @@ impl<'a> NewSession<'a> {
 }
 
 impl SessionFacts for NewSession<'_> {
-    /// The last step.
+    /// A local answer is the final step of the explanation.
     type Local = ExplainStep;
 
     fn protocol(&self) -> Protocol {
-        self.question.protocol
+        self.query.protocol
     }
 
     fn text_mode(&self, _sql: &[u8], _options: &mut ScanOptions) -> Encoding {
@@ -235,7 +226,7 @@ impl SessionFacts for NewSession<'_> {
     ) -> Option<ExplainStep> {
         let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
         answered(facts, self.version_source)
-            .or_else(|| has_no_hostgroup.then(|| default(None, None, self.question)))
+            .or_else(|| has_no_hostgroup.then(|| default(None, None, self.query)))
     }
 
     fn route_input<'a>(
@@ -249,7 +240,8 @@ impl SessionFacts for NewSession<'_> {
             .user
             .map_or(HostgroupId(0), |user| user.default_hostgroup);
         let default_hostgroup = self.mapping.hostgroup.unwrap_or(of_user);
-        // What a PostgreSQL session has learned of functions is its worker's.
+        // A PostgreSQL session's knowledge of read-only functions belongs to its worker, and is not
+        // available here.
         let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
         RouteInput {
             set_is_tracked: protocol == Protocol::Pgsql
@@ -270,15 +262,15 @@ impl SessionFacts for NewSession<'_> {
     }
 }
 
-/// Writes down the steps that the pipeline takes.
+/// The pipeline context that records each step.
 struct Recorder<'a> {
     session: &'a NewSession<'a>,
     refusals: &'a Refusals,
     placement: &'a Placement,
     pool: &'a [PoolRow],
-    /// The step that precedes the guard's.
+    /// The workload route's step, held back to appear just before the guard's.
     route: Cell<Option<ExplainStep>>,
-    /// The step that follows the guard's.
+    /// The consistency step, held back to appear just after the guard's.
     consistency: Cell<Option<ExplainStep>>,
     statements: RefCell<StatementCache>,
     steps: RefCell<Vec<ExplainStep>>,
@@ -358,7 +350,7 @@ impl Context for Recorder<'_> {
             steps.push(default(
                 self.session.user,
                 self.session.mapping.hostgroup,
-                self.session.question,
+                self.session.query,
             ));
         }
         if !input.rules.is_answer() {

@@ -1,4 +1,5 @@
-//! The task that asks servers for their identities, while reads go to hostgroups outside the pairs.
+//! The survey: a task that queries servers for their replication identities. It runs only while
+//! reads go to hostgroups outside the replication pairs, whose writers must be discovered.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -13,20 +14,20 @@ use super::Domains;
 use crate::pool::{ConnectError, ServerRows};
 use crate::probe::{Identity, ProbeConnector, ProbedServer};
 
-/// Time for one server's answer, with the login.
-const LIMIT: Duration = Duration::from_secs(3);
-/// Least time between two questions to a server, in microseconds.
+/// Timeout for one server's answer, including the login.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Minimum interval between two queries to a server, in microseconds.
 pub(super) const INTERVAL: u64 = 10_000_000;
 
-/// The last answer of a server.
+/// The result of the last survey of one server.
 #[derive(Clone, Debug)]
-pub(super) struct Surveyed {
+pub(super) struct SurveyResult {
     pub(super) time: u64,
-    /// `None` = it gave none.
+    /// `None` if the query failed.
     pub(super) identity: Option<Identity>,
 }
 
-pub(super) type Survey = HashMap<ServerAddress, Surveyed>;
+pub(super) type Survey = HashMap<ServerAddress, SurveyResult>;
 
 pub(super) async fn run(
     (domains, rows): (Arc<Domains>, Arc<ServerRows>),
@@ -47,7 +48,7 @@ pub(super) async fn run(
                 continue;
             }
             let asking = async { connector.connect(&server, account).await?.identify().await };
-            let answer = timeout(LIMIT, Box::pin(asking)).await;
+            let answer = timeout(QUERY_TIMEOUT, Box::pin(asking)).await;
             let answer = answer.unwrap_or(Err(ConnectError::Timeout));
             if let Err(error) = &answer
                 && last.is_none_or(|last| last.identity.is_some())
@@ -59,7 +60,7 @@ pub(super) async fn run(
             }
             survey.insert(
                 address,
-                Surveyed {
+                SurveyResult {
                     time,
                     identity: answer.ok(),
                 },
@@ -69,7 +70,7 @@ pub(super) async fn run(
     }
 }
 
-/// The online servers but for the pairs' readers, whose writer is configured.
+/// The servers to survey: all online ones except the pairs' readers, whose writer is configured.
 fn servers(state: &RuntimeState, protocol: Protocol) -> HashMap<ServerAddress, ProbedServer> {
     let side = state.config.side(protocol);
     let all = state.placement.servers(protocol).iter();

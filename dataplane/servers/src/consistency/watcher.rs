@@ -1,5 +1,8 @@
-//! The tasks that ask for positions: one for the writers of each domain, one for each reader.
-//! They ask only on demand, and hold no connection while there is none.
+//! The `positions` thread, which polls servers for their replication positions.
+//!
+//! Each domain has one task for its writers and one for each reader. The tasks query only on
+//! demand, and close their connections when there is none. Strong reads wait for these queries,
+//! which must not delay health checks, so the thread is separate from the monitor's `prober`.
 
 use std::cell::RefCell;
 use std::io;
@@ -14,7 +17,7 @@ use quorumsql_io::ticker::micros;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::backlog::{Backlog, Mark, Standing};
+use super::backlog::{Backlog, ReaderStatus, WriterSample};
 use super::domains::{Demand, Domain, Domains};
 use super::position::Position;
 use super::source::{PositionSource, Role};
@@ -23,27 +26,27 @@ use crate::dialer::Dialer;
 use crate::pool::{ConnectError, ServerRow, ServerRows};
 use crate::probe::{ProbeConnector, ProbedServer, Prober};
 
-/// Least time between two questions to a writer for which no read waits.
+/// Minimum interval between two queries to a writer, unless a read is waiting.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Pause behind a question that has failed.
+/// Pause after a failed query.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// A connection is closed after this time without a question.
+/// A connection is closed after this time without a query.
 const IDLE_TIME: Duration = Duration::from_secs(30);
-/// How long a reader's last answer may stand in for a new one, in microseconds.
-const ANSWER_TIME: u64 = 1_000_000;
+/// How long a reader's last position may be reused without a new query, in microseconds.
+const MAX_POSITION_AGE: u64 = 1_000_000;
 
-/// The thread that asks servers for their positions. It ends when this is dropped.
+/// Owns the thread that polls servers for their replication positions. Dropping it ends the thread.
 #[derive(Debug)]
 pub struct PositionWatcher {
     _thread: Prober,
 }
 
-/// What the task of the writers shares with that of one reader.
+/// The state that the writers' task shares with the task of one reader.
 struct ReaderWatch {
     row: Arc<ServerRow>,
     backlog: RefCell<Backlog>,
-    /// Told of each new mark.
-    marked: Notify,
+    /// Notified when a sample is added to the backlog.
+    sampled: Notify,
 }
 
 impl PositionWatcher {
@@ -99,7 +102,7 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &Serv
         let reader = Rc::new(ReaderWatch {
             row: Arc::clone(row),
             backlog: RefCell::default(),
-            marked: Notify::new(),
+            sampled: Notify::new(),
         });
         readers.push(Rc::clone(&reader));
         let source = source(server, Role::Reader);
@@ -112,17 +115,18 @@ fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>, rows: &Serv
 
 /// Runs `task` until the domain is replaced.
 fn spawn_for(domain: &Domain, task: impl Future<Output = ()> + 'static) {
-    let mut is_over = domain.is_over.subscribe();
+    let mut is_replaced = domain.is_replaced.subscribe();
     driver::spawn(async move {
         tokio::select! {
             biased;
-            _ = is_over.wait_for(|is_over| *is_over) => {}
+            _ = is_replaced.wait_for(|is_replaced| *is_replaced) => {}
             () = task => {}
         }
     });
 }
 
-/// Gives the readers a mark for each demand. One question serves all demands before it.
+/// On demand, samples the writers' positions and adds them to each reader's backlog. One query
+/// serves all demands made before it.
 async fn watch_writers(
     domain: Arc<Domain>,
     mut writers: Vec<PositionSource>,
@@ -138,20 +142,23 @@ async fn watch_writers(
             sleep(RETRY_PAUSE).await;
             continue;
         };
-        // Asked before a failover was known, the answer says nothing of the next writer.
-        if *domain.is_over.borrow() {
+        // A sample taken before a failover was known says nothing about the new writer.
+        if *domain.is_replaced.borrow() {
             return;
         }
         for reader in &readers {
             let positions = Rc::clone(&positions);
-            reader.backlog.borrow_mut().push(Mark { time, positions });
-            reader.marked.notify_one();
+            reader
+                .backlog
+                .borrow_mut()
+                .push(WriterSample { time, positions });
+            reader.sampled.notify_one();
         }
         let _is_urgent = timeout(INTERVAL, domain.demanded(Demand::Now)).await;
     }
 }
 
-/// Waits for `demand`. Meanwhile, a pause or a long wait closes the connections.
+/// Waits for `demand`. A `PAUSE` or a wait of [`IDLE_TIME`] closes the connections meanwhile.
 async fn idle_until<T>(sources: &mut [PositionSource], demand: impl Future<Output = T>) -> T {
     let mut demand = std::pin::pin!(demand);
     if let Some(open) = sources.iter().find(|source| source.is_open()) {
@@ -175,13 +182,13 @@ async fn ask_all(writers: &mut [PositionSource], log: &mut FailureLog) -> Option
     Some(positions.into())
 }
 
-/// Asks a reader for as long as it has a backlog.
+/// Polls a reader while it has a backlog, and publishes its progress.
 async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: PositionSource) {
     let (mut position, mut answered) = (Position::Absent, 0);
     let (mut log, mut was_assumed) = (FailureLog::default(), false);
     loop {
         while reader.backlog.borrow().is_empty() {
-            idle_until(std::slice::from_mut(&mut source), reader.marked.notified()).await;
+            idle_until(std::slice::from_mut(&mut source), reader.sampled.notified()).await;
         }
         if reader.must_ask(&position, answered) {
             match source.ask().await {
@@ -195,43 +202,41 @@ async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: 
                 }
             }
         }
-        let standing = reader.backlog.borrow_mut().settle(&position, micros());
-        reader.publish(&domain, standing);
-        if standing.is_assumed && !was_assumed {
+        let status = reader.backlog.borrow_mut().settle(&position, micros());
+        reader.publish(&domain, status);
+        if status.is_assumed && !was_assumed {
             warn_of_assumed_lag(&domain, &source.server);
         }
-        was_assumed = standing.is_assumed;
+        was_assumed = status.is_assumed;
         if !reader.backlog.borrow().is_empty() {
             let pause = Duration::from_micros(reader.backlog.borrow().pause(micros()));
-            let marked = timeout(pause, reader.marked.notified());
-            let _is_marked = idle_until(std::slice::from_mut(&mut source), marked).await;
+            let sampled = timeout(pause, reader.sampled.notified());
+            let _is_sampled = idle_until(std::slice::from_mut(&mut source), sampled).await;
         }
     }
 }
 
 impl ReaderWatch {
-    /// Whether a new answer can tell more than `position`, which was `answered` at that time.
+    /// Whether a new query could prove more than `position`, which was read at the time `answered`.
     fn must_ask(&self, position: &Position, answered: u64) -> bool {
         let backlog = self.backlog.borrow();
-        let is_enough = micros() - answered < ANSWER_TIME && backlog.is_met_by(position);
+        let is_enough = micros() - answered < MAX_POSITION_AGE && backlog.is_met_by(position);
         backlog.has_positions() && !is_enough
     }
 
-    fn publish(&self, domain: &Domain, standing: Standing) {
+    fn publish(&self, domain: &Domain, status: ReaderStatus) {
         let progress = &self.row.progress;
-        if !standing.is_assumed {
-            progress
-                .proven
-                .fetch_max(standing.applied, Ordering::Release);
+        if !status.is_assumed {
+            progress.proven.fetch_max(status.applied, Ordering::Release);
         }
         progress
             .applied
-            .fetch_max(standing.applied, Ordering::Release);
-        progress.is_late.store(standing.is_late, Ordering::Relaxed);
+            .fetch_max(status.applied, Ordering::Release);
+        progress.is_late.store(status.is_late, Ordering::Relaxed);
         domain.progress.notify_waiters();
     }
 
-    /// The reader does not answer. The next demand has it asked again.
+    /// Clears the backlog of a reader that does not answer. The next demand polls it again.
     fn lose_track(&self, domain: &Domain) {
         self.backlog.take();
         self.row.progress.is_late.store(true, Ordering::Relaxed);
@@ -249,7 +254,7 @@ fn warn_of_assumed_lag(domain: &Domain, reader: &ProbedServer) {
     );
 }
 
-/// Logs the first of a row of failures.
+/// Logs only the first of several consecutive failures.
 #[derive(Default)]
 struct FailureLog {
     has_failed: bool,

@@ -1,4 +1,5 @@
-//! The pool with a dialect that logs in by script, on workers whose clock the tests move.
+//! Tests of the pool, with a fake dialect whose logins are scripted and a clock that the tests
+//! move.
 
 mod connects;
 mod full;
@@ -9,8 +10,7 @@ mod workers;
 
 use std::collections::VecDeque;
 use std::future::pending;
-use std::io;
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -19,8 +19,9 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorumsql_config::{HostgroupId, ReplicationPair, ServerStatus, Variables};
-use quorumsql_config::{Placement, RuntimeState};
+use quorumsql_config::{
+    HostgroupId, Placement, ReplicationPair, RuntimeState, ServerStatus, Variables,
+};
 use quorumsql_observe::stats::PoolRow;
 
 use super::*;
@@ -36,7 +37,8 @@ struct Backend {
     flavour: u8,
 }
 
-/// What the next logins do; empty = succeed.
+/// The outcomes of the next logins, and the server ends of the opened sockets. A login succeeds if
+/// `answers` is empty.
 #[derive(Default)]
 struct Script {
     answers: Mutex<VecDeque<Answer>>,
@@ -46,7 +48,7 @@ struct Script {
 #[derive(Clone)]
 struct Login {
     script: Arc<Script>,
-    /// It fits only connections that were opened with the same.
+    /// The login fits only connections that were opened with the same flavour.
     flavour: u8,
 }
 
@@ -152,7 +154,7 @@ impl Dialect for Fake {
     }
 }
 
-/// A client of one worker that wants connections.
+/// A client session on one worker.
 struct User {
     ctx: Rc<Worker>,
     pool: Rc<Pool<Fake>>,
@@ -165,7 +167,7 @@ type Acquired = Result<PooledConnection<Fake>, AcquireError>;
 type Acquiring<'a> = Pin<Box<dyn Future<Output = Acquired> + 'a>>;
 
 impl User {
-    fn new(workers: &Workers, worker: usize, name: &str, script: &Arc<Script>) -> Self {
+    fn new(workers: &Workers, worker: usize, name: &str) -> Self {
         let ctx = Rc::clone(&workers.contexts[worker]);
         let session = ctx.open_session();
         let key = PoolKey::new(KeyParts {
@@ -178,7 +180,7 @@ impl User {
             session,
             key,
             login: Login {
-                script: Arc::clone(script),
+                script: Arc::clone(&workers.script),
                 flavour: 0,
             },
         }
@@ -201,10 +203,15 @@ impl User {
         Box::pin(async move { self.pool.acquire(&config, self.request(hostgroup)).await })
     }
 
-    /// A connection that is there without waiting.
+    /// Acquires a connection, and panics if that would wait.
     fn take(&mut self, hostgroup: u32) -> PooledConnection<Fake> {
         ready(&mut self.acquire(hostgroup)).unwrap()
     }
+}
+
+/// Creates `N` sessions of the same user on the first worker.
+fn users<const N: usize>(workers: &Workers) -> [User; N] {
+    [(); N].map(|()| User::new(workers, 0, "u"))
 }
 
 fn ready(future: &mut Acquiring<'_>) -> Acquired {
@@ -218,7 +225,7 @@ fn waits(future: &mut Acquiring<'_>) {
     assert!(poll_once(future.as_mut()).is_pending());
 }
 
-/// Runs a test where sockets can be made.
+/// Runs a test inside a driver, which sockets need.
 fn with_runtime(test: impl FnOnce()) {
     block_on(async { test() });
 }
@@ -227,7 +234,7 @@ fn row(workers: &Workers, position: usize) -> PoolRow {
     workers.rows.stats()[position].clone()
 }
 
-/// used, free, opened.
+/// The numbers of used, idle and ever opened connections of a row.
 fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
     let row = row(workers, position);
     (row.used, row.free, row.ok)
@@ -236,9 +243,8 @@ fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
 #[test]
 fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
     with_runtime(|| {
-        let workers = Workers::new(1, config(1, &[server(1, "a", 10)]));
-        let script = Arc::default();
-        let mut user = User::new(&workers, 0, "u", &script);
+        let workers = Workers::with_limit(1, 10);
+        let mut user = User::new(&workers, 0, "u");
         let first = user.take(1);
         assert_eq!((first.number, counts(&workers, 0)), (0, (1, 0, 1)));
         assert_eq!(
@@ -258,10 +264,9 @@ fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
 #[test]
 fn most_used_at_a_time_is_no_more_than_the_limit() {
     with_runtime(|| {
-        let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Arc::default();
+        let workers = Workers::with_limit(2, 1);
         for worker in [0, 1] {
-            drop(User::new(&workers, worker, "u", &script).take(1));
+            drop(User::new(&workers, worker, "u").take(1));
         }
         assert_eq!(
             row(&workers, 0).max_used,
@@ -278,17 +283,11 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
         .for_each(|steps| {
             block_on(async {
                 const MAX: u32 = 2;
-                let workers = Workers::new(2, config(1, &[server(1, "a", MAX)]));
-                let script: Arc<Script> = Arc::default();
+                let workers = Workers::with_limit(2, MAX);
                 let mut users: Vec<User> = (0..6)
-                    .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }, &script))
+                    .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }))
                     .collect();
-                let row = Arc::clone(
-                    &workers.contexts[0]
-                        .candidates()
-                        .of(Protocol::Mysql, HostgroupId(1))[0]
-                        .row,
-                );
+                let row = workers.first_row();
                 let mut states: Vec<(Option<Acquiring<'_>>, Option<PooledConnection<Fake>>)> =
                     users
                         .iter_mut()
@@ -314,7 +313,7 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
                     assert!(used <= MAX as usize && row.slots.held() <= MAX);
                     assert_eq!(counts(&workers, 0).0, used as u64);
                 }
-                // Everybody who still waits is served in the end.
+                // Every remaining waiter must be served eventually.
                 for round in 0.. {
                     let mut waiting = 0;
                     for (future, held) in &mut states {

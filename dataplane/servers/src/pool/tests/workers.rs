@@ -1,4 +1,4 @@
-//! Workers without threads: the test's own thread is all of them, and the clock moves when the test says so.
+//! Fake workers that all run on the test's thread, with clocks that only the test advances.
 
 use std::cell::{Cell, RefCell};
 use std::ops::Deref;
@@ -6,15 +6,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use quorumsql_config::RuntimeState;
+use quorumsql_config::{Protocol, RuntimeState};
 
-use super::Fake;
-use crate::pool::{Pool, ServerRows, Upkeep, WorkerResources};
+use super::{Fake, Script};
+use crate::pool::{Pool, ServerRow, ServerRows, Upkeep, WorkerResources};
+use crate::testing::{config, server};
 
 pub(super) struct Workers {
     pub(super) contexts: Vec<Rc<Worker>>,
     pub(super) rows: Arc<ServerRows>,
     state: Arc<ArcSwap<RuntimeState>>,
+    pub(super) script: Arc<Script>,
 }
 
 pub(super) struct Worker {
@@ -57,10 +59,20 @@ impl Workers {
             contexts: (0..count).map(worker).collect(),
             rows,
             state,
+            script: Arc::default(),
         }
     }
 
-    /// Puts another state in force.
+    /// Creates `count` workers with the single server "a" in hostgroup 1.
+    pub(super) fn with_limit(count: usize, max_connections: u32) -> Self {
+        Self::new(count, config(1, &[server(1, "a", max_connections)]))
+    }
+
+    pub(super) fn first_row(&self) -> Arc<ServerRow> {
+        Arc::clone(&self.contexts[0].candidates().all(Protocol::Mysql)[0].row)
+    }
+
+    /// Applies and publishes a new runtime state.
     pub(super) fn swap(&self, state: RuntimeState) {
         self.rows.apply(&state);
         self.state.store(Arc::new(state));
