@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
-use quorumsql_ai::stdio::StdioArgs;
+use quorumsql_ai_mcp::stdio::StdioArgs;
 use quorumsql_ctl::args::{CtlArgs, TokenArgs};
 use quorumsql_ctl::output::Format;
 use quorumsql_dataplane::tls::Fingerprint;

@@ -92,7 +92,7 @@ fn answer(Cli { command, output }: Cli) -> anyhow::Result<()> {
         }
         CliCommand::McpStdio(args) => {
             let runtime = process::control_runtime()?;
-            let relayed = runtime.block_on(quorumsql_ai::stdio::run(&args));
+            let relayed = runtime.block_on(quorumsql_ai_mcp::stdio::run(&args));
             // A read of the input cannot be interrupted, and dropping the runtime would wait for it.
             runtime.shutdown_background();
             relayed

@@ -1,15 +1,17 @@
-//! The AI layer. It runs in a child process, so that nothing here can touch a client's query.
+//! `quorumsql ai-worker`: the process that runs the MCP server and retrieval.
 //!
-//! - [`worker`]: the process, and its link to the node.
-//! - [`mcp`]: the server, the way of a call, and the tools on the proxy itself.
-//! - [`sql`]: connections to targets, the read-only check, and the tools on schemas and rows.
-//! - [`catalog`]: harvested schemas, what agents write about them, and the search in both.
-//! - [`rag`]: retrieval: rows become chunks and vectors, which every node searches.
-//! - [`stdio`]: the bridge `quorumsql mcp-stdio`, a program of its own.
+//! The worker is a child process of the node, so that nothing in it can slow or crash a client's
+//! query. The worker has no passwords of databases and opens no port: the node (`node/src/ai`) lends
+//! it the listening sockets, and serves it over gRPC on a Unix socket.
+//!
+//! | crate | job |
+//! |---|---|
+//! | `node/ai/tool` | parameters, arguments and errors of tool calls |
+//! | `node/ai/sql` | read-only connections to targets, through the data plane |
+//! | `node/ai/retrieval` | sources, models, index and search |
+//! | `node/ai/mcp` | the MCP server, its tools and the catalog |
 
-pub mod catalog;
-pub mod mcp;
-pub mod rag;
-pub mod sql;
-pub mod stdio;
-pub mod worker;
+mod questions;
+mod worker;
+
+pub use self::worker::run;

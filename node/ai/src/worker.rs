@@ -1,51 +1,27 @@
-//! `quorumsql ai-worker`: follows its node's configuration, and serves until the node is gone.
+//! Starts retrieval and the MCP server, and hands them each configuration that the node sends.
+//!
+//! The worker confirms each configuration once it is in force. A LOAD or an `MCP TOKEN` statement
+//! waits for that confirmation; no other change on the node waits for the worker.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use quorumsql_ai_mcp::{Config, Server, accept};
+use quorumsql_ai_retrieval::Retrieval;
+use quorumsql_ai_retrieval::config::RagConfig;
+use quorumsql_ai_sql::account::Accounts;
 use quorumsql_proto::ai::{self, node_client::NodeClient};
 use tokio::net::{TcpListener, UnixListener};
-use tokio::sync::watch;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
-use crate::catalog::Catalog;
-use crate::mcp::{Admission, Audit, Config, listener};
-use crate::rag::{Rag, peers};
-use crate::sql::Accounts;
+use crate::questions;
 
 /// The largest message from the node. A configuration has all users, tokens and rules.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// What all calls share.
-pub struct Worker {
-    /// The connection to the node, for any of its services.
-    pub channel: Channel,
-    /// The configuration in force.
-    pub config: watch::Receiver<Arc<Config>>,
-    /// Which targets have an account that only reads.
-    pub accounts: Arc<Accounts>,
-    /// What is known about the targets' schemas.
-    pub catalog: Arc<Catalog>,
-    /// Retrieval.
-    pub rag: Rag,
-    pub(crate) admission: Arc<Admission>,
-    pub(crate) audit: Audit,
-}
-
-impl Worker {
-    /// A client of the node's own service.
-    pub fn node(&self) -> NodeClient<Channel> {
-        node_client(&self.channel)
-    }
-}
-
-fn node_client(channel: &Channel) -> NodeClient<Channel> {
-    NodeClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
-}
-
-/// Serves on `listeners` for as long as the node at `node_socket` sends its configuration.
-/// The node brings questions to `questions`.
+/// Serves MCP clients on `listeners` and the node's questions on `questions`, for as long as the
+/// node at `node_socket` sends its configuration.
 pub async fn run(
     node_socket: PathBuf,
     questions: UnixListener,
@@ -55,47 +31,49 @@ pub async fn run(
         .connect()
         .await
         .with_context(|| format!("cannot reach the node at {}", node_socket.display()))?;
-    let mut node = node_client(&channel);
+    let mut node = NodeClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
     let mut updates = node.watch(ai::WatchRequest {}).await?.into_inner();
     let first = updates
         .message()
         .await?
         .context("the node sent no configuration")?;
-    let (configs, config) = watch::channel(Arc::new(Config::new(first)));
-    let (audit, records) = Audit::new();
+    let mut config = Arc::new(Config::new(first));
     let accounts = Arc::new(Accounts::default());
-    let catalog = Catalog::start(channel.clone(), &configs.borrow().data_dir);
-    let worker = Arc::new(Worker {
-        rag: Rag::new(&channel, &config),
-        catalog,
+    accounts.update(&config.targets);
+    let retrieval = Arc::new(Retrieval::start(
+        channel.clone(),
+        &config.data_dir,
+        accounts.clone(),
+        rag_config(&config),
+    ));
+    let mcp = Server::start(
         channel,
-        config,
-        accounts,
-        admission: Arc::default(),
-        audit,
-    });
-    worker.accounts.update(&configs.borrow().targets);
-    tokio::spawn(Audit::report(worker.clone(), records));
-    Rag::start(&worker);
-    tokio::spawn(peers::serve(worker.clone(), questions));
+        node.clone(),
+        accounts.clone(),
+        retrieval.context(),
+        config.clone(),
+    );
+    tokio::spawn(questions::serve(retrieval.clone(), questions));
     for socket in listeners {
-        tokio::spawn(listener::accept(
-            worker.clone(),
-            TcpListener::from_std(socket)?,
-        ));
+        tokio::spawn(accept(mcp.clone(), TcpListener::from_std(socket)?));
     }
     loop {
-        let serial = configs.borrow().node.serial;
+        let serial = config.node.serial;
         if node.confirm(ai::ConfirmRequest { serial }).await.is_err() {
             return Ok(());
         }
         let Ok(Some(update)) = updates.message().await else {
             return Ok(());
         };
-        let config = Arc::new(Config::new(update));
-        worker.accounts.update(&config.targets);
-        worker.admission.forget_others(&config);
-        configs.send_replace(config.clone());
-        worker.rag.update(&config);
+        config = Arc::new(Config::new(update));
+        accounts.update(&config.targets);
+        mcp.update(config.clone());
+        retrieval.update(rag_config(&config));
     }
+}
+
+fn rag_config(config: &Config) -> RagConfig {
+    let rag = config.node.rag.as_ref();
+    rag.map(|rag| RagConfig::new(rag, &config.targets))
+        .unwrap_or_default()
 }

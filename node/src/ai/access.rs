@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use quorumsql_ai::sql::Syntax;
+use quorumsql_ai_sql::dialect::Syntax;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::{ConnectionSetup, Protocol, ServerStatus};
 use quorumsql_dataplane::pool::ConnectError;

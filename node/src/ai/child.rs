@@ -59,7 +59,7 @@ pub(crate) fn run(args: &WorkerArgs) -> anyhow::Result<()> {
         let _absent = std::fs::remove_file(WORKER_SOCKET);
         let questions = tokio::net::UnixListener::bind(WORKER_SOCKET)
             .with_context(|| format!("cannot open {WORKER_SOCKET}"))?;
-        quorumsql_ai::worker::run(socket_path(NODE_SOCKET).into(), questions, listeners).await
+        quorumsql_ai::run(socket_path(NODE_SOCKET).into(), questions, listeners).await
     });
     runtime.shutdown_background();
     served

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_ai::rag::peers::{LEADER, MAX_BYTES};
+use quorumsql_ai_retrieval::peers::{LEADER, MAX_BYTES};
 use quorumsql_proto::ai::{Question, worker_client::WorkerClient};
 use quorumsql_proto::peer::BatchCall;
 use quorumsql_raft::command::ReadLevel;

@@ -1,7 +1,7 @@
 //! The node's side of the MCP server and of retrieval, which run in the child process `quorumsql ai-worker`.
 //!
 //! ```text
-//! runtime ─► supervisor ─┬─► port (6071, lent) ─► process ─► child ─► quorumsql_ai::worker
+//! runtime ─► supervisor ─┬─► port (6071, lent) ─► process ─► child ─► quorumsql_ai::run
 //!                        ├─► targets ─► private listeners of the data plane ◄── SQL ──┤
 //!                        └─► service: configuration, admin reads, reports ◄── gRPC ───┘
 //! ```
@@ -24,7 +24,7 @@ mod service;
 mod supervisor;
 mod targets;
 
-use quorumsql_ai::mcp::rules;
+use quorumsql_ai_mcp::rules;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::ai;
 use quorumsql_raft::command::{TableRows, Validator};
@@ -46,13 +46,13 @@ impl Validator for NodeValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
         let warnings = RowValidator.validate(module, tables)?;
         rules::check(&mcp::rules(tables)?).map_err(|why| format!("mcp_query_rules {why}"))?;
-        quorumsql_ai::rag::config::check(&mcp::rag(tables)?)?;
+        quorumsql_ai_retrieval::config::check(&mcp::rag(tables)?)?;
         Ok(warnings)
     }
 
     fn check_level(&self, level: u32, tables: &[TableRows]) -> Result<(), String> {
         RowValidator.check_level(level, tables)?;
-        quorumsql_ai::rag::config::check_level(level, &mcp::rag(tables)?)
+        quorumsql_ai_retrieval::config::check_level(level, &mcp::rag(tables)?)
     }
 
     fn check_references(

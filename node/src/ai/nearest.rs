@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt as _, TryFutureExt as _, future};
-use quorumsql_ai::rag::nearest::{self, Neighbors, Question};
+use quorumsql_ai_retrieval::nearest::{self, Neighbors, Question};
 use quorumsql_dataplane::vector::{IndexError, Indexed, Neighbor, Reply, Search, VectorIndex};
 use quorumsql_proto::ai::{self, Topic};
 use quorumsql_runtime::Runtime;

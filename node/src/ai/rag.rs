@@ -1,6 +1,6 @@
 //! What the node adds to the rows of the module RAG: keys, logins, and who leads.
 
-use quorumsql_ai::rag::config::{Sink, reader_name, sink_name};
+use quorumsql_ai_retrieval::config::{Sink, reader_name, sink_name};
 use quorumsql_dataplane::config::{Placement, RuntimeConfig};
 use quorumsql_dataplane::private::Target;
 use quorumsql_proto::ai;

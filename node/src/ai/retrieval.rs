@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_ai::rag::config::RagConfig;
-use quorumsql_ai::rag::control::{configured, decode, encode};
-use quorumsql_ai::rag::peers::LEADER;
+use quorumsql_ai_retrieval::config::RagConfig;
+use quorumsql_ai_retrieval::control::configured;
+use quorumsql_ai_retrieval::peers::{LEADER, decode, encode};
 use quorumsql_proto::admin::{
     GetIngestRequest, IngestRun, RetrievalHits, RetrievalQuery, RetrievalStatus,
     RetrievalStatusRequest, SourceStatus, StartIngestRequest, retrieval_server,

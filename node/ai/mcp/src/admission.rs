@@ -9,14 +9,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio::time::Instant;
 
-use super::{Config, User};
+use crate::config::Config;
+use crate::user::User;
 
 /// Cancellations that a running call may be behind.
 const CANCELLATIONS: usize = 256;
 
 /// Something of which there is only so much.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) enum Capacity {
+pub(crate) enum Capacity {
     Connections,
     Requests,
     RequestsOf(String),
@@ -27,7 +28,7 @@ pub(super) enum Capacity {
 
 /// A wish for `amount` of a capacity, of which there is `cap`.
 #[derive(Clone, Debug)]
-pub(super) struct Demand {
+pub(crate) struct Demand {
     capacity: Capacity,
     amount: u64,
     cap: u64,
@@ -35,7 +36,7 @@ pub(super) struct Demand {
 
 impl Demand {
     /// One of `cap`.
-    pub(super) fn one(capacity: Capacity, cap: u32) -> Self {
+    pub(crate) fn one(capacity: Capacity, cap: u32) -> Self {
         Self {
             capacity,
             amount: 1,
@@ -44,7 +45,7 @@ impl Demand {
     }
 
     /// Memory for a result. One that is larger than the budget takes all of it, and so runs alone.
-    pub(super) fn memory(bytes: u64, budget: u64) -> Self {
+    pub(crate) fn memory(bytes: u64, budget: u64) -> Self {
         Self {
             capacity: Capacity::ResultBytes,
             amount: bytes.min(budget),
@@ -59,7 +60,7 @@ pub(crate) struct Admission {
     released: Notify,
     rates: Mutex<HashMap<String, Bucket>>,
     /// The requests that `notifications/cancelled` has named.
-    pub(super) cancellations: broadcast::Sender<String>,
+    pub(crate) cancellations: broadcast::Sender<String>,
 }
 
 impl Default for Admission {
@@ -75,7 +76,7 @@ impl Default for Admission {
 
 impl Admission {
     /// Meets all demands or none; the error is the first that cannot be met.
-    pub(super) fn take(self: &Arc<Self>, demands: &[Demand]) -> Result<Permit, Capacity> {
+    pub(crate) fn take(self: &Arc<Self>, demands: &[Demand]) -> Result<Permit, Capacity> {
         let mut used = self.used.lock();
         for Demand {
             capacity,
@@ -97,7 +98,7 @@ impl Admission {
     }
 
     /// As [`Self::take`], but waits for room until `deadline`.
-    pub(super) async fn wait(
+    pub(crate) async fn wait(
         self: &Arc<Self>,
         demands: &[Demand],
         deadline: Instant,
@@ -117,12 +118,12 @@ impl Admission {
     }
 
     /// How much of `capacity` is in use.
-    pub(super) fn used(&self, capacity: &Capacity) -> u64 {
+    pub(crate) fn used(&self, capacity: &Capacity) -> u64 {
         self.used.lock().get(capacity).copied().unwrap_or(0)
     }
 
     /// Counts a request of `user`, unless it is beyond `max_rps`.
-    pub(super) fn within_rate(&self, user: &User) -> bool {
+    pub(crate) fn within_rate(&self, user: &User) -> bool {
         let now = Instant::now();
         let mut rates = self.rates.lock();
         let bucket = rates.entry(user.name().into()).or_insert(Bucket::full(now));
@@ -138,14 +139,14 @@ impl Admission {
 }
 
 /// Demands that were met; dropping it gives them back.
-pub(super) struct Permit {
+pub(crate) struct Permit {
     admission: Arc<Admission>,
     demands: Vec<Demand>,
 }
 
 impl Permit {
     /// Moves the share of `capacity` to a permit of its own.
-    pub(super) fn split_off(&mut self, capacity: &Capacity) -> Self {
+    pub(crate) fn split_off(&mut self, capacity: &Capacity) -> Self {
         Self {
             admission: self.admission.clone(),
             demands: self
@@ -172,20 +173,20 @@ impl Drop for Permit {
 
 /// A token bucket that holds what two seconds allow.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bucket {
+pub(crate) struct Bucket {
     tokens: f64,
     filled: Instant,
 }
 
 impl Bucket {
-    pub(super) fn full(now: Instant) -> Self {
+    pub(crate) fn full(now: Instant) -> Self {
         Self {
             tokens: f64::INFINITY,
             filled: now,
         }
     }
 
-    pub(super) fn take(&mut self, per_second: u32, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, per_second: u32, now: Instant) -> bool {
         let rate = f64::from(per_second);
         let earned = now.saturating_duration_since(self.filled).as_secs_f64() * rate;
         self.tokens = (self.tokens + earned).min(2.0 * rate);

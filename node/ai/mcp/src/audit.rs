@@ -1,25 +1,28 @@
 //! What the worker reports to its node, which writes the audit and keeps the statistics.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_sql::account::Accounts;
+use quorumsql_ai_sql::dialect::scan;
+use quorumsql_ai_tool::{cut, now_us};
 use quorumsql_proto::ai;
-use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_mysql, scan_pgsql, spooky_hash64};
+use quorumsql_wire::sql::{Dialect, spooky_hash64};
 use serde_json::{Map, Value};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::admission::{Bucket, Capacity};
-use super::{Scope, Tool};
-use crate::worker::Worker;
+use crate::admission::{Admission, Bucket, Capacity};
+use crate::scope::Scope;
+use crate::services::Services;
+use crate::tool::Tool;
 
 /// Records that wait for the node. When there is no room, no call runs.
 const QUEUE: usize = 1_024;
 /// Records in one report; with the two caps below, it stays under the node's 4 MiB.
 const BATCH: usize = 128;
-pub(super) const MAX_ARGUMENTS_BYTES: usize = 20 << 10;
+pub(crate) const MAX_ARGUMENTS_BYTES: usize = 20 << 10;
 const MAX_DIGEST_BYTES: usize = 4 << 10;
 /// Requests that are refused before any call get so many records a second. The rest are only
 /// counted, so that a flood cannot push the calls out of the audit.
@@ -39,20 +42,6 @@ const NAMES: [&str; 7] = [
     "name",
 ];
 
-/// Microseconds since 1970.
-pub(super) fn now_us() -> u64 {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
-}
-
-/// The start of `text`, of at most `max` bytes.
-pub(crate) fn cut(text: &str, max: usize) -> &str {
-    let end = (0..=max.min(text.len())).rfind(|&at| text.is_char_boundary(at));
-    &text[..end.unwrap_or(0)]
-}
-
 /// The queue to the node.
 pub(crate) struct Audit {
     records: mpsc::Sender<ai::Record>,
@@ -69,10 +58,10 @@ struct Counts {
 }
 
 /// Room for the records of one call: its begin, a violation, and its end.
-pub(super) struct Reservation<'a>(mpsc::PermitIterator<'a, ai::Record>);
+pub(crate) struct Reservation<'a>(mpsc::PermitIterator<'a, ai::Record>);
 
 impl Reservation<'_> {
-    pub(super) fn write(&mut self, phase: ai::Phase, record: &ai::Record) {
+    pub(crate) fn write(&mut self, phase: ai::Phase, record: &ai::Record) {
         if let Some(permit) = self.0.next() {
             permit.send(ai::Record {
                 time_us: now_us(),
@@ -96,7 +85,7 @@ impl Audit {
     }
 
     /// `None` if the node does not keep up; the call must then not run.
-    pub(super) async fn reserve(&self) -> Option<Reservation<'_>> {
+    pub(crate) async fn reserve(&self) -> Option<Reservation<'_>> {
         let permits = timeout(PATIENCE, self.records.reserve_many(3)).await;
         let reservation = permits.ok().and_then(Result::ok).map(Reservation);
         self.counts.lock().dropped += u64::from(reservation.is_none());
@@ -104,7 +93,7 @@ impl Audit {
     }
 
     /// Records a request that was refused before any call.
-    pub(super) fn refusal(&self, phase: ai::Phase, mut record: ai::Record) {
+    pub(crate) fn refusal(&self, phase: ai::Phase, mut record: ai::Record) {
         (record.time_us, record.phase) = (now_us(), phase.into());
         let is_wanted = self
             .refusals
@@ -116,7 +105,7 @@ impl Audit {
     }
 
     /// Counts an HTTP request.
-    pub(super) fn count(&self, era: &'static str, method: &'static str, status: u16) {
+    pub(crate) fn count(&self, era: &'static str, method: &'static str, status: u16) {
         *self
             .counts
             .lock()
@@ -127,13 +116,18 @@ impl Audit {
     }
 
     /// Has the counts reported soon.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.counted.notify_one();
     }
 
     /// Sends reports, one at a time, for as long as the worker runs.
-    pub(crate) async fn report(worker: Arc<Worker>, mut queue: mpsc::Receiver<ai::Record>) {
-        let (mut node, mut reported, mut first) = (worker.node(), Vec::new(), None);
+    pub(crate) async fn report(
+        &self,
+        services: &Services,
+        admission: &Admission,
+        mut queue: mpsc::Receiver<ai::Record>,
+    ) {
+        let (mut node, mut reported, mut first) = (services.node(), Vec::new(), None);
         loop {
             let mut records = Vec::from_iter(first.take());
             while records.len() < BATCH
@@ -141,47 +135,49 @@ impl Audit {
             {
                 records.push(record);
             }
-            let checks = worker.accounts.checks();
+            let checks = services.accounts.checks();
             let targets = checks
                 .iter()
                 .filter(|check| !reported.contains(*check))
                 .cloned()
                 .collect();
             reported = checks;
-            let report = Self::assemble(&worker, records, targets);
+            let report = self.assemble(admission, records, targets);
             while let Err(error) = node.report(report.clone()).await {
                 tracing::warn!("the node takes no report of MCP calls: {}", error.message());
                 sleep(PATIENCE).await;
             }
             if report.records.len() < BATCH {
                 sleep(PAUSE).await;
-                first = Self::idle(&worker, &mut queue, &reported).await;
+                first = self.idle(&services.accounts, &mut queue, &reported).await;
             }
         }
     }
 
     /// Waits until there is something to report, which may be a record.
     async fn idle(
-        worker: &Worker,
+        &self,
+        accounts: &Accounts,
         queue: &mut mpsc::Receiver<ai::Record>,
         reported: &[ai::TargetCheck],
     ) -> Option<ai::Record> {
-        if worker.accounts.checks() != reported {
+        if accounts.checks() != reported {
             return None;
         }
         tokio::select! {
             record = queue.recv() => record,
-            () = worker.audit.counted.notified() => None,
-            () = worker.accounts.changed() => None,
+            () = self.counted.notified() => None,
+            () = accounts.changed() => None,
         }
     }
 
     fn assemble(
-        worker: &Worker,
+        &self,
+        admission: &Admission,
         records: Vec<ai::Record>,
         targets: Vec<ai::TargetCheck>,
     ) -> ai::ReportRequest {
-        let counts = std::mem::take(&mut *worker.audit.counts.lock());
+        let counts = std::mem::take(&mut *self.counts.lock());
         let count = |((era, method, status), count): ((&str, &str, u16), u64)| ai::RequestCount {
             era: era.into(),
             method: method.into(),
@@ -192,22 +188,29 @@ impl Audit {
             records,
             requests: counts.requests.into_iter().map(count).collect(),
             targets,
-            connections: worker.admission.used(&Capacity::Connections) as u32,
+            connections: admission.used(&Capacity::Connections) as u32,
             dropped_records: counts.dropped,
         }
     }
 }
 
 /// Writes into `record` as much of a call's arguments as `detail` allows.
-pub(super) fn describe_arguments(
+pub(crate) fn describe_arguments(
     record: &mut ai::Record,
     tool: &Tool,
-    protocol: ai::Protocol,
+    dialect: Dialect,
     arguments: &Map<String, Value>,
     detail: ai::AuditArguments,
 ) {
     let (digest, text) = match arguments.get("sql").and_then(Value::as_str) {
-        Some(sql) => sql_digest(sql, protocol),
+        Some(sql) => {
+            // The digest's text has no literals and no comments.
+            let facts = scan(dialect, sql);
+            (
+                facts.digest,
+                String::from_utf8_lossy(&facts.digest_text).into_owned(),
+            )
+        }
         None => {
             let text = without_values(arguments);
             (spooky_hash64(text.as_bytes()), text)
@@ -225,19 +228,6 @@ pub(super) fn describe_arguments(
     if !shown.is_empty() {
         record.arguments = cut(&Value::Object(shown).to_string(), MAX_ARGUMENTS_BYTES).into();
     }
-}
-
-/// The digest of `sql`, and its text without literals and comments.
-fn sql_digest(sql: &str, protocol: ai::Protocol) -> (u64, String) {
-    let mut facts = StatementFacts::new();
-    match protocol {
-        ai::Protocol::Mysql => scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts),
-        ai::Protocol::Pgsql => scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts),
-    }
-    (
-        facts.digest,
-        String::from_utf8_lossy(&facts.digest_text).into_owned(),
-    )
 }
 
 fn without_values(arguments: &Map<String, Value>) -> String {
@@ -260,7 +250,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::mcp::registry::tools;
+    use crate::registry::tools;
 
     #[test]
     fn values_are_audited_only_in_full_and_those_of_a_proposal_never() {
@@ -296,7 +286,7 @@ mod tests {
             let mut record = ai::Record::default();
             let tool = tools().find(|known| known.name == tool).unwrap();
             let arguments = arguments.as_object().unwrap();
-            describe_arguments(&mut record, tool, ai::Protocol::Mysql, arguments, detail);
+            describe_arguments(&mut record, tool, Dialect::Mysql, arguments, detail);
             assert_eq!(
                 (record.digest_text.as_str(), record.arguments),
                 (digest_text, shown)

@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError};
 use quorumsql_proto::ai;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::rules::{Question, Subject};
-use super::{Arguments, Config, ErrorCode, ToolError, User};
-use crate::worker::Worker;
+use crate::config::Config;
+use crate::rules::{Question, Subject};
+use crate::services::Services;
+use crate::user::User;
 
 /// The tightest of the limits of the target, the user, the rules and the node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// Rows of a result. An argument such as `max_rows` is the tool's to apply.
     pub rows: usize,
     /// Bytes of a result's values.
@@ -24,7 +26,7 @@ pub struct Limits {
     /// The planner's estimate, if there is a limit.
     pub cost: Option<u64>,
     /// The whole call, with the argument `timeout_sec`. A target's time limit counts only for
-    /// [`TargetUse::Connection`](super::TargetUse::Connection).
+    /// [`TargetUse::Connection`](crate::tool::TargetUse::Connection).
     pub time: Duration,
 }
 
@@ -32,11 +34,11 @@ pub struct Limits {
 ///
 /// The tool's future is dropped when the client leaves, when an admin kills the call, and soon
 /// after the deadline. Whatever has to end then, ends in a `Drop`.
-pub struct Call {
+pub(crate) struct Call {
     /// The id in the audit and in the result.
     pub id: String,
     /// What all calls share.
-    pub worker: Arc<Worker>,
+    pub services: Arc<Services>,
     /// The configuration under which the call runs.
     pub config: Arc<Config>,
     /// The caller.
@@ -49,23 +51,23 @@ pub struct Call {
     pub limits: Limits,
     /// When `limits.time` has passed.
     pub deadline: Instant,
-    pub(super) tool: &'static str,
-    pub(super) matched_rules: Vec<i64>,
-    pub(super) target: Option<Arc<ai::Target>>,
-    pub(super) remarks: Mutex<Remarks>,
+    pub(crate) tool: &'static str,
+    pub(crate) matched_rules: Vec<i64>,
+    pub(crate) target: Option<Arc<ai::Target>>,
+    pub(crate) remarks: Mutex<Remarks>,
 }
 
 /// What a tool adds to the audit of its call.
 #[derive(Default)]
-pub(super) struct Remarks {
-    pub(super) violation: Option<String>,
-    pub(super) note: Option<String>,
-    pub(super) run_id: Option<u64>,
+pub(crate) struct Remarks {
+    pub(crate) violation: Option<String>,
+    pub(crate) note: Option<String>,
+    pub(crate) run_id: Option<u64>,
 }
 
 impl Call {
     /// The target, which the caller may use. Only a tool without one gets an error.
-    pub fn target(&self) -> Result<&Arc<ai::Target>, ToolError> {
+    pub(crate) fn target(&self) -> Result<&Arc<ai::Target>, ToolError> {
         self.target
             .as_ref()
             .ok_or_else(|| ToolError::new(ErrorCode::Internal, "the tool has no target"))
@@ -73,7 +75,11 @@ impl Call {
 
     /// Refuses to read the argument `table` as this schema and table, if a call that named them so
     /// would meet other rules. Otherwise `hr.pay` would escape the rules on the schema `hr`.
-    pub fn check_other_spelling(&self, schema: Option<&str>, table: &str) -> Result<(), ToolError> {
+    pub(crate) fn check_other_spelling(
+        &self,
+        schema: Option<&str>,
+        table: &str,
+    ) -> Result<(), ToolError> {
         let mut arguments = json!(self.arguments.all());
         arguments["table"] = table.into();
         if let Some(schema) = schema {
@@ -96,17 +102,17 @@ impl Call {
     }
 
     /// Audits that a server's session was not in the state that a read leaves.
-    pub fn report_violation(&self, what: impl Into<String>) {
+    pub(crate) fn report_violation(&self, what: impl Into<String>) {
         self.remarks.lock().violation = Some(what.into());
     }
 
     /// Audits `json` as the call's arguments, unless arguments are not audited at all.
-    pub fn note(&self, json: impl Into<String>) {
+    pub(crate) fn note(&self, json: impl Into<String>) {
         self.remarks.lock().note = Some(json.into());
     }
 
     /// Says which harvest the call was about.
-    pub fn set_run_id(&self, run_id: u64) {
+    pub(crate) fn set_run_id(&self, run_id: u64) {
         self.remarks.lock().run_id = Some(run_id);
     }
 }

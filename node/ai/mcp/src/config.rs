@@ -5,29 +5,30 @@ use std::mem::take;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::ai;
+use rustls::ServerConfig;
+use rustls::pki_types::PrivateKeyDer;
 
-use super::User;
-use super::http::listener::server_tls;
-use super::rules::Rules;
-use super::user::Addresses;
+use crate::rules::Rules;
+use crate::user::{Addresses, User};
 
 /// One version of the configuration.
 pub struct Config {
     /// The variables.
-    pub settings: ai::Settings,
+    pub(crate) settings: ai::Settings,
     /// All targets, by id; also those that cannot be used.
     pub targets: Vec<Arc<ai::Target>>,
     /// The active users, by name.
-    pub users: HashMap<String, Arc<User>>,
+    pub(crate) users: HashMap<String, Arc<User>>,
     /// The valid tokens, by id.
-    pub tokens: HashMap<String, ai::Token>,
+    pub(crate) tokens: HashMap<String, ai::Token>,
     /// The MCP query rules, or why they cannot be used.
-    pub rules: Result<Rules, String>,
+    pub(crate) rules: Result<Rules, String>,
     /// The clients that `mcp-client_cidrs` admits.
-    pub(super) clients: Addresses,
+    pub(crate) clients: Addresses,
     /// The node's certificate, or why it cannot be used.
-    pub(super) tls: Result<Arc<rustls::ServerConfig>, String>,
+    pub(crate) tls: Result<Arc<ServerConfig>, String>,
     /// The node's data directory.
     pub data_dir: PathBuf,
     /// The rest of the node's message: its id, name, quorum and so on.
@@ -57,14 +58,41 @@ impl Config {
     }
 
     /// The target with this id, whoever may use it.
-    pub fn target(&self, id: &str) -> Option<&Arc<ai::Target>> {
+    pub(crate) fn target(&self, id: &str) -> Option<&Arc<ai::Target>> {
         self.targets.iter().find(|target| target.id == id)
     }
 
     /// The targets that `user` may use.
-    pub fn targets_of<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a Arc<ai::Target>> {
+    pub(crate) fn targets_of<'a>(
+        &'a self,
+        user: &'a User,
+    ) -> impl Iterator<Item = &'a Arc<ai::Target>> {
         self.targets
             .iter()
             .filter(|target| user.has_target(&target.id))
     }
+}
+
+/// TLS with the node's certificate.
+fn server_tls(chain: Vec<Vec<u8>>, key: Vec<u8>) -> Result<Arc<ServerConfig>, String> {
+    let (chain, key) = (
+        chain.into_iter().map(Into::into).collect(),
+        PrivateKeyDer::try_from(key)?,
+    );
+    let mut tls =
+        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
+            .map_err(|error| error.to_string())?;
+    tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(tls))
+}
+
+/// The error for a call on a target that the node has given a `skip_reason`.
+pub(crate) fn target_unavailable(target: &ai::Target) -> ToolError {
+    let message = format!(
+        "target {} cannot be used: {}",
+        target.id, target.skip_reason
+    );
+    ToolError::new(ErrorCode::BackendUnavailable, message)
 }

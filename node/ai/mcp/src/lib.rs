@@ -1,39 +1,47 @@
-//! The MCP server.
+//! The MCP server: tools with which an AI agent reads databases, the catalog of their schemas, the
+//! retrieval indexes, and the proxy's own statistics and configuration.
 //!
-//! A request passes `http` (TLS, token, caps), then `rmcp` (the protocol of either era), which asks
-//! `handler`. A tool's call goes on through `pipeline`: arguments, target, rules, admission, audit.
+//! A *target* is a database that agents may read: a row of `mcp_target_profiles`.
+//!
+//! # The life of a call
+//!
+//! 1. **Configure.** The node reads the tables `mcp_*` and the tokens (`node/runtime/src/mcp`), opens
+//!    port 6071, starts the worker with that socket, and streams it a [`Config`]
+//!    (`node/src/ai/supervisor.rs`).
+//! 2. **Admit.** `http` checks TLS, the token and the caps on requests. The library `rmcp` decodes the
+//!    protocol and calls `handler`, which shows only the tools of the caller's scopes. `pipeline`
+//!    checks the arguments, the target, the [`rules`] and the limits.
+//! 3. **Read.** One of the `tools` runs. Tools on databases connect through the data plane with
+//!    `quorumsql_ai_sql`. Tools on statistics and configuration ask the node instead
+//!    (`node/src/ai/service.rs`, `node/admin/src/agents.rs`).
+//! 4. **Report.** `audit` reports the begin and the end of the call. The node (`node/stats/src/mcp`)
+//!    writes the audit and keeps the counters, so that they outlive a worker.
+//!
+//! The header of `catalog` tells the life of a harvest. [`stdio`] is the bridge
+//! `quorumsql mcp-stdio`, which runs on a client's machine.
 
 mod admission;
-mod arguments;
 mod audit;
 mod call;
+mod catalog;
 mod config;
-mod error;
-mod glob;
 mod handler;
 mod http;
 mod instructions;
 mod output;
-mod parameter;
 mod pipeline;
-pub mod registry;
+mod registry;
+mod request;
 pub mod rules;
+mod scope;
+mod server;
+mod services;
+pub mod stdio;
 mod token;
 mod tool;
 mod tools;
 mod user;
 
-pub(crate) use self::{
-    admission::Admission,
-    audit::{Audit, cut},
-    http::listener,
-};
-pub use arguments::Arguments;
-pub use call::{Call, Limits};
-pub use config::Config;
-pub use error::{ErrorCode, ToolError};
-pub use glob::glob;
-pub use output::{OFFSET, Output, count_within};
-pub use parameter::{Kind, Parameter};
-pub use tool::{Effect, Handler, Prompt, Resource, Scope, TargetUse, Tool};
-pub use user::User;
+pub use self::config::Config;
+pub use self::http::listener::accept;
+pub use self::server::Server;

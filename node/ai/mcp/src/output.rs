@@ -1,15 +1,16 @@
 //! What a tool returns.
 
+use quorumsql_ai_tool::{Arguments, Kind, Parameter, count_within};
 use serde_json::{Value, json};
 
-use super::{Arguments, Call, Kind, Parameter};
+use crate::call::Call;
 
 /// How many items of a list to skip.
-pub const OFFSET: Parameter = Parameter::optional("offset", Kind::ID);
+pub(crate) const OFFSET: Parameter = Parameter::optional("offset", Kind::ID);
 
 /// A tool's result.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Output {
+pub(crate) struct Output {
     /// The `structuredContent`: an object.
     pub value: Value,
     /// The text block, if it is not the JSON of `value`: CSV, or DDL.
@@ -24,7 +25,7 @@ pub struct Output {
 
 impl Output {
     /// A result that holds names, comments or values from a database, or text of other agents.
-    pub fn data(value: Value) -> Self {
+    pub(crate) fn data(value: Value) -> Self {
         Self {
             untrusted: true,
             ..Self::own(value)
@@ -32,7 +33,7 @@ impl Output {
     }
 
     /// A result that holds only our own words and numbers, and what an admin has configured.
-    pub fn own(value: Value) -> Self {
+    pub(crate) fn own(value: Value) -> Self {
         Self {
             value,
             text: None,
@@ -43,7 +44,7 @@ impl Output {
     }
 
     /// `{key: items}` from the call's [`OFFSET`] on, as far as the limit on bytes allows.
-    pub fn list(call: &Call, key: &str, mut items: Vec<Value>) -> Self {
+    pub(crate) fn list(call: &Call, key: &str, mut items: Vec<Value>) -> Self {
         let offset = call.arguments.count(OFFSET.name).unwrap_or(0);
         items.drain(..offset.min(items.len()));
         let sizes = items.iter().map(|item| item.to_string().len() + 1);
@@ -58,7 +59,7 @@ impl Output {
     }
 
     /// Says how to get the rest of a result that was cut, unless the tool has done so.
-    pub(super) fn with_hint(mut self, parameters: &[Parameter], arguments: &Arguments) -> Self {
+    pub(crate) fn with_hint(mut self, parameters: &[Parameter], arguments: &Arguments) -> Self {
         let says_how = ["hint", "next_page_token"]
             .iter()
             .any(|key| self.value[key].is_string());
@@ -85,24 +86,15 @@ impl Output {
     }
 
     /// Says how many rows the result has, and whether there were more.
-    pub fn rows(mut self, rows: usize, truncated: bool) -> Self {
+    pub(crate) fn rows(mut self, rows: usize, truncated: bool) -> Self {
         self.rows = rows as u64;
         self.truncated = truncated;
         self
     }
 
     /// Sets the text block.
-    pub fn text(mut self, text: String) -> Self {
+    pub(crate) fn text(mut self, text: String) -> Self {
         self.text = Some(text);
         self
     }
-}
-
-/// How many of the first `sizes` fit into `max_bytes` together.
-pub fn count_within(sizes: impl Iterator<Item = usize>, max_bytes: usize) -> usize {
-    let sums = sizes.scan(0, |sum, size| {
-        *sum += size;
-        Some(*sum)
-    });
-    sums.take_while(|sum| *sum <= max_bytes).count()
 }

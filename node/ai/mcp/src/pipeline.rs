@@ -6,22 +6,24 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError, cut, now_us};
 use quorumsql_proto::ai;
 use serde_json::{Map, Value, json};
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::broadcast;
+use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use super::admission::{Capacity, Demand, Permit};
-use super::audit::{MAX_ARGUMENTS_BYTES, Reservation, cut, describe_arguments, now_us};
-use super::call::Remarks;
-use super::http::Request;
-use super::registry::TARGET_ID;
-use super::rules::{Action, Question, Subject, Verdict};
-use super::{
-    Arguments, Call, Config, ErrorCode, Limits, Output, Scope, TargetUse, Tool, ToolError,
-};
-use crate::rag::tools::target_of_documents;
+use crate::admission::{Capacity, Demand, Permit};
+use crate::audit::{MAX_ARGUMENTS_BYTES, Reservation, describe_arguments};
+use crate::call::{Call, Limits, Remarks};
+use crate::config::{Config, target_unavailable};
+use crate::output::Output;
+use crate::request::Request;
+use crate::rules::{Action, Question, Subject, Verdict};
+use crate::scope::Scope;
+use crate::tool::{TARGET_ID, TargetUse, Tool};
+use crate::tools::rag::target_of_documents;
 
 /// The limits of a call without a target.
 const DEFAULT_ROWS: u64 = 1_000;
@@ -37,26 +39,26 @@ const ADMISSION_TIME: Duration = Duration::from_secs(2);
 const GRACE: Duration = Duration::from_millis(100);
 
 /// What the caller gets.
-pub(super) struct Reply {
-    pub(super) call_id: String,
+pub(crate) struct Reply {
+    pub(crate) call_id: String,
     /// The result, or the error as JSON.
-    pub(super) value: Value,
-    pub(super) text: String,
+    pub(crate) value: Value,
+    pub(crate) text: String,
     /// Others have written some of it.
-    pub(super) untrusted: bool,
-    pub(super) error: Option<ToolError>,
+    pub(crate) untrusted: bool,
+    pub(crate) error: Option<ToolError>,
 }
 
 /// Runs `tool`, which the caller may use, unless `left` says that the client has gone.
-pub(super) async fn run(
+pub(crate) async fn run(
     request: &Request,
     tool: &'static Tool,
     given: Map<String, Value>,
     left: &CancellationToken,
 ) -> Reply {
     let (started, id) = (Instant::now(), call_id());
-    let cancellations = request.worker.admission.cancellations.subscribe();
-    let Some(reservation) = request.worker.audit.reserve().await else {
+    let cancellations = request.server.admission.cancellations.subscribe();
+    let Some(reservation) = request.server.audit.reserve().await else {
         return reply(
             id,
             Err(ToolError::new(
@@ -145,7 +147,12 @@ async fn steps(
     let target = match (tool.target, arguments.text(TARGET_ID.name)) {
         (TargetUse::None, _) => None,
         (_, None) if tool.scope == Scope::Rag => {
-            let id = target_of_documents(&request.worker, &request.caller.user, &arguments).await?;
+            let id = target_of_documents(
+                &request.server.services.rag,
+                &request.caller.user,
+                &arguments,
+            )
+            .await?;
             Some(find_target(request, Some(&id))?)
         }
         (_, id) => Some(find_target(request, id)?),
@@ -178,7 +185,7 @@ async fn steps(
         .push(permit.split_off(&Capacity::ResultBytes));
     let call = Call {
         id: trail.record.call_id.clone(),
-        worker: request.worker.clone(),
+        services: request.server.services.clone(),
         config: request.config.clone(),
         user: request.caller.user.clone(),
         arguments,
@@ -255,8 +262,8 @@ fn apply_rules(
         Some(false) => ai::AuditArguments::None,
         None => settings.audit_arguments(),
     };
-    let protocol = target.map(ai::Target::protocol).unwrap_or_default();
-    describe_arguments(record, tool, protocol, arguments.all(), detail);
+
+    describe_arguments(record, tool, question.dialect(), arguments.all(), detail);
     Ok(verdict)
 }
 
@@ -301,7 +308,7 @@ fn limits(
         .number("timeout_sec")
         .map(|seconds| (seconds * 1e3).ceil() as u64);
     let is_search = tool.scope == Scope::Rag && target.is_none();
-    let search = is_search.then(|| request.worker.rag.current().limits);
+    let search = is_search.then(|| request.server.services.rag.current().limits);
     let own_bytes = user.max_bytes.unwrap_or(DEFAULT_BYTES).min(MAX_BYTES);
     let default_bytes = search.map_or(own_bytes, |it| it.response_max_bytes as u64);
     let times = [
@@ -338,7 +345,7 @@ async fn admit(
     limits: &Limits,
 ) -> Result<Permit, ToolError> {
     let Request {
-        worker,
+        server,
         config,
         caller,
         ..
@@ -355,14 +362,13 @@ async fn admit(
         let connects = tool.target == TargetUse::Connection;
         // The catalogue outlasts a target's servers, but not the admin's `active = 0`.
         if target.skip_reason == "inactive" || (connects && !target.skip_reason.is_empty()) {
-            let message = format!(
-                "target {} cannot be used: {}",
-                target.id, target.skip_reason
-            );
-            return Err(ToolError::new(ErrorCode::BackendUnavailable, message));
+            return Err(target_unavailable(target));
         }
         if connects {
-            let checked = timeout_at(Instant::now() + limits.time, worker.accounts.admit(target));
+            let checked = timeout_at(
+                Instant::now() + limits.time,
+                server.services.accounts.admit(target),
+            );
             checked
                 .await
                 .map_err(|_| ToolError::timeout(limits.time))??;
@@ -373,7 +379,7 @@ async fn admit(
         }
     }
     let deadline = Instant::now() + ADMISSION_TIME.min(limits.time);
-    worker
+    server
         .admission
         .wait(&demands, deadline)
         .await
@@ -403,7 +409,7 @@ async fn cancelled(
             }
         }
     };
-    let (mut configs, token_id) = (request.worker.config.clone(), &request.caller.token_id);
+    let (mut configs, token_id) = (request.server.config.subscribe(), &request.caller.token_id);
     let is_ended = |config: &Arc<Config>| {
         config.node.killed_calls.iter().any(|id| id == call_id)
             || !(token_id.is_empty() || config.tokens.contains_key(token_id))

@@ -1,109 +1,45 @@
 //! All tools, resources and prompts. A module adds its lists here.
 
-use serde_json::{Map, Value};
-
-use super::parameter::input_schema;
-use super::tools::{cache, config, stats, targets};
-use super::{Kind, Parameter, Prompt, Resource, TargetUse, Tool};
+use crate::tool::{Prompt, Resource, Tool};
+use crate::tools::proxy::{cache, config, stats, targets};
+use crate::tools::{catalog, proxy, rag, sql};
 
 const TOOLS: &[&[Tool]] = &[
     targets::TOOLS,
-    crate::sql::TOOLS,
-    crate::catalog::TOOLS,
-    crate::rag::tools::TOOLS,
+    sql::TOOLS,
+    catalog::TOOLS,
+    rag::TOOLS,
     stats::TOOLS,
     config::TOOLS,
     cache::TOOLS,
 ];
-const RESOURCES: &[&[Resource]] = &[
-    super::tools::RESOURCES,
-    crate::sql::RESOURCES,
-    crate::catalog::RESOURCES,
-];
-const PROMPTS: &[&[Prompt]] = &[crate::catalog::PROMPTS, stats::PROMPTS];
-
-/// The parameter that every tool with a target has.
-pub(super) const TARGET_ID: Parameter = Parameter::optional("target_id", Kind::NAME);
+const RESOURCES: &[&[Resource]] = &[proxy::RESOURCES, sql::RESOURCES, catalog::RESOURCES];
+const PROMPTS: &[&[Prompt]] = &[catalog::PROMPTS, stats::PROMPTS];
 
 /// Every tool.
-pub fn tools() -> impl Iterator<Item = &'static Tool> {
+pub(crate) fn tools() -> impl Iterator<Item = &'static Tool> {
     TOOLS.iter().copied().flatten()
 }
 
 /// Every resource and template.
-pub fn resources() -> impl Iterator<Item = &'static Resource> {
+pub(crate) fn resources() -> impl Iterator<Item = &'static Resource> {
     RESOURCES.iter().copied().flatten()
 }
 
 /// Every prompt.
-pub fn prompts() -> impl Iterator<Item = &'static Prompt> {
+pub(crate) fn prompts() -> impl Iterator<Item = &'static Prompt> {
     PROMPTS.iter().copied().flatten()
-}
-
-/// The form in which names are compared, and listed at `/mcp`: desktop clients refuse dots.
-pub fn plain_name(name: &str) -> String {
-    name.replace('.', "_")
-}
-
-impl Resource {
-    /// Whether its URI has variables.
-    pub fn is_template(&self) -> bool {
-        self.uri.contains('{')
-    }
-
-    /// The values of the variables, if `uri` is one of this resource's.
-    pub(super) fn arguments(&self, uri: &str) -> Option<Map<String, Value>> {
-        let (mut arguments, mut given) = (Map::new(), uri.split('/'));
-        for segment in self.uri.split('/') {
-            let given = given.next()?;
-            match segment
-                .strip_prefix('{')
-                .and_then(|rest| rest.strip_suffix('}'))
-            {
-                Some(name) => drop(arguments.insert(name.into(), percent_decoded(given)?.into())),
-                None if segment == given => {}
-                None => return None,
-            }
-        }
-        given.next().is_none().then_some(arguments)
-    }
-}
-
-fn percent_decoded(text: &str) -> Option<String> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
-}
-
-impl Tool {
-    /// Its parameters, with `target_id` if it has a target.
-    pub fn all_parameters(&self) -> Vec<Parameter> {
-        let target = (self.target != TargetUse::None).then_some(TARGET_ID);
-        target
-            .into_iter()
-            .chain(self.parameters.iter().copied())
-            .collect()
-    }
-
-    /// Its JSON Schema.
-    pub fn input_schema(&self) -> Map<String, Value> {
-        input_schema(&self.all_parameters())
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
 
-    use serde_json::json;
+    use quorumsql_ai_tool::plain_name;
+    use serde_json::{Value, json};
 
     use super::*;
-    use crate::mcp::Scope;
+    use crate::scope::Scope;
 
     #[test]
     fn names_are_distinct_and_fit_desktop_clients() {
@@ -126,6 +62,12 @@ mod tests {
             .collect();
         let bytes = json!(listed).to_string().len();
         assert!(bytes <= 12_000, "{bytes}");
+    }
+
+    #[test]
+    fn the_token_of_a_path_has_the_scopes_of_tools_and_no_other() {
+        let used: HashSet<_> = tools().map(|tool| tool.scope.name()).collect();
+        assert_eq!(used, Scope::OF_TOOLS.map(Scope::name).into());
     }
 
     #[test]

@@ -6,11 +6,12 @@ use quorumsql_proto::ai;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 
-use super::{Config, User};
+use crate::config::Config;
+use crate::user::User;
 
 /// Why a request has no user.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum AuthError {
+pub(crate) enum AuthError {
     Missing,
     Invalid,
     Expired,
@@ -20,7 +21,7 @@ pub(super) enum AuthError {
 
 impl AuthError {
     /// The word in the audit.
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Missing => "missing",
             Self::Invalid => "invalid",
@@ -32,14 +33,14 @@ impl AuthError {
 
 /// Who has sent a request.
 #[derive(Clone, Debug)]
-pub(super) struct Caller {
-    pub(super) user: Arc<User>,
+pub(crate) struct Caller {
+    pub(crate) user: Arc<User>,
     /// Empty for the token of a compatible path.
-    pub(super) token_id: String,
+    pub(crate) token_id: String,
 }
 
 /// The row of `token`, whether or not its secret is right.
-pub(super) fn row_of<'a>(config: &'a Config, token: &str) -> Option<&'a ai::Token> {
+pub(crate) fn row_of<'a>(config: &'a Config, token: &str) -> Option<&'a ai::Token> {
     config.tokens.get(parts(token)?.0)
 }
 
@@ -48,7 +49,7 @@ fn parts(token: &str) -> Option<(&str, &str)> {
 }
 
 /// Finds the owner of `token`, which came to the path of `group`; `now` is in seconds since 1970.
-pub(super) fn authenticate(
+pub(crate) fn authenticate(
     config: &Config,
     token: &str,
     group: Option<&str>,

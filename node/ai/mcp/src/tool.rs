@@ -2,74 +2,20 @@
 //! and `registry` joins them. No text here ever comes from a database.
 
 use futures::future::BoxFuture;
+use quorumsql_ai_tool::{Arguments, Kind, Parameter, ToolError, input_schema};
+use serde_json::{Map, Value};
 
-use super::{Arguments, Call, Output, Parameter, ToolError};
+use crate::call::Call;
+use crate::output::Output;
+use crate::scope::Scope;
 
 /// What runs a call: `|call| Box::pin(function(call))`.
-pub type Handler = for<'a> fn(&'a Call) -> BoxFuture<'a, Result<Output, ToolError>>;
-
-/// A right that `mcp_users.scopes` gives.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Scope {
-    /// Read schemas and the catalogue.
-    QueryMeta,
-    /// Read rows.
-    QuerySql,
-    /// Harvest, and write to the catalogue.
-    CatalogWrite,
-    /// Mark a summary as reviewed.
-    CatalogReview,
-    /// Read statistics.
-    Stats,
-    /// Read the configuration.
-    ConfigRead,
-    /// Try a change of the configuration.
-    ConfigPropose,
-    /// List users and sessions.
-    AdminRead,
-    /// Read what the caches hold.
-    CacheRead,
-    /// Search and fetch indexed rows.
-    Rag,
-    /// See the state of sources, and have them read.
-    RagAdmin,
-}
-
-impl Scope {
-    /// The word in `mcp_users.scopes`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::QueryMeta => "query:meta",
-            Self::QuerySql => "query:sql",
-            Self::CatalogWrite => "catalog:write",
-            Self::CatalogReview => "catalog:review",
-            Self::Stats => "stats",
-            Self::ConfigRead => "config:read",
-            Self::ConfigPropose => "config:propose",
-            Self::AdminRead => "admin:read",
-            Self::CacheRead => "cache:read",
-            Self::Rag => "rag",
-            Self::RagAdmin => "rag:admin",
-        }
-    }
-
-    /// The compatible path `/mcp/GROUP` that lists the tools of this scope.
-    pub fn group(self) -> &'static str {
-        match self {
-            Self::QueryMeta | Self::QuerySql | Self::CatalogWrite | Self::CatalogReview => "query",
-            Self::Stats => "stats",
-            Self::ConfigRead | Self::ConfigPropose => "config",
-            Self::AdminRead => "admin",
-            Self::CacheRead => "cache",
-            Self::Rag | Self::RagAdmin => "rag",
-        }
-    }
-}
+pub(crate) type Handler = for<'a> fn(&'a Call) -> BoxFuture<'a, Result<Output, ToolError>>;
 
 /// What a tool has to do with targets. All but `None` get the parameter `target_id`, which a
 /// caller with one target may leave out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TargetUse {
+pub(crate) enum TargetUse {
     /// Nothing.
     None,
     /// It reads or writes what is stored about a target, and needs no server.
@@ -80,7 +26,7 @@ pub enum TargetUse {
 
 /// What a tool changes. No tool changes a database or the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Effect {
+pub(crate) enum Effect {
     /// Nothing.
     Reads,
     /// It sets a row of the catalogue; a second equal call changes nothing more.
@@ -93,7 +39,7 @@ pub enum Effect {
 
 /// A tool.
 #[derive(Clone, Copy, Debug)]
-pub struct Tool {
+pub(crate) struct Tool {
     /// The name with dots, as in `catalog.search`. Calls and rules may write `_` for a dot.
     pub name: &'static str,
     /// When to use it and what it returns, in at most 400 characters.
@@ -114,7 +60,7 @@ pub struct Tool {
 /// A resource, or a template of resources. Reading one is a call of `tool`, with the same rights,
 /// rules and audit; the content is the result's text.
 #[derive(Clone, Copy, Debug)]
-pub struct Resource {
+pub(crate) struct Resource {
     /// The URI. Each `{name}` stands for one path segment and becomes the argument of that name.
     pub uri: &'static str,
     /// The type of the content.
@@ -125,7 +71,7 @@ pub struct Resource {
 
 /// A prompt: a fixed text that leads the client's model through the tools.
 #[derive(Clone, Copy, Debug)]
-pub struct Prompt {
+pub(crate) struct Prompt {
     /// Its name.
     pub name: &'static str,
     /// What it is for.
@@ -136,4 +82,77 @@ pub struct Prompt {
     pub parameters: &'static [Parameter],
     /// Makes the user's message.
     pub text: fn(&Arguments) -> String,
+}
+
+/// The parameter that every tool with a target has.
+pub(crate) const TARGET_ID: Parameter = Parameter::optional("target_id", Kind::NAME);
+
+impl Tool {
+    /// Describes a tool that has no target and changes nothing.
+    pub(crate) const fn reader(
+        scope: Scope,
+        name: &'static str,
+        description: &'static str,
+        parameters: &'static [Parameter],
+        run: Handler,
+    ) -> Self {
+        Self {
+            name,
+            description,
+            scope,
+            target: TargetUse::None,
+            effect: Effect::Reads,
+            parameters,
+            run,
+        }
+    }
+
+    /// Its parameters, with `target_id` if it has a target.
+    pub(crate) fn all_parameters(&self) -> Vec<Parameter> {
+        let target = (self.target != TargetUse::None).then_some(TARGET_ID);
+        target
+            .into_iter()
+            .chain(self.parameters.iter().copied())
+            .collect()
+    }
+
+    /// Its JSON Schema.
+    pub(crate) fn input_schema(&self) -> Map<String, Value> {
+        input_schema(&self.all_parameters())
+    }
+}
+
+impl Resource {
+    /// Whether its URI has variables.
+    pub(crate) fn is_template(&self) -> bool {
+        self.uri.contains('{')
+    }
+
+    /// The values of the variables, if `uri` is one of this resource's.
+    pub(crate) fn arguments(&self, uri: &str) -> Option<Map<String, Value>> {
+        let (mut arguments, mut given) = (Map::new(), uri.split('/'));
+        for segment in self.uri.split('/') {
+            let given = given.next()?;
+            match segment
+                .strip_prefix('{')
+                .and_then(|rest| rest.strip_suffix('}'))
+            {
+                Some(name) => drop(arguments.insert(name.into(), percent_decoded(given)?.into())),
+                None if segment == given => {}
+                None => return None,
+            }
+        }
+        given.next().is_none().then_some(arguments)
+    }
+}
+
+fn percent_decoded(text: &str) -> Option<String> {
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next()?.as_bytes().to_vec();
+    for piece in pieces {
+        let (digits, rest) = piece.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(rest.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
 }

@@ -2,37 +2,35 @@
 
 use std::net::IpAddr;
 
+use quorumsql_ai_tool::{glob, plain_name};
 use quorumsql_proto::ai;
 use quorumsql_wire::proxy_protocol::Networks;
 
-use super::registry::{plain_name, tools};
-use super::{Scope, Tool, glob};
+use crate::scope::Scope;
 
 /// A row of `mcp_users`.
 #[derive(Clone, Debug)]
-pub struct User {
+pub(crate) struct User {
     /// The row.
     pub row: ai::User,
     networks: Addresses,
 }
 
 impl User {
-    pub(super) fn new(row: ai::User) -> Self {
+    pub(crate) fn new(row: ai::User) -> Self {
         let networks = Addresses::new(&row.client_cidrs);
         Self { row, networks }
     }
 
     /// Whoever knows `mcp-GROUP_endpoint_auth`: the tools of that path, on all targets, with the
     /// default limits of `mcp_users`.
-    pub(super) fn of_endpoint(group: &str) -> Self {
-        let of_group = tools()
-            .map(|tool| tool.scope)
+    pub(crate) fn of_endpoint(group: &str) -> Self {
+        let of_group = Scope::OF_TOOLS
+            .iter()
             .filter(|scope| scope.group() == group);
-        let mut scopes: Vec<String> = of_group.map(|scope| scope.name().into()).collect();
-        scopes.dedup();
         Self::new(ai::User {
             name: format!("endpoint:{group}"),
-            scopes,
+            scopes: of_group.map(|scope| scope.name().into()).collect(),
             targets: vec!["*".into()],
             max_concurrency: 4,
             max_rps: 20,
@@ -41,45 +39,45 @@ impl User {
     }
 
     /// The name.
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.row.name
     }
 
     /// Whether the user has this right.
-    pub fn has(&self, scope: Scope) -> bool {
+    pub(crate) fn has(&self, scope: Scope) -> bool {
         self.row.scopes.iter().any(|word| word == scope.name())
     }
 
     /// Whether the user may use this target.
-    pub fn has_target(&self, id: &str) -> bool {
+    pub(crate) fn has_target(&self, id: &str) -> bool {
         self.row.targets.iter().any(|pattern| glob(pattern, id))
     }
 
     /// Whether the scopes and both lists of tools admit `tool`.
-    pub fn has_tool(&self, tool: &Tool) -> bool {
-        let name = plain_name(tool.name);
+    pub(crate) fn has_tool(&self, tool: &str, scope: Scope) -> bool {
+        let name = plain_name(tool);
         let listed = |patterns: &[String]| patterns.iter().any(|p| glob(&plain_name(p), &name));
-        self.has(tool.scope)
+        self.has(scope)
             && !listed(&self.row.tool_deny)
             && (self.row.tool_allow.is_empty() || listed(&self.row.tool_allow))
     }
 
     /// Whether the user may call from `address`.
-    pub fn may_call_from(&self, address: IpAddr) -> bool {
+    pub(crate) fn may_call_from(&self, address: IpAddr) -> bool {
         self.networks.admit(address)
     }
 }
 
 /// A list of networks. An empty one admits everybody, one that cannot be read nobody.
 #[derive(Clone, Debug)]
-pub(super) struct Addresses(Option<Networks>);
+pub(crate) struct Addresses(Option<Networks>);
 
 impl Addresses {
-    pub(super) fn new(list: &[String]) -> Self {
+    pub(crate) fn new(list: &[String]) -> Self {
         Self((!list.is_empty()).then(|| list.join(",").parse().unwrap_or_default()))
     }
 
-    pub(super) fn admit(&self, address: IpAddr) -> bool {
+    pub(crate) fn admit(&self, address: IpAddr) -> bool {
         let contains = |networks: &Networks| networks.contains(address.to_canonical());
         self.0.as_ref().is_none_or(contains)
     }

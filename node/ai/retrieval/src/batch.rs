@@ -5,11 +5,10 @@
 
 use prost::Message;
 
+use crate::words::check_tokenizer;
+
 const MAGIC: &[u8] = b"qrag";
 const VERSION: u8 = 1;
-
-/// The FTS5 tokenizer of a source that names none.
-pub const DEFAULT_TOKENIZER: &str = "porter unicode61 remove_diacritics 2";
 
 /// A SHA-256, or any other digest that ingest compares for equality.
 pub type Hash = Vec<u8>;
@@ -126,11 +125,11 @@ pub struct Recipe {
 
 impl Recipe {
     /// The window of a model whose folder states none. Stored vectors depend on it.
-    pub const FOLDER_TOKENS: u32 = 256;
+    pub(crate) const FOLDER_TOKENS: u32 = 256;
 
     /// The recipe of a model whose folder has no settings.
     #[must_use]
-    pub fn of_plain_folder() -> Self {
+    pub(crate) fn of_plain_folder() -> Self {
         Self {
             max_tokens: Self::FOLDER_TOKENS,
             ..Self::default()
@@ -245,12 +244,12 @@ impl Document {
 
 impl Layout {
     /// Whether pairs of characters are indexed. The tokenizer `trigram` needs the text as it is.
-    pub fn uses_bigrams(&self) -> bool {
+    pub(crate) fn uses_bigrams(&self) -> bool {
         self.has_bigrams && !self.tokenizer.to_ascii_lowercase().contains("trigram")
     }
 
     /// The active and the next model.
-    pub fn models(&self) -> impl Iterator<Item = &Model> {
+    pub(crate) fn models(&self) -> impl Iterator<Item = &Model> {
         self.active.iter().chain(&self.next)
     }
 }
@@ -260,7 +259,7 @@ impl Batch {
     ///
     /// # Errors
     /// If no node could apply it. Once committed, such a batch would stop its feed.
-    pub fn to_file(&self) -> Result<Vec<u8>, Error> {
+    pub(crate) fn to_file(&self) -> Result<Vec<u8>, Error> {
         self.check()?;
         let mut file = Vec::with_capacity(MAGIC.len() + 1 + self.encoded_len());
         file.extend(MAGIC.iter().chain([&VERSION]));
@@ -272,7 +271,7 @@ impl Batch {
     ///
     /// # Errors
     /// If a newer build has written it, or it is no batch.
-    pub fn from_file(file: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn from_file(file: &[u8]) -> Result<Self, Error> {
         let batch = match file.strip_prefix(MAGIC) {
             Some([VERSION, message @ ..]) => Self::decode(message).map_err(malformed)?,
             Some([version, ..]) => return Err(Error::Version(*version)),
@@ -283,7 +282,7 @@ impl Batch {
     }
 
     fn check(&self) -> Result<(), Error> {
-        super::store::check_tokenizer(&self.layout.tokenizer).map_err(malformed)?;
+        check_tokenizer(&self.layout.tokenizer).map_err(malformed)?;
         for document in &self.documents {
             let fits = |chunk| document.range(chunk).is_some();
             if !document.chunks.iter().all(fits) {

@@ -24,8 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::peers;
-use crate::worker::Worker;
+use crate::peers;
 
 const PIECE_BYTES: u64 = 512 << 10;
 /// The largest store that is copied.
@@ -42,7 +41,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(20);
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
-struct Question {
+pub(crate) struct Question {
     /// Tells this transfer from all others.
     ticket: u64,
     step: Step,
@@ -74,14 +73,14 @@ type Made = Result<(Offer, Arc<File>), Status>;
 type Open = (Instant, watch::Receiver<Option<Made>>);
 
 /// The copies that this worker gives, by ticket.
-pub(super) struct Copies {
+pub(crate) struct Copies {
     directory: PathBuf,
     open: Mutex<HashMap<u64, Open>>,
     opened: Notify,
 }
 
 impl Copies {
-    pub(super) fn new(data_dir: &Path) -> Self {
+    pub(crate) fn new(data_dir: &Path) -> Self {
         let directory = data_dir.join("ai/rag");
         let files = fs::read_dir(&directory).into_iter().flatten().flatten();
         for file in files.filter(|file| file.file_name().to_string_lossy().contains(".given")) {
@@ -94,7 +93,20 @@ impl Copies {
         }
     }
 
-    async fn answer(&self, question: Question) -> Result<Vec<u8>, Status> {
+    /// Drops the copies whose takers are gone. Idle while there are none.
+    pub(crate) async fn sweep(self: Arc<Self>) {
+        loop {
+            self.opened.notified().await;
+            while !self.open.lock().is_empty() {
+                sleep(IDLE_TIME / 2).await;
+                let mut open = self.open.lock();
+                open.retain(|_, (used_at, _)| used_at.elapsed() < IDLE_TIME);
+            }
+        }
+    }
+
+    /// Answers one request of a member that is fetching a copy.
+    pub(crate) async fn answer(&self, question: Question) -> Result<Vec<u8>, Status> {
         let Question { ticket, step } = question;
         match step {
             Step::Offer {
@@ -103,7 +115,7 @@ impl Copies {
             } => {
                 self.begin(ticket, source_id, min_index)?;
                 let offer = self.made(ticket).await?.map(|(offer, _)| offer);
-                serde_json::to_vec(&offer).map_err(internal)
+                peers::encode(&offer)
             }
             Step::Piece { offset } => {
                 let made = self.made(ticket).await?;
@@ -156,25 +168,6 @@ impl Copies {
     }
 }
 
-/// Drops the copies whose takers are gone. Idle while there are none.
-pub(super) async fn sweep(worker: Arc<Worker>) {
-    let copies = &worker.rag.copies;
-    loop {
-        copies.opened.notified().await;
-        while !copies.open.lock().is_empty() {
-            sleep(IDLE_TIME / 2).await;
-            let mut open = copies.open.lock();
-            open.retain(|_, (used_at, _)| used_at.elapsed() < IDLE_TIME);
-        }
-    }
-}
-
-/// Answers a question of a taker.
-pub(super) async fn answer(worker: &Worker, body: &[u8]) -> Result<Vec<u8>, Status> {
-    let question = serde_json::from_slice(body).map_err(internal)?;
-    worker.rag.copies.answer(question).await
-}
-
 /// `NOT_FOUND` lets the taker start the feed anew, so it is said only of a store that surely lacks
 /// the batch, not of one that cannot be read now.
 fn make(store: &Path, path: &Path, min_index: u64) -> Made {
@@ -213,7 +206,7 @@ fn describe(mut file: &File) -> io::Result<Offer> {
 ///
 /// # Errors
 /// `NOT_FOUND` if every member has said that it has no such store; else `UNAVAILABLE`.
-pub async fn fetch(
+pub(crate) async fn fetch(
     channel: &Channel,
     source_id: i64,
     min_index: u64,
@@ -266,7 +259,7 @@ async fn take<F: Future<Output = Result<Vec<u8>, Status>>>(
             source_id,
             min_index,
         });
-        match serde_json::from_slice(&answer.await?).map_err(internal)? {
+        match peers::decode(&answer.await?)? {
             Some(offer) => break offer,
             None if begun.elapsed() < LONGEST_MAKING => {}
             None => return Err(Status::unavailable("it has not made its copy in time")),

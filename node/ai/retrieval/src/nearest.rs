@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::config::{RagConfig, Source};
-use super::store::{self, Metric, Snapshot};
-use super::{peers, replica};
-use crate::worker::Worker;
+use crate::config::{RagConfig, Source};
+use crate::context::RagContext;
+use crate::store::{self, Metric, Snapshot};
+use crate::{peers, replica};
 
 /// How long a store may take to catch up before a peer is asked.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -83,8 +83,8 @@ pub struct Search {
 /// Keys with their distances, the nearest first.
 pub type Neighbors = Vec<(String, f64)>;
 
-pub(super) async fn answer(worker: &Worker, body: &[u8]) -> Result<Vec<u8>, Status> {
-    let config = worker.rag.current();
+pub(crate) async fn answer(rag: &RagContext, body: &[u8]) -> Result<Vec<u8>, Status> {
+    let config = rag.current();
     let question = serde_json::from_slice(body).map_err(unavailable)?;
     match question {
         Question::Describe {
@@ -92,12 +92,12 @@ pub(super) async fn answer(worker: &Worker, body: &[u8]) -> Result<Vec<u8>, Stat
             table,
             column,
         } => encode(&describe(&config, &schema, &table, &column)?),
-        Question::Search(search) => search_anywhere(worker, &config, search).await,
+        Question::Search(search) => search_anywhere(rag, &config, search).await,
         Question::SearchAt(search, head) => {
-            listing_if_shown(worker, search.source_id).await?;
-            let ready = worker.rag.replica.wait_for_index(search.source_id, head);
+            listing_if_shown(rag, search.source_id).await?;
+            let ready = rag.replica.wait_for_index(search.source_id, head);
             match timeout(PATIENCE, ready).await {
-                Ok(Ok(())) => search_here(worker, &config, search).await,
+                Ok(Ok(())) => search_here(rag, &config, search).await,
                 _ => Err(unavailable("its index is behind, too")),
             }
         }
@@ -154,18 +154,18 @@ fn describe(
 
 /// This node answers once its store has the head that it knows, or else a peer.
 async fn search_anywhere(
-    worker: &Worker,
+    rag: &RagContext,
     config: &RagConfig,
     search: Search,
 ) -> Result<Vec<u8>, Status> {
-    let replica = &worker.rag.replica;
-    let listing = listing_if_shown(worker, search.source_id).await?;
+    let replica = &rag.replica;
+    let listing = listing_if_shown(rag, search.source_id).await?;
     let head = listing.head(search.source_id).map(|head| head.index);
     let head = head.ok_or_else(|| unavailable("the source is not indexed yet"))?;
     let ask_peer = async || {
         let question = encode(&Question::SearchAt(search.clone(), head))?;
         let limit = config.limits.timeout;
-        peers::ask_any(&worker.channel, Topic::Nearest, question, limit).await
+        peers::ask_any(&rag.channel, Topic::Nearest, question, limit).await
     };
     let mut ready = pin!(replica.wait_for_index(search.source_id, head));
     let outcome = match timeout(PATIENCE, &mut ready).await {
@@ -176,14 +176,14 @@ async fn search_anywhere(
         },
     };
     match outcome {
-        Ok(()) => search_here(worker, config, search.clone()).await,
+        Ok(()) => search_here(rag, config, search.clone()).await,
         Err(_) => ask_peer().await,
     }
 }
 
 /// The committed batches, unless they hide the source.
-async fn listing_if_shown(worker: &Worker, source_id: i64) -> Result<replica::Listing, Status> {
-    let listing = worker.rag.replica.listing().await.map_err(unavailable)?;
+async fn listing_if_shown(rag: &RagContext, source_id: i64) -> Result<replica::Listing, Status> {
+    let listing = rag.replica.listing().await.map_err(unavailable)?;
     if listing.is_hidden(source_id) {
         return Err(unavailable(
             "the source is hidden, because its account is denied access",
@@ -193,7 +193,7 @@ async fn listing_if_shown(worker: &Worker, source_id: i64) -> Result<replica::Li
 }
 
 async fn search_here(
-    worker: &Worker,
+    rag: &RagContext,
     config: &RagConfig,
     search: Search,
 ) -> Result<Vec<u8>, Status> {
@@ -211,7 +211,7 @@ async fn search_here(
         let among = search.among.as_deref();
         store.nearest_documents(&search.vector, metric, search.rows, among)
     };
-    match worker.rag.replica.read(source.id, work).await {
+    match rag.replica.read(source.id, work).await {
         Ok(rows) => {
             let rows = rows.into_iter().map(|row| (row.key, row.distance));
             encode(&rows.collect::<Neighbors>())

@@ -1,17 +1,14 @@
 //! Questions between workers. Each goes through the asker's node and the member's node, so it has
 //! the members' TLS, and no worker listens on the network for it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream;
-use quorumsql_proto::ai::{self, Topic, node_client::NodeClient, worker_server};
-use tokio::net::UnixListener;
-use tonic::transport::{Channel, Server};
-use tonic::{Code, Request, Response, Status};
-
-use super::{control, copy, tools};
-use crate::worker::Worker;
+use quorumsql_proto::ai::node_client::NodeClient;
+use quorumsql_proto::ai::{self, Topic};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
 
 /// The largest question or answer.
 pub const MAX_BYTES: usize = 16 << 20;
@@ -43,7 +40,7 @@ pub async fn ask(
 ///
 /// # Errors
 /// That member's, or `UNAVAILABLE`.
-pub async fn ask_any(
+pub(crate) async fn ask_any(
     channel: &Channel,
     topic: Topic,
     body: Vec<u8>,
@@ -60,42 +57,24 @@ pub async fn ask_any(
 }
 
 /// The ids of the other members, the leader first. With `confirmed` none can be missing.
-pub(super) async fn others(channel: &Channel, confirmed: bool) -> Result<Vec<u64>, Status> {
+pub(crate) async fn others(channel: &Channel, confirmed: bool) -> Result<Vec<u64>, Status> {
     let mut node = NodeClient::new(channel.clone());
     let peers = node.peers(ai::PeersRequest { confirmed }).await?;
     Ok(peers.into_inner().node_ids)
 }
 
-/// Answers the questions that the node brings.
-pub(crate) async fn serve(worker: Arc<Worker>, listener: UnixListener) {
-    let nodes = stream::unfold(listener, async |listener| {
-        loop {
-            match listener.accept().await {
-                Ok((socket, _)) => return Some((Ok::<_, std::io::Error>(socket), listener)),
-                // No descriptors are left.
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    });
-    let service = worker_server::WorkerServer::new(Service(worker));
-    let server = Server::builder().add_service(service.max_decoding_message_size(MAX_BYTES));
-    if let Err(error) = server.serve_with_incoming(nodes).await {
-        tracing::error!(%error, "questions of other members are not answered any more");
-    }
+/// The body of a question or an answer.
+///
+/// # Errors
+/// `INTERNAL`, if it has no form in JSON.
+pub fn encode(message: &impl Serialize) -> Result<Vec<u8>, Status> {
+    serde_json::to_vec(message).map_err(|error| Status::internal(error.to_string()))
 }
 
-struct Service(Arc<Worker>);
-
-#[tonic::async_trait]
-impl worker_server::Worker for Service {
-    async fn ask(&self, request: Request<ai::Question>) -> Result<Response<ai::Answer>, Status> {
-        let (worker, question) = (&self.0, request.into_inner());
-        let body = match question.topic() {
-            Topic::Copy => copy::answer(worker, &question.body).await?,
-            Topic::Nearest => super::nearest::answer(worker, &question.body).await?,
-            Topic::Search => tools::answer_peer(worker, &question.body).await?,
-            other => control::answer(worker, other, &question.body).await?,
-        };
-        Ok(Response::new(ai::Answer { body }))
-    }
+/// The message in a body.
+///
+/// # Errors
+/// `INTERNAL`, if it is another one.
+pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
+    serde_json::from_slice(body).map_err(|error| Status::internal(error.to_string()))
 }

@@ -1,87 +1,93 @@
-//! Retrieval over rows of MySQL and PostgreSQL.
-//!
-//! The leader's worker reads each source, and appends what has changed to the source's feed. Every
-//! worker applies the feeds to stores of its own, and searches those.
+//! Starts the parts of retrieval, and routes the node's questions to them.
 
-pub mod batch;
-pub mod binlog;
-pub mod config;
-pub mod control;
-pub mod copy;
-pub mod embed;
-pub mod ingest;
-pub mod nearest;
-pub mod peers;
-pub mod replica;
-pub mod search;
-mod sink;
-pub mod store;
-pub mod tools;
-
+use std::path::Path;
 use std::sync::Arc;
 
+use quorumsql_ai_sql::account::Accounts;
+use quorumsql_proto::ai::Topic;
 use tokio::sync::watch;
+use tonic::Status;
 use tonic::transport::Channel;
 
-use self::config::RagConfig;
-use self::replica::Replica;
-use crate::mcp::Config;
-use crate::worker::Worker;
+use crate::config::RagConfig;
+use crate::context::RagContext;
+use crate::control::{self, Runs};
+use crate::copy::Copies;
+use crate::embed::Embedder;
+use crate::ingest::Ingest;
+use crate::peers::{decode, encode};
+use crate::replica::Replica;
+use crate::{nearest, query};
 
-/// The parts of retrieval in one worker.
-pub struct Rag {
-    /// The configuration in force. Receivers wake only when it has changed.
-    pub config: watch::Receiver<Arc<RagConfig>>,
-    /// This node's stores.
-    pub replica: Arc<Replica>,
-    /// The models.
-    pub embedder: embed::Embedder,
-    /// The sources that this worker indexes.
-    pub ingest: ingest::Ingest,
+/// Retrieval in one worker.
+pub struct Retrieval {
+    rag: Arc<RagContext>,
     configs: watch::Sender<Arc<RagConfig>>,
-    copies: copy::Copies,
-    runs: control::Runs,
+    ingest: Arc<Ingest>,
+    copies: Arc<Copies>,
+    runs: Runs,
 }
 
-impl Rag {
-    /// Makes the parts. `node` has the rest of the configuration, such as the data directory.
-    pub(crate) fn new(channel: &Channel, node: &watch::Receiver<Arc<Config>>) -> Self {
-        let first = node.borrow().clone();
-        let (configs, config) = watch::channel(Arc::new(parse(&first)));
-        Self {
-            copies: copy::Copies::new(&first.data_dir),
-            replica: Replica::start(channel.clone(), &first.data_dir, config.clone()),
-            embedder: embed::Embedder::default(),
-            ingest: ingest::Ingest::default(),
-            runs: control::Runs::default(),
+impl Retrieval {
+    /// Begins to apply the feeds to the stores in `data_dir` and, on the leader, to index the
+    /// sources. `channel` is the connection to the node.
+    pub fn start(
+        channel: Channel,
+        data_dir: &Path,
+        accounts: Arc<Accounts>,
+        config: RagConfig,
+    ) -> Self {
+        let (configs, config) = watch::channel(Arc::new(config));
+        let copies = Arc::new(Copies::new(data_dir));
+        let rag = Arc::new(RagContext {
+            replica: Replica::start(channel.clone(), data_dir, config.clone()),
+            embedder: Embedder::default(),
+            channel,
             config,
+            accounts,
+        });
+        let ingest = Arc::new(Ingest::new(rag.clone()));
+        tokio::spawn(copies.clone().sweep());
+        tokio::spawn(ingest.clone().supervise());
+        Self {
+            rag,
             configs,
+            ingest,
+            copies,
+            runs: Runs::default(),
         }
     }
 
-    /// Starts the tasks that need the whole worker.
-    pub(crate) fn start(worker: &Arc<Worker>) {
-        tokio::spawn(copy::sweep(worker.clone()));
-        tokio::spawn(ingest::supervise(worker.clone()));
+    /// The handle that searches and status requests need.
+    pub fn context(&self) -> Arc<RagContext> {
+        self.rag.clone()
     }
 
-    /// The configuration in force.
-    #[must_use]
-    pub fn current(&self) -> Arc<RagConfig> {
-        self.config.borrow().clone()
-    }
-
-    /// Takes over a new configuration of the node.
-    pub(crate) fn update(&self, node: &Config) {
-        let next = parse(node);
-        if next != *self.current() {
-            self.configs.send_replace(Arc::new(next));
+    /// Puts `config` in force. Tasks wake only if it differs from the previous configuration.
+    pub fn update(&self, config: RagConfig) {
+        if config != *self.rag.current() {
+            self.configs.send_replace(Arc::new(config));
         }
     }
-}
 
-fn parse(node: &Config) -> RagConfig {
-    let rag = node.node.rag.as_ref();
-    rag.map(|rag| RagConfig::new(rag, &node.targets))
-        .unwrap_or_default()
+    /// Answers a question of this worker's node or of another member.
+    ///
+    /// # Errors
+    /// The status that the asking side receives; `UNIMPLEMENTED` for an unknown topic.
+    pub async fn answer(&self, topic: Topic, body: &[u8]) -> Result<Vec<u8>, Status> {
+        let Self {
+            rag, ingest, runs, ..
+        } = self;
+        match topic {
+            Topic::Copy => self.copies.answer(decode(body)?).await,
+            Topic::Nearest => nearest::answer(rag, body).await,
+            Topic::Search => query::answer_peer(rag, body).await,
+            Topic::Indexing => encode(&control::indexing(rag, ingest).await?),
+            Topic::Status => encode(&control::sources(rag, |_| true).await?),
+            Topic::StartIngest => encode(&runs.start(rag, ingest, &decode(body)?).await?),
+            Topic::GetIngest => encode(&runs.follow(&decode(body)?).await?),
+            Topic::Query => encode(&control::query(rag, decode(body)?).await?),
+            other => Err(Status::unimplemented(other.as_str_name())),
+        }
+    }
 }

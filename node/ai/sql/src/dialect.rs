@@ -1,16 +1,15 @@
 //! What differs in the text of MySQL's and PostgreSQL's statements, and which schemas
 //! a target opens.
 
+use quorumsql_ai_tool::glob;
 use quorumsql_proto::ai::{Protocol, Target};
-use quorumsql_wire::sql::Dialect;
-
-use crate::mcp::glob;
+use quorumsql_wire::sql::{Dialect, ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
 
 /// MySQL's schemas that hold accounts, or other sessions' statements.
 const MYSQL_SYSTEM_SCHEMAS: [&str; 3] = ["mysql", "performance_schema", "sys"];
 
 /// The dialect that `target` speaks.
-pub(super) fn dialect(target: &Target) -> Dialect {
+pub fn dialect(target: &Target) -> Dialect {
     match target.protocol() {
         Protocol::Mysql => Dialect::Mysql,
         Protocol::Pgsql => Dialect::Pgsql,
@@ -18,7 +17,7 @@ pub(super) fn dialect(target: &Target) -> Dialect {
 }
 
 /// `name` as a quoted identifier.
-pub(super) fn quote(dialect: Dialect, name: &str) -> String {
+pub fn quote(dialect: Dialect, name: &str) -> String {
     match dialect {
         Dialect::Mysql => format!("`{}`", name.replace('`', "``")),
         Dialect::Pgsql => format!("\"{}\"", name.replace('"', "\"\"")),
@@ -26,13 +25,13 @@ pub(super) fn quote(dialect: Dialect, name: &str) -> String {
 }
 
 /// Whether `name` fits one of `patterns`, in any case of letters.
-pub(super) fn any_glob(patterns: &[impl AsRef<str>], name: &str) -> bool {
+pub fn any_glob(patterns: &[impl AsRef<str>], name: &str) -> bool {
     let fits = |pattern: &str| glob(&pattern.to_lowercase(), &name.to_lowercase());
     patterns.iter().any(|pattern| fits(pattern.as_ref()))
 }
 
 /// Whether `name` describes the other schemas. Statements may read it; tools do not list it.
-pub(super) fn is_dictionary(target: &Target, name: &str) -> bool {
+pub(crate) fn is_dictionary(target: &Target, name: &str) -> bool {
     name.eq_ignore_ascii_case("information_schema")
         || dialect(target) == Dialect::Pgsql && name.starts_with("pg_")
 }
@@ -51,6 +50,65 @@ pub fn is_schema_allowed(target: &Target, name: &str) -> bool {
     is_dictionary(target, name)
         || target.schemas_allow.is_empty()
         || any_glob(&target.schemas_allow, name)
+}
+
+/// How a server reads names and literals, with the settings that our connections make.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Syntax {
+    /// MySQL and MariaDB.
+    Mysql,
+    /// PostgreSQL.
+    Pgsql,
+    /// The demo's embedded database, behind this protocol.
+    Sqlite(Dialect),
+}
+
+impl Syntax {
+    /// The syntax of a target's protocol.
+    #[must_use]
+    pub fn of(target: &Target) -> Self {
+        match dialect(target) {
+            Dialect::Mysql => Self::Mysql,
+            Dialect::Pgsql => Self::Pgsql,
+        }
+    }
+
+    /// A quoted identifier.
+    #[must_use]
+    pub fn name(self, name: &str) -> String {
+        match self {
+            Self::Mysql => quote(Dialect::Mysql, name),
+            Self::Pgsql => quote(Dialect::Pgsql, name),
+            Self::Sqlite(dialect) => quote(dialect, name),
+        }
+    }
+
+    /// The quoted name of a table.
+    #[must_use]
+    pub fn table(self, schema: Option<&str>, table: &str) -> String {
+        let schema = schema.map(|schema| self.name(schema) + ".");
+        schema.unwrap_or_default() + &self.name(table)
+    }
+
+    /// A string literal.
+    #[must_use]
+    pub fn text(self, text: &str) -> String {
+        let text = text.replace('\'', "''");
+        match self {
+            Self::Mysql => format!("'{}'", text.replace('\\', r"\\").replace('\0', r"\0")),
+            Self::Pgsql | Self::Sqlite(_) => format!("'{text}'"),
+        }
+    }
+}
+
+/// The digest of `sql`, with the other facts that the data plane's scanner finds.
+pub fn scan(dialect: Dialect, sql: &str) -> StatementFacts {
+    let mut facts = StatementFacts::new();
+    match dialect {
+        Dialect::Mysql => scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts),
+        Dialect::Pgsql => scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts),
+    }
+    facts
 }
 
 #[cfg(test)]

@@ -3,16 +3,17 @@
 //! A stored text never depends on the session. A `TIMESTAMP` or `timestamptz` is stored as a session
 //! in UTC prints it.
 
-use super::time::{in_utc, parse_time, with_offset};
-use super::{Cell, Syntax, ValueKind};
+use crate::dialect::Syntax;
+use crate::raw::{Cell, ValueKind, hex};
+use crate::time::{in_utc, parse_time, with_offset};
 
 /// More than daylight saving ever moves a clock, in seconds.
-pub(crate) const MAX_CLOCK_SHIFT: i64 = 3 * 3600;
+pub const MAX_CLOCK_SHIFT: i64 = 3 * 3600;
 /// Alternatives in one pair of parentheses. SQLite limits the depth of an expression to 1,000.
 const GROUP_KEYS: usize = 50;
 
 /// The text of a key: its only value, or a JSON array of its values.
-pub(crate) fn join(values: &[String]) -> String {
+pub fn join(values: &[String]) -> String {
     match values {
         [only] => only.clone(),
         several => serde_json::json!(several).to_string(),
@@ -20,7 +21,7 @@ pub(crate) fn join(values: &[String]) -> String {
 }
 
 /// The values of a key of `columns` columns; none if `key` is no such key.
-pub(crate) fn split(key: &str, columns: usize) -> Vec<String> {
+pub fn split(key: &str, columns: usize) -> Vec<String> {
     if columns == 1 {
         return vec![key.into()];
     }
@@ -31,7 +32,7 @@ pub(crate) fn split(key: &str, columns: usize) -> Vec<String> {
 }
 
 /// The stored text of a value that is not binary.
-pub(crate) fn stored_text(text: &str, kind: ValueKind) -> String {
+pub fn stored_text(text: &str, kind: ValueKind) -> String {
     let utc = match kind {
         ValueKind::Timestamp => in_utc(text),
         ValueKind::TimestampTz => in_utc(text).map(|time| time + "+00"),
@@ -42,15 +43,19 @@ pub(crate) fn stored_text(text: &str, kind: ValueKind) -> String {
 
 /// A column whose type is known.
 #[derive(Clone, Debug)]
-pub(crate) struct Column {
+pub struct Column {
     /// The quoted name.
-    pub(crate) sql: String,
-    pub(crate) kind: ValueKind,
-    pub(crate) syntax: Syntax,
+    pub sql: String,
+    /// How the values are compared and decoded.
+    pub kind: ValueKind,
+    /// How the server reads literals.
+    pub syntax: Syntax,
 }
 
 impl Column {
-    pub(crate) fn new(syntax: Syntax, sql: String, kind: ValueKind) -> Self {
+    /// `sql` is the quoted name. Only MySQL's `TIMESTAMP` depends on the session's zone, so that type
+    /// name counts as a `Datetime` on other servers.
+    pub fn new(syntax: Syntax, sql: String, kind: ValueKind) -> Self {
         let kind = match (kind, syntax) {
             (ValueKind::Timestamp, Syntax::Pgsql | Syntax::Sqlite(_))
             | (ValueKind::TimestampTz, Syntax::Sqlite(_)) => ValueKind::Datetime,
@@ -61,7 +66,7 @@ impl Column {
 
     /// The expression that selects the column for [`Self::read`]. MySQL prints no offset, so its
     /// text alone stands for two moments when clocks go back.
-    pub(crate) fn selection(&self) -> String {
+    pub fn selection(&self) -> String {
         match self.kind {
             ValueKind::Timestamp => format!("CONCAT({}, '/', FLOOR({}))", self.sql, self.operand()),
             _ => self.sql.clone(),
@@ -69,7 +74,7 @@ impl Column {
     }
 
     /// A selected value as the server prints it, but a `TIMESTAMP` with its offset.
-    pub(crate) fn read(&self, cell: Cell) -> Cell {
+    pub fn read(&self, cell: Cell) -> Cell {
         if let (ValueKind::Timestamp, Cell::Bytes(bytes)) = (self.kind, &cell)
             && let Some((local, seconds)) = String::from_utf8_lossy(bytes).split_once('/')
             && let Ok(seconds) = seconds.parse()
@@ -80,13 +85,13 @@ impl Column {
     }
 
     /// The stored text of a selected value; `None` for NULL and for text that is not UTF-8.
-    pub(crate) fn text(&self, cell: Cell) -> Option<String> {
+    pub fn text(&self, cell: Cell) -> Option<String> {
         let Cell::Bytes(bytes) = self.read(cell) else {
             return None;
         };
         let text = std::str::from_utf8(&bytes).ok();
         Some(match (self.kind, self.syntax) {
-            (ValueKind::Binary, _) => bytes.iter().map(|byte| format!("{byte:02X}")).collect(),
+            (ValueKind::Binary, _) => hex(&bytes),
             // MySQL pads only under PAD_CHAR_TO_FULL_LENGTH, and never in the binary log.
             (ValueKind::Padded, Syntax::Mysql) => text?.trim_end_matches(' ').into(),
             _ => stored_text(text?, self.kind),
@@ -94,7 +99,7 @@ impl Column {
     }
 
     /// The expression for ORDER BY. An `ENUM` sorts by its number, but compares as text.
-    pub(crate) fn order(&self) -> String {
+    pub fn order(&self) -> String {
         match self.kind {
             ValueKind::Enumeration => format!("CONCAT({})", self.sql),
             _ => self.sql.clone(),
@@ -102,7 +107,7 @@ impl Column {
     }
 
     /// The column, or the seconds since 1970 of a `TIMESTAMP`.
-    pub(crate) fn operand(&self) -> String {
+    pub fn operand(&self) -> String {
         match self.kind {
             ValueKind::Timestamp => format!("IFNULL(UNIX_TIMESTAMP({}), 0)", self.sql),
             _ => self.sql.clone(),
@@ -110,7 +115,7 @@ impl Column {
     }
 
     /// MySQL would compare a quoted number as a double, which a large key does not fit.
-    pub(crate) fn literal(&self, text: &str) -> String {
+    pub fn literal(&self, text: &str) -> String {
         let digits = text.strip_prefix('-').unwrap_or(text).replacen('.', "", 1);
         let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
         match self.kind {
@@ -123,7 +128,7 @@ impl Column {
     }
 
     /// The condition `column operator value`, for `=`, `>` and `>=`.
-    pub(crate) fn compare(&self, operator: &str, value: &str) -> String {
+    pub fn compare(&self, operator: &str, value: &str) -> String {
         let left = if operator == "=" {
             self.sql.clone()
         } else {
@@ -137,7 +142,7 @@ impl Column {
 
     /// Compares a `TIMESTAMP` with microseconds since 1970. The seconds decide. The bounds in local
     /// time are for the index, and are wider near a change of the clock.
-    pub(crate) fn compare_moment(&self, operator: &str, microseconds: i64) -> String {
+    pub fn compare_moment(&self, operator: &str, microseconds: i64) -> String {
         let (column, microseconds) = (&self.sql, microseconds.max(0));
         let (seconds, fraction) = (microseconds / 1_000_000, microseconds % 1_000_000);
         let exact = format!("{} {operator} {seconds}.{fraction:06}", self.operand());
@@ -162,7 +167,7 @@ impl Column {
 
 /// The columns that identify or order rows; at least one.
 #[derive(Clone, Debug)]
-pub(crate) struct Key(pub(crate) Vec<Column>);
+pub struct Key(pub Vec<Column>);
 
 impl Key {
     fn each(&self, expression: impl Fn(&Column) -> String, separator: &str) -> String {
@@ -173,30 +178,34 @@ impl Key {
             .join(separator)
     }
 
-    pub(crate) fn selection(&self) -> String {
+    /// The select list whose cells [`Self::text`] reads.
+    pub fn selection(&self) -> String {
         self.each(Column::selection, ", ")
     }
 
-    pub(crate) fn order(&self) -> String {
+    /// The ORDER BY list.
+    pub fn order(&self) -> String {
         self.each(Column::order, ", ")
     }
 
-    pub(crate) fn not_null(&self) -> String {
+    /// The condition that no column of the key is NULL.
+    pub fn not_null(&self) -> String {
         self.each(|column| format!("{} IS NOT NULL", column.sql), " AND ")
     }
 
     /// Takes the cells of [`Self::selection`], and returns the key's text.
-    pub(crate) fn text(&self, cells: &mut impl Iterator<Item = Cell>) -> Option<String> {
+    pub fn text(&self, cells: &mut impl Iterator<Item = Cell>) -> Option<String> {
         let values = self.0.iter().map(|column| column.text(cells.next()?));
         Some(join(&values.collect::<Option<Vec<_>>>()?))
     }
 
-    pub(crate) fn values(&self, key: &str) -> Vec<String> {
+    /// Splits a key's stored text into one value for each column.
+    pub fn values(&self, key: &str) -> Vec<String> {
         split(key, self.0.len())
     }
 
     /// The condition for the rows that have one of `keys`, which must not be empty.
-    pub(crate) fn among(&self, keys: &[String]) -> String {
+    pub fn among(&self, keys: &[String]) -> String {
         if let [only] = &self.0[..]
             && only.kind != ValueKind::Timestamp
         {
@@ -218,7 +227,7 @@ impl Key {
     }
 
     /// The condition for the rows that [`Self::order`] puts behind the row with `values`.
-    pub(crate) fn after(&self, values: &[String]) -> String {
+    pub fn after(&self, values: &[String]) -> String {
         let parts = self.0.iter().zip(values);
         // Each server uses an index for only one of the two forms.
         if self.0[0].syntax == Syntax::Pgsql {

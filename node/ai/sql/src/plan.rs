@@ -1,10 +1,10 @@
 //! A statement's plan, with the planner's estimates and warnings about large scans.
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::Value;
 
-use super::connection::{Connection, Family};
-use super::rows::Reading;
-use crate::mcp::{ErrorCode, ToolError};
+use crate::connection::{Connection, Family};
+use crate::rows::Reading;
 
 /// A scan of a whole table gets a warning from this many rows on.
 const LARGE_SCAN_ROWS: f64 = 100_000.0;
@@ -14,24 +14,28 @@ const MAX_PLAN_BYTES: usize = 1 << 20;
 
 /// What the planner is asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct PlanOptions {
-    pub(super) json: bool,
+pub struct PlanOptions {
+    /// Asks for the plan as JSON instead of text.
+    pub json: bool,
     /// Runs the statement; PostgreSQL only.
-    pub(super) analyze: bool,
+    pub analyze: bool,
 }
 
 /// The planner's answer. Only a plan in JSON has estimates and warnings.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct Plan {
+pub struct Plan {
     /// The server's JSON, or its text.
-    pub(super) plan: Value,
-    pub(super) cost: Option<f64>,
-    pub(super) rows: Option<f64>,
-    pub(super) warnings: Vec<String>,
+    pub plan: Value,
+    /// The planner's estimate of the cost.
+    pub cost: Option<f64>,
+    /// The planner's estimate of the number of rows.
+    pub rows: Option<f64>,
+    /// One warning for each full scan of a large table.
+    pub warnings: Vec<String>,
 }
 
 /// Asks for the plan of `query`, which has passed the read-only check.
-pub(super) async fn explain(
+pub async fn explain(
     connection: &mut Connection,
     query: &str,
     parameters: &[Value],
@@ -48,7 +52,7 @@ pub(super) async fn explain(
     let sql = format!("{} {query}", prefix(family, options));
     let result = connection.query(&sql, parameters, reading).await?;
     if result.truncation.is_some() {
-        return Err(super::read_only::too_much("bytes of plan", MAX_PLAN_BYTES));
+        return Err(ToolError::limit_exceeded("bytes of plan", MAX_PLAN_BYTES));
     }
     let line = |row: &Vec<Value>| {
         let cells = row.iter().map(|cell| cell.as_str().unwrap_or("NULL"));
@@ -72,7 +76,7 @@ pub(super) async fn explain(
 }
 
 /// Refuses `query` if the planner's estimate is above `allowed`.
-pub(super) async fn check_cost(
+pub async fn check_cost(
     connection: &mut Connection,
     query: &str,
     parameters: &[Value],

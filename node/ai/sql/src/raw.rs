@@ -1,8 +1,6 @@
 //! Rows as the server has sent them, for ingest: it must tell text from bytes, and never work on a
 //! value that was cut.
 
-use super::rows::{Encoding, Field};
-
 /// A value.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cell {
@@ -48,27 +46,6 @@ pub enum ValueKind {
     Text,
 }
 
-impl ValueKind {
-    pub(super) fn of(field: &Field) -> Self {
-        match (field.encoding, field.type_name.as_str()) {
-            (Encoding::Integer, _) => Self::Integer,
-            (Encoding::Float, _) => Self::Float,
-            (Encoding::Boolean, _) => Self::Boolean,
-            (Encoding::Json, _) => Self::Json,
-            (Encoding::Binary | Encoding::Vector, _) => Self::Binary,
-            (Encoding::Hex, _) => Self::Hex,
-            (Encoding::Bits, _) => Self::Bits,
-            (Encoding::Text, "decimal" | "numeric") => Self::Decimal,
-            (Encoding::Text, "datetime") => Self::Datetime,
-            (Encoding::Text, "timestamp") => Self::Timestamp,
-            (Encoding::Text, "timestamptz") => Self::TimestampTz,
-            (Encoding::Text, "char") => Self::Padded,
-            (Encoding::Text, "enum" | "set") => Self::Enumeration,
-            (Encoding::Text, _) => Self::Text,
-        }
-    }
-}
-
 /// The rows of a result, or its first ones.
 #[derive(Debug, Default)]
 pub struct Page {
@@ -87,8 +64,8 @@ impl Page {
 
 /// Builds a [`Page`] value by value.
 #[derive(Default)]
-pub(super) struct PageBuilder {
-    pub(super) page: Page,
+pub(crate) struct PageBuilder {
+    pub(crate) page: Page,
     row: Vec<Cell>,
     row_bytes: usize,
     bytes: usize,
@@ -96,17 +73,17 @@ pub(super) struct PageBuilder {
 
 impl PageBuilder {
     /// Notes that a row comes, and says whether it is wanted.
-    pub(super) fn begin_row(&mut self) -> bool {
+    pub(crate) fn begin_row(&mut self) -> bool {
         self.page.is_cut = self.bytes >= Page::MAX_BYTES;
         !self.page.is_cut
     }
 
-    pub(super) fn wanted_bytes(&self) -> usize {
+    pub(crate) fn wanted_bytes(&self) -> usize {
         Page::MAX_BYTES - self.row_bytes
     }
 
     /// Adds a value of `length` bytes that begins with `head`, to a row of `width` values.
-    pub(super) fn push(&mut self, head: &[u8], length: usize, width: usize) {
+    pub(crate) fn push(&mut self, head: &[u8], length: usize, width: usize) {
         self.bytes += head.len();
         if length > self.wanted_bytes() {
             return self.add(Cell::TooLarge, width);
@@ -115,7 +92,7 @@ impl PageBuilder {
         self.add(Cell::Bytes(head.to_vec()), width);
     }
 
-    pub(super) fn add(&mut self, cell: Cell, width: usize) {
+    pub(crate) fn add(&mut self, cell: Cell, width: usize) {
         self.row.push(cell);
         if self.row.len() == width {
             let row = std::mem::replace(&mut self.row, Vec::with_capacity(width));
@@ -123,4 +100,21 @@ impl PageBuilder {
             self.row_bytes = 0;
         }
     }
+}
+
+/// The bytes of a `bytea`.
+pub fn from_hex(text: &[u8]) -> Vec<u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
+    let pairs = text.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();
+    pairs
+        .map(|[high, low]| digit(*high) << 4 | digit(*low))
+        .collect()
+}
+
+/// `bytes` as upper-case hexadecimal digits. Stored keys and ids depend on this form.
+pub fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .map(|digit| char::from(b"0123456789ABCDEF"[usize::from(digit)]))
+        .collect()
 }

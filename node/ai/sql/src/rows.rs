@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use base64::Engine;
+use quorumsql_ai_tool::ToolError;
 use serde_json::{Value, json};
 
-use super::raw::{Cell, Page, PageBuilder, ValueKind};
-use super::read_only::too_much;
-use crate::mcp::ToolError;
+use crate::raw::{Cell, Page, PageBuilder, ValueKind, from_hex, hex};
 
 /// Most columns of a result.
 const MAX_COLUMNS: usize = 512;
@@ -25,28 +24,30 @@ const SUMMARY_BYTES: usize = 64;
 const SUMMARY_NUMBERS: usize = 4;
 
 /// Most warnings that a result repeats.
-pub(super) const MAX_WARNINGS: usize = 5;
+pub(crate) const MAX_WARNINGS: usize = 5;
 
 /// How much of a result is wanted, and in which form.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Reading {
-    pub(super) max_rows: usize,
+pub struct Reading {
+    /// The most rows.
+    pub max_rows: usize,
     /// Bytes of the rows' JSON.
-    pub(super) max_bytes: usize,
-    pub(super) max_cell_bytes: usize,
+    pub max_bytes: usize,
+    /// The most bytes of one value. A longer value is cut.
+    pub max_cell_bytes: usize,
     /// Every value is a string, whatever its type.
-    pub(super) all_text: bool,
+    pub all_text: bool,
     /// Binary values come whole, not as a summary.
-    pub(super) base64: bool,
+    pub base64: bool,
     /// Vectors come whole, not as a summary.
-    pub(super) full_vectors: bool,
+    pub full_vectors: bool,
     /// Values of JSON columns come as values, not as strings.
-    pub(super) parse_json: bool,
+    pub parse_json: bool,
 }
 
 /// How the bytes of a column's values become JSON.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Encoding {
+pub(crate) enum Encoding {
     Text,
     Integer,
     Float,
@@ -64,39 +65,69 @@ pub(super) enum Encoding {
 
 /// A column of a result.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Field {
-    pub(super) name: String,
-    pub(super) type_name: String,
-    pub(super) encoding: Encoding,
+pub struct Field {
+    /// The column's name.
+    pub name: String,
+    /// The server's name of the column's type.
+    pub type_name: String,
+    pub(crate) encoding: Encoding,
+}
+
+impl Field {
+    /// How the column's values are compared and decoded.
+    pub fn value_kind(&self) -> ValueKind {
+        match (self.encoding, self.type_name.as_str()) {
+            (Encoding::Integer, _) => ValueKind::Integer,
+            (Encoding::Float, _) => ValueKind::Float,
+            (Encoding::Boolean, _) => ValueKind::Boolean,
+            (Encoding::Json, _) => ValueKind::Json,
+            (Encoding::Binary | Encoding::Vector, _) => ValueKind::Binary,
+            (Encoding::Hex, _) => ValueKind::Hex,
+            (Encoding::Bits, _) => ValueKind::Bits,
+            (Encoding::Text, "decimal" | "numeric") => ValueKind::Decimal,
+            (Encoding::Text, "datetime") => ValueKind::Datetime,
+            (Encoding::Text, "timestamp") => ValueKind::Timestamp,
+            (Encoding::Text, "timestamptz") => ValueKind::TimestampTz,
+            (Encoding::Text, "char") => ValueKind::Padded,
+            (Encoding::Text, "enum" | "set") => ValueKind::Enumeration,
+            (Encoding::Text, _) => ValueKind::Text,
+        }
+    }
 }
 
 /// The limit that has cut a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Truncation {
+pub enum Truncation {
+    /// The limit on rows.
     Rows,
+    /// The limit on bytes, or on the number of values.
     Bytes,
 }
 
 /// The result of a statement.
 #[derive(Clone, PartialEq, Debug, Default)]
-pub(super) struct RowSet {
-    pub(super) fields: Vec<Field>,
-    pub(super) rows: Vec<Vec<Value>>,
-    pub(super) truncation: Option<Truncation>,
+pub struct RowSet {
+    /// The columns.
+    pub fields: Vec<Field>,
+    /// The rows, with one value for each column.
+    pub rows: Vec<Vec<Value>>,
+    /// Set if a limit has left rows unread.
+    pub truncation: Option<Truncation>,
     /// The columns in which a value was cut.
-    pub(super) cut_columns: BTreeSet<usize>,
+    pub cut_columns: BTreeSet<usize>,
     /// The columns in which bytes that are no UTF-8 were replaced.
-    pub(super) lossy_columns: BTreeSet<usize>,
-    pub(super) warnings: Vec<String>,
+    pub lossy_columns: BTreeSet<usize>,
+    /// The server's first warnings or notices.
+    pub warnings: Vec<String>,
     /// The number of parameters of a statement that was only described.
-    pub(super) parameters: u16,
+    pub parameters: u16,
 }
 
 /// Builds a [`RowSet`] value by value. It tells the reader how much of each value to keep, so that
 /// neither a huge value nor a huge row is ever in memory.
-pub(super) struct Collector {
+pub(crate) struct Collector {
     reading: Reading,
-    pub(super) result: RowSet,
+    pub(crate) result: RowSet,
     row: Vec<Value>,
     bytes: usize,
     values: usize,
@@ -105,7 +136,7 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    pub(super) fn new(reading: Reading) -> Self {
+    pub(crate) fn new(reading: Reading) -> Self {
         Self {
             reading,
             result: RowSet::default(),
@@ -117,24 +148,24 @@ impl Collector {
     }
 
     /// A collector of raw values.
-    pub(super) fn for_page() -> Self {
+    pub(crate) fn for_page() -> Self {
         Self {
             page: Some(PageBuilder::default()),
             ..Self::new(Reading::default())
         }
     }
 
-    pub(super) fn into_page(self) -> Page {
+    pub(crate) fn into_page(self) -> Page {
         Page {
-            kinds: self.result.fields.iter().map(ValueKind::of).collect(),
+            kinds: self.result.fields.iter().map(Field::value_kind).collect(),
             ..self.page.unwrap_or_default().page
         }
     }
 
     /// Adds a column, before the first row.
-    pub(super) fn add_field(&mut self, mut field: Field) -> Result<(), ToolError> {
+    pub(crate) fn add_field(&mut self, mut field: Field) -> Result<(), ToolError> {
         if self.result.fields.len() == MAX_COLUMNS {
-            return Err(too_much("columns", MAX_COLUMNS));
+            return Err(ToolError::limit_exceeded("columns", MAX_COLUMNS));
         }
         if self.reading.all_text {
             field.encoding = Encoding::Text;
@@ -144,7 +175,7 @@ impl Collector {
     }
 
     /// Notes that a row comes, and says whether it is wanted.
-    pub(super) fn begin_row(&mut self) -> bool {
+    pub(crate) fn begin_row(&mut self) -> bool {
         if let Some(page) = &mut self.page {
             return page.begin_row();
         }
@@ -155,12 +186,12 @@ impl Collector {
     }
 
     /// Whether the limit on bytes has been reached.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.result.truncation == Some(Truncation::Bytes)
     }
 
     /// How many bytes of the next value [`Self::push`] needs.
-    pub(super) fn wanted_bytes(&self) -> usize {
+    pub(crate) fn wanted_bytes(&self) -> usize {
         if let Some(page) = &self.page {
             return page.wanted_bytes();
         }
@@ -181,7 +212,7 @@ impl Collector {
     }
 
     /// Adds a NULL.
-    pub(super) fn push_null(&mut self) {
+    pub(crate) fn push_null(&mut self) {
         match &mut self.page {
             Some(page) => page.add(Cell::Null, self.result.fields.len()),
             None => self.add(Value::Null),
@@ -189,7 +220,7 @@ impl Collector {
     }
 
     /// Adds a value of `length` bytes that begins with `head`.
-    pub(super) fn push(&mut self, head: &[u8], length: usize) {
+    pub(crate) fn push(&mut self, head: &[u8], length: usize) {
         if let Some(page) = &mut self.page {
             return page.push(head, length, self.result.fields.len());
         }
@@ -263,8 +294,7 @@ impl Collector {
     fn binary(&mut self, head: &[u8], length: usize) -> Value {
         self.values += OBJECT_VALUES;
         if !self.reading.base64 {
-            let hex: String = head.iter().map(|byte| format!("{byte:02x}")).collect();
-            return json!({"$bytes": length, "hex": hex});
+            return json!({"$bytes": length, "hex": hex(head).to_lowercase()});
         }
         if head.len() < length {
             self.result.cut_columns.insert(self.row.len());
@@ -293,7 +323,7 @@ impl Collector {
 const OBJECT_VALUES: usize = 20;
 
 /// A number, or its digits if a reader that has only doubles would change it.
-pub(super) fn integer(text: &str) -> Value {
+pub fn integer(text: &str) -> Value {
     let exact = -MAX_EXACT_INTEGER..=MAX_EXACT_INTEGER;
     match text.parse::<i64>() {
         Ok(number) if exact.contains(&number) => number.into(),
@@ -307,17 +337,8 @@ fn float(text: &str) -> Value {
     number.map_or_else(|| text.into(), Value::Number)
 }
 
-/// The bytes of a `bytea`.
-pub(crate) fn from_hex(text: &[u8]) -> Vec<u8> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
-    let pairs = text.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();
-    pairs
-        .map(|[high, low]| digit(*high) << 4 | digit(*low))
-        .collect()
-}
-
 /// The length of `value` as JSON.
-pub(super) fn json_bytes(value: &Value) -> usize {
+pub fn json_bytes(value: &Value) -> usize {
     struct Counter(usize);
     impl std::io::Write for Counter {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {

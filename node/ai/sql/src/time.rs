@@ -42,7 +42,7 @@ fn numbers<const N: usize>(text: &str, separator: char, bounds: [u32; N]) -> Opt
 }
 
 /// Splits a timestamp before its offset, which may be empty.
-pub(crate) fn split_offset(text: &str) -> (&str, &str) {
+pub fn split_offset(text: &str) -> (&str, &str) {
     let clock = text.find(':').unwrap_or(text.len());
     let offset = text[clock..].find(['Z', 'z', '+', '-']);
     text.split_at(offset.map_or(text.len(), |at| clock + at))
@@ -50,7 +50,7 @@ pub(crate) fn split_offset(text: &str) -> (&str, &str) {
 
 /// The same moment in UTC, without an offset and with the same digits behind the point. `None` for
 /// values such as `infinity`.
-pub(super) fn in_utc(text: &str) -> Option<String> {
+pub(crate) fn in_utc(text: &str) -> Option<String> {
     let time = DateTime::from_timestamp(parse_time(text)?.div_euclid(1_000_000), 0)?;
     let (local, _) = split_offset(text);
     let fraction = local.find('.').map_or("", |at| &local[at..]);
@@ -58,13 +58,13 @@ pub(super) fn in_utc(text: &str) -> Option<String> {
 }
 
 /// A MySQL `TIMESTAMP` in UTC, without its fraction.
-pub(crate) fn mysql_timestamp(seconds: u32) -> String {
+pub fn mysql_timestamp(seconds: u32) -> String {
     let time = DateTime::from_timestamp(seconds.into(), 0).filter(|_| seconds != 0);
     time.map_or(ZERO.into(), |time| time.naive_utc().to_string())
 }
 
 /// Appends the offset to `local`, which is `seconds` after 1970. In UTC none is appended.
-pub(super) fn with_offset(local: &str, seconds: i64) -> String {
+pub(crate) fn with_offset(local: &str, seconds: i64) -> String {
     let east = parse_time(local).map_or(0, |time| time.div_euclid(1_000_000) - seconds);
     let (sign, size) = (if east < 0 { '-' } else { '+' }, east.abs());
     match (size / 3600, size / 60 % 60, size % 60) {

@@ -2,8 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use super::parameter::{Parameter, integer};
-use super::{ErrorCode, ToolError};
+use crate::error::{ErrorCode, ToolError};
+use crate::parameter::{Parameter, integer};
+use crate::sizes::first_chars;
 
 /// How much of an unknown name an error message repeats.
 const MAX_QUOTED_CHARS: usize = 64;
@@ -21,7 +22,7 @@ impl Arguments {
         given.retain(|_, value| !value.is_null());
         let is_known = |name: &str| parameters.iter().any(|parameter| parameter.name == name);
         if let Some(name) = given.keys().find(|name| !is_known(name)) {
-            let name: String = name.chars().take(MAX_QUOTED_CHARS).collect();
+            let name = first_chars(name, MAX_QUOTED_CHARS);
             let known: Vec<_> = parameters.iter().map(|parameter| parameter.name).collect();
             return Err(ToolError::new(
                 ErrorCode::InvalidArgument,
@@ -101,6 +102,23 @@ impl Arguments {
         self.list(name).iter().filter_map(Value::as_str).collect()
     }
 
+    /// Checks the members of the `Object` argument `name` against `parameters`, and returns them.
+    pub fn members(&self, name: &str, parameters: &[Parameter]) -> Result<Self, ToolError> {
+        let given = self.value(name).and_then(Value::as_object);
+        Self::check(parameters, given.cloned().unwrap_or_default()).map_err(|mut error| {
+            error.message = format!("{name}: {}", error.message);
+            let inner = error.details.get("pointer").and_then(Value::as_str);
+            let pointer = format!("/{name}{}", inner.unwrap_or_default());
+            error.detail("pointer", pointer)
+        })
+    }
+
+    /// The arguments with these names, as far as the call has them.
+    pub fn pick(&self, names: &[&str]) -> Map<String, Value> {
+        let given = |name: &&str| Some(((*name).to_owned(), self.value(name)?.clone()));
+        names.iter().filter_map(given).collect()
+    }
+
     /// All of them.
     pub fn all(&self) -> &Map<String, Value> {
         &self.0
@@ -112,7 +130,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::mcp::Kind;
+    use crate::parameter::Kind;
 
     const PARAMETERS: &[Parameter] = &[
         Parameter::required("sql", Kind::Text(8)),

@@ -124,6 +124,16 @@ impl ToolError {
         .detail("expected", expected)
     }
 
+    /// A fixed cap is exceeded; `which` names what is counted, such as "columns".
+    pub fn limit_exceeded(which: &str, allowed: usize) -> Self {
+        Self::new(
+            ErrorCode::LimitExceeded,
+            format!("more than {allowed} {which}"),
+        )
+        .detail("which", which)
+        .detail("allowed", allowed)
+    }
+
     /// The time limit `limit` has passed.
     pub fn timeout(limit: Duration) -> Self {
         let ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
@@ -149,6 +159,16 @@ impl ToolError {
     pub fn detail(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.details.insert(key.into(), value.into());
         self
+    }
+
+    /// The error number, if a MySQL server has reported this error.
+    pub fn errno(&self) -> Option<u64> {
+        self.details.get("errno")?.as_u64()
+    }
+
+    /// The SQLSTATE, if a database server has reported this error.
+    pub fn sqlstate(&self) -> Option<&str> {
+        self.details.get("sqlstate")?.as_str()
     }
 
     /// The `structuredContent` of the result.

@@ -25,9 +25,14 @@ pub fn glob(pattern: &str, name: &str) -> bool {
     }
 }
 
+/// The form in which names are compared, and listed at `/mcp`: desktop clients refuse dots.
+pub fn plain_name(name: &str) -> String {
+    name.replace('.', "_")
+}
+
 #[cfg(test)]
 mod tests {
-    use super::glob;
+    use super::*;
 
     #[test]
     fn stars_and_question_marks() {

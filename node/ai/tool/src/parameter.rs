@@ -48,7 +48,7 @@ impl Kind {
     }
 
     /// Whether `value` is of this kind.
-    pub(super) fn admits(&self, value: &Value) -> bool {
+    pub(crate) fn admits(&self, value: &Value) -> bool {
         match *self {
             Self::Text(max) => value.as_str().is_some_and(|text| text.len() <= max),
             Self::Integer(min, max) => integer(value).is_some_and(|n| (min..=max).contains(&n)),
@@ -65,7 +65,7 @@ impl Kind {
     }
 
     /// The kind in words, for an error message.
-    pub(super) fn expected(&self) -> String {
+    pub(crate) fn expected(&self) -> String {
         match *self {
             Self::Text(max) => format!("a string of at most {max} bytes"),
             Self::Integer(min, i64::MAX) => format!("an integer of {min} or more"),
@@ -84,7 +84,7 @@ impl Kind {
 }
 
 /// JSON Schema counts `5.0` as an integer, and some models write it so.
-pub(super) fn integer(value: &Value) -> Option<i64> {
+pub(crate) fn integer(value: &Value) -> Option<i64> {
     const EXACT: f64 = (1_u64 << 53) as f64;
     let whole = |number: &f64| number.fract() == 0.0 && number.abs() < EXACT;
     value
@@ -132,7 +132,7 @@ impl Parameter {
 }
 
 /// The input schema of a tool with these parameters.
-pub(super) fn input_schema(parameters: &[Parameter]) -> Map<String, Value> {
+pub fn input_schema(parameters: &[Parameter]) -> Map<String, Value> {
     let property = |parameter: &Parameter| {
         let mut schema = parameter.kind.schema();
         if !parameter.about.is_empty() {

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use quorumsql_ai::rag::config::RagConfig;
-use quorumsql_ai::rag::embed::{Counters, EmbedError, Embedder, Model, Vectors};
+use quorumsql_ai_retrieval::batch::Model;
+use quorumsql_ai_retrieval::config::RagConfig;
+use quorumsql_ai_retrieval::embed::{Counters, EmbedError, Embedder, Vectors};
 use quorumsql_harness::servers::Embeddings;
 use quorumsql_harness::{depth, own_file};
 use quorumsql_proto::ai;

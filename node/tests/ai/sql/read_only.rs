@@ -1,7 +1,7 @@
 //! Read-only holds on real servers, also without the check of the text and without the account.
-//! The check's own cases are beside it, in `node/ai/src/sql/read_only`.
+//! The check's own cases are beside it, in `node/ai/sql/src/read_only`.
 
-use quorumsql_ai::sql::Connection;
+use quorumsql_ai_sql::connection::Connection;
 use quorumsql_proto::ai::{Protocol, Target};
 use serde_json::json;
 

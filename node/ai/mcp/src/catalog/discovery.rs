@@ -7,6 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::schema::read_schemas;
+use quorumsql_ai_tool::{ErrorCode, ToolError, first_chars, now_ms};
 use quorumsql_proto::ai::Target;
 use quorumsql_proto::feed::WriteRequest;
 use serde_json::{Value, json};
@@ -15,12 +18,11 @@ use tokio::time::Instant;
 
 use super::entry::{Entry, Stored};
 use super::harvest::{Harvest, Run};
-use super::{Catalog, now_ms, relationship};
-use crate::mcp::{Call, Config, ErrorCode, ToolError};
-use crate::sql::{self, Connection};
+use super::{Catalog, relationship};
+use crate::config::Config;
 
 /// The kind of a run's row.
-pub(super) const KIND: &str = "harvest";
+pub(crate) const KIND: &str = "harvest";
 /// The longest time for reading the schemas.
 const READ_TIME: Duration = Duration::from_secs(300);
 /// A run that has neither ended nor failed after this time has lost its node.
@@ -78,18 +80,20 @@ impl Drop for Slot {
 }
 
 /// Starts a run, which goes on if the caller leaves. Returns its id and its task.
-pub(super) async fn start(
-    call: &Call,
+pub(crate) async fn start(
+    catalog: &Arc<Catalog>,
+    config: Arc<Config>,
+    target: Arc<Target>,
+    (call_id, author): (&str, &str),
     schema_filter: Vec<String>,
     notes: String,
 ) -> Result<(u64, JoinHandle<()>), ToolError> {
-    let (catalog, target) = (&call.worker.catalog, call.target()?.clone());
     let slot = Slot::take(catalog, &target.id)?;
     let row = WriteRequest {
         scope: target.id.clone(),
         kind: KIND.into(),
-        key: call.id.clone(),
-        author: call.user.name().into(),
+        key: call_id.into(),
+        author: author.into(),
         ..WriteRequest::default()
     };
     let run_id = catalog.replica.write(with_body(&row, None)).await?.id;
@@ -108,7 +112,7 @@ pub(super) async fn start(
     let job = Job {
         slot,
         target,
-        config: call.config.clone(),
+        config,
         row,
         run,
     };
@@ -135,7 +139,7 @@ impl Job {
             }
             Err(error) => {
                 tracing::warn!(target_id = target, run_id, %error, "a harvest has failed");
-                let error = error.to_string().chars().take(MAX_ERROR_CHARS).collect();
+                let error = first_chars(&error.to_string(), MAX_ERROR_CHARS);
                 with_body(&self.row, Some(error))
             }
         };
@@ -156,7 +160,7 @@ impl Job {
         let mut connection = Connection::open(&self.target, None, READ_TIME).await?;
         let mut run = self.run.clone();
         run.server_version = connection.server_version().into();
-        let reading = sql::read_schemas(&mut connection, |schema| run.covers(schema));
+        let reading = read_schemas(&mut connection, |schema| run.covers(schema));
         let schemas = tokio::time::timeout(READ_TIME, reading)
             .await
             .map_err(|_| ToolError::timeout(READ_TIME))??;
@@ -215,7 +219,7 @@ impl Job {
 }
 
 /// Why the run of this row has failed; `None` while it is under way.
-pub(super) fn failure(row: &Stored) -> Option<&str> {
+pub(crate) fn failure(row: &Stored) -> Option<&str> {
     let Entry { content, .. } = &row.entry;
     let is_abandoned = now_ms() / 1000 > row.updated_at + ABANDONED_AFTER.as_secs();
     let error = content.get("error").and_then(Value::as_str);

@@ -2,28 +2,30 @@
 
 use std::collections::HashSet;
 
+use quorumsql_ai_retrieval::words::words;
+use quorumsql_ai_tool::first_chars;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::harvest::{Name, Object};
-use super::words::{strings, words};
+use super::words::strings;
 
 /// Characters of an entry that are embedded. Models read little more.
 const MAX_TEXT_CHARS: usize = 2000;
 
 /// The kinds of entry that `llm.search` finds.
-pub(super) const KINDS: &[&str] = &[SUMMARY, DOMAIN, METRIC, QUESTION, NOTE, RELATIONSHIP];
-pub(super) const SUMMARY: &str = "summary";
-pub(super) const DOMAIN: &str = "domain";
-pub(super) const METRIC: &str = "metric";
-pub(super) const QUESTION: &str = "question";
-pub(super) const NOTE: &str = "note";
-pub(super) const RELATIONSHIP: &str = "relationship";
+pub(crate) const KINDS: &[&str] = &[SUMMARY, DOMAIN, METRIC, QUESTION, NOTE, RELATIONSHIP];
+pub(crate) const SUMMARY: &str = "summary";
+pub(crate) const DOMAIN: &str = "domain";
+pub(crate) const METRIC: &str = "metric";
+pub(crate) const QUESTION: &str = "question";
+pub(crate) const NOTE: &str = "note";
+pub(crate) const RELATIONSHIP: &str = "relationship";
 
 /// How far an entry can be trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Status {
+pub(crate) enum Status {
     #[default]
     Draft,
     /// Somebody with the scope `catalog:review` has written it.
@@ -35,40 +37,40 @@ pub(super) enum Status {
 /// The body of a curated row. It is stored in the log, so a new field needs a default.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Entry {
-    pub(super) title: String,
-    pub(super) confidence: f64,
-    pub(super) status: Status,
-    pub(super) agent_run_id: Option<u64>,
+pub(crate) struct Entry {
+    pub(crate) title: String,
+    pub(crate) confidence: f64,
+    pub(crate) status: Status,
+    pub(crate) agent_run_id: Option<u64>,
     /// What it is about.
-    pub(super) mentions: Vec<Mention>,
+    pub(crate) mentions: Vec<Mention>,
     /// The writer's arguments, with names for the ids of objects.
-    pub(super) content: Map<String, Value>,
+    pub(crate) content: Map<String, Value>,
 }
 
 impl Entry {
     /// What a model is given of it. A question is compared with a question, not with its SQL.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let texts = match self.content.get("question_nl") {
             Some(question) => strings(question),
             None => self.content.values().flat_map(strings).collect(),
         };
         let text = format!("{}\n{}", self.title, texts.join("; "));
-        text.chars().take(MAX_TEXT_CHARS).collect()
+        first_chars(&text, MAX_TEXT_CHARS)
     }
 }
 
 /// An object that an entry depends on. A whole schema has an empty object name.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Mention {
+pub(crate) struct Mention {
     #[serde(flatten)]
-    pub(super) name: Name,
-    pub(super) columns: Vec<String>,
+    pub(crate) name: Name,
+    pub(crate) columns: Vec<String>,
 }
 
 impl Mention {
     /// The object, with those of its columns that are among `names`.
-    pub(super) fn of(object: &Object, names: &Names) -> Self {
+    pub(crate) fn of(object: &Object, names: &Names) -> Self {
         let columns = object
             .column_names()
             .filter(|column| names.contains(column));
@@ -79,7 +81,7 @@ impl Mention {
     }
 
     /// The first mentioned column that `object` lacks.
-    pub(super) fn column_missing_in(&self, object: &Object) -> Option<&str> {
+    pub(crate) fn column_missing_in(&self, object: &Object) -> Option<&str> {
         let mut columns = self.columns.iter().map(String::as_str);
         columns.find(|column| object.column_names().all(|name| name != *column))
     }
@@ -87,15 +89,15 @@ impl Mention {
 
 /// The words of a text, for finding identifiers in it without regard to case.
 #[derive(Default)]
-pub(super) struct Names(HashSet<String>);
+pub(crate) struct Names(HashSet<String>);
 
 impl Names {
-    pub(super) fn of(text: &str) -> Self {
+    pub(crate) fn of(text: &str) -> Self {
         Self(words(text).map(str::to_lowercase).collect())
     }
 
     /// Whether the text has all words of the identifier.
-    pub(super) fn contains(&self, identifier: &str) -> bool {
+    pub(crate) fn contains(&self, identifier: &str) -> bool {
         let mut words = words(identifier).peekable();
         words.peek().is_some() && words.all(|word| self.0.contains(&word.to_lowercase()))
     }
@@ -103,13 +105,13 @@ impl Names {
 
 /// An entry with the facts of its row.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Stored {
-    pub(super) id: u64,
-    pub(super) kind: String,
-    pub(super) key: String,
-    pub(super) version: u64,
-    pub(super) author: String,
+pub(crate) struct Stored {
+    pub(crate) id: u64,
+    pub(crate) kind: String,
+    pub(crate) key: String,
+    pub(crate) version: u64,
+    pub(crate) author: String,
     /// Seconds since 1970.
-    pub(super) updated_at: u64,
-    pub(super) entry: Entry,
+    pub(crate) updated_at: u64,
+    pub(crate) entry: Entry,
 }

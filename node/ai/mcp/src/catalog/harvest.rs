@@ -2,48 +2,48 @@
 
 use std::collections::HashSet;
 
+use quorumsql_ai_sql::schema::{Routine, Schema, Table};
+use quorumsql_ai_tool::glob;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::relationship::Relationship;
-use crate::mcp::glob;
-use crate::sql::{Routine, Schema, Table};
 
 /// The content of a batch, as JSON. Builds of different versions read each other's, so a new field
 /// needs a default, here and in the types of `sql`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Harvest {
-    pub(super) run: Run,
-    pub(super) schemas: Vec<Schema>,
+pub(crate) struct Harvest {
+    pub(crate) run: Run,
+    pub(crate) schemas: Vec<Schema>,
     /// Inferred once, by the node that harvested, so that all builds show the same.
-    pub(super) inferred: Vec<Relationship>,
+    pub(crate) inferred: Vec<Relationship>,
 }
 
 /// The facts about a harvest.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Run {
-    pub(super) run_id: u64,
-    pub(super) target_id: String,
-    pub(super) server_version: String,
+pub(crate) struct Run {
+    pub(crate) run_id: u64,
+    pub(crate) target_id: String,
+    pub(crate) server_version: String,
     /// Seconds since 1970.
-    pub(super) started_at: u64,
-    pub(super) finished_at: u64,
+    pub(crate) started_at: u64,
+    pub(crate) finished_at: u64,
     /// Globs. None means every schema.
-    pub(super) schema_filter: Vec<String>,
-    pub(super) notes: String,
-    pub(super) counts: Counts,
+    pub(crate) schema_filter: Vec<String>,
+    pub(crate) notes: String,
+    pub(crate) counts: Counts,
 }
 
 impl Run {
     /// Whether the run would have found the schema.
-    pub(super) fn covers(&self, schema: &str) -> bool {
+    pub(crate) fn covers(&self, schema: &str) -> bool {
         self.schema_filter.is_empty() || self.schema_filter.iter().any(|it| glob(it, schema))
     }
 }
 
 /// How much a harvest has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     schemas: usize,
     objects: usize,
     columns: usize,
@@ -53,7 +53,7 @@ pub(super) struct Counts {
 }
 
 impl Harvest {
-    pub(super) fn count(&self) -> Counts {
+    pub(crate) fn count(&self) -> Counts {
         let tables = || self.schemas.iter().flat_map(|schema| &schema.tables);
         let routines = self.schemas.iter().flat_map(|schema| &schema.routines);
         Counts {
@@ -69,13 +69,13 @@ impl Harvest {
 
 /// The name of an object. Either part may contain dots.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Name {
-    pub(super) schema: String,
-    pub(super) object: String,
+pub(crate) struct Name {
+    pub(crate) schema: String,
+    pub(crate) object: String,
 }
 
 impl Name {
-    pub(super) fn new(schema: &str, object: &str) -> Self {
+    pub(crate) fn new(schema: &str, object: &str) -> Self {
         Self {
             schema: schema.into(),
             object: object.into(),
@@ -83,30 +83,30 @@ impl Name {
     }
 
     /// The `object_key` that tools show and take.
-    pub(super) fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         format!("{}.{}", self.schema, self.object)
     }
 }
 
 /// A table, a view, a routine or a trigger.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Object {
-    pub(super) id: u64,
-    pub(super) name: Name,
-    pub(super) details: Details,
+pub(crate) struct Object {
+    pub(crate) id: u64,
+    pub(crate) name: Name,
+    pub(crate) details: Details,
 }
 
 /// What the server has said about an object.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Details {
+pub(crate) enum Details {
     Table(Table),
     Routine(Routine),
 }
 
 impl Object {
     /// The `object_type` that tools show and take.
-    pub(super) fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         match &self.details {
             Details::Table(table) => table.kind.name(),
             Details::Routine(routine) if routine.kind == "trigger" => "trigger",
@@ -114,28 +114,28 @@ impl Object {
         }
     }
 
-    pub(super) fn table(&self) -> Option<&Table> {
+    pub(crate) fn table(&self) -> Option<&Table> {
         match &self.details {
             Details::Table(table) => Some(table),
             Details::Routine(_) => None,
         }
     }
 
-    pub(super) fn comment(&self) -> Option<&str> {
+    pub(crate) fn comment(&self) -> Option<&str> {
         match &self.details {
             Details::Table(table) => table.comment.as_deref(),
             Details::Routine(routine) => routine.comment.as_deref(),
         }
     }
 
-    pub(super) fn definition(&self) -> Option<&str> {
+    pub(crate) fn definition(&self) -> Option<&str> {
         match &self.details {
             Details::Table(table) => table.definition.as_deref(),
             Details::Routine(routine) => routine.definition.as_deref(),
         }
     }
 
-    pub(super) fn column_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn column_names(&self) -> impl Iterator<Item = &str> {
         let columns = self.table().into_iter().flat_map(|table| &table.columns);
         columns.map(|column| column.name.as_str())
     }
@@ -143,7 +143,7 @@ impl Object {
 
 /// The objects of a harvest. An id is a hash of the name: a client that has kept one across a new
 /// harvest still means the same object by it.
-pub(super) fn objects(schemas: Vec<Schema>) -> Vec<Object> {
+pub(crate) fn objects(schemas: Vec<Schema>) -> Vec<Object> {
     let mut taken = HashSet::new();
     let mut objects = Vec::new();
     for schema in schemas {

@@ -5,15 +5,13 @@
 //! the log, and names objects by schema and name, so that it outlives harvests. `mcp_catalog.db` is
 //! this node's searchable copy of both, and can be made again at any time.
 
-mod discovery;
-mod entry;
-mod harvest;
-mod meaning;
-mod prompts;
-mod relationship;
-mod replica;
-mod store;
-mod tools;
+pub(crate) mod discovery;
+pub(crate) mod entry;
+pub(crate) mod harvest;
+pub(crate) mod relationship;
+pub(crate) mod replica;
+pub(crate) mod semantic;
+pub(crate) mod store;
 pub(crate) mod words;
 
 use std::collections::HashMap;
@@ -24,13 +22,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-pub use self::prompts::PROMPTS;
 use self::replica::Replica;
-pub use self::tools::{RESOURCES, TOOLS};
 
 /// The catalog of this worker.
-pub struct Catalog {
-    replica: Replica,
+pub(crate) struct Catalog {
+    pub(crate) replica: Replica,
     /// The targets that this node is harvesting, with the id of the run once it has one.
     harvesting: Mutex<HashMap<String, Option<u64>>>,
     /// When the next harvest may begin.
@@ -41,7 +37,7 @@ pub struct Catalog {
 
 impl Catalog {
     /// Begins to follow the cluster. The copy is kept in the folder `ai` of `data_dir`.
-    pub fn start(channel: Channel, data_dir: &Path) -> Arc<Self> {
+    pub(crate) fn start(channel: Channel, data_dir: &Path) -> Arc<Self> {
         let catalog = Arc::new(Self {
             replica: Replica::new(channel, data_dir.join("ai/mcp_catalog.db")),
             harvesting: Mutex::default(),
@@ -52,10 +48,4 @@ impl Catalog {
         tokio::spawn(async move { following.replica.follow().await });
         catalog
     }
-}
-
-/// Milliseconds since 1970.
-fn now_ms() -> u64 {
-    let elapsed = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,23 +1,23 @@
 //! How tables refer to each other: by declared keys, and by what the names of columns suggest.
 
+use quorumsql_ai_sql::schema::{self, Schema, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::harvest::Name;
-use crate::sql::{self, Schema, Table};
 
 /// One side of a relationship.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Side {
+pub(crate) struct Side {
     #[serde(flatten)]
-    pub(super) name: Name,
-    pub(super) columns: Vec<String>,
+    pub(crate) name: Name,
+    pub(crate) columns: Vec<String>,
 }
 
 /// Who says that a relationship exists.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Source {
+pub(crate) enum Source {
     Declared,
     Inferred,
     Curated,
@@ -25,15 +25,15 @@ pub(super) enum Source {
 
 /// A child refers to a parent. Tools show it as it is serialised.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Relationship {
-    pub(super) child: Side,
-    pub(super) parent: Side,
+pub(crate) struct Relationship {
+    pub(crate) child: Side,
+    pub(crate) parent: Side,
     /// `fk`, `fk_like`, `view`, or an agent's word.
-    pub(super) kind: String,
-    pub(super) confidence: f64,
-    pub(super) source: Source,
+    pub(crate) kind: String,
+    pub(crate) confidence: f64,
+    pub(crate) source: Source,
     #[serde(default, skip_serializing_if = "Value::is_null")]
-    pub(super) evidence: Value,
+    pub(crate) evidence: Value,
 }
 
 fn side(schema: &str, object: &str, columns: &[String]) -> Side {
@@ -51,7 +51,7 @@ fn tables(schemas: &[Schema]) -> impl Iterator<Item = (&str, &Table)> {
 }
 
 /// Foreign keys, and the tables that views read.
-pub(super) fn declared(schemas: &[Schema]) -> Vec<Relationship> {
+pub(crate) fn declared(schemas: &[Schema]) -> Vec<Relationship> {
     let mut found = Vec::new();
     for (schema, table) in tables(schemas) {
         let relationship = |kind: &str, columns, parent| Relationship {
@@ -74,8 +74,8 @@ pub(super) fn declared(schemas: &[Schema]) -> Vec<Relationship> {
 }
 
 /// Columns such as `customer_id` that have no foreign key, with the tables that they seem to name.
-pub(super) fn inferred(schemas: &[Schema]) -> Vec<Relationship> {
-    let stored = |it: sql::Relationship| Relationship {
+pub(crate) fn inferred(schemas: &[Schema]) -> Vec<Relationship> {
+    let stored = |it: schema::Relationship| Relationship {
         child: side(&it.child_schema, &it.child_table, &it.child_columns),
         parent: side(&it.parent_schema, &it.parent_table, &it.parent_columns),
         kind: "fk_like".into(),
@@ -83,7 +83,7 @@ pub(super) fn inferred(schemas: &[Schema]) -> Vec<Relationship> {
         source: Source::Inferred,
         evidence: json!(it.evidence),
     };
-    sql::infer_relationships(schemas)
+    schema::infer_relationships(schemas)
         .into_iter()
         .map(stored)
         .collect()

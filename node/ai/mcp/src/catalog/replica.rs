@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::feed::curated_client::CuratedClient;
 use quorumsql_proto::feed::feeds_client::FeedsClient;
 use quorumsql_proto::feed::{
@@ -15,7 +16,6 @@ use tonic::{Code, Status};
 
 use super::harvest::Harvest;
 use super::store::{self, Store};
-use crate::mcp::{ErrorCode, ToolError};
 
 /// A target's feed has this name, followed by the target's id.
 const FEED_PREFIX: &str = "harvest/";
@@ -26,9 +26,9 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::fro
 
 /// A harvest that the cluster has committed.
 #[derive(Clone, Debug)]
-pub(super) struct Committed {
-    pub(super) target: String,
-    pub(super) run_id: u64,
+pub(crate) struct Committed {
+    pub(crate) target: String,
+    pub(crate) run_id: u64,
     batch: Batch,
 }
 
@@ -42,7 +42,7 @@ impl Committed {
     }
 }
 
-pub(super) struct Replica {
+pub(crate) struct Replica {
     feeds: FeedsClient<Channel>,
     curated: CuratedClient<Channel>,
     path: PathBuf,
@@ -55,7 +55,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(channel: Channel, path: PathBuf) -> Self {
+    pub(crate) fn new(channel: Channel, path: PathBuf) -> Self {
         let largest = MAX_BATCH_BYTES + (1 << 20);
         Self {
             feeds: FeedsClient::new(channel.clone()).max_decoding_message_size(largest),
@@ -68,7 +68,7 @@ impl Replica {
     }
 
     /// Runs `work` on the copy, on a thread that may block.
-    pub(super) async fn with<T: Send + 'static>(
+    pub(crate) async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Store) -> Result<T, store::Error> + Send + 'static,
     ) -> Result<T, ToolError> {
@@ -78,7 +78,7 @@ impl Replica {
     }
 
     /// Applies what the cluster commits, so that calls seldom wait and every node has every file.
-    pub(super) async fn follow(&self) {
+    pub(crate) async fn follow(&self) {
         let mut pause = RETRY_PAUSE.0;
         loop {
             match self.catch_up_and_wait().await {
@@ -113,7 +113,7 @@ impl Replica {
 
     /// Brings the curated rows up to all that any node has acknowledged, or without a leader to what
     /// this node knows. Returns the harvests of that moment, each target's newest first.
-    pub(super) async fn refresh(&self) -> Result<Vec<Committed>, ToolError> {
+    pub(crate) async fn refresh(&self) -> Result<Vec<Committed>, ToolError> {
         let (harvests, _) = self.list(true).await?;
         self.copy_rows().await?;
         Ok(harvests)
@@ -143,7 +143,7 @@ impl Replica {
     }
 
     /// Brings a harvest into the copy. `false` means that no member has it any more.
-    pub(super) async fn load(&self, harvest: &Committed) -> Result<bool, ToolError> {
+    pub(crate) async fn load(&self, harvest: &Committed) -> Result<bool, ToolError> {
         let (run_id, index) = (harvest.run_id, harvest.batch.index);
         let is_loaded = move |store: &mut Store| Ok(store.run(run_id)?.is_some());
         if self.with(is_loaded).await? {
@@ -167,7 +167,7 @@ impl Replica {
     }
 
     /// Commits a harvest. Its target keeps the newest `keep`.
-    pub(super) async fn publish(&self, harvest: Harvest, keep: u32) -> Result<(), ToolError> {
+    pub(crate) async fn publish(&self, harvest: Harvest, keep: u32) -> Result<(), ToolError> {
         let feed = format!("{FEED_PREFIX}{}", harvest.run.target_id);
         let cursor = harvest.run.run_id.to_be_bytes().into();
         let content = tokio::task::spawn_blocking(move || serde_json::to_vec(&harvest))
@@ -194,13 +194,13 @@ impl Replica {
     }
 
     /// Removes a harvest, and its target's earlier ones.
-    pub(super) async fn discard(&self, harvest: Committed) -> Result<(), ToolError> {
+    pub(crate) async fn discard(&self, harvest: Committed) -> Result<(), ToolError> {
         let cut = self.feeds.clone().cut(harvest.batch).await;
         cut.map(drop).map_err(failed_write)
     }
 
     /// Stores or removes a curated row.
-    pub(super) async fn write(&self, request: WriteRequest) -> Result<Written, ToolError> {
+    pub(crate) async fn write(&self, request: WriteRequest) -> Result<Written, ToolError> {
         let written = self.curated.clone().write(request).await;
         written
             .map(tonic::Response::into_inner)

@@ -5,15 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_retrieval::RagContext;
+use quorumsql_ai_retrieval::batch::Model;
+use quorumsql_ai_retrieval::config::Endpoint;
+use quorumsql_ai_retrieval::embed::Counters;
+use quorumsql_ai_tool::ToolError;
 use tokio::time::timeout;
 
+use super::Catalog;
 use super::entry::Stored;
 use super::store::{Hit, Store};
-use crate::mcp::{Call, ToolError};
-use crate::rag::batch::Model;
-use crate::rag::config::Endpoint;
-use crate::rag::embed::Counters;
-use crate::worker::Worker;
 
 /// How long a search waits for the model. The embedding of entries goes on after that.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -23,14 +24,20 @@ const PAGE: usize = 16;
 const K0: f64 = 60.0;
 
 /// A query under the model that has embedded all entries of a target.
-pub(super) struct Query {
-    pub(super) model: String,
-    pub(super) vector: Arc<[f32]>,
+pub(crate) struct Query {
+    pub(crate) model: String,
+    pub(crate) vector: Arc<[f32]>,
 }
 
 /// The call's query, or why words must do; `None` if no model is configured.
-pub(super) async fn prepare(call: &Call, text: &str) -> Option<Result<Query, String>> {
-    let (config, target) = (call.worker.rag.current(), &call.target().ok()?.id);
+pub(crate) async fn prepare(
+    catalog: &Arc<Catalog>,
+    rag: &Arc<RagContext>,
+    target: &str,
+    text: &str,
+    time_limit: Duration,
+) -> Option<Result<Query, String>> {
+    let config = rag.current();
     let endpoint = config.catalog_endpoint(target)?;
     let model = Model {
         id: format!("{:?} {}", endpoint.location, endpoint.model),
@@ -40,16 +47,17 @@ pub(super) async fn prepare(call: &Call, text: &str) -> Option<Result<Query, Str
         recipe: None,
     };
     let query = async {
-        let described = call.worker.rag.embedder.describe(endpoint, model).await;
+        let described = rag.embedder.describe(endpoint, model).await;
         let (model, _) = described.map_err(|error| error.to_string())?;
-        let vector = call.worker.rag.embedder.query(&config, &model, text).await;
+        let vector = rag.embedder.query(&config, &model, text).await;
         let vector = vector.map_err(|error| error.to_string())?;
-        let turn = call.worker.catalog.embedding.clone().lock_owned().await;
+        let turn = catalog.embedding.clone().lock_owned().await;
         let work = embed_entries(
-            call.worker.clone(),
+            catalog.clone(),
+            rag.clone(),
             endpoint.clone(),
             model.clone(),
-            target.clone(),
+            target.into(),
         );
         let done = tokio::spawn(async move {
             let _turn = turn;
@@ -62,17 +70,18 @@ pub(super) async fn prepare(call: &Call, text: &str) -> Option<Result<Query, Str
         Ok(Query { model, vector })
     };
     let late = || Err("the model has not embedded the query and all entries in time".into());
-    let query = timeout(PATIENCE.min(call.limits.time / 2), query).await;
+    let query = timeout(PATIENCE.min(time_limit / 2), query).await;
     Some(query.unwrap_or_else(|_| late()))
 }
 
 async fn embed_entries(
-    worker: Arc<Worker>,
+    catalog: Arc<Catalog>,
+    rag: Arc<RagContext>,
     endpoint: Arc<Endpoint>,
     model: Model,
     target: String,
 ) -> Result<(), ToolError> {
-    let replica = &worker.catalog.replica;
+    let replica = &catalog.replica;
     replica.refresh().await?;
     loop {
         let (id, target) = (model.id.clone(), target.clone());
@@ -83,10 +92,7 @@ async fn embed_entries(
         }
         let texts: Vec<_> = entries.iter().map(|stored| stored.entry.text()).collect();
         let counters = Counters::default();
-        let vectors = worker
-            .rag
-            .embedder
-            .texts(&endpoint, &model, &texts, &counters);
+        let vectors = rag.embedder.texts(&endpoint, &model, &texts, &counters);
         let (id, vectors) = (
             model.id.clone(),
             vectors.await.map_err(ToolError::internal)?,
@@ -100,7 +106,7 @@ async fn embed_entries(
 }
 
 /// Merges two rankings. An entry gets `1 / (60 + rank)` from each that has it.
-pub(super) fn fuse(by_words: Vec<Hit<Stored>>, by_meaning: Vec<Hit<Stored>>) -> Vec<Hit<Stored>> {
+pub(crate) fn fuse(by_words: Vec<Hit<Stored>>, by_meaning: Vec<Hit<Stored>>) -> Vec<Hit<Stored>> {
     let mut fused: Vec<Hit<Stored>> = Vec::new();
     for ranking in [by_words, by_meaning] {
         for (rank, hit) in (1..).zip(ranking) {

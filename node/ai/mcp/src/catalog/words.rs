@@ -2,25 +2,11 @@
 
 use std::collections::HashSet;
 
+use quorumsql_ai_retrieval::words::{any_of, drop_stop_words, words};
 use serde_json::Value;
 
 /// Terms of one search. Further ones are ignored.
 const MAX_TERMS: usize = 48;
-
-/// English words that every question has. Terms are joined by OR, so one of these would make any
-/// question match any other.
-pub(crate) const STOP_WORDS: &[&str] = &[
-    "a", "an", "and", "are", "as", "at", "be", "by", "can", "did", "do", "does", "for", "from",
-    "has", "have", "how", "i", "in", "is", "it", "me", "of", "on", "or", "our", "s", "that", "the",
-    "their", "there", "this", "to", "was", "we", "were", "what", "which", "who", "with",
-];
-
-/// The words and identifiers of a text.
-pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
-    let separates =
-        |c: char| c.is_whitespace() || c.is_control() || (c.is_ascii_punctuation() && c != '_');
-    text.split(separates).filter(|word| !word.is_empty())
-}
 
 /// Splits an identifier at `_` and where a capital begins a word: `XMLOrder_id` has three parts.
 fn parts(identifier: &str) -> Vec<&str> {
@@ -44,7 +30,7 @@ fn parts(identifier: &str) -> Vec<&str> {
 }
 
 /// The text, followed by the parts of its identifiers in mixed case. FTS5 itself splits at `_`.
-pub(super) fn searchable(text: &str) -> String {
+pub(crate) fn searchable(text: &str) -> String {
     let mut all = text.to_owned();
     let pieces = words(text).flat_map(|word| word.split('_'));
     for parts in pieces.map(parts).filter(|parts| parts.len() > 1) {
@@ -56,26 +42,20 @@ pub(super) fn searchable(text: &str) -> String {
 
 /// The FTS5 query for what somebody has typed, or `None` if that has no words. Each term is quoted,
 /// so none is an operator.
-pub(super) fn query(text: &str) -> Option<String> {
+pub(crate) fn query(text: &str) -> Option<String> {
     let mut seen = HashSet::new();
     let mut terms: Vec<String> = words(text)
         .flat_map(|word| [word].into_iter().chain(parts(word)))
         .map(str::to_lowercase)
         .filter(|term| seen.insert(term.clone()))
         .collect();
-    let is_telling = |term: &String| !STOP_WORDS.contains(&term.as_str());
-    if terms.iter().any(is_telling) {
-        terms.retain(is_telling);
-    }
-    let quoted = terms
-        .iter()
-        .take(MAX_TERMS)
-        .map(|term| format!("\"{term}\""));
-    Some(quoted.collect::<Vec<_>>().join(" OR ")).filter(|query| !query.is_empty())
+    drop_stop_words(&mut terms);
+    terms.truncate(MAX_TERMS);
+    any_of(&terms)
 }
 
 /// All strings in a JSON value. The names of its fields are left out: every entry has them.
-pub(super) fn strings(value: &Value) -> Vec<&str> {
+pub(crate) fn strings(value: &Value) -> Vec<&str> {
     match value {
         Value::String(text) => vec![text],
         Value::Array(items) => items.iter().flat_map(strings).collect(),

@@ -8,7 +8,7 @@ use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
 
 use super::{Refusal, Response, empty};
-use crate::mcp::Config;
+use crate::config::Config;
 
 /// The compatible paths below `/mcp`.
 const GROUPS: [&str; 7] = ["query", "stats", "config", "admin", "cache", "rag", "ai"];

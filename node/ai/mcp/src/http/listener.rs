@@ -9,15 +9,13 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
-use rustls::ServerConfig;
-use rustls::pki_types::PrivateKeyDer;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::TlsAcceptor;
 
-use crate::mcp::admission::{Capacity, Demand};
-use crate::worker::Worker;
+use crate::admission::{Capacity, Demand};
+use crate::server::Server;
 
 /// How long a connection lives unless a request with a valid token comes.
 const ANONYMOUS_TIME: Duration = Duration::from_secs(10);
@@ -57,60 +55,42 @@ impl Client {
     }
 }
 
-/// TLS with the node's certificate.
-pub(in crate::mcp) fn server_tls(
-    chain: Vec<Vec<u8>>,
-    key: Vec<u8>,
-) -> Result<Arc<ServerConfig>, String> {
-    let (chain, key) = (
-        chain.into_iter().map(Into::into).collect(),
-        PrivateKeyDer::try_from(key)?,
-    );
-    let mut tls =
-        ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .and_then(|builder| builder.with_no_client_auth().with_single_cert(chain, key))
-            .map_err(|error| error.to_string())?;
-    tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(Arc::new(tls))
-}
-
 /// Serves the clients of `listener`. Beyond `mcp-max_connections`, a connection is closed at once.
-pub(crate) async fn accept(worker: Arc<Worker>, listener: TcpListener) {
+pub async fn accept(server: Arc<Server>, listener: TcpListener) {
     loop {
         let Ok((socket, address)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let cap = worker.config.borrow().settings.max_connections;
-        let Ok(permit) = worker
+        let cap = server.config.borrow().settings.max_connections;
+        let Ok(permit) = server
             .admission
             .take(&[Demand::one(Capacity::Connections, cap)])
         else {
-            worker.audit.count("", "connect", 503);
+            server.audit.count("", "connect", 503);
             continue;
         };
         let deadline = Mutex::new(Instant::now() + ANONYMOUS_TIME);
-        let (worker, client) = (worker.clone(), Arc::new(Client { address, deadline }));
+        let (server, client) = (server.clone(), Arc::new(Client { address, deadline }));
         tokio::spawn(async move {
-            worker.audit.wake();
+            server.audit.wake();
             tokio::select! {
-                served = connection(&worker, &client, socket) => if let Err(error) = served {
+                served = connection(&server, &client, socket) => if let Err(error) = served {
                     tracing::debug!(client = %address, "an MCP connection has failed: {error}");
                 },
                 () = client.expired() => {}
             }
             drop(permit);
-            worker.audit.wake();
+            server.audit.wake();
         });
     }
 }
 
 type Served = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-async fn connection(worker: &Arc<Worker>, client: &Arc<Client>, mut socket: TcpStream) -> Served {
+async fn connection(server: &Arc<Server>, client: &Arc<Client>, mut socket: TcpStream) -> Served {
     socket.set_nodelay(true)?;
-    let config = worker.config.borrow().clone();
+    let config = server.config.borrow().clone();
     let tls = config
         .settings
         .use_ssl
@@ -118,7 +98,7 @@ async fn connection(worker: &Arc<Worker>, client: &Arc<Client>, mut socket: TcpS
         .transpose()?;
     drop(config);
     let Some(tls) = tls else {
-        return requests(worker, client, socket).await;
+        return requests(server, client, socket).await;
     };
     let mut first = [TLS_HANDSHAKE];
     socket.peek(&mut first).await?;
@@ -132,11 +112,11 @@ async fn connection(worker: &Arc<Worker>, client: &Arc<Client>, mut socket: TcpS
         .await?;
         return Ok(());
     }
-    requests(worker, client, TlsAcceptor::from(tls).accept(socket).await?).await
+    requests(server, client, TlsAcceptor::from(tls).accept(socket).await?).await
 }
 
 async fn requests(
-    worker: &Arc<Worker>,
+    server: &Arc<Server>,
     client: &Arc<Client>,
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) -> Served {
@@ -148,9 +128,9 @@ async fn requests(
         .max_header_list_size(MAX_HEAD_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .initial_stream_window_size(WINDOW_BYTES);
-    let (worker, client) = (worker.clone(), client.clone());
+    let (server, client) = (server.clone(), client.clone());
     let service = service_fn(move |request| {
-        let answer = super::answer(worker.clone(), client.clone(), request);
+        let answer = super::answer(server.clone(), client.clone(), request);
         async { Ok::<_, Infallible>(answer.await) }
     });
     builder

@@ -1,11 +1,11 @@
 //! A first look at a request's body: its bounds, and what statistics and the audit need of it.
 
 use hyper::HeaderMap;
+use quorumsql_ai_tool::cut;
 use rmcp::model::ProtocolVersion;
 use serde_json::Value;
 
 use super::Refusal;
-use crate::mcp::audit::cut;
 
 /// The revisions that begin with `initialize`.
 pub(super) const LEGACY: &str = "legacy";

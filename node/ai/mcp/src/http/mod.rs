@@ -17,6 +17,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
 use parking_lot::Mutex;
+use quorumsql_ai_tool::{ErrorCode, now_us};
 use quorumsql_proto::ai;
 use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
 use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
@@ -25,12 +26,12 @@ use tokio::time::timeout;
 use self::listener::Client;
 use self::message::Message;
 use self::refusal::Refusal;
-use super::admission::{Capacity, Demand, Permit};
-use super::audit::now_us;
-use super::handler::Handler;
-use super::token::{self, AuthError, Caller};
-use super::{Config, ErrorCode};
-use crate::worker::Worker;
+use crate::admission::{Capacity, Demand, Permit};
+use crate::config::Config;
+use crate::handler::Handler;
+use crate::request::Request;
+use crate::server::Server;
+use crate::token::{self, AuthError, Caller};
 
 /// How long a client may take to send a body.
 const BODY_TIME: Duration = Duration::from_secs(10);
@@ -42,34 +43,18 @@ const DISCARD_BYTES: usize = 32 << 20;
 
 type Response = hyper::Response<Full<Bytes>>;
 
-/// A request that has passed the checks.
-pub(super) struct Request {
-    pub(super) worker: Arc<Worker>,
-    pub(super) config: Arc<Config>,
-    pub(super) caller: Caller,
-    /// The group of a compatible path.
-    pub(super) group: Option<&'static str>,
-    /// What each of its audit records says.
-    pub(super) record: ai::Record,
-    /// What `notifications/cancelled` names it by.
-    pub(super) cancellation_key: String,
-    /// Held until the answer has been written, so that a client that does not read costs a bounded
-    /// amount.
-    pub(super) permits: Mutex<Vec<Permit>>,
-}
-
 /// Answers one request, and counts it.
 async fn answer(
-    worker: Arc<Worker>,
+    server: Arc<Server>,
     client: Arc<Client>,
     request: hyper::Request<Incoming>,
 ) -> Response {
-    let config = worker.config.borrow().clone();
+    let config = server.config.borrow().clone();
     let (head, mut body) = request.into_parts();
     let (version, origin) = (head.version, head::allowed_origin(&config, &head).cloned());
     let expects_continue = head.headers.contains_key(header::EXPECT);
     let mut message = Message::default();
-    let mut response = match serve(&worker, config, &client, head, &mut body, &mut message).await {
+    let mut response = match serve(&server, config, &client, head, &mut body, &mut message).await {
         Ok(response) => response,
         Err(refusal) => {
             // Closing with unread data resets the connection, and the client would lose the reason.
@@ -90,7 +75,7 @@ async fn answer(
     if let Some(origin) = origin {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
-    worker
+    server
         .audit
         .count(message.era, message.method, response.status().as_u16());
     response
@@ -98,7 +83,7 @@ async fn answer(
 
 /// The checks in their order. None allocates by the body's size before the token has been checked.
 async fn serve(
-    worker: &Arc<Worker>,
+    server: &Arc<Server>,
     config: Arc<Config>,
     client: &Client,
     mut head: Parts,
@@ -116,15 +101,15 @@ async fn serve(
     };
     let caller = identify(&config, &head, group, client.address, &mut record).map_err(|error| {
         record.error_code = error.word().into();
-        worker.audit.refusal(ai::Phase::AuthFailed, record.clone());
+        server.audit.refusal(ai::Phase::AuthFailed, record.clone());
         Refusal::Unauthorized(error)
     })?;
     let call_time = Duration::from_millis(config.settings.timeout_ms.into());
     client.keep_for(BODY_TIME + call_time + IDLE_TIME);
     head::check_content(&config, &mut head)?;
-    let permit = admit(worker, &config, &caller).inspect_err(|_| {
+    let permit = admit(server, &config, &caller).inspect_err(|_| {
         record.error_code = ErrorCode::Busy.name().into();
-        worker.audit.refusal(ai::Phase::Denied, record.clone());
+        server.audit.refusal(ai::Phase::Denied, record.clone());
     })?;
     let body = read(body, config.settings.max_request_bytes as usize).await?;
     *message = Message::read(&head.headers, &body)?;
@@ -138,7 +123,7 @@ async fn serve(
         )
     };
     if let Some(id) = &message.cancels {
-        let _ = worker.admission.cancellations.send(key(id));
+        let _ = server.admission.cancellations.send(key(id));
     }
     let request = Arc::new(Request {
         cancellation_key: key(&message.id),
@@ -147,7 +132,7 @@ async fn serve(
             client_name: message.client_name.clone(),
             ..record
         },
-        worker: worker.clone(),
+        server: server.clone(),
         config,
         caller,
         group,
@@ -178,9 +163,9 @@ fn identify(
 
 /// Applies the user's rate, and the caps on requests at once. This comes before the body is read,
 /// so that a flood is refused cheaply.
-fn admit(worker: &Worker, config: &Config, caller: &Caller) -> Result<Permit, Refusal> {
+fn admit(server: &Server, config: &Config, caller: &Caller) -> Result<Permit, Refusal> {
     let user = &caller.user;
-    if !worker.admission.within_rate(user) {
+    if !server.admission.within_rate(user) {
         return Err(Refusal::Rate(user.row.max_rps));
     }
     // Models send calls in bursts; those beyond `max_concurrency` wait a moment for their turn.
@@ -193,7 +178,7 @@ fn admit(worker: &Worker, config: &Config, caller: &Caller) -> Result<Permit, Re
         Demand::one(Capacity::RequestsOf(user.name().into()), of_user),
         Demand::one(Capacity::Requests, config.settings.max_inflight),
     ];
-    worker.admission.take(&demands).map_err(|full| match full {
+    server.admission.take(&demands).map_err(|full| match full {
         Capacity::Requests => {
             Refusal::Unavailable("the node has mcp-max_inflight requests in work".into())
         }

@@ -6,7 +6,7 @@ use rmcp::model::ProtocolVersion;
 use serde_json::{Value, json};
 
 use super::{Response, empty};
-use crate::mcp::token::AuthError;
+use crate::token::AuthError;
 
 const PARSE_ERROR: i32 = -32700;
 const INVALID_REQUEST: i32 = -32600;

@@ -4,6 +4,7 @@ use quorumsql_proto::ai;
 use serde_json::Value;
 
 use super::{Action, Question, Rules, Step, Subject, Verdict};
+use crate::user::User;
 
 /// What each rule does with a call, and the verdict. Whatever the question leaves out is taken as
 /// in a call: the user's only target, and for SQL the tool `run_sql_readonly`.
@@ -63,7 +64,7 @@ fn target<'a>(
         .iter()
         .find(|row| row.name == user)
         .cloned()
-        .map(crate::mcp::User::new);
+        .map(User::new);
     let mut usable = config
         .targets
         .iter()

@@ -4,6 +4,8 @@ mod explain;
 #[cfg(test)]
 mod tests;
 
+use quorumsql_ai_sql::dialect::dialect;
+use quorumsql_ai_tool::{glob, plain_name};
 use quorumsql_proto::ai;
 use quorumsql_wire::sql::{Dialect, fold};
 use regex::{Captures, Regex, RegexBuilder};
@@ -11,8 +13,6 @@ use regex_syntax::ast::ErrorKind;
 use regex_syntax::ast::parse::Parser;
 
 pub use self::explain::explain;
-use super::glob;
-use super::registry::plain_name;
 
 /// The most memory that one compiled pattern takes.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
@@ -26,11 +26,11 @@ pub fn check(rules: &[ai::Rule]) -> Result<(), String> {
 
 /// The active rules, by id.
 #[derive(Debug)]
-pub struct Rules(Vec<(ai::Rule, Option<Regex>)>);
+pub(crate) struct Rules(Vec<(ai::Rule, Option<Regex>)>);
 
 /// A call as the rules see it.
 #[derive(Clone, Debug)]
-pub struct Question<'a> {
+pub(crate) struct Question<'a> {
     /// The MCP user.
     pub user: &'a str,
     /// The tool's name, with dots or without.
@@ -45,7 +45,7 @@ pub struct Question<'a> {
 
 /// What patterns are matched with.
 #[derive(Clone, Copy, Debug)]
-pub enum Subject<'a> {
+pub(crate) enum Subject<'a> {
     /// The argument `sql`.
     Sql(&'a str),
     /// The arguments of a tool without `sql`, as JSON with sorted keys and no blanks.
@@ -54,7 +54,7 @@ pub enum Subject<'a> {
 
 /// How the rules end.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub enum Action {
+pub(crate) enum Action {
     /// The call runs.
     #[default]
     Run,
@@ -66,7 +66,7 @@ pub enum Action {
 
 /// What the rules say of a call.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Verdict {
+pub(crate) struct Verdict {
     /// Whether it runs.
     pub action: Action,
     /// The rules that matched.
@@ -87,7 +87,7 @@ pub struct Verdict {
 
 impl Verdict {
     /// The word in the audit and in statistics.
-    pub fn word(&self) -> &'static str {
+    pub(crate) fn word(&self) -> &'static str {
         match self.action {
             Action::Block(..) => "block",
             Action::Answer(_) => "answer",
@@ -122,7 +122,7 @@ enum Step<'a> {
 
 impl Rules {
     /// Compiles the patterns.
-    pub fn compile(rules: &[ai::Rule]) -> Result<Self, String> {
+    pub(crate) fn compile(rules: &[ai::Rule]) -> Result<Self, String> {
         let compile = |rule: &ai::Rule| {
             let pattern =
                 pattern(rule).map_err(|why| format!("rule_id {}: {why}", rule.rule_id))?;
@@ -136,7 +136,7 @@ impl Rules {
     }
 
     /// Decides about a call. With `block_by_default`, a rule with `apply` has to allow it.
-    pub fn evaluate(&self, question: &Question<'_>, block_by_default: bool) -> Verdict {
+    pub(crate) fn evaluate(&self, question: &Question<'_>, block_by_default: bool) -> Verdict {
         self.trace(question, block_by_default, &mut |_, _| {})
     }
 
@@ -214,11 +214,9 @@ fn act(
 }
 
 impl Question<'_> {
-    fn dialect(&self) -> Dialect {
-        match self.target.map(ai::Target::protocol) {
-            Some(ai::Protocol::Pgsql) => Dialect::Pgsql,
-            Some(ai::Protocol::Mysql) | None => Dialect::Mysql,
-        }
+    /// The dialect of the target; MySQL for a call without one.
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.target.map_or(Dialect::Mysql, dialect)
     }
 
     fn folded(&self) -> String {
@@ -229,7 +227,7 @@ impl Question<'_> {
     }
 
     /// The schema in which the call looks for names.
-    pub fn effective_schema(&self) -> &str {
+    pub(crate) fn effective_schema(&self) -> &str {
         match (self.schema, self.target, self.dialect()) {
             (Some(schema), ..) => schema,
             (None, None, _) => "",

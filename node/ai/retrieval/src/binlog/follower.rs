@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorumsql_ai_sql::connection::Connection;
 use quorumsql_proto::ai::Target;
 use quorumsql_proto::binlog::{DumpRequest, Events, Server};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -12,7 +13,6 @@ use super::decoder::{Decoder, Urgency};
 use super::gtids::Gtids;
 use super::layout::Layout;
 use super::{BinlogError, Item, PassReason, Position, Table, client, locate, wait_for};
-use crate::sql::Connection;
 
 /// How long a server may take to reach the position. After that, what it lacks counts as lost.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const ENOUGH_KEYS: usize = 5000;
 const LATE: Duration = Duration::from_secs(300);
 
 /// Follows the changes of one table. After an error or a pass it is of no more use.
-pub struct Follower(Result<Box<Stream>, PassReason>);
+pub(crate) struct Follower(Result<Box<Stream>, PassReason>);
 
 struct Stream {
     events: Streaming<Events>,
@@ -47,7 +47,7 @@ impl Follower {
     ///
     /// # Errors
     /// What the servers, the account or the table lack, or that no server answers.
-    pub async fn open(
+    pub(crate) async fn open(
         channel: &Channel,
         target: &Target,
         table: &Table,
@@ -100,7 +100,7 @@ impl Follower {
     ///
     /// # Errors
     /// The server is gone, has left the hostgroup, or refuses the account.
-    pub async fn next(&mut self) -> Result<Item, BinlogError> {
+    pub(crate) async fn next(&mut self) -> Result<Item, BinlogError> {
         let stream = match &mut self.0 {
             Ok(stream) => stream,
             Err(reason) => return Ok(Item::Pass(reason.clone())),

@@ -2,8 +2,8 @@
 
 use mysql_common::binlog::value::BinlogValue;
 use mysql_common::value::Value;
-
-use crate::sql::time::mysql_timestamp;
+use quorumsql_ai_sql::raw::hex;
+use quorumsql_ai_sql::time::mysql_timestamp;
 
 /// The type of a key column. Row images tell neither signs nor character sets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,7 +79,7 @@ impl KeyType {
             (Self::Ascii, Value::Bytes(bytes)) if bytes.is_ascii() => {
                 String::from_utf8(bytes.clone()).ok()?
             }
-            (Self::Binary { length }, Value::Bytes(bytes)) => hex(bytes, length),
+            (Self::Binary { length }, Value::Bytes(bytes)) => padded_hex(bytes, length),
             (Self::Date, Value::Date(year, month, day, ..)) => {
                 format!("{year:04}-{month:02}-{day:02}")
             }
@@ -131,15 +131,14 @@ fn time(value: &Value, digits: usize) -> Option<String> {
     })
 }
 
-fn hex(bytes: &[u8], length: usize) -> String {
-    let digits: String = bytes.iter().map(|byte| format!("{byte:02X}")).collect();
-    format!("{digits:0<width$}", width = 2 * length)
+fn padded_hex(bytes: &[u8], length: usize) -> String {
+    format!("{:0<width$}", hex(bytes), width = 2 * length)
 }
 
 /// MariaDB stores the five groups in their order or reversed, depending on the UUID's version and
 /// on the server that made the table. A key too many costs only a lookup.
 fn uuids(bytes: &[u8]) -> Vec<String> {
-    let digits = hex(bytes, 16).to_lowercase();
+    let digits = padded_hex(bytes, 16).to_lowercase();
     let straight = [0..8, 8..12, 12..16, 16..20, 20..32];
     let reversed = [24..32, 20..24, 16..20, 12..16, 0..12];
     let texts = [straight, reversed].map(|groups| groups.map(|group| &digits[group]).join("-"));

@@ -1,12 +1,13 @@
 //! What the log does not say of a table: where its key is, and which tables cascade into it.
 
+use quorumsql_ai_sql::connection::{Connection, Texts};
+use quorumsql_ai_sql::dialect::Syntax;
+use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::sql::{Dialect, lexemes};
 use serde_json::Value;
 
 use super::key::KeyType;
 use super::{BinlogError, Table};
-use crate::mcp::ToolError;
-use crate::sql::{Connection, Texts};
 
 /// The most foreign keys that are followed from a table.
 const MAX_PARENTS: usize = 64;
@@ -107,11 +108,8 @@ impl Layout {
         let (mut tables, mut done) = (vec![self.name.clone()], 0);
         while let Some(child) = tables.get(done).cloned() {
             done += 1;
-            let sql = format!(
-                "SHOW CREATE TABLE {}.{}",
-                quote(&child.schema),
-                quote(&child.table)
-            );
+            let name = Syntax::Mysql.table(Some(&child.schema), &child.table);
+            let sql = format!("SHOW CREATE TABLE {name}");
             let definition = match connection.texts(&sql, &[]).await {
                 Ok(rows) => first(&rows, 1),
                 Err(error) if is_hidden(&error) => String::new(),
@@ -173,10 +171,6 @@ pub(super) fn cascading_keys(definition: &str, schema: &str) -> Vec<(Parent, Vec
     references.filter_map(key).collect()
 }
 
-fn quote(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
 fn unquote(word: &str) -> String {
     let inner = word
         .strip_prefix('`')
@@ -186,8 +180,7 @@ fn unquote(word: &str) -> String {
 
 /// Whether the account may not see a table, or it does not exist.
 fn is_hidden(error: &ToolError) -> bool {
-    let code = error.details.get("errno").and_then(Value::as_u64);
-    matches!(code, Some(1044 | 1049 | 1142 | 1146))
+    matches!(error.errno(), Some(1044 | 1049 | 1142 | 1146))
 }
 
 /// A column's place and its row of `COLUMNS`.

@@ -18,23 +18,23 @@ mod statement;
 mod tests;
 mod visibility;
 
+use quorumsql_ai_tool::ToolError;
 use quorumsql_proto::ai::{Protocol, Target};
 use quorumsql_proto::binlog::binlog_client::BinlogClient;
 use quorumsql_proto::binlog::{LocateRequest, Server};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-pub use self::follower::Follower;
-pub use self::position::{BadPosition, Position};
-pub use self::visibility::wait_for;
-use crate::mcp::ToolError;
+pub(crate) use self::follower::Follower;
+pub(crate) use self::position::{BadPosition, Position};
+pub(crate) use self::visibility::wait_for;
 
 /// The largest message from the node: an event of 8 MiB and what has arrived with it.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// The table of a source.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Table {
+pub(crate) struct Table {
     /// `None` = the target's default.
     pub schema: Option<String>,
     /// Without quotes.
@@ -45,7 +45,7 @@ pub struct Table {
 
 /// What the log has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Item {
+pub(crate) enum Item {
     /// The rows with these keys may have changed or gone, and no others up to `position`.
     Keys {
         /// As the index stores them. May be none.
@@ -59,7 +59,7 @@ pub enum Item {
 
 /// Why the log cannot tell which rows have changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum PassReason {
+pub(crate) enum PassReason {
     /// The server's refusal to begin at the position, or what it is missing.
     #[error("the binary log has a gap: {0}")]
     Gap(String),
@@ -94,7 +94,7 @@ pub enum PassReason {
 
 /// Why the log cannot be followed now.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
-pub enum BinlogError {
+pub(crate) enum BinlogError {
     /// What the servers, the account or the table lack.
     #[error("mode binlog is not possible: {0}")]
     Unsuitable(String),
@@ -112,7 +112,7 @@ pub enum BinlogError {
 impl BinlogError {
     /// Whether only an operator can mend it.
     #[must_use]
-    pub const fn is_lasting(&self) -> bool {
+    pub(crate) const fn is_lasting(&self) -> bool {
         matches!(self, Self::Unsuitable(_))
     }
 }
@@ -130,7 +130,7 @@ impl From<Status> for BinlogError {
 ///
 /// # Errors
 /// No server of its hostgroup has a log that will do, or none answers.
-pub async fn position(channel: &Channel, target: &Target) -> Result<Position, BinlogError> {
+pub(crate) async fn position(channel: &Channel, target: &Target) -> Result<Position, BinlogError> {
     Position::at_end_of(&locate(channel, target).await?)
 }
 

@@ -5,9 +5,9 @@ use std::io;
 use mysql_common::binlog::events::{RowsEventData, TableMapEvent};
 use mysql_common::binlog::row::BinlogRow;
 use mysql_common::binlog::value::BinlogValue;
+use quorumsql_ai_sql::key;
 
 use super::layout::{Layout, Parent};
-use crate::sql::key;
 
 /// The most texts that one key may have. Each UUID in it has two.
 const MAX_SPELLINGS: usize = 16;

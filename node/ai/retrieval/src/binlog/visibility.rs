@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::dialect::Syntax;
+use quorumsql_ai_tool::ToolError;
 use tokio::time::{Instant, sleep};
 
 use super::gtids::Gtids;
 use super::{BinlogError, Position};
-use crate::mcp::ToolError;
-use crate::sql::Connection;
 
 /// Longest wait for a server to catch up.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -23,7 +24,10 @@ const COMMITTED: &str = "SHOW STATUS LIKE 'Binlog_snapshot_%'";
 ///
 /// # Errors
 /// [`BinlogError::Behind`] after three seconds, or the server's.
-pub async fn wait_for(connection: &mut Connection, position: &Position) -> Result<(), BinlogError> {
+pub(crate) async fn wait_for(
+    connection: &mut Connection,
+    position: &Position,
+) -> Result<(), BinlogError> {
     let mut pauses = Pauses {
         next: FIRST_PAUSE,
         until: Instant::now() + PATIENCE,
@@ -54,7 +58,7 @@ async fn wait_for_commits(
 ) -> Result<(), BinlogError> {
     let end = match connection.texts("SHOW MASTER STATUS", &[]).await {
         Ok(rows) => rows.first().map(|row| place(&row.text(0), &row.text(1))),
-        Err(error) if error.details.get("errno").is_some_and(|code| code == 1227) => None,
+        Err(error) if error.errno() == Some(1227) => None,
         Err(error) => return Err(error.into()),
     };
     loop {
@@ -69,9 +73,9 @@ async fn wait_for_commits(
             Some(end) => committed >= end,
             // It needs no privilege, but the server reads the file up to there.
             None => {
-                let file = file.replace('\\', "\\\\").replace('\'', "''");
+                let file = Syntax::Mysql.text(&file);
                 let gtids = format!(
-                    "CONCAT_WS(',', @@global.gtid_slave_pos, BINLOG_GTID_POS('{file}', {}))",
+                    "CONCAT_WS(',', @@global.gtid_slave_pos, BINLOG_GTID_POS({file}, {}))",
                     committed.1
                 );
                 has(connection, &gtids, wanted).await?

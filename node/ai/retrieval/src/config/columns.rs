@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{identifier, table_name};
+use crate::words::{DEFAULT_TOKENIZER, check_tokenizer};
 
 const MAX_JSON_BYTES: usize = 16 << 10;
 
@@ -261,7 +262,7 @@ impl Default for Chunking {
             is_size_stated: false,
             overlap: 400,
             min_chunk_size: 800,
-            tokenizer: "porter unicode61 remove_diacritics 2".into(),
+            tokenizer: DEFAULT_TOKENIZER.into(),
         }
     }
 }
@@ -280,7 +281,7 @@ impl Chunking {
         if chunking.min_chunk_size >= size {
             chunking.min_chunk_size = size / 5;
         }
-        if chunking.tokenizer != Self::default().tokenizer && !is_tokenizer(&chunking.tokenizer) {
+        if chunking.tokenizer != DEFAULT_TOKENIZER && !is_tokenizer(&chunking.tokenizer) {
             return Err("has a tokenizer that FTS5 does not know; try unicode61 or trigram".into());
         }
         Ok(chunking)
@@ -289,9 +290,10 @@ impl Chunking {
 
 fn is_tokenizer(text: &str) -> bool {
     let is_plain = |sign: char| sign.is_ascii_alphanumeric() || " _".contains(sign);
-    let sql = format!("CREATE VIRTUAL TABLE words USING fts5(body, tokenize = '{text}')");
-    let create = || rusqlite::Connection::open_in_memory()?.execute_batch(&sql);
-    (1..=100).contains(&text.trim().len()) && text.chars().all(is_plain) && create().is_ok()
+
+    (1..=100).contains(&text.trim().len())
+        && text.chars().all(is_plain)
+        && check_tokenizer(text).is_ok()
 }
 
 /// `embedding_json`, if it is enabled. It has an endpoint, a column or both.

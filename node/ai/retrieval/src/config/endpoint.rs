@@ -8,7 +8,7 @@ use reqwest::Url;
 use reqwest::header::HeaderName;
 
 use super::plain_name;
-use crate::rag::batch::Pooling;
+use crate::batch::Pooling;
 
 /// The longest prefix of a query or a passage.
 pub const MAX_PREFIX_BYTES: usize = 1024;

@@ -19,7 +19,7 @@ pub use self::endpoint::{Endpoint, Location, MAX_PREFIX_BYTES, Secret};
 pub use self::source::{Source, VectorColumn};
 
 /// The most rows of `rag_sources`. Each has a feed, a file and an index in memory.
-pub const MAX_SOURCES: usize = 128;
+pub(crate) const MAX_SOURCES: usize = 128;
 
 /// The user name under which ingest reads a target. The data plane gives names that begin with
 /// `rag/` the class `rag_ingest`, and no target's own name has a slash.
@@ -125,7 +125,7 @@ impl RagConfig {
 
     /// The source with this name, enabled or not.
     #[must_use]
-    pub fn source_named(&self, name: &str) -> Option<&Arc<Source>> {
+    pub(crate) fn source_named(&self, name: &str) -> Option<&Arc<Source>> {
         self.sources.iter().find(|source| source.name == name)
     }
 
@@ -139,7 +139,7 @@ impl RagConfig {
     ///
     /// # Errors
     /// Why not, in words for the status.
-    pub fn endpoint_for(&self, id: &str, target_id: &str) -> Result<&Arc<Endpoint>, String> {
+    pub(crate) fn endpoint_for(&self, id: &str, target_id: &str) -> Result<&Arc<Endpoint>, String> {
         let endpoint = self.endpoint(id);
         let endpoint = endpoint.ok_or_else(|| format!("the endpoint {id} is not active"))?;
         if endpoint.is_cloud && !self.target(target_id)?.allow_cloud {
@@ -188,7 +188,7 @@ impl RagConfig {
     ///
     /// # Errors
     /// Why the node cannot use it.
-    pub fn sink_login(&self, source: &Source) -> Result<ai::Target, String> {
+    pub(crate) fn sink_login(&self, source: &Source) -> Result<ai::Target, String> {
         let name = sink_name(source.id);
         let login = self.sinks.iter().find(|login| login.id == name);
         let login = login.ok_or("the source has no sink")?;

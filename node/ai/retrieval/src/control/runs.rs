@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_sql::raw::hex;
 use quorumsql_proto::admin::{GetIngestRequest, IngestRun, StartIngestRequest};
 use quorumsql_proto::ai::Topic;
 use serde::Serialize;
@@ -13,11 +14,10 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::{decode, encode};
-use crate::rag::config::RagConfig;
-use crate::rag::ingest::{self, IngestError, Progress, hex};
-use crate::rag::peers::{self, LEADER};
-use crate::worker::Worker;
+use crate::config::RagConfig;
+use crate::context::RagContext;
+use crate::ingest::{self, Ingest, IngestError, Progress};
+use crate::peers::{self, LEADER, decode, encode};
 
 /// Runs that have ended and can still be asked for. Ingest limits those that wait.
 const KEPT_RUNS: usize = 256;
@@ -72,7 +72,7 @@ impl Run {
 
 /// The runs of this worker, oldest first.
 #[derive(Default)]
-pub(in crate::rag) struct Runs(Mutex<VecDeque<Arc<Run>>>);
+pub(crate) struct Runs(Mutex<VecDeque<Arc<Run>>>);
 
 impl Runs {
     fn add(&self, run: Arc<Run>) {
@@ -87,7 +87,48 @@ impl Runs {
         runs.push_back(run);
     }
 
-    pub(super) async fn follow(&self, request: &GetIngestRequest) -> Result<IngestRun, Status> {
+    /// Starts a manual run. The caller must be the leader's worker.
+    pub(crate) async fn start(
+        &self,
+        rag: &RagContext,
+        ingest: &Arc<Ingest>,
+        request: &StartIngestRequest,
+    ) -> Result<IngestRun, Status> {
+        let mut configs = rag.config.clone();
+        let is_ready = configs.wait_for(|config| source_id(config, &request.source).is_ok());
+        let _refused_below = timeout(NEWS_TIME, is_ready).await.is_err();
+        let source_id = source_id(&rag.current(), &request.source)?;
+        let options = ingest::Run {
+            full: request.full,
+            dry_run: request.dry_run,
+            limit: Some(request.limit).filter(|limit| *limit > 0),
+            no_embed: request.no_embed,
+        };
+        let mut id = [0; 16];
+        getrandom::fill(&mut id).map_err(|error| Status::internal(error.to_string()))?;
+        let (reports, progress) = watch::channel(Progress::default());
+        let run = Arc::new(Run {
+            id: hex(&id),
+            source: request.source.clone(),
+            progress,
+            outcome: watch::Sender::new(Outcome::Running),
+            cancel: Notify::new(),
+        });
+        self.add(run.clone());
+        let (ingest, described) = (ingest.clone(), run.describe());
+        tokio::spawn(async move {
+            let outcome = tokio::select! {
+                ended = ingest.run(source_id, options, reports) => {
+                    ended.map_or_else(Outcome::Failed, Outcome::Done)
+                }
+                () = run.cancel.notified() => Outcome::Cancelled,
+            };
+            run.outcome.send_replace(outcome);
+        });
+        Ok(described)
+    }
+
+    pub(crate) async fn follow(&self, request: &GetIngestRequest) -> Result<IngestRun, Status> {
         let is_wanted = |run: &&Arc<Run>| run.id == request.run_id;
         let found = self.0.lock().iter().find(is_wanted).cloned();
         let run = found.ok_or_else(|| {
@@ -101,44 +142,6 @@ impl Runs {
         let _still_running = timeout(FOLLOW_TIME, end).await.is_err();
         Ok(run.describe())
     }
-}
-
-pub(super) async fn start(
-    worker: &Arc<Worker>,
-    request: &StartIngestRequest,
-) -> Result<IngestRun, Status> {
-    let mut configs = worker.rag.config.clone();
-    let is_ready = configs.wait_for(|config| source_id(config, &request.source).is_ok());
-    let _refused_below = timeout(NEWS_TIME, is_ready).await.is_err();
-    let source_id = source_id(&worker.rag.current(), &request.source)?;
-    let options = ingest::Run {
-        full: request.full,
-        dry_run: request.dry_run,
-        limit: Some(request.limit).filter(|limit| *limit > 0),
-        no_embed: request.no_embed,
-    };
-    let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(|error| Status::internal(error.to_string()))?;
-    let (reports, progress) = watch::channel(Progress::default());
-    let run = Arc::new(Run {
-        id: hex(&id),
-        source: request.source.clone(),
-        progress,
-        outcome: watch::Sender::new(Outcome::Running),
-        cancel: Notify::new(),
-    });
-    worker.rag.runs.add(run.clone());
-    let (worker, described) = (worker.clone(), run.describe());
-    tokio::spawn(async move {
-        let outcome = tokio::select! {
-            ended = worker.rag.ingest.run(&worker, source_id, options, reports) => {
-                ended.map_or_else(Outcome::Failed, Outcome::Done)
-            }
-            () = run.cancel.notified() => Outcome::Cancelled,
-        };
-        run.outcome.send_replace(outcome);
-    });
-    Ok(described)
 }
 
 fn source_id(config: &RagConfig, name: &str) -> Result<i64, Status> {
@@ -156,30 +159,27 @@ fn source_id(config: &RagConfig, name: &str) -> Result<i64, Status> {
 }
 
 /// Has the leader's worker start a run.
-pub(in crate::rag) async fn start_at_leader(
-    worker: &Worker,
+pub async fn start_at_leader(
+    rag: &RagContext,
     request: &StartIngestRequest,
 ) -> Result<IngestRun, Status> {
-    ask_leader(worker, Topic::StartIngest, request).await
+    ask_leader(rag, Topic::StartIngest, request).await
 }
 
 /// Asks the leader's worker for a run. It answers at its end, or after a second.
-pub(in crate::rag) async fn follow_at_leader(
-    worker: &Worker,
-    run_id: &str,
-) -> Result<IngestRun, Status> {
+pub async fn follow_at_leader(rag: &RagContext, run_id: &str) -> Result<IngestRun, Status> {
     let request = GetIngestRequest {
         run_id: run_id.into(),
         cancel: false,
     };
-    ask_leader(worker, Topic::GetIngest, &request).await
+    ask_leader(rag, Topic::GetIngest, &request).await
 }
 
 async fn ask_leader(
-    worker: &Worker,
+    rag: &RagContext,
     topic: Topic,
     request: &impl Serialize,
 ) -> Result<IngestRun, Status> {
     let body = encode(request)?;
-    decode(&peers::ask(&worker.channel, LEADER, topic, body, ANSWER_TIME).await?)
+    decode(&peers::ask(&rag.channel, LEADER, topic, body, ANSWER_TIME).await?)
 }

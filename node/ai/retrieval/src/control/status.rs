@@ -10,14 +10,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::decode;
-use crate::rag::batch::{Layout, Model};
-use crate::rag::config::{Mode, Source};
-use crate::rag::ingest::{self, Cursor};
-use crate::rag::peers::{self, LEADER};
-use crate::rag::replica::{Listing, Replica};
-use crate::rag::store::{Counts, Position, Snapshot};
-use crate::worker::Worker;
+use crate::batch::{Layout, Model};
+use crate::config::{Mode, Source};
+use crate::context::RagContext;
+use crate::ingest::{self, Cursor, Ingest};
+use crate::peers::{self, LEADER, decode};
+use crate::replica::{Listing, Replica};
+use crate::store::{Counts, Position, Snapshot};
 
 /// How long the leader may take to answer.
 const LEADER_TIME: Duration = Duration::from_secs(2);
@@ -29,7 +28,7 @@ const COUNT_TIME: Duration = Duration::from_secs(5);
 /// A source as the leader sees it.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Indexing {
+pub(crate) struct Indexing {
     status: ingest::Status,
     /// Its errors are for the users of this target only.
     target_id: String,
@@ -38,12 +37,15 @@ pub(super) struct Indexing {
 }
 
 /// The active sources by id. Only the leader has any.
-pub(super) async fn indexing(worker: &Worker) -> Result<HashMap<i64, Indexing>, Status> {
-    let config = worker.rag.current();
-    let status = |source: &Source| worker.rag.ingest.status(source.id);
+pub(crate) async fn indexing(
+    rag: &RagContext,
+    ingest: &Ingest,
+) -> Result<HashMap<i64, Indexing>, Status> {
+    let config = rag.current();
+    let status = |source: &Source| ingest.status(source.id);
     let statuses: Vec<_> = config.active().map(|it| (it, status(it))).collect();
     // After the statuses, so that the heads include all that those report as done.
-    let listing = listing(worker).await?;
+    let listing = listing(rag).await?;
     let known = statuses.into_iter().filter_map(|(source, status)| {
         let indexing = Indexing {
             status: status?,
@@ -55,19 +57,19 @@ pub(super) async fn indexing(worker: &Worker) -> Result<HashMap<i64, Indexing>, 
     Ok(known.collect())
 }
 
-async fn listing(worker: &Worker) -> Result<Listing, Status> {
-    let listing = worker.rag.replica.listing().await;
+async fn listing(rag: &RagContext) -> Result<Listing, Status> {
+    let listing = rag.replica.listing().await;
     listing.map_err(|error| Status::unavailable(error.to_string()))
 }
 
 /// The sources that `is_shown` accepts, by id.
-pub(in crate::rag) async fn sources(
-    worker: &Worker,
+pub async fn sources(
+    rag: &RagContext,
     is_shown: impl Fn(&Source) -> bool,
 ) -> Result<Vec<SourceStatus>, Status> {
-    let config = worker.rag.current();
+    let config = rag.current();
     let asked = peers::ask(
-        &worker.channel,
+        &rag.channel,
         LEADER,
         Topic::Indexing,
         Vec::new(),
@@ -86,7 +88,7 @@ pub(in crate::rag) async fn sources(
             }
             Err(why) => Err(format!("the leader cannot be asked: {}", why.message())),
         };
-        looks.push(look(worker, source, indexing, config.is_enabled));
+        looks.push(look(rag, source, indexing, config.is_enabled));
     }
     join_all(looks).await.into_iter().collect()
 }
@@ -124,7 +126,7 @@ struct Index {
 }
 
 async fn look(
-    worker: &Worker,
+    rag: &RagContext,
     source: &Source,
     indexing: Result<Indexing, String>,
     is_rag_enabled: bool,
@@ -134,15 +136,11 @@ async fn look(
         return Ok(configured);
     }
     let head = indexing.as_ref().map_or(0, |it| it.head);
-    let mut index = read_index(&worker.rag.replica, source.id, head).await;
-    let batch = worker
-        .rag
-        .replica
-        .batch(source.id, index.position.index)
-        .await;
+    let mut index = read_index(&rag.replica, source.id, head).await;
+    let batch = rag.replica.batch(source.id, index.position.index).await;
     let batch = batch.map_err(|error| Status::unavailable(error.to_string()))?;
     index.cursor = batch.map_or_else(Cursor::default, |it| Cursor::decode(&it.cursor));
-    if !index.counts.refused_chunks.is_empty() && listing(worker).await?.is_hidden(source.id) {
+    if !index.counts.refused_chunks.is_empty() && listing(rag).await?.is_hidden(source.id) {
         index.counts.refused_chunks.clear();
     }
     Ok(describe(configured, index, indexing))

@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use base64::Engine as _;
+use quorumsql_ai_tool::first_chars;
 use reqwest::StatusCode;
 use reqwest::header::HeaderMap;
 use serde::Deserialize;
 use serde_json::Value;
+
+use crate::vector::whole_floats;
 
 /// The largest answer.
 pub(super) const MAX_BYTES: usize = 32 << 20;
@@ -79,10 +82,7 @@ impl Numbers {
             Self::Floats(all) => Some(all.iter().map(|it| it.unwrap_or(f32::NAN)).collect()),
             Self::Base64(text) => {
                 let engine = base64::engine::general_purpose::STANDARD;
-                let bytes = engine.decode(text).ok()?;
-                let (numbers, rest) = bytes.as_chunks();
-                let numbers = numbers.iter().copied().map(f32::from_le_bytes);
-                rest.is_empty().then(|| numbers.collect())
+                whole_floats(&engine.decode(text).ok()?)
             }
         }
     }
@@ -145,7 +145,7 @@ fn without_key(message: &str, key: Option<&str>) -> String {
         let mut parts = word.as_bytes().windows(width);
         parts.any(|part| key.windows(width).any(|own| own == part))
     };
-    let head: String = message.chars().take(MAX_MESSAGE_CHARS).collect();
+    let head = first_chars(message, MAX_MESSAGE_CHARS);
     let words = head.split(|sign: char| sign.is_whitespace() || sign.is_control());
     let words = words.map(|word| if shows_key(word) { "********" } else { word });
     words.collect::<Vec<_>>().join(" ")

@@ -9,7 +9,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, Proxy, Url};
 
-use crate::rag::config::Endpoint;
+use crate::config::Endpoint;
 
 const CONNECT_TIME: Duration = Duration::from_secs(5);
 const METADATA_ADDRESS: &str = "it has a link-local address, as the metadata services of clouds do";

@@ -26,7 +26,7 @@ use self::network::Network;
 use self::tokens::Tokens;
 use super::service::Purpose;
 use super::{Call, EmbedError, PROBE, TokenCounter, Vectors};
-use crate::rag::batch::Recipe;
+use crate::batch::Recipe;
 
 const NETWORK_FILE: &str = "model.onnx";
 const TOKENS_FILE: &str = "tokenizer.json";

@@ -19,6 +19,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_sql::raw::hex;
 
 use self::cache::Cache;
 #[cfg(feature = "local-model")]
@@ -27,10 +28,10 @@ use self::local::Folders;
 use self::no_local::Folders;
 use self::service::{Purpose, Service};
 pub use self::window::{TokenCounter, Window};
-pub use super::batch::Model;
-use super::batch::Recipe;
-use super::config::{Embedding, Endpoint, Location, RagConfig};
-use super::ingest::{digest, hex};
+use crate::batch::{Model, Recipe};
+use crate::config::{Embedding, Endpoint, Location, RagConfig};
+use crate::hash::digest;
+use crate::vector::has_direction;
 
 /// The least time that the embedding of a query may take.
 const QUERY_TIME: Duration = Duration::from_secs(2);
@@ -367,7 +368,7 @@ impl Model {
 
     /// Whether its vectors are read from the source's table.
     #[must_use]
-    pub fn is_column(&self) -> bool {
+    pub(crate) fn is_column(&self) -> bool {
         self.id.starts_with(COLUMN_PREFIX)
     }
 
@@ -387,7 +388,7 @@ pub fn input(title: &str, chunk: &str) -> String {
 
 /// How many of the first `texts` go into one request, whose answer must fit its cap, too.
 #[must_use]
-pub fn request_length(texts: &[String], batch_size: usize, model: &Model) -> usize {
+pub(crate) fn request_length(texts: &[String], batch_size: usize, model: &Model) -> usize {
     let answerable = answer::MAX_BYTES / (BYTES_OF_NUMBER * (model.dim as usize + 8));
     let most = batch_size.min(MAX_REQUEST.0).min(answerable);
     let prefix_bytes = model.prefixed("", Purpose::Ingest).len();
@@ -397,13 +398,6 @@ pub fn request_length(texts: &[String], batch_size: usize, model: &Model) -> usi
         bytes <= MAX_REQUEST.1
     });
     fitting.count().max(1).min(texts.len())
-}
-
-/// Whether a vector can be compared with others.
-#[must_use]
-pub fn has_direction(values: &[f32]) -> bool {
-    let squares: f32 = values.iter().map(|value| value * value).sum();
-    squares.is_finite() && squares > 0.0
 }
 
 fn check_dimension(model: &Model, vector: Option<&[f32]>) -> Result<(), EmbedError> {
@@ -420,7 +414,7 @@ fn check_dimension(model: &Model, vector: Option<&[f32]>) -> Result<(), EmbedErr
 
 /// The pause after `failures` failures in a row: half a second, doubled up to 30 s, ± 20 %.
 #[must_use]
-pub fn back_off(failures: u32) -> Duration {
+pub(crate) fn back_off(failures: u32) -> Duration {
     let pause = Duration::from_millis(250) * (1 << failures.clamp(1, 7));
     let share = f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX);
     pause

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::service::Purpose;
 use super::{Call, EmbedError, TokenCounter, Vectors};
-use crate::rag::batch::Recipe;
+use crate::batch::Recipe;
 
 const REFUSAL: &str = "this build has no local models: build it with the feature local-model";
 

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::answer::{self, Fault};
 use super::{Call, EmbedError, PROBE, Vectors, back_off, client};
-use crate::rag::config::Endpoint;
+use crate::config::Endpoint;
 
 /// How often a request is sent at most.
 const MAX_TRIES: u32 = 6;

@@ -354,7 +354,7 @@ async fn no_error_shows_a_part_of_the_key() {
         );
     }
     let mut mock = Mock::start(|_, texts| success(texts)).await;
-    let key = super::super::config::Secret(format!("{KEY}\n"));
+    let key = crate::config::Secret(format!("{KEY}\n"));
     Arc::make_mut(&mut mock.config.endpoints[0]).api_key = Ok(Some(key));
     let error = mock.error().await;
     assert!(

@@ -8,15 +8,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_tool::first_chars;
 use quorumsql_proto::ai::access_client::AccessClient;
 use quorumsql_proto::ai::{AccessAnswer, AccessRequest, Target};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{Cursor, Definition, IngestError, State, Status, table};
-use crate::rag::replica::{self, AccessRecord};
-use crate::sql::Connection;
-use crate::worker::Worker;
+use crate::context::RagContext;
+use crate::replica::{self, AccessRecord};
 
 /// The longest pause between two checks, and the same while the source is hidden.
 const PAUSE: Duration = Duration::from_secs(15);
@@ -46,7 +47,7 @@ enum Verdict {
 impl Verdict {
     fn of_answer(answer: &AccessAnswer) -> Self {
         let reason = format!("{}: {}", answer.address, answer.message);
-        let reason = reason.chars().take(MAX_REASON_CHARS).collect();
+        let reason = first_chars(&reason, MAX_REASON_CHARS);
         match (answer.errno, answer.sqlstate.as_str()) {
             (_, "") => Self::Granted,
             // The account is gone, locked or expired, or has another password.
@@ -87,7 +88,7 @@ struct Outcome {
 
 /// One source's access check.
 pub(super) struct Access {
-    worker: Arc<Worker>,
+    rag: Arc<RagContext>,
     definition: Arc<Definition>,
     /// The end of the last check. Locked during a check.
     checked_at: Mutex<Option<Instant>>,
@@ -95,9 +96,9 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn new(worker: Arc<Worker>, definition: Arc<Definition>) -> Self {
+    pub(super) fn new(rag: Arc<RagContext>, definition: Arc<Definition>) -> Self {
         Self {
-            worker,
+            rag,
             definition,
             checked_at: Mutex::default(),
             outcome: parking_lot::Mutex::default(),
@@ -176,7 +177,7 @@ impl Access {
     }
 
     async fn update(&self) -> Result<(), replica::Error> {
-        let (source, replica) = (&self.definition.source, &self.worker.rag.replica);
+        let (source, replica) = (&self.definition.source, &self.rag.replica);
         let (stored, head) = replica.access(source.id).await?;
         let cursor = Cursor::decode(&head.unwrap_or_default().cursor);
         let mut record = stored.clone();
@@ -185,7 +186,7 @@ impl Access {
             Err(reason) if OUTAGES.iter().any(|outage| reason.ends_with(outage)) => false,
             Err(_) if !cursor.has_begun() => false,
             Err(reason) => {
-                record.denial = reason.chars().take(MAX_REASON_CHARS).collect();
+                record.denial = first_chars(reason, MAX_REASON_CHARS);
                 true
             }
         };
@@ -268,7 +269,7 @@ impl Access {
             protocol: target.protocol,
             sql: sql.into(),
         };
-        let answers = AccessClient::new(self.worker.channel.clone())
+        let answers = AccessClient::new(self.rag.channel.clone())
             .check(request)
             .await;
         let answers = answers
@@ -302,11 +303,11 @@ async fn ask_pool(target: &Target, sql: &str) -> Verdict {
     let Err(error) = page.await else {
         return Verdict::Granted;
     };
-    let detail = |name: &str| error.details.get(name).cloned().unwrap_or_default();
+
     Verdict::of_answer(&AccessAnswer {
         address: POOL.into(),
-        errno: detail("errno").as_u64().unwrap_or(0) as u32,
-        sqlstate: detail("sqlstate").as_str().unwrap_or("HY000").into(),
+        errno: error.errno().unwrap_or(0) as u32,
+        sqlstate: error.sqlstate().unwrap_or("HY000").into(),
         message: error.message.clone(),
     })
 }

@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use text_splitter::{ChunkConfig, ChunkSizer, TextSplitter};
 
-use crate::rag::config::{Chunking, Unit};
-use crate::rag::embed::Window;
+use crate::config::{Chunking, Unit};
+use crate::embed::Window;
 
 /// The most chunks of a document.
 const MAX_CHUNKS: usize = 2000;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::rag::binlog::Position;
+use crate::binlog::Position;
 
 /// What a feed takes.
 const MAX_BYTES: usize = 4 << 10;
@@ -11,7 +11,7 @@ const MAX_BYTES: usize = 4 << 10;
 /// empty, which costs a pass over the whole table and no embedding.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Cursor {
+pub(crate) struct Cursor {
     /// The index has the changes up to this time, in milliseconds since 1970; 0 if it never had.
     /// While nothing changes it is committed once a minute.
     pub synced_ms: u64,
@@ -62,15 +62,8 @@ pub(super) struct Place {
 impl Cursor {
     /// Reads the cursor of a batch.
     #[must_use]
-    pub fn decode(bytes: &[u8]) -> Self {
+    pub(crate) fn decode(bytes: &[u8]) -> Self {
         serde_json::from_slice(bytes).unwrap_or_default()
-    }
-
-    /// The watermark or the position, for people.
-    #[must_use]
-    pub fn watermark(&self) -> String {
-        let position = self.position.as_ref().map(ToString::to_string);
-        position.or_else(|| self.mark.clone()).unwrap_or_default()
     }
 
     /// Whether the table was ever read, so that the index may have documents.

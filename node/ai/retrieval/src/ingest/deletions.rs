@@ -1,10 +1,12 @@
 //! Finds deleted rows, which no watermark shows, by asking the table for the index's keys. That
 //! needs neither all keys in memory nor the server's order of them.
 
+use quorumsql_ai_tool::now_ms;
+
+use super::IngestError;
 use super::document::Change;
 use super::table::{PAGE_ROWS, Table};
 use super::task::Task;
-use super::{IngestError, now_ms};
 
 /// Up to so many keys a comparison is cheap enough for every refresh.
 const SMALL_SOURCE_KEYS: usize = 10_000;

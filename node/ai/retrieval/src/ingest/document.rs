@@ -3,15 +3,18 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use quorumsql_ai_sql::key;
+use quorumsql_ai_sql::raw::{Cell, Page, ValueKind, from_hex};
+use quorumsql_ai_sql::time::split_offset;
 use serde_json::{Map, Value};
 
+use super::chunks;
 use super::chunks::Fit;
-use super::{chunks, digest};
-use crate::rag::batch::{Chunk, Document, FieldTypes, Hash, Skipped};
-use crate::rag::config::{IdPiece, Piece, Source};
-use crate::rag::embed;
-use crate::sql::time::split_offset;
-use crate::sql::{Cell, Page, ValueKind, from_hex, key};
+use crate::batch::{Chunk, Document, FieldTypes, Hash, Skipped};
+use crate::config::{IdPiece, Piece, Source};
+use crate::embed;
+use crate::hash::digest;
+use crate::vector::{has_direction, to_bytes, whole_floats};
 
 /// A title is indexed and embedded with every chunk.
 const MAX_TITLE_BYTES: usize = 8 << 10;
@@ -155,10 +158,7 @@ impl Mapper {
         if ranges.is_empty() && (!title.trim().is_empty() || vector.is_some()) {
             ranges.push(0..0);
         }
-        let bytes = |values: &[f32]| values.iter().flat_map(|it| it.to_le_bytes()).collect();
-        let vector_hash = vector
-            .map(bytes)
-            .map(|it: Vec<u8>| digest([&b""[..], &it[..]]));
+        let vector_hash = vector.map(|values| digest([&b""[..], &to_bytes(values)]));
         let chunk = |range: std::ops::Range<usize>| Chunk {
             start: range.start as u32,
             end: range.end as u32,
@@ -289,8 +289,8 @@ impl Mapper {
             return Ok(Some(Vec::new()));
         };
         let values = match kind {
-            ValueKind::Binary => floats(bytes),
-            ValueKind::Hex => floats(&from_hex(bytes)),
+            ValueKind::Binary => whole_floats(bytes),
+            ValueKind::Hex => whole_floats(&from_hex(bytes)),
             _ => numbers(bytes),
         };
         let place = format!("the column {column} of the row {}", shortened(&row.key));
@@ -301,7 +301,7 @@ impl Mapper {
                 "{place} has dimension {given}, but embedding_json.dim is {wanted}"
             ));
         }
-        let usable = Some(values).filter(|values| embed::has_direction(values));
+        let usable = Some(values).filter(|values| has_direction(values));
         Ok(Some(usable.unwrap_or_default()))
     }
 }
@@ -340,13 +340,6 @@ fn json_value(text: &str, kind: ValueKind) -> Value {
         }
         _ => text.into(),
     }
-}
-
-/// Reads little-endian floats.
-fn floats(bytes: &[u8]) -> Option<Vec<f32>> {
-    let (numbers, rest) = bytes.as_chunks();
-    let numbers = numbers.iter().copied().map(f32::from_le_bytes);
-    rest.is_empty().then(|| numbers.collect())
 }
 
 /// Reads `[1, 2]` as JSON and pgvector write it, or PostgreSQL's array `{1,2}`.

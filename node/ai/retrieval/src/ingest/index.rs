@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
+use quorumsql_ai_tool::now_ms;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::document::Change;
-use super::{Cursor, IngestError, now_ms};
-use crate::rag::batch::{Batch, Document, Hash, Layout, Vector};
-use crate::rag::replica::{self, Replica};
-use crate::rag::store::{self, Snapshot};
+use super::{Cursor, IngestError};
+use crate::batch::{Batch, Document, Hash, Layout, Vector};
+use crate::replica::{self, Replica};
+use crate::store::{self, Snapshot};
 
 /// A batch is closed at this size. With one more document and its vectors it stays below the
 /// 32 MiB that a feed takes.

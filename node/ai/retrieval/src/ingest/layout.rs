@@ -3,8 +3,8 @@
 use super::IngestError;
 use super::chunks::Fit;
 use super::task::Task;
-use crate::rag::batch::{Layout, Model};
-use crate::rag::embed::{EmbedError, Window};
+use crate::batch::{Layout, Model};
+use crate::embed::{EmbedError, Window};
 
 /// The model of the configuration, completed by its endpoint's row and its files.
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl Task {
             }
             // Older builds ignore a recipe, and would embed their queries in another way.
             (_, Some(endpoint), Some(model)) if definition.edition > 0 => {
-                self.worker.rag.embedder.describe(endpoint, model).await
+                self.rag.embedder.describe(endpoint, model).await
             }
             (_, _, model) => {
                 return Description {

@@ -26,32 +26,31 @@ mod watermark;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::ai::Target;
-use sha2::{Digest as _, Sha256};
+use sha2::Digest as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use self::access::Access;
-pub use self::cursor::Cursor;
-pub use self::progress::{Progress, State, Status};
+pub(crate) use self::cursor::Cursor;
+pub(crate) use self::progress::{Progress, State, Status};
 use self::task::{Request, Task};
-use super::binlog::BinlogError;
-use super::config::{Endpoint, RagConfig, Source};
-use super::embed::EmbedError;
-use super::sink::Sink;
-use super::{batch, replica};
-use crate::mcp::{ErrorCode, ToolError};
-use crate::worker::Worker;
+use crate::binlog::BinlogError;
+use crate::config::{Endpoint, RagConfig, Source};
+use crate::context::RagContext;
+use crate::embed::EmbedError;
+use crate::sink::Sink;
+use crate::{batch, replica};
 
 /// Runs by hand that may wait for one source.
 const MAX_WAITING_RUNS: usize = 4;
 
 /// A run by hand.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Run {
+pub(crate) struct Run {
     /// Read every row, whatever the watermark says.
     pub full: bool,
     /// Only count: write nothing, and call no model.
@@ -64,7 +63,7 @@ pub struct Run {
 
 /// Why a source is not up to date.
 #[derive(Debug, thiserror::Error)]
-pub enum IngestError {
+pub(crate) enum IngestError {
     /// Another node indexes.
     #[error("this node is not the leader")]
     NotLeader,
@@ -155,18 +154,18 @@ struct Running {
 }
 
 impl Running {
-    fn start(worker: &Arc<Worker>, definition: Arc<Definition>) -> Self {
+    fn start(rag: &Arc<RagContext>, definition: Arc<Definition>) -> Self {
         let (requests, waiting) = mpsc::channel(MAX_WAITING_RUNS);
         let (statuses, status) = watch::channel(Status::default());
         let sink = Sink::new(&definition.source, definition.sink_login.clone()).map(Arc::new);
         let mut tasks = JoinSet::new();
         if let Some(sink) = &sink {
-            tasks.spawn(sink.clone().run(worker.rag.replica.clone()));
+            tasks.spawn(sink.clone().run(rag.replica.clone()));
         }
-        let access = Arc::new(Access::new(worker.clone(), definition.clone()));
+        let access = Arc::new(Access::new(rag.clone(), definition.clone()));
         tasks.spawn(access.clone().run());
         let task = Task::new(
-            worker.clone(),
+            rag.clone(),
             definition.clone(),
             sink.clone(),
             access.clone(),
@@ -185,26 +184,45 @@ impl Running {
 }
 
 /// The sources that this worker indexes.
-#[derive(Default)]
-pub struct Ingest {
+pub(crate) struct Ingest {
+    rag: Arc<RagContext>,
     running: Mutex<HashMap<i64, Running>>,
 }
 
 impl Ingest {
+    pub(crate) fn new(rag: Arc<RagContext>) -> Self {
+        Self {
+            rag,
+            running: Mutex::default(),
+        }
+    }
+
+    /// Starts and ends the sources' tasks as the configuration and the leader change.
+    pub(crate) async fn supervise(self: Arc<Self>) {
+        let mut config = self.rag.config.clone();
+        loop {
+            let current = config.borrow_and_update().clone();
+            self.rag.embedder.prepare(&current);
+            self.update();
+            if config.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Brings a source up to date now. Dropping the future stops the run at its next page.
     ///
     /// # Errors
     /// Why it is not up to date. What was committed before stays.
-    pub async fn run(
+    pub(crate) async fn run(
         &self,
-        worker: &Arc<Worker>,
         source_id: i64,
         run: Run,
         progress: watch::Sender<Progress>,
     ) -> Result<Progress, IngestError> {
         // The LOAD that has made the source may be only a moment old.
-        self.update(worker);
-        if !worker.rag.current().is_leader {
+        self.update();
+        if !self.rag.current().is_leader {
             return Err(IngestError::NotLeader);
         }
         let (answer, outcome) = oneshot::channel();
@@ -225,7 +243,7 @@ impl Ingest {
 
     /// What a source is doing; `None` unless this worker indexes it.
     #[must_use]
-    pub fn status(&self, source_id: i64) -> Option<Status> {
+    pub(crate) fn status(&self, source_id: i64) -> Option<Status> {
         let all = self.running.lock();
         let running = all.get(&source_id)?;
         let mut status = running.status.borrow().clone();
@@ -238,51 +256,16 @@ impl Ingest {
         Some(status)
     }
 
-    fn update(&self, worker: &Arc<Worker>) {
+    fn update(&self) {
         let mut running = self.running.lock();
-        let config = worker.rag.current();
+        let config = self.rag.current();
         let mut former = std::mem::take(&mut *running);
         for source in config.active().filter(|_| config.is_leader) {
             let definition = Arc::new(Definition::new(source, &config));
             let is_current = |it: &Running| it.definition == definition && !it.requests.is_closed();
             let kept = former.remove(&source.id).filter(is_current);
-            let tasks = kept.unwrap_or_else(|| Running::start(worker, definition));
+            let tasks = kept.unwrap_or_else(|| Running::start(&self.rag, definition));
             running.insert(source.id, tasks);
         }
     }
-}
-
-/// Starts and ends the sources' tasks as the configuration and the leader change.
-pub async fn supervise(worker: Arc<Worker>) {
-    let mut config = worker.rag.config.clone();
-    loop {
-        let current = config.borrow_and_update().clone();
-        worker.rag.embedder.prepare(&current);
-        worker.rag.ingest.update(&worker);
-        if config.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// A hash of `parts` that tells where each ends. It is stored: a change rebuilds every index.
-pub(super) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> batch::Hash {
-    let mut hash = Sha256::new();
-    for part in parts {
-        hash.update((part.len() as u64).to_le_bytes());
-        hash.update(part);
-    }
-    hash.finalize()[..16].to_vec()
-}
-
-/// `bytes` in upper-case hexadecimal digits.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let sign = |digit: u8| char::from(b"0123456789ABCDEF"[usize::from(digit)]);
-    digits.map(sign).collect()
-}
-
-fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |time| time.as_millis() as u64)
 }

@@ -4,6 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_sql::raw::hex;
+use quorumsql_ai_tool::now_ms;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -12,11 +14,12 @@ use super::cursor::{Pass, Place};
 use super::document::{Change, Row, Skip};
 use super::table::{PAGE_ROWS, Table, Window};
 use super::task::Task;
-use super::{Cursor, Definition, IngestError, Progress, State, digest, hex, now_ms};
-use crate::rag::batch::Hash;
-use crate::rag::binlog::{self, Follower, Item, PassReason, Position};
-use crate::rag::config::Mode;
-use crate::rag::replica;
+use super::{Cursor, Definition, IngestError, Progress, State};
+use crate::batch::Hash;
+use crate::binlog::{self, Follower, Item, PassReason, Position};
+use crate::config::Mode;
+use crate::hash::digest;
+use crate::replica;
 
 /// The rows of a pass's first page. Later pages grow while they fit.
 const FIRST_PAGE_ROWS: usize = 125;
@@ -182,13 +185,12 @@ impl Task {
         let definition = &self.definition;
         let target = definition.reader.clone().map_err(IngestError::Source)?;
         let own = self
-            .worker
             .rag
             .current()
             .target(&definition.source.target_id)
             .cloned();
         let own = own.map_err(IngestError::Source)?;
-        self.worker.accounts.admit(&own).await?;
+        self.rag.accounts.admit(&own).await?;
         let table =
             Table::describe(&definition.source, &target, definition.salt(self.fit())).await?;
         Ok(self.reading.table.insert(Arc::new(table)).clone())
@@ -229,7 +231,7 @@ impl Task {
         else {
             return Ok(None);
         };
-        let position = match binlog::position(&self.worker.channel, target).await {
+        let position = match binlog::position(&self.rag.channel, target).await {
             Ok(position) => position,
             Err(error) => return self.fall_back(error).map(|()| None),
         };
@@ -349,7 +351,7 @@ impl Task {
 
     /// Returns whether the log can be followed.
     async fn open_follower(&mut self, from: Position) -> Result<bool, IngestError> {
-        let (source, channel) = (&self.definition.source, &self.worker.channel);
+        let (source, channel) = (&self.definition.source, &self.rag.channel);
         let target = self
             .definition
             .reader

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 /// The counts of one run, or of the latest pass that ran by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Rows that the server has sent.
     pub rows_read: u64,
     /// Documents that the index did not have.
@@ -42,7 +42,7 @@ pub struct Progress {
 /// What a source's task is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub(crate) enum State {
     /// It waits for changes.
     #[default]
     Idle,
@@ -59,7 +59,7 @@ pub enum State {
 impl State {
     /// The word in the status.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Idle => "idle",
             Self::Reading => "reading",
@@ -72,7 +72,7 @@ impl State {
 
 /// A source as the leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Status {
+pub(crate) struct Status {
     /// What it is doing.
     pub state: State,
     /// All that is broken now, apart from the sink; empty if nothing is.

@@ -5,16 +5,19 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::dialect::Syntax;
+use quorumsql_ai_sql::key::{Column, Key};
+use quorumsql_ai_sql::raw::{Cell, Page, ValueKind};
+use quorumsql_ai_sql::read_only::check_read_only;
 use quorumsql_proto::ai::Target;
 
 use super::cursor::Place;
 use super::document::{Mapper, Row, is_tombstone, shortened};
 use super::{IngestError, watermark};
-use crate::rag::batch::Hash;
-use crate::rag::binlog::{self, Position};
-use crate::rag::config::{Mode, Source};
-use crate::sql::key::{Column, Key};
-use crate::sql::{Cell, Connection, Page, Syntax, ValueKind, check_read_only};
+use crate::batch::Hash;
+use crate::binlog::{self, Position};
+use crate::config::{Mode, Source};
 
 /// The most rows of a page.
 pub(super) const PAGE_ROWS: usize = 2000;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_ai_tool::first_chars;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -12,10 +13,10 @@ use super::passes::Reading;
 use super::progress::Reporter;
 use super::vectors::Embedding;
 use super::{Definition, IngestError, Progress, Run, State, Status};
-use crate::rag::binlog::BinlogError;
-use crate::rag::embed::back_off;
-use crate::rag::sink::Sink;
-use crate::worker::Worker;
+use crate::binlog::BinlogError;
+use crate::context::RagContext;
+use crate::embed::back_off;
+use crate::sink::Sink;
 
 /// Between two tries while the class is shed or the account is denied.
 const SHED_PAUSE: Duration = Duration::from_secs(1);
@@ -61,7 +62,7 @@ impl Schedule {
 
 /// Its methods are in the files of their jobs: `passes`, `deletions`, `layout` and `vectors`.
 pub(super) struct Task {
-    pub(super) worker: Arc<Worker>,
+    pub(super) rag: Arc<RagContext>,
     pub(super) definition: Arc<Definition>,
     pub(super) sink: Option<Arc<Sink>>,
     pub(super) access: Arc<Access>,
@@ -79,7 +80,7 @@ pub(super) struct Task {
 
 impl Task {
     pub(super) fn new(
-        worker: Arc<Worker>,
+        rag: Arc<RagContext>,
         definition: Arc<Definition>,
         sink: Option<Arc<Sink>>,
         access: Arc<Access>,
@@ -88,7 +89,7 @@ impl Task {
         let mut syncing = Schedule::default();
         syncing.succeed(Some(Duration::ZERO));
         Self {
-            index: Index::new(worker.rag.replica.clone(), definition.source.id),
+            index: Index::new(rag.replica.clone(), definition.source.id),
             reporter: Reporter {
                 status,
                 caller: None,
@@ -100,7 +101,7 @@ impl Task {
             requests: None,
             answer: None,
             syncing,
-            worker,
+            rag,
             definition,
             sink,
             access,
@@ -343,7 +344,7 @@ impl Task {
             .map(String::as_str)
             .filter(|it| !it.is_empty())
             .collect();
-        all.join("; ").chars().take(MAX_ERROR_CHARS).collect()
+        first_chars(&all.join("; "), MAX_ERROR_CHARS)
     }
 
     fn publish(&self) {

@@ -1,15 +1,16 @@
 //! The pure parts: chunks, documents, cursors and decisions.
 
+use quorumsql_ai_sql::raw::{Cell, ValueKind, hex};
 use quorumsql_proto::ai;
 use serde_json::{Value, json};
 
 use super::cursor::{Pass, Place};
 use super::document::{Change, Mapper, Row, Skip, is_tombstone};
 use super::*;
-use crate::rag::batch::{Document, Model, Recipe};
-use crate::rag::config::{Chunking, Unit};
-use crate::rag::embed::Window;
-use crate::sql::{Cell, ValueKind};
+use crate::batch::{Document, Model, Recipe};
+use crate::config::{Chunking, Unit};
+use crate::embed::Window;
+use crate::hash::digest;
 
 fn chunking(chunk_size: usize, overlap: usize, min_chunk_size: usize) -> Chunking {
     Chunking {
@@ -273,14 +274,14 @@ fn a_cursor_that_does_not_fit_falls_back_and_never_ahead() {
     let long = "x".repeat(5000);
     let without_place = stored(cursor("5", &long));
     assert_eq!(without_place.pass, Some(Pass::default()));
-    assert_eq!(without_place.watermark(), "5");
+    assert_eq!(without_place.mark.unwrap(), "5");
     assert_eq!(stored(cursor(&long, "k")), Cursor::default());
 }
 
 #[test]
 fn a_cursor_of_another_build_is_read_as_far_as_it_goes() {
     let decode = |json: Value| Cursor::decode(json.to_string().as_bytes());
-    assert_eq!(decode(json!({"mark": "5", "later": 1})).watermark(), "5");
+    assert_eq!(decode(json!({"mark": "5", "later": 1})).mark.unwrap(), "5");
     assert_eq!(decode(json!({"mark": 5})), Cursor::default());
     assert_eq!(Cursor::decode(b""), Cursor::default());
 }
@@ -335,7 +336,7 @@ const CURSOR_OF_LEVEL_5: &str = r#"{"synced_ms":1798524301278,"error":"",
 
 #[test]
 fn a_cursor_of_level_5_fits_its_source_and_names_the_same_moment() {
-    use crate::sql::{Syntax, key::Column};
+    use quorumsql_ai_sql::{dialect::Syntax, key::Column};
     let doc_map =
         json!({"body": {"concat": [{"col": "body"}]}, "metadata": {"pick": ["price", "team"]}});
     let row = ai::RagSource {

@@ -12,10 +12,10 @@ use super::chunks::CHARS_OF_TOKEN;
 use super::layout::Description;
 use super::task::{Schedule, Task};
 use super::{IngestError, Progress, State};
-use crate::rag::batch::{Hash, Model};
-use crate::rag::config::Source;
-use crate::rag::embed::{self, Call, Counters, EmbedError, Embedder, Vectors};
-use crate::rag::store::Unembedded;
+use crate::batch::{Hash, Model};
+use crate::config::Source;
+use crate::embed::{self, Call, Counters, EmbedError, Embedder, Vectors};
+use crate::store::Unembedded;
 
 /// How long requests are begun for one batch. It bounds what a kill wastes, and how long words
 /// wait for vectors.
@@ -395,8 +395,8 @@ impl Task {
         batch_size: usize,
         patience: Duration,
     ) -> Result<usize, EmbedError> {
-        let (worker, definition) = (self.worker.clone(), self.definition.clone());
-        let (config, source) = (worker.rag.current(), &definition.source);
+        let (rag, definition) = (self.rag.clone(), self.definition.clone());
+        let (config, source) = (rag.current(), &definition.source);
         let endpoint = config.endpoint_for(&model.endpoint, &source.target_id);
         let endpoint = endpoint.map_err(EmbedError::Configuration)?;
         let own_timeout = source.embedding.as_ref().and_then(|it| it.timeout);
@@ -419,7 +419,7 @@ impl Task {
             {
                 let rest = &open.inputs[begun..];
                 let inputs = &rest[..embed::request_length(rest, batch_size, model)];
-                requests.push(request(&worker.rag.embedder, call, begun, inputs));
+                requests.push(request(&rag.embedder, call, begun, inputs));
                 begun += inputs.len();
             }
             let Some((start, outcome)) = requests.next().await else {

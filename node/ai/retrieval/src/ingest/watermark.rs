@@ -1,8 +1,9 @@
 //! The conditions on a watermark column. Pure.
 
-use crate::sql::key::{Column, MAX_CLOCK_SHIFT};
-use crate::sql::time::parse_time;
-use crate::sql::{Syntax, ValueKind};
+use quorumsql_ai_sql::dialect::Syntax;
+use quorumsql_ai_sql::key::{Column, MAX_CLOCK_SHIFT};
+use quorumsql_ai_sql::raw::ValueKind;
+use quorumsql_ai_sql::time::parse_time;
 
 /// The condition for the values that no later write falls below.
 pub(super) fn settled(mark: &Column) -> String {

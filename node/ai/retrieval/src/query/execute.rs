@@ -4,22 +4,22 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::request::{Meaning, Request, Task, Wanted};
 use super::results;
-use crate::mcp::{ErrorCode, ToolError};
-use crate::rag::batch::Model;
-use crate::rag::search::{Method, Part};
-use crate::rag::store::{self, Snapshots};
-use crate::worker::Worker;
+use crate::batch::Model;
+use crate::context::RagContext;
+use crate::search::{Method, Part};
+use crate::store::{self, Snapshots};
 
 /// The query under each model that is in use, or why there is none.
 pub(super) type Embeddings = HashMap<Model, Result<Arc<[f32]>, String>>;
 
 pub(super) async fn execute(
-    worker: &Worker,
+    rag: &RagContext,
     request: &Request,
     deadline: Instant,
 ) -> Result<Value, ToolError> {
@@ -30,7 +30,7 @@ pub(super) async fn execute(
     loop {
         let (request_copy, known) = (request.clone(), embeddings.clone());
         let work = move |stores: &Snapshots<'_>| answer(stores, &request_copy, &known);
-        let models = match worker.rag.replica.read_all(&ids, work).await? {
+        let models = match rag.replica.read_all(&ids, work).await? {
             Step::Embed(models) => models,
             Step::Done(result) => {
                 let mut result = result?;
@@ -38,7 +38,7 @@ pub(super) async fn execute(
                 return Ok(result);
             }
         };
-        embeddings.extend(embed(worker, request, models, deadline).await);
+        embeddings.extend(embed(rag, request, models, deadline).await);
     }
 }
 
@@ -51,7 +51,7 @@ pub(super) enum Step {
 }
 
 async fn embed(
-    worker: &Worker,
+    rag: &RagContext,
     request: &Request,
     models: Vec<Model>,
     deadline: Instant,
@@ -65,9 +65,9 @@ async fn embed(
         Method::Vectors { .. } => deadline - left / 8,
         _ => deadline - left / 2,
     };
-    let config = &worker.rag.current();
+    let config = &rag.current();
     let embed = |model: Model| async move {
-        let vector = timeout_at(until, worker.rag.embedder.query(config, &model, text)).await;
+        let vector = timeout_at(until, rag.embedder.query(config, &model, text)).await;
         let vector = match vector {
             Ok(vector) => vector.map_err(|error| error.to_string()),
             Err(_) => Err(format!(

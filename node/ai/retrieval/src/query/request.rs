@@ -6,14 +6,19 @@ use std::collections::BTreeSet;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorumsql_ai_sql::time::parse_time;
+use quorumsql_ai_tool::{Arguments, ErrorCode, Kind, Parameter, ToolError};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{COUNT, GET_CHUNKS, GET_DOCS, IDS, MAX_IDS, SEARCH_FTS, SEARCH_VECTOR, TEXT};
-use crate::mcp::{Arguments, ErrorCode, Kind, Parameter, ToolError};
-use crate::rag::config::{Limits, Source};
-use crate::rag::search::{self, Filter, Fusion, MAX_TERMS, Method, Search};
-use crate::rag::store::{Metric, floats};
+use super::{
+    COUNT, GET_CHUNKS, GET_DOCS, IDS, MAX_IDS, Operation, SEARCH_FTS, SEARCH_VECTOR, TEXT,
+};
+use crate::config::{Limits, Source};
+use crate::search::{Filter, Fusion, Method, Search};
+use crate::store::Metric;
+use crate::vector::floats;
+use crate::words::{MAX_TERMS, any_of, terms};
 
 const DEFAULT_K: usize = 10;
 const MAX_OFFSET: usize = 1000;
@@ -139,21 +144,6 @@ fn count(given: &Arguments, name: &str, default: usize, cap: usize) -> Result<us
     within(name, given.count(name).unwrap_or(default.min(cap)), cap)
 }
 
-/// The members of an argument that is an object.
-pub(super) fn members(
-    arguments: &Arguments,
-    name: &str,
-    parameters: &[Parameter],
-) -> Result<Arguments, ToolError> {
-    let given = arguments.value(name).and_then(Value::as_object);
-    Arguments::check(parameters, given.cloned().unwrap_or_default()).map_err(|mut error| {
-        error.message = format!("{name}: {}", error.message);
-        let inner = error.details.get("pointer").and_then(Value::as_str);
-        let pointer = format!("/{name}{}", inner.unwrap_or_default());
-        error.detail("pointer", pointer)
-    })
-}
-
 /// The distinct ids of a list.
 pub(super) fn ids(arguments: &Arguments, name: &str, cap: usize) -> Result<Vec<String>, ToolError> {
     within(
@@ -200,18 +190,20 @@ impl Request {
 
     /// The request of a call of `tool` by somebody who may search `sources`.
     pub(super) fn parse(
-        tool: &str,
+        operation: Operation,
         arguments: &Arguments,
         sources: &[&Source],
         caps: &Caps,
     ) -> Result<Self, ToolError> {
-        let filters = members(arguments, "filters", FILTERS)?;
-        let task = match tool {
-            GET_CHUNKS => Task::Chunks(ids(arguments, "chunk_ids", caps.ids)?),
-            GET_DOCS => Task::Documents(ids(arguments, "doc_ids", caps.ids)?),
-            _ => search(tool, arguments, &filters, caps)?,
+        let filters = arguments.members("filters", FILTERS)?;
+        let task = if operation.name == GET_CHUNKS.name {
+            Task::Chunks(ids(arguments, "chunk_ids", caps.ids)?)
+        } else if operation.name == GET_DOCS.name {
+            Task::Documents(ids(arguments, "doc_ids", caps.ids)?)
+        } else {
+            search(operation, arguments, &filters, caps)?
         };
-        let parts = members(arguments, "return", RETURN)?;
+        let parts = arguments.members("return", RETURN)?;
         let shown = Shown {
             title: parts.flag("include_title").unwrap_or(true),
             metadata: parts.flag("include_metadata").unwrap_or(true),
@@ -271,12 +263,13 @@ fn check_fields(filter: &Filter, sources: &[&Source]) -> Result<(), ToolError> {
 }
 
 fn search(
-    tool: &str,
+    operation: Operation,
     arguments: &Arguments,
     filters: &Arguments,
     caps: &Caps,
 ) -> Result<Task, ToolError> {
-    let name = if tool == SEARCH_VECTOR {
+    let is_vector_search = operation.name == SEARCH_VECTOR.name;
+    let name = if is_vector_search {
         "query_text"
     } else {
         "query"
@@ -292,22 +285,22 @@ fn search(
     }
     let mut k = count(arguments, "k", DEFAULT_K, caps.k)?;
     let of_text = text.map(|text| Meaning::Text(text.into()));
-    let (method, meaning) = match (tool, arguments.text("mode")) {
-        (SEARCH_FTS, _) => (Method::Words, None),
-        (SEARCH_VECTOR, _) => {
+    let (method, meaning) = match arguments.text("mode") {
+        _ if operation.name == SEARCH_FTS.name => (Method::Words, None),
+        _ if is_vector_search => {
             let is_exact = arguments.flag("exact").unwrap_or(false);
             (
                 Method::Vectors { is_exact },
                 Some(meaning(arguments, of_text)?),
             )
         }
-        (_, Some("fts_then_vec")) => (rerank(arguments, &mut k, caps)?, of_text),
+        Some("fts_then_vec") => (rerank(arguments, &mut k, caps)?, of_text),
         _ => (Method::Fuse(fusion(arguments, k, caps)?), of_text),
     };
-    let terms = search::terms(text.unwrap_or_default());
+    let terms = terms(text.unwrap_or_default());
     within("the number of the query's words", terms.len(), MAX_TERMS)?;
     let search = Search {
-        words: search::any_of(&terms),
+        words: any_of(&terms),
         method,
         k,
         offset: count(arguments, "offset", 0, MAX_OFFSET)?,
@@ -318,7 +311,7 @@ fn search(
 }
 
 fn fusion(arguments: &Arguments, k: usize, caps: &Caps) -> Result<Fusion, ToolError> {
-    let given = members(arguments, "fuse", FUSE)?;
+    let given = arguments.members("fuse", FUSE)?;
     Ok(Fusion {
         words_k: count(&given, "fts_k", k.max(50), caps.candidates)?,
         vectors_k: count(&given, "vec_k", k.max(50), caps.candidates)?,
@@ -330,7 +323,7 @@ fn fusion(arguments: &Arguments, k: usize, caps: &Caps) -> Result<Fusion, ToolEr
 
 /// `rerank_k` is the length of the list that vectors make, so it lowers `k`.
 fn rerank(arguments: &Arguments, k: &mut usize, caps: &Caps) -> Result<Method, ToolError> {
-    let given = members(arguments, "fts_then_vec", FTS_THEN_VEC)?;
+    let given = arguments.members("fts_then_vec", FTS_THEN_VEC)?;
     *k = count(&given, "rerank_k", *k, caps.candidates)?.min(*k);
     Ok(Method::Rerank {
         candidates: count(&given, "candidates_k", (*k).max(200), caps.candidates)?,
@@ -352,7 +345,7 @@ fn meaning(arguments: &Arguments, of_text: Option<Meaning>) -> Result<Meaning, T
             ));
         }
     }
-    let given = members(arguments, "query_embedding", EMBEDDING)?;
+    let given = arguments.members("query_embedding", EMBEDDING)?;
     let dim = given.count("dim").unwrap_or_default();
     let bytes = STANDARD.decode(given.required_text("values_b64")?).ok();
     let bytes = bytes.filter(|bytes| Some(bytes.len()) == dim.checked_mul(size_of::<f32>()));
@@ -376,7 +369,7 @@ fn filter(filters: &Arguments) -> Result<Filter, ToolError> {
     };
     let time = |name| {
         let wrong = || ToolError::argument(name, "a time such as 2026-01-31T12:00:00Z");
-        let parse = |text| search::parse_time(text).ok_or_else(wrong);
+        let parse = |text| parse_time(text).ok_or_else(wrong);
         filters.text(name).map(parse).transpose()
     };
     let metadata = filters.value("metadata").and_then(Value::as_object);

@@ -1,13 +1,11 @@
 //! The JSON of hits, chunks and documents.
 
-use std::time::UNIX_EPOCH;
-
+use quorumsql_ai_tool::{ErrorCode, ToolError, count_within, first_chars, now_ms};
 use serde_json::{Value, json};
 
 use super::request::{Request, Shown, Task, Wanted};
-use crate::mcp::{ErrorCode, ToolError, count_within};
-use crate::rag::search::{Hit, Method, Part, Search};
-use crate::rag::store::{Error, Passage, Snapshot, Snapshots};
+use crate::search::{Hit, Method, Part, Search};
+use crate::store::{Error, Passage, Snapshot, Snapshots};
 
 /// The words of a snippet, and its characters at most: a word can be long.
 const SNIPPET_WORDS: u8 = 32;
@@ -122,7 +120,7 @@ fn hit(
             let around = |query| store.snippet(query, hit.chunk.id, SNIPPET_WORDS);
             let around = words.as_deref().map(around).transpose()?.flatten();
             let text = around.as_ref().unwrap_or(&passage.text);
-            Some(text.chars().take(MAX_SNIPPET_CHARS).collect::<String>())
+            Some(first_chars(text, MAX_SNIPPET_CHARS))
         }
     };
     let mut item = item(&request.sources[hit.store], passage, request.shown);
@@ -145,7 +143,7 @@ fn hit(
 
 /// What has answered: the kind of scan, the newest batch, and the age of the oldest last batch.
 fn index(stores: &Snapshots<'_>, parts: &[Part]) -> Result<Value, Error> {
-    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let now_ms = now_ms();
     let (mut kind, mut generation, mut age_ms) = ("fts", 0, 0);
     for part in parts {
         let read = |store: &Snapshot<'_>| Ok((store.position().clone(), store.is_rounded()));

@@ -5,10 +5,10 @@ use serde_json::json;
 
 use super::execute::{Embeddings, Step, answer};
 use super::*;
-use crate::rag::batch::{Batch, Document, Layout, Model};
-use crate::rag::config::Limits;
-use crate::rag::store::read_all;
-use crate::rag::store::tests::{Scratch, document, vector};
+use crate::batch::{Batch, Document, Layout, Model};
+use crate::config::Limits;
+use crate::store::read_all;
+use crate::store::tests::{Scratch, document, vector};
 
 /// `notes` has vectors, `mail` only words, and `moved` still has the rows of another target.
 struct Sources {
@@ -55,12 +55,12 @@ impl Sources {
         }
     }
 
-    fn call(&self, tool: &str, arguments: Value) -> Result<Value, String> {
+    fn call(&self, tool: Operation, arguments: Value) -> Result<Value, String> {
         self.try_call(tool, arguments)
             .map_err(|error| error.to_string())
     }
 
-    fn try_call(&self, tool: &str, arguments: Value) -> Result<Value, ToolError> {
+    fn try_call(&self, tool: Operation, arguments: Value) -> Result<Value, ToolError> {
         let limits = Limits {
             k_max: 50,
             candidates_max: 500,
@@ -68,8 +68,8 @@ impl Sources {
             response_max_bytes: self.max_bytes,
             ..Limits::default()
         };
-        let parameters = TOOLS.iter().find(|it| it.name == tool).unwrap().parameters;
-        let arguments = Arguments::check(parameters, arguments.as_object().unwrap().clone())?;
+
+        let arguments = Arguments::check(tool.parameters, arguments.as_object().unwrap().clone())?;
         let sources: Vec<_> = self.all.iter().map(|(source, _)| source).collect();
         let caps = Caps::new(&limits, 99, usize::MAX);
         let request = Request::parse(tool, &arguments, &sources, &caps)?;

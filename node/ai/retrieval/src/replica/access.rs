@@ -10,7 +10,7 @@ pub(super) const SUFFIX: &str = "/access";
 
 /// The committed result of a source's access check.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct AccessRecord {
+pub(crate) struct AccessRecord {
     /// The server's refusal; empty unless the source is hidden.
     pub denial: String,
     /// The account must be allowed all of these. After a change of the source, the index holds
@@ -22,7 +22,7 @@ pub struct AccessRecord {
 
 impl Listing {
     /// Whether the source's documents must not be shown.
-    pub fn is_hidden(&self, source_id: i64) -> bool {
+    pub(crate) fn is_hidden(&self, source_id: i64) -> bool {
         self.access(source_id)
             .is_some_and(|batch| !batch.cursor.is_empty())
     }
@@ -35,7 +35,7 @@ impl Listing {
 
 impl Replica {
     /// A source's record, and the last batch of its documents.
-    pub async fn access(
+    pub(crate) async fn access(
         &self,
         source_id: i64,
     ) -> Result<(AccessRecord, Option<feed::Batch>), Error> {
@@ -60,7 +60,11 @@ impl Replica {
     }
 
     /// Commits a changed record, unless another leader has replaced it since it was read.
-    pub async fn set_access(&self, source_id: i64, record: &AccessRecord) -> Result<(), Error> {
+    pub(crate) async fn set_access(
+        &self,
+        source_id: i64,
+        record: &AccessRecord,
+    ) -> Result<(), Error> {
         let request = AppendRequest {
             feed: feed_name(source_id) + SUFFIX,
             after: Some(record.index),

@@ -9,9 +9,9 @@ use tonic::Code;
 
 use super::plan::{self, Step};
 use super::{Error, Listing, RETRY_PAUSE, Replica, State, blocking};
-use crate::rag::batch::Batch;
-use crate::rag::copy;
-use crate::rag::store::{self, Store};
+use crate::batch::Batch;
+use crate::copy;
+use crate::store::{self, Store};
 
 /// Between two looks at whether the last search has left a store that is to be closed.
 const CLOSE_PAUSE: Duration = Duration::from_millis(10);

@@ -15,20 +15,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::feed::feeds_client::FeedsClient;
 use quorumsql_proto::feed::{self, AppendRequest, ListRequest};
 use tokio::sync::{Semaphore, watch};
 use tonic::Status;
 use tonic::transport::Channel;
 
-pub use self::access::AccessRecord;
+pub(crate) use self::access::AccessRecord;
 use self::files::Folder;
 use self::supervisor::Supervisor;
-use super::batch::{self, Batch};
-use super::config::RagConfig;
-use super::peers;
-use super::store::{self, Snapshot, Snapshots, Store};
-use crate::mcp::{ErrorCode, ToolError};
+use crate::batch::{self, Batch};
+use crate::config::RagConfig;
+use crate::peers;
+use crate::store::{self, Snapshot, Snapshots, Store};
 
 const FEED_PREFIX: &str = "rag/";
 /// The largest batch, and what a message adds to it.
@@ -41,7 +41,7 @@ const MAX_APPLYING: usize = 2;
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// The name of a source's feed.
-pub fn feed_name(source_id: i64) -> String {
+pub(crate) fn feed_name(source_id: i64) -> String {
     format!("{FEED_PREFIX}{source_id}")
 }
 
@@ -93,7 +93,7 @@ impl From<Error> for ToolError {
 
 /// The committed batches, as a node knows them.
 #[derive(Default)]
-pub struct Listing {
+pub(crate) struct Listing {
     batches: Vec<feed::Batch>,
     applied_index: u64,
 }
@@ -106,7 +106,7 @@ impl Listing {
     }
 
     /// A source's last batch.
-    pub fn head(&self, source_id: i64) -> Option<&feed::Batch> {
+    pub(crate) fn head(&self, source_id: i64) -> Option<&feed::Batch> {
         let name = feed_name(source_id);
         self.batches.iter().rfind(|batch| batch.feed == name)
     }
@@ -132,7 +132,7 @@ impl State {
 }
 
 /// The stores of this worker.
-pub struct Replica {
+pub(crate) struct Replica {
     channel: Channel,
     feeds: FeedsClient<Channel>,
     config: watch::Receiver<Arc<RagConfig>>,
@@ -144,7 +144,7 @@ pub struct Replica {
 
 impl Replica {
     /// Begins to follow the cluster. The stores are kept in the folder `ai/rag` of `data_dir`.
-    pub fn start(
+    pub(crate) fn start(
         channel: Channel,
         data_dir: &Path,
         config: watch::Receiver<Arc<RagConfig>>,
@@ -164,7 +164,7 @@ impl Replica {
 
     /// Commits a batch, if the head of the feed is still the one with the index `after`, or 0 for
     /// none. The store applies it a moment later.
-    pub async fn append(
+    pub(crate) async fn append(
         &self,
         source_id: i64,
         after: u64,
@@ -190,18 +190,22 @@ impl Replica {
     }
 
     /// The batches of all sources that this node knows to be committed.
-    pub async fn listing(&self) -> Result<Listing, Error> {
+    pub(crate) async fn listing(&self) -> Result<Listing, Error> {
         self.list(FEED_PREFIX.into()).await
     }
 
     /// A source's batch with this index of the log, while its feed has it.
-    pub async fn batch(&self, source_id: i64, index: u64) -> Result<Option<feed::Batch>, Error> {
+    pub(crate) async fn batch(
+        &self,
+        source_id: i64,
+        index: u64,
+    ) -> Result<Option<feed::Batch>, Error> {
         let batches = self.list(feed_name(source_id)).await?.of(source_id);
         Ok(batches.into_iter().find(|batch| batch.index == index))
     }
 
     /// Waits until the store has applied the head that this node knows, and returns that.
-    pub async fn catch_up(&self, source_id: i64) -> Result<Option<feed::Batch>, Error> {
+    pub(crate) async fn catch_up(&self, source_id: i64) -> Result<Option<feed::Batch>, Error> {
         let listing = self.list(feed_name(source_id)).await?;
         let head = listing.head(source_id).cloned();
         // Without a head, the store must be empty or belong to a feed that has begun since.
@@ -213,28 +217,20 @@ impl Replica {
         Ok(head)
     }
 
-    /// Waits until the store has applied `head`, or is empty if the feed has none.
-    pub async fn wait_for(&self, source_id: i64, head: Option<&feed::Batch>) -> Result<(), Error> {
-        match head {
-            Some(head) => self.wait_for_index(source_id, head.index).await,
-            None => self.catch_up(source_id).await.map(drop),
-        }
-    }
-
     /// Waits until the store has applied the batch with this index of the log, or a later one.
-    pub async fn wait_for_index(&self, source_id: i64, index: u64) -> Result<(), Error> {
+    pub(crate) async fn wait_for_index(&self, source_id: i64, index: u64) -> Result<(), Error> {
         let store = self.store(source_id, |applied| applied >= index);
         store.await.map(drop)
     }
 
     /// Why the store does not follow its feed at present.
-    pub fn failure(&self, source_id: i64) -> Option<String> {
+    pub(crate) fn failure(&self, source_id: i64) -> Option<String> {
         let state = self.state(source_id);
         state.damage.or(state.failure)
     }
 
     /// Runs `work` on a source's store as it is, on a thread that may block.
-    pub async fn read<T: Send + 'static>(
+    pub(crate) async fn read<T: Send + 'static>(
         &self,
         source_id: i64,
         work: impl FnOnce(&Snapshot<'_>) -> Result<T, store::Error> + Send + 'static,
@@ -244,7 +240,7 @@ impl Replica {
     }
 
     /// Runs `work` on the stores of several sources, whose ids ascend.
-    pub async fn read_all<T: Send + 'static>(
+    pub(crate) async fn read_all<T: Send + 'static>(
         &self,
         source_ids: &[i64],
         work: impl FnOnce(&Snapshots<'_>) -> Result<T, store::Error> + Send + 'static,

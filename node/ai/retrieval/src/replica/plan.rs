@@ -2,7 +2,7 @@
 
 use quorumsql_proto::feed::Batch;
 
-use crate::rag::store::Position;
+use crate::store::Position;
 
 /// All feeds together may have 8,192 batches and 4 GiB. The sources share half of that.
 const SHARED_BATCHES: usize = 4096;

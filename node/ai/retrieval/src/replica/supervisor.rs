@@ -12,7 +12,7 @@ use tokio::task::{self, JoinSet};
 
 use super::follower::Follower;
 use super::{Error, Listing, RETRY_PAUSE, Replica, blocking, source_of};
-use crate::rag::config::RagConfig;
+use crate::config::RagConfig;
 
 pub(super) struct Supervisor {
     replica: Arc<Replica>,

@@ -1,10 +1,10 @@
 //! Conditions on a document's metadata.
 
+use quorumsql_ai_sql::time::{parse_time, split_offset};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::rag::batch::FieldTypes;
-use crate::sql::time::{parse_time, split_offset};
+use crate::batch::FieldTypes;
 
 /// The fields that hold tags, the type and the time of creation: ours, and those of ProxySQL's
 /// example.
@@ -16,7 +16,7 @@ const TAG_SEPARATORS: [char; 9] = [',', '<', '>', '|', '{', '}', '[', ']', '"'];
 
 /// The documents that a search may find. All conditions must hold.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct Filter {
+pub(crate) struct Filter {
     /// Its id is one of these.
     pub doc_ids: Option<Vec<String>>,
     /// It has one of these tags.

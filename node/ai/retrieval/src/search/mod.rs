@@ -8,22 +8,17 @@ mod filter;
 mod tests;
 
 use std::cmp::Ordering;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::filter::Filter;
-use super::store::{ChunkSet, Error, Metric, Ranked, Snapshot, Snapshots};
-use crate::catalog::words::{STOP_WORDS, words};
-pub use crate::sql::time::parse_time;
-
-/// The most distinct words of a query.
-pub const MAX_TERMS: usize = 1024;
+pub(crate) use self::filter::Filter;
+use crate::store::{ChunkSet, Error, Metric, Ranked, Snapshot, Snapshots};
 
 /// What to look for.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Search {
+pub(crate) struct Search {
     /// The FTS5 query; `None` if there are no words.
     pub words: Option<String>,
     /// How chunks are ranked.
@@ -40,7 +35,7 @@ pub struct Search {
 
 /// A way of ranking.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub enum Method {
+pub(crate) enum Method {
     /// BM25.
     Words,
     /// The cosine.
@@ -61,7 +56,7 @@ pub enum Method {
 
 /// A hit gets `weight / (k0 + rank)` from each ranking that has it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Fusion {
+pub(crate) struct Fusion {
     /// The length of the ranking by words.
     pub words_k: usize,
     /// The length of the ranking by vectors.
@@ -76,7 +71,7 @@ pub struct Fusion {
 
 /// A source's part in a search.
 #[derive(Clone, Debug)]
-pub struct Part {
+pub(crate) struct Part {
     /// The position of its store among the snapshots.
     pub store: usize,
     /// The query under the store's active model, if that is to be had.
@@ -85,7 +80,7 @@ pub struct Part {
 
 /// A chunk's place in one ranking.
 #[derive(Clone, Copy, PartialEq, Debug)]
-pub struct Place {
+pub(crate) struct Place {
     /// From 1.
     pub rank: usize,
     /// Higher is better.
@@ -94,7 +89,7 @@ pub struct Place {
 
 /// A chunk that was found.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Hit {
+pub(crate) struct Hit {
     /// The position of its store among the snapshots.
     pub store: usize,
     /// The chunk.
@@ -115,27 +110,9 @@ impl Hit {
     }
 }
 
-/// The distinct words of what somebody has typed. Those that every English text has are left out,
-/// unless there are no others: they would make any chunk a hit.
-pub fn terms(text: &str) -> Vec<String> {
-    let mut seen = HashSet::new();
-    let mut terms: Vec<String> = words(text).map(Into::into).collect();
-    terms.retain(|term| seen.insert(term.to_lowercase()));
-    let is_telling = |term: &String| !STOP_WORDS.contains(&term.to_lowercase().as_str());
-    if terms.iter().any(is_telling) {
-        terms.retain(is_telling);
-    }
-    terms
-}
-
-/// The FTS5 query that any of `terms` matches. Each is quoted, so none is an operator.
-pub fn any_of(terms: &[String]) -> Option<String> {
-    (!terms.is_empty()).then(|| format!("\"{}\"", terms.join("\" OR \"")))
-}
-
 impl Search {
     /// The hits, the best first.
-    pub fn run(&self, stores: &Snapshots<'_>, parts: &[Part]) -> Result<Vec<Hit>, Error> {
+    pub(crate) fn run(&self, stores: &Snapshots<'_>, parts: &[Part]) -> Result<Vec<Hit>, Error> {
         let mut sources = Vec::new();
         for part in parts {
             sources.push((part, stores.on(part.store, |store| self.admitted(store))?));

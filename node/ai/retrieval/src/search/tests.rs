@@ -1,9 +1,11 @@
+use quorumsql_ai_sql::time::parse_time;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::rag::batch::{Batch, Document, Layout};
-use crate::rag::store::read_all;
-use crate::rag::store::tests::{Scratch, document, model, vector};
+use crate::batch::{Batch, Document, Layout};
+use crate::store::read_all;
+use crate::store::tests::{Scratch, document, model, vector};
+use crate::words::{MAX_TERMS, any_of, terms};
 
 const FUSION: Fusion = Fusion {
     words_k: 2,

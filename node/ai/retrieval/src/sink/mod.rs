@@ -12,17 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_sql::connection::Writer;
+use quorumsql_ai_tool::ToolError;
 use quorumsql_proto::ai::Target;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::statements::{Entry, Statements};
-use super::config::Source;
-use super::embed::back_off;
-use super::replica::{self, Replica};
-use super::store::{self, Snapshot};
-use crate::mcp::ToolError;
-use crate::sql::Writer;
+use crate::config::Source;
+use crate::embed::back_off;
+use crate::replica::{self, Replica};
+use crate::store::{self, Snapshot};
 
 /// Keys in one transaction, and the bytes of their documents.
 const STEP_KEYS: usize = 200;
@@ -42,11 +42,7 @@ enum Error {
 
 impl Error {
     fn is_missing_table(&self) -> bool {
-        let Self::Sql(error) = self else {
-            return false;
-        };
-        let state = error.details.get("sqlstate");
-        state.is_some_and(|state| state == "42S02" || state == "42P01")
+        matches!(self, Self::Sql(error) if matches!(error.sqlstate(), Some("42S02" | "42P01")))
     }
 }
 
@@ -70,7 +66,7 @@ struct Backlog {
 }
 
 /// One source's sink.
-pub(super) struct Sink {
+pub(crate) struct Sink {
     source_id: i64,
     name: String,
     reconcile: Option<Duration>,
@@ -84,7 +80,7 @@ pub(super) struct Sink {
 
 impl Sink {
     /// `None` if the source has no sink.
-    pub(super) fn new(source: &Source, login: Result<Target, String>) -> Option<Self> {
+    pub(crate) fn new(source: &Source, login: Result<Target, String>) -> Option<Self> {
         Some(Self {
             statements: Statements::new(source.id, source.sink.as_ref()?),
             source_id: source.id,
@@ -98,7 +94,7 @@ impl Sink {
     }
 
     /// Notes that committed batches have changed these keys.
-    pub(super) fn add(&self, keys: Vec<String>) {
+    pub(crate) fn add(&self, keys: Vec<String>) {
         let mut backlog = self.backlog.lock();
         if backlog.keys.len() + keys.len() > MAX_WAITING_KEYS {
             backlog.is_comparison_wanted = true;
@@ -109,18 +105,18 @@ impl Sink {
     }
 
     /// Has all keys compared. The store must have the whole source.
-    pub(super) fn compare_all(&self) {
+    pub(crate) fn compare_all(&self) {
         let mut backlog = self.backlog.lock();
         (backlog.is_comparison_wanted, backlog.is_store_whole) = (true, true);
         self.wake.notify_one();
     }
 
     /// Why it is behind; empty if nothing is wrong.
-    pub(super) fn error(&self) -> String {
+    pub(crate) fn error(&self) -> String {
         self.backlog.lock().error.clone()
     }
 
-    pub(super) async fn run(self: Arc<Self>, replica: Arc<Replica>) {
+    pub(crate) async fn run(self: Arc<Self>, replica: Arc<Replica>) {
         let (mut failures, mut compared_at) = (0_u32, Instant::now());
         loop {
             let due = self.reconcile.map(|interval| compared_at + interval);

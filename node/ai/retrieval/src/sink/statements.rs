@@ -2,10 +2,12 @@
 
 use std::collections::HashMap;
 
-use crate::rag::batch::{Document, Hash, Model};
-use crate::rag::config::{Sink, SinkFormat};
-use crate::rag::ingest::{digest, hex};
-use crate::sql::Syntax;
+use quorumsql_ai_sql::dialect::Syntax;
+use quorumsql_ai_sql::raw::hex;
+
+use crate::batch::{Document, Hash, Model};
+use crate::config::{Sink, SinkFormat};
+use crate::hash::digest;
 
 /// An INSERT is closed at this size, far below any `max_allowed_packet`.
 const INSERT_BYTES: usize = 512 << 10;

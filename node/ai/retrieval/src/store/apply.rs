@@ -10,12 +10,14 @@ use rusqlite::{Connection, params};
 use serde_json::json;
 
 use super::matrix::{self, Matrix};
-use super::{Error, Position, Store, all, bigrams, create_words};
-use crate::rag::batch::{Batch, Document, Hash, Layout};
+use super::{Error, Position, Store, all, bigrams, document_ids};
+use crate::batch::{Batch, Document, Hash, Layout};
+use crate::vector::to_bytes;
+use crate::words::create_words;
 
 impl Store {
     /// Applies `batch`, the content of `entry`, in one transaction.
-    pub fn apply(&self, entry: &feed::Batch, batch: &Batch) -> Result<(), Error> {
+    pub(crate) fn apply(&self, entry: &feed::Batch, batch: &Batch) -> Result<(), Error> {
         let mut writer = self.writer.lock();
         let transaction = writer.transaction()?;
         let old = self.memory.read().layout.clone();
@@ -56,7 +58,7 @@ impl Store {
     }
 
     /// Follows a change of `genai-flat_max_bytes`.
-    pub fn set_flat_max_bytes(&self, bytes: u64) -> Result<(), Error> {
+    pub(crate) fn set_flat_max_bytes(&self, bytes: u64) -> Result<(), Error> {
         let writer = self.writer.lock();
         let memory = self.memory.read();
         if memory.matrix.flat_max_bytes() == bytes {
@@ -121,16 +123,8 @@ fn change_layout(connection: &Connection, old: &Layout, new: &Layout) -> Result<
 fn remove_documents(connection: &Connection, batch: &Batch) -> Result<Vec<(i64, Hash)>, Error> {
     let skipped = batch.skipped.iter().map(|row| &row.key);
     let written = batch.documents.iter().map(|document| &document.key);
-    let mut ids: Vec<i64> = Vec::new();
-    for key in batch.deleted.iter().chain(skipped).chain(written) {
-        let sql = "SELECT id FROM documents WHERE key = ?1";
-        ids.extend(all(
-            connection,
-            sql,
-            [key],
-            |row| Ok(row.get::<_, i64>(0)?),
-        )?);
-    }
+    let keys = batch.deleted.iter().chain(skipped).chain(written);
+    let ids: Vec<i64> = document_ids(connection, keys)?;
     let ids = [json!(ids).to_string()];
     // FTS5 writes a segment at each statement and whenever an id is less than the one before.
     let sql = format!(
@@ -216,11 +210,10 @@ fn add_vectors(connection: &Connection, batch: &Batch) -> Result<(), Error> {
     let sql = "INSERT OR REPLACE INTO vectors (model, text_hash, vector) VALUES (?1, ?2, ?3)";
     let mut statement = connection.prepare_cached(sql)?;
     for vector in &batch.vectors {
-        let values: Vec<_> = vector.values.iter().map(|it| it.to_le_bytes()).collect();
         statement.execute(params![
             vector.model,
             vector.text_hash,
-            values.as_flattened()
+            to_bytes(&vector.values)
         ])?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 
 use icu_segmenter::WordSegmenter;
 
-use crate::rag::search::MAX_TERMS;
+use crate::words::MAX_TERMS;
 
 /// The longest beginning of a Korean word that is searched, in syllables.
 const MAX_STEM_CHARS: usize = 8;
@@ -158,10 +158,10 @@ pub(super) fn snippet(query: &str, text: &str, context: usize) -> Option<String>
 
 #[cfg(test)]
 mod tests {
-    use crate::rag::batch::Batch;
-    use crate::rag::search::{any_of, terms};
-    use crate::rag::store::Ranked;
-    use crate::rag::store::tests::{Scratch, document};
+    use crate::batch::Batch;
+    use crate::store::Ranked;
+    use crate::store::tests::{Scratch, document};
+    use crate::words::{any_of, terms};
 
     const TEXTS: [&str; 9] = [
         "MySQL数据库连接失败，请检查网络设置",

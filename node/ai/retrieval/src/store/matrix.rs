@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 
 use rusqlite::{Connection, params};
 
-use super::{Error, all, blob, floats, unsigned};
-use crate::rag::batch::Model;
+use super::{Error, all, blob, count};
+use crate::batch::Model;
+use crate::vector::floats;
 
 /// Sums that are kept apart, so that the compiler may use vector instructions without changing
 /// the order of additions. The result is then the same on every processor.
@@ -16,7 +17,7 @@ const EMBEDDED: &str = "FROM chunks CROSS JOIN vectors
 
 /// A distance between vectors. Less is nearer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
-pub enum Metric {
+pub(crate) enum Metric {
     /// One less the cosine of the angle. A vector of length zero has none.
     Cosine,
     /// The length of the difference.
@@ -203,8 +204,7 @@ impl Matrix {
         let (mut rows, mut is_rounded) = (Vec::new(), false);
         if let Some(model) = model {
             let sql = format!("SELECT count(*) {EMBEDDED}");
-            let count = all(connection, &sql, [&model.id], |row| unsigned(row, 0))?;
-            is_rounded = exceeds(count.iter().sum(), model, flat_max_bytes);
+            is_rounded = exceeds(count(connection, &sql, [&model.id])?, model, flat_max_bytes);
             // In the order of the file, which is far quicker to read than that of the hashes.
             let sql = format!("SELECT chunks.id, document, vector {EMBEDDED} ORDER BY chunks.id");
             let read = |row: &rusqlite::Row<'_>| read_row(row, model, is_rounded);

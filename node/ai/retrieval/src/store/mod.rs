@@ -21,10 +21,12 @@ use prost::Message as _;
 use rusqlite::{Connection, OpenFlags, Row};
 
 use self::matrix::Matrix;
-pub use self::matrix::{Metric, cosine_distance};
-pub use self::rank::{ChunkSet, Neighbor, Ranked};
-pub use self::read::{Counts, Passage, Unembedded};
-use super::batch::{DEFAULT_TOKENIZER, Layout};
+pub(crate) use self::matrix::Metric;
+pub use self::matrix::cosine_distance;
+pub(crate) use self::rank::{ChunkSet, Neighbor, Ranked};
+pub(crate) use self::read::{Counts, Passage, Unembedded};
+use crate::batch::Layout;
+use crate::words::create_words;
 
 /// The version of `layout.sql`. A file of another version is made again.
 const VERSION: u32 = 1;
@@ -73,7 +75,7 @@ impl From<rusqlite::Error> for Error {
 
 /// The last batch that a store has applied; all zero for none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Position {
+pub(crate) struct Position {
     /// Its number in the feed.
     pub number: u64,
     /// The index of its log entry.
@@ -85,7 +87,7 @@ pub struct Position {
 }
 
 /// An open store.
-pub struct Store {
+pub(crate) struct Store {
     path: PathBuf,
     /// Idle connections. The caller bounds how many read at once.
     readers: Mutex<Vec<Connection>>,
@@ -105,18 +107,18 @@ struct Memory {
 }
 
 /// A view of a store that no batch changes.
-pub struct Snapshot<'a> {
+pub(crate) struct Snapshot<'a> {
     connection: Connection,
     memory: RwLockReadGuard<'a, Memory>,
     abandoned: &'a AtomicBool,
 }
 
 /// Views of several stores.
-pub struct Snapshots<'a>(Vec<(&'a Store, Snapshot<'a>)>);
+pub(crate) struct Snapshots<'a>(Vec<(&'a Store, Snapshot<'a>)>);
 
 impl Snapshots<'_> {
     /// Runs `work` on the store at a position of the list that [`read_all`] was given.
-    pub fn on<T>(
+    pub(crate) fn on<T>(
         &self,
         position: usize,
         work: impl FnOnce(&Snapshot<'_>) -> Result<T, Error>,
@@ -128,7 +130,7 @@ impl Snapshots<'_> {
 
 /// Runs `work` on the present state of `stores`, which all callers list in the same order. It
 /// fails soon after `abandoned` is set.
-pub fn read_all<T>(
+pub(crate) fn read_all<T>(
     stores: &[&Store],
     abandoned: &Arc<AtomicBool>,
     work: impl FnOnce(&Snapshots<'_>) -> Result<T, Error>,
@@ -149,7 +151,7 @@ pub fn read_all<T>(
 impl Store {
     /// Opens or creates the file, which no other process may be writing. Vectors that take more
     /// than `flat_max_bytes` are held with 8 bits a value.
-    pub fn open(path: &Path, flat_max_bytes: u64) -> Result<Self, Error> {
+    pub(crate) fn open(path: &Path, flat_max_bytes: u64) -> Result<Self, Error> {
         let mut writer = Connection::open(path)?;
         writer.busy_timeout(Duration::from_secs(10))?;
         apply::add_functions(&writer)?;
@@ -181,7 +183,7 @@ impl Store {
     }
 
     /// What a reader has found to be wrong with the file.
-    pub fn damage(&self) -> Option<String> {
+    pub(crate) fn damage(&self) -> Option<String> {
         self.damage.get().cloned()
     }
 
@@ -208,7 +210,7 @@ impl Store {
     }
 
     /// The last batch that was applied.
-    pub fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         self.memory.read().position.clone()
     }
 
@@ -223,37 +225,14 @@ impl Store {
 
 impl Snapshot<'_> {
     /// The last batch that was applied.
-    pub fn position(&self) -> &Position {
+    pub(crate) fn position(&self) -> &Position {
         &self.memory.position
     }
 
     /// The layout that this batch stated.
-    pub fn layout(&self) -> &Layout {
+    pub(crate) fn layout(&self) -> &Layout {
         &self.memory.layout
     }
-}
-
-/// Checks that FTS5 knows a tokenizer and its options.
-///
-/// # Errors
-/// SQLite's reason.
-pub fn check_tokenizer(tokenizer: &str) -> Result<(), String> {
-    Connection::open_in_memory()
-        .and_then(|connection| create_words(&connection, tokenizer))
-        .map_err(|error| format!("tokenizer '{tokenizer}': {error}"))
-}
-
-/// The table has external content, not none: FTS5 must be given the old text of a deleted row to
-/// keep the totals exact that scores are made of.
-fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()> {
-    let tokenizer = match tokenizer {
-        "" => DEFAULT_TOKENIZER.into(),
-        other => other.replace('\'', "''"),
-    };
-    connection.execute_batch(&format!(
-        "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
-             content_rowid = 'id', tokenize = '{tokenizer}')"
-    ))
 }
 
 /// Builds that do not know these additions still read and write the file, so [`VERSION`] stays.
@@ -306,6 +285,28 @@ fn all<T>(
     statement.query_and_then(parameters, read)?.collect()
 }
 
+/// Runs a query that returns one count.
+fn count(
+    connection: &Connection,
+    sql: &str,
+    parameters: impl rusqlite::Params,
+) -> Result<u64, Error> {
+    let counts = all(connection, sql, parameters, |row| unsigned(row, 0))?;
+    Ok(counts.iter().sum())
+}
+
+/// The ids of the documents that have these keys, indexed or skipped.
+fn document_ids<'a, Ids: Default + Extend<i64>>(
+    connection: &Connection,
+    keys: impl IntoIterator<Item = &'a String>,
+) -> Result<Ids, Error> {
+    let (mut ids, sql) = (Ids::default(), "SELECT id FROM documents WHERE key = ?1");
+    for key in keys {
+        ids.extend(all(connection, sql, [key], |row| Ok(row.get(0)?))?);
+    }
+    Ok(ids)
+}
+
 fn unsigned(row: &Row<'_>, column: usize) -> Result<u64, Error> {
     Ok(row.get::<_, i64>(column)?.cast_unsigned())
 }
@@ -313,10 +314,4 @@ fn unsigned(row: &Row<'_>, column: usize) -> Result<u64, Error> {
 fn blob<'a>(row: &'a Row<'_>, column: usize) -> Result<&'a [u8], Error> {
     let value = row.get_ref(column)?.as_blob();
     value.map_err(|error| Error::Damaged(error.to_string()))
-}
-
-/// The values of a vector of little-endian floats.
-pub(crate) fn floats(bytes: &[u8]) -> Vec<f32> {
-    let (values, _) = bytes.as_chunks();
-    values.iter().copied().map(f32::from_le_bytes).collect()
 }

@@ -6,8 +6,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic;
 
 use super::matrix::{self, Metric, Probe, Row};
-use super::{Error, Snapshot, all, bigrams};
-use crate::rag::batch::Model;
+use super::{Error, Snapshot, all, bigrams, document_ids};
+use crate::batch::Model;
 
 /// Rows between two looks at whether the caller still waits.
 const SCAN_BLOCK: usize = 4096;
@@ -15,11 +15,11 @@ const SCAN_BLOCK: usize = 4096;
 const OVERSAMPLING: usize = 4;
 
 /// Chunks of one snapshot.
-pub type ChunkSet = HashSet<i64>;
+pub(crate) type ChunkSet = HashSet<i64>;
 
 /// A chunk in a ranking.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Ranked {
+pub(crate) struct Ranked {
     /// Its id in this snapshot.
     pub id: i64,
     /// The id that callers see.
@@ -32,7 +32,7 @@ pub struct Ranked {
 
 /// A row of the source near a vector.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Neighbor {
+pub(crate) struct Neighbor {
     /// Its primary key.
     pub key: String,
     /// The distance of its nearest chunk.
@@ -44,7 +44,7 @@ type Candidate = (i64, f64);
 
 impl Ranked {
     /// Best first. Keys decide only where a format gives two rows the same `doc_id`.
-    pub fn order(&self, other: &Self) -> Ordering {
+    pub(crate) fn order(&self, other: &Self) -> Ordering {
         let by_name = || (&self.chunk_id, &self.key).cmp(&(&other.chunk_id, &other.key));
         self.cost.total_cmp(&other.cost).then_with(by_name)
     }
@@ -63,7 +63,7 @@ fn keep_best(candidates: &mut Vec<Candidate>, k: usize) {
 
 impl Snapshot<'_> {
     /// The `k` chunks that match an FTS5 query best. A word in the title counts double.
-    pub fn match_words(
+    pub(crate) fn match_words(
         &self,
         query: &str,
         k: usize,
@@ -78,7 +78,12 @@ impl Snapshot<'_> {
     }
 
     /// Up to `tokens` words of a chunk around those that match an FTS5 query, if any does.
-    pub fn snippet(&self, query: &str, chunk: i64, tokens: u8) -> Result<Option<String>, Error> {
+    pub(crate) fn snippet(
+        &self,
+        query: &str,
+        chunk: i64,
+        tokens: u8,
+    ) -> Result<Option<String>, Error> {
         if self.layout().uses_bigrams() {
             // FTS5 would apply the positions of pairs to the text's own words.
             let text = self.passage(chunk)?.text;
@@ -107,13 +112,13 @@ impl Snapshot<'_> {
     }
 
     /// Whether scans use the 8-bit copy.
-    pub fn is_rounded(&self) -> bool {
+    pub(crate) fn is_rounded(&self) -> bool {
         self.memory.matrix.is_rounded()
     }
 
     /// The `k` chunks nearest to `query`. With `is_exact`, the 8-bit copy preselects nothing, and
     /// all vectors in question are read from the file instead.
-    pub fn nearest_chunks(
+    pub(crate) fn nearest_chunks(
         &self,
         query: &[f32],
         metric: Metric,
@@ -140,7 +145,7 @@ impl Snapshot<'_> {
 
     /// The `k` rows of the source that are nearest to `query`, of all or of those with the keys
     /// `among`. Ties are ordered by key.
-    pub fn nearest_documents(
+    pub(crate) fn nearest_documents(
         &self,
         query: &[f32],
         metric: Metric,
@@ -148,7 +153,8 @@ impl Snapshot<'_> {
         among: Option<&[String]>,
     ) -> Result<Vec<Neighbor>, Error> {
         let (model, probe) = (self.model_for(query)?, Probe::new(query, metric));
-        let among = among.map(|keys| self.document_ids(keys)).transpose()?;
+        let among = among.map(|keys| document_ids(&self.connection, keys));
+        let among: Option<HashSet<i64>> = among.transpose()?;
         let admits = |row: &Row| among.as_ref().is_none_or(|set| set.contains(&row.document));
         let mut nearest = Nearest::default();
         self.scan(&probe, admits, |row, cost| nearest.add(row, cost))?;
@@ -178,16 +184,6 @@ impl Snapshot<'_> {
             true => Ok(model),
             false => Err(Error::Dimension { expected, given }),
         }
-    }
-
-    fn document_ids(&self, keys: &[String]) -> Result<HashSet<i64>, Error> {
-        let mut ids = HashSet::new();
-        for key in keys {
-            let sql = "SELECT id FROM documents WHERE key = ?1";
-            let id = |row: &rusqlite::Row<'_>| Ok(row.get::<_, i64>(0)?);
-            ids.extend(all(&self.connection, sql, [key], id)?);
-        }
-        Ok(ids)
     }
 
     fn check_caller(&self) -> Result<(), Error> {

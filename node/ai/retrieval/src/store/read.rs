@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, HashMap};
 
 use rusqlite::{Row, params};
 
-use super::{ChunkSet, Error, Snapshot, all, blob, floats, unsigned};
-use crate::rag::batch::{Chunk, Document, Hash, Model};
+use super::{ChunkSet, Error, Snapshot, all, blob, count, unsigned};
+use crate::batch::{Chunk, Document, Hash, Model};
+use crate::vector::floats;
 
 /// The size of a store.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Counts {
+pub(crate) struct Counts {
     /// Documents.
     pub docs: u64,
     /// Their chunks.
     pub chunks: u64,
-    /// Bytes of their titles and bodies.
-    pub bytes: u64,
     /// Chunks with a vector of the active model.
     pub embedded: u64,
     /// Chunks that the active model has refused.
@@ -34,7 +33,7 @@ pub struct Counts {
 
 /// A text that a model has not seen, and one of the chunks that have it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Unembedded {
+pub(crate) struct Unembedded {
     /// The name of its vector.
     pub text_hash: Hash,
     /// The primary key of the chunk's row.
@@ -47,7 +46,7 @@ pub struct Unembedded {
 
 /// A chunk with what callers see of its document.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Passage {
+pub(crate) struct Passage {
     /// The document's id.
     pub doc_id: String,
     /// Its title.
@@ -69,7 +68,7 @@ fn page_start<T>(after: Option<T>) -> &'static str {
 
 impl Snapshot<'_> {
     /// The hashes of those rows, indexed or skipped, that have one of these keys.
-    pub fn row_hashes(&self, keys: &[String]) -> Result<HashMap<String, Hash>, Error> {
+    pub(crate) fn row_hashes(&self, keys: &[String]) -> Result<HashMap<String, Hash>, Error> {
         let mut hashes = HashMap::new();
         for key in keys {
             let sql = "SELECT row_hash FROM documents WHERE key = ?1";
@@ -80,7 +79,11 @@ impl Snapshot<'_> {
     }
 
     /// A page of the keys and hashes of all rows, indexed or skipped, in the order of bytes.
-    pub fn keys(&self, after: Option<&str>, rows: usize) -> Result<Vec<(String, Hash)>, Error> {
+    pub(crate) fn keys(
+        &self,
+        after: Option<&str>,
+        rows: usize,
+    ) -> Result<Vec<(String, Hash)>, Error> {
         let start = page_start(after);
         let sql =
             format!("SELECT key, row_hash FROM documents WHERE key {start} ?1 ORDER BY 1 LIMIT ?2");
@@ -89,24 +92,8 @@ impl Snapshot<'_> {
         all(&self.connection, &sql, page, read)
     }
 
-    /// A page of the keys of the documents that batches after `number` have written.
-    pub fn changed_since(
-        &self,
-        number: u64,
-        after: Option<&str>,
-        rows: usize,
-    ) -> Result<Vec<String>, Error> {
-        let sql = format!(
-            "SELECT key FROM documents WHERE key {} ?1 AND batch_number > ?3 AND skipped IS NULL
-             ORDER BY 1 LIMIT ?2",
-            page_start(after)
-        );
-        let page = (after.unwrap_or_default(), limit(rows), number.cast_signed());
-        all(&self.connection, &sql, page, |row| Ok(row.get(0)?))
-    }
-
     /// The document of a row, as its batch had it.
-    pub fn document(&self, key: &str) -> Result<Option<Document>, Error> {
+    pub(crate) fn document(&self, key: &str) -> Result<Option<Document>, Error> {
         let sql = "SELECT id, row_hash, doc_id, title, metadata,
                        coalesce(body, (SELECT body FROM chunks WHERE document = documents.id))
                    FROM documents WHERE key = ?1 AND skipped IS NULL";
@@ -138,13 +125,13 @@ impl Snapshot<'_> {
     }
 
     /// The key of the row with this `doc_id`; the least, if a format gives several rows one id.
-    pub fn key_of(&self, doc_id: &str) -> Result<Option<String>, Error> {
+    pub(crate) fn key_of(&self, doc_id: &str) -> Result<Option<String>, Error> {
         let sql = "SELECT key FROM documents WHERE doc_id = ?1 ORDER BY key LIMIT 1";
         Ok(all(&self.connection, sql, [doc_id], |row| Ok(row.get(0)?))?.pop())
     }
 
     /// The id in this snapshot of the chunk that callers know as `chunk_id`.
-    pub fn find_chunk(&self, chunk_id: &str) -> Result<Option<i64>, Error> {
+    pub(crate) fn find_chunk(&self, chunk_id: &str) -> Result<Option<i64>, Error> {
         let Some((doc_id, position)) = chunk_id.rsplit_once('#') else {
             return Ok(None);
         };
@@ -155,7 +142,7 @@ impl Snapshot<'_> {
     }
 
     /// The chunk with an id of this snapshot.
-    pub fn passage(&self, chunk: i64) -> Result<Passage, Error> {
+    pub(crate) fn passage(&self, chunk: i64) -> Result<Passage, Error> {
         let sql = "SELECT doc_id, title, metadata, chunks.body
                    FROM chunks JOIN documents ON documents.id = document WHERE chunks.id = ?1";
         let mut found = all(&self.connection, sql, [chunk], |row| {
@@ -171,7 +158,7 @@ impl Snapshot<'_> {
     }
 
     /// The chunks of the documents, all or those with `doc_ids`, whose metadata `admits` accepts.
-    pub fn select_chunks(
+    pub(crate) fn select_chunks(
         &self,
         doc_ids: Option<&[String]>,
         admits: impl Fn(&str) -> bool,
@@ -196,7 +183,7 @@ impl Snapshot<'_> {
     }
 
     /// The vectors that a model has for these texts. An empty one stands for a refusal.
-    pub fn vectors(
+    pub(crate) fn vectors(
         &self,
         model_id: &str,
         text_hashes: &[Hash],
@@ -211,7 +198,8 @@ impl Snapshot<'_> {
     }
 
     /// The active model's vectors of a row, in the order of its chunks.
-    pub fn vectors_of(&self, key: &str) -> Result<Vec<Vec<f32>>, Error> {
+    #[cfg(test)]
+    pub(crate) fn vectors_of(&self, key: &str) -> Result<Vec<Vec<f32>>, Error> {
         let model = self.layout().active.as_ref().ok_or(Error::NoVectors)?;
         let sql = "SELECT vector FROM documents CROSS JOIN chunks ON documents.id = document
                    CROSS JOIN vectors ON model = ?1 AND vectors.text_hash = chunks.text_hash
@@ -221,7 +209,7 @@ impl Snapshot<'_> {
     }
 
     /// A page of the distinct texts that a model has neither embedded nor refused, by hash.
-    pub fn unembedded(
+    pub(crate) fn unembedded(
         &self,
         model_id: &str,
         after: Option<&[u8]>,
@@ -240,7 +228,7 @@ impl Snapshot<'_> {
     }
 
     /// A page of the distinct texts that a model has refused, by hash.
-    pub fn refused(
+    pub(crate) fn refused(
         &self,
         model_id: &str,
         after: Option<&[u8]>,
@@ -282,23 +270,21 @@ impl Snapshot<'_> {
     }
 
     /// The number of chunks that a model has refused.
-    pub fn refused_count(&self, model_id: &str) -> Result<u64, Error> {
+    pub(crate) fn refused_count(&self, model_id: &str) -> Result<u64, Error> {
         let sql = "SELECT count(*) FROM vectors INDEXED BY refused_vectors
                    CROSS JOIN chunks USING (text_hash) WHERE model = ?1 AND length(vector) = 0";
-        let counts = all(&self.connection, sql, [model_id], |row| unsigned(row, 0))?;
-        Ok(counts.iter().sum())
+        count(&self.connection, sql, [model_id])
     }
 
     /// The number of chunks with a vector of the active model, and of all chunks. Unlike
     /// [`Self::counts`], it is cheap enough for every search.
-    pub fn coverage(&self) -> Result<(u64, u64), Error> {
-        let sql = "SELECT count(*) FROM chunks";
-        let chunks = all(&self.connection, sql, [], |row| unsigned(row, 0))?;
-        Ok((self.memory.matrix.rows().len() as u64, chunks.iter().sum()))
+    pub(crate) fn coverage(&self) -> Result<(u64, u64), Error> {
+        let chunks = count(&self.connection, "SELECT count(*) FROM chunks", [])?;
+        Ok((self.memory.matrix.rows().len() as u64, chunks))
     }
 
     /// The size of the store.
-    pub fn counts(&self) -> Result<Counts, Error> {
+    pub(crate) fn counts(&self) -> Result<Counts, Error> {
         if let Some(counts) = self.memory.counts.get() {
             return Ok(counts.clone());
         }
@@ -307,31 +293,28 @@ impl Snapshot<'_> {
     }
 
     fn count_all(&self) -> Result<Counts, Error> {
-        let count = |sql: &str, model: Option<&Model>| {
-            let parameters = rusqlite::params_from_iter(model.map(|model| &model.id));
-            let counts = all(&self.connection, sql, parameters, |row| unsigned(row, 0))?;
-            Ok::<u64, Error>(counts.iter().sum())
-        };
+        let total = |sql| count(&self.connection, sql, []);
         let count_chunks = |model: &Option<Model>| {
             let sql = "SELECT count(*) FROM vectors CROSS JOIN chunks USING (text_hash)
                        WHERE model = ?1";
-            model.as_ref().map_or(Ok(0), |it| count(sql, Some(it)))
+            model
+                .as_ref()
+                .map_or(Ok(0), |it| count(&self.connection, sql, [&it.id]))
         };
         let sql = "SELECT skipped, count(*) FROM documents WHERE skipped IS NOT NULL GROUP BY 1";
         let read = |row: &Row<'_>| Ok((row.get(0)?, unsigned(row, 1)?));
         let (embedded, chunks) = self.coverage()?;
         let active = self.layout().active.as_ref();
         Ok(Counts {
-            docs: count("SELECT count(doc_id) FROM documents", None)?,
+            docs: total("SELECT count(doc_id) FROM documents")?,
             chunks,
-            truncated: count("SELECT count(*) FROM chunks WHERE is_truncated", None)?,
+            truncated: total("SELECT count(*) FROM chunks WHERE is_truncated")?,
             refused_chunks: active.map_or(Ok(Vec::new()), |model| self.refused_chunks(model))?,
-            bytes: count("SELECT coalesce(sum(bytes), 0) FROM documents", None)?,
             embedded,
             refused: count_chunks(&self.layout().active)?.saturating_sub(embedded),
             next_embedded: count_chunks(&self.layout().next)?,
             skipped: all(&self.connection, sql, [], read)?.into_iter().collect(),
-            file_bytes: count("PRAGMA page_count", None)? * count("PRAGMA page_size", None)?,
+            file_bytes: total("PRAGMA page_count")? * total("PRAGMA page_size")?,
         })
     }
 }

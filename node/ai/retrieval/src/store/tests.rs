@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use super::*;
-use crate::rag::batch::{Batch, Chunk, Document, Hash, Model, Skipped, Vector};
+use crate::batch::{Batch, Chunk, Document, Hash, Model, Skipped, Vector};
 
 const WORDS: [&str; 8] = [
     "disk",
@@ -331,7 +331,6 @@ fn a_vector_follows_its_text_and_the_old_model_answers_until_the_switch() {
         let page = store.unembedded("b", None, 3)?;
         let rest = store.unembedded("b", Some(&page[2].text_hash), 3)?;
         assert_eq!((rest.len(), store.unembedded("a", None, 3)?.len()), (1, 0));
-        assert_eq!(store.changed_since(1, None, 9)?, ["4"]);
         assert_eq!(store.keys(None, 1)?[0].0, "");
         assert_eq!(store.keys(Some(""), 1)?[0].0, "1");
         Ok(())

@@ -1,10 +1,10 @@
 //! What a target's account may do besides reading.
 
+use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::sql::Dialect;
 
-use crate::mcp::ToolError;
-use crate::sql::connection::{Connection, Family};
-use crate::sql::read_only::Tokens;
+use crate::connection::{Connection, Family};
+use crate::read_only::Tokens;
 
 /// MySQL's and MariaDB's privileges that change nothing.
 #[rustfmt::skip]
@@ -60,7 +60,7 @@ pub(super) async fn writing_privilege(
 /// behind TO is repeated: MariaDB shows the password's hash there.
 fn beyond_reading(line: &str) -> Option<String> {
     let tokens = Tokens::new(Dialect::Mysql, line);
-    let find = |from: usize, word| (from..tokens.len()).find(|at| tokens.is(*at, word));
+    let find = |from: usize, word| (from..tokens.count()).find(|at| tokens.is(*at, word));
     // A line without ON grants a role, or sets the default one.
     let on = find(0, "ON").filter(|_| tokens.is(0, "GRANT"))?;
     let to = find(on, "TO")?;
@@ -79,7 +79,7 @@ fn beyond_reading(line: &str) -> Option<String> {
             word => privileges.last_mut()?.push(word),
         }
     }
-    if (to..tokens.len()).any(|at| tokens.is_phrase(at, &["GRANT", "OPTION"])) {
+    if (to..tokens.count()).any(|at| tokens.is_phrase(at, &["GRANT", "OPTION"])) {
         privileges.push(vec!["GRANT OPTION"]);
     }
     let mut names = privileges.iter().map(|words| words.join(" "));

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::ai::{Target, TargetCheck};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
-use super::Connection;
-use crate::mcp::{ErrorCode, ToolError};
+use crate::connection::Connection;
 
 /// Longest time of one check.
 const CHECK_TIME: Duration = Duration::from_secs(30);

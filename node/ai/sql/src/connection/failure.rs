@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::mcp::{ErrorCode, ToolError};
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 
 /// Most characters of a server's message. It may quote a whole value.
 const MAX_MESSAGE_CHARS: usize = 400;

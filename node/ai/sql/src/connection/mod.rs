@@ -12,19 +12,18 @@ mod socket;
 
 use std::time::Duration;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::ai::Target;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
-use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::failure::{Failure, shortened};
 use self::mysql_session::{MysqlSession, Purpose};
-pub use self::pages::{Syntax, Writer};
-use super::dialect::{dialect, is_schema_allowed};
-use super::read_only::{schema_forbidden, too_much};
-use super::rows::{Collector, MAX_WARNINGS, Reading, RowSet};
-use crate::mcp::{ErrorCode, ToolError};
+pub use self::pages::Writer;
+use crate::dialect::{dialect, is_schema_allowed};
+use crate::read_only::schema_forbidden;
+use crate::rows::{Collector, MAX_WARNINGS, Reading, RowSet};
 
 /// Longest wait for a server. The data plane would wait longer than most calls may take.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
@@ -48,9 +47,12 @@ const DESCRIPTION: Reading = Reading {
 
 /// The kind of server behind a target.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Family {
+pub enum Family {
+    /// MySQL.
     Mysql,
+    /// MariaDB.
     Mariadb,
+    /// PostgreSQL.
     Pgsql,
     /// The demo's embedded database, behind either protocol.
     Sqlite,
@@ -73,6 +75,37 @@ impl Family {
 enum Client {
     Mysql(mysql::Client),
     Pgsql(pgsql::Client),
+}
+
+impl Client {
+    /// Runs one statement, and returns whether MySQL has warnings about it. PostgreSQL stops after
+    /// `max_rows`; a MySQL session has that limit as `sql_select_limit`.
+    async fn query(
+        &mut self,
+        sql: &str,
+        parameters: &[Value],
+        max_rows: usize,
+        collector: &mut Collector,
+    ) -> Result<bool, Failure> {
+        match self {
+            Self::Mysql(client) => Ok(client.query(sql, parameters, collector).await? > 0),
+            Self::Pgsql(client) => client
+                .query(sql, parameters, max_rows, collector)
+                .await
+                .map(|()| false),
+        }
+    }
+}
+
+/// Awaits `exchange` until `deadline`. A timeout's error names `limit`.
+async fn within<T>(
+    deadline: Instant,
+    limit: Duration,
+    exchange: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, ToolError> {
+    let outcome = timeout_at(deadline, exchange).await;
+    let outcome = outcome.map_err(|_| ToolError::timeout(limit))?;
+    outcome.map_err(|failure| failure.into_error(limit))
 }
 
 /// An open read-only transaction. Dropping it rolls back, or ends the statement that still runs.
@@ -139,41 +172,44 @@ impl Connection {
     }
 
     /// The schema of unqualified names.
-    pub(super) fn current_schema(&self) -> Option<&str> {
+    pub fn current_schema(&self) -> Option<&str> {
         self.path.first().map(String::as_str)
     }
 
     /// The schemas in which an unqualified name is looked up, in order.
-    pub(super) fn path(&self) -> &[String] {
+    pub fn path(&self) -> &[String] {
         &self.path
     }
 
     /// The zone in which the session began, in words for a model.
-    pub(super) fn time_zone(&self) -> &str {
+    pub fn time_zone(&self) -> &str {
         &self.time_zone
     }
 
-    pub(super) fn target(&self) -> &Target {
+    /// The target that the connection reads.
+    pub fn target(&self) -> &Target {
         &self.target
     }
 
-    pub(super) fn family(&self) -> Family {
+    /// The kind of server that has answered.
+    pub fn family(&self) -> Family {
         self.family
     }
 
-    pub(super) fn dialect(&self) -> Dialect {
+    /// The dialect of the target's protocol.
+    pub fn dialect(&self) -> Dialect {
         dialect(&self.target)
     }
 
     /// Runs one statement, which is not checked here. If a limit leaves a part of its result
     /// unread, it was the connection's last.
-    pub(super) async fn query(
+    pub async fn query(
         &mut self,
         sql: &str,
         parameters: &[Value],
         reading: Reading,
     ) -> Result<RowSet, ToolError> {
-        let deadline = self.deadline;
+        let (deadline, limit) = (self.deadline, self.limit);
         let run = async {
             let (mut result, has_warnings) = self.exchange(sql, parameters, reading).await?;
             if !reading.all_text && !self.is_busy() {
@@ -184,13 +220,12 @@ impl Connection {
             }
             Ok::<_, Failure>(result)
         };
-        let outcome = timeout_at(deadline, run).await;
-        self.conclude(outcome)
+        within(deadline, limit, run).await
     }
 
     /// The columns and the number of parameters of a statement, which is not run.
-    pub(super) async fn describe(&mut self, sql: &str) -> Result<RowSet, ToolError> {
-        let deadline = self.deadline;
+    pub async fn describe(&mut self, sql: &str) -> Result<RowSet, ToolError> {
+        let (deadline, limit) = (self.deadline, self.limit);
         let run = async {
             let mut collector = Collector::new(Reading {
                 all_text: false,
@@ -206,8 +241,7 @@ impl Connection {
             self.name_types(&mut collector.result).await?;
             Ok(collector.result)
         };
-        let outcome = timeout_at(deadline, run).await;
-        self.conclude(outcome)
+        within(deadline, limit, run).await
     }
 
     /// Runs a statement whose whole result is needed. The text does not pass the read-only check.
@@ -221,7 +255,7 @@ impl Connection {
     ) -> Result<Vec<Texts>, ToolError> {
         let result = self.query(sql, parameters, DESCRIPTION).await?;
         if result.truncation.is_some() {
-            let error = too_much("bytes of description", DESCRIPTION.max_bytes);
+            let error = ToolError::limit_exceeded("bytes of description", DESCRIPTION.max_bytes);
             return Err(error.hint("ask for fewer schemas, or for one table"));
         }
         Ok(result.rows.into_iter().map(Texts).collect())
@@ -283,13 +317,8 @@ impl Connection {
         // One row more than is wanted tells whether there were more.
         let rows = reading.max_rows.saturating_add(1);
         let mut collector = Collector::new(reading);
-        let mut has_warnings = false;
-        match self.idle_client(Purpose::Tool(rows)).await? {
-            Client::Mysql(client) => {
-                has_warnings = client.query(sql, parameters, &mut collector).await? > 0;
-            }
-            Client::Pgsql(client) => client.query(sql, parameters, rows, &mut collector).await?,
-        }
+        let client = self.idle_client(Purpose::Tool(rows)).await?;
+        let has_warnings = client.query(sql, parameters, rows, &mut collector).await?;
         Ok((collector.result, has_warnings))
     }
 
@@ -302,14 +331,6 @@ impl Connection {
             session.prepare(client, purpose).await?;
         }
         Ok(client)
-    }
-
-    fn conclude(
-        &self,
-        outcome: Result<Result<RowSet, Failure>, Elapsed>,
-    ) -> Result<RowSet, ToolError> {
-        let result = outcome.map_err(|_| ToolError::timeout(self.limit))?;
-        result.map_err(|failure| failure.into_error(self.limit))
     }
 
     fn is_busy(&self) -> bool {
@@ -379,20 +400,21 @@ impl Texts {
         self.nullable(at).unwrap_or_default()
     }
 
-    pub(super) fn nullable(&self, at: usize) -> Option<String> {
+    pub(crate) fn nullable(&self, at: usize) -> Option<String> {
         self.0.get(at)?.as_str().map(str::to_owned)
     }
 
     /// The value, unless it is NULL or empty.
-    pub(super) fn optional(&self, at: usize) -> Option<String> {
+    pub(crate) fn optional(&self, at: usize) -> Option<String> {
         self.nullable(at).filter(|text| !text.is_empty())
     }
 
-    pub(super) fn number<T: std::str::FromStr>(&self, at: usize) -> Option<T> {
+    /// The value at position `at` as a number; `None` for NULL and for other text.
+    pub fn number<T: std::str::FromStr>(&self, at: usize) -> Option<T> {
         self.0.get(at)?.as_str()?.parse().ok()
     }
 
-    pub(super) fn flag(&self, at: usize) -> bool {
+    pub(crate) fn flag(&self, at: usize) -> bool {
         matches!(self.0.get(at).and_then(Value::as_str), Some("1" | "t"))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A driver would hold each row whole, and a row can have a gigabyte.
 
+use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, NATIVE};
 use quorumsql_wire::mysql::packet::{Header, MAX_PART};
@@ -15,8 +16,7 @@ use serde_json::Value;
 use super::failure::{Failure, ServerError};
 use super::mysql_types::{ColumnType, decode_column, put_parameters};
 use super::socket::Socket;
-use crate::mcp::ToolError;
-use crate::sql::rows::Collector;
+use crate::rows::Collector;
 
 /// Neither MULTI_STATEMENTS nor LOCAL_FILES is among them.
 const CAPABILITIES: Capabilities = Capabilities::LONG_PASSWORD

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::failure::Failure;
 use super::mysql::{Client, LOGIN_COLLATION};
 use super::{DESCRIPTION, Family, Texts};
-use crate::sql::rows::Collector;
+use crate::rows::Collector;
 
 /// The flags of `sql_mode` under which a server ends a quoted text elsewhere than the read-only
 /// check does, and those that stand for one of them. The server lists their other parts too.

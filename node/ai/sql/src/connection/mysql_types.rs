@@ -6,7 +6,7 @@ use quorumsql_wire::mysql::writer::Put;
 use quorumsql_wire::mysql::{Reader, WireError};
 use serde_json::Value;
 
-use crate::sql::rows::{Encoding, Field};
+use crate::rows::{Encoding, Field};
 
 /// The collation of binary strings.
 const BINARY_COLLATION: u16 = 63;

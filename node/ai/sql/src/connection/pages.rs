@@ -2,68 +2,19 @@
 
 use std::time::Duration;
 
+use quorumsql_ai_tool::ToolError;
 use quorumsql_proto::ai::Target;
 use quorumsql_wire::sql::Dialect;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::Instant;
 
 use super::failure::Failure;
-use super::{Client, Connection, DESCRIPTION, Family, Purpose, Texts, mysql, pgsql};
-use crate::mcp::ToolError;
-use crate::sql::dialect::{dialect, quote};
-use crate::sql::raw::Page;
-use crate::sql::rows::Collector;
+use super::{Client, Connection, DESCRIPTION, Family, Purpose, Texts, mysql, pgsql, within};
+use crate::dialect::{Syntax, dialect};
+use crate::raw::Page;
+use crate::rows::Collector;
 
 /// The longest time of a [`Writer`]'s login, and of each of its statements.
 const WRITE_TIME: Duration = Duration::from_secs(60);
-
-/// How a server reads names and literals, with the settings that our connections make.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Syntax {
-    /// MySQL and MariaDB.
-    Mysql,
-    /// PostgreSQL.
-    Pgsql,
-    /// The demo's embedded database, behind this protocol.
-    Sqlite(Dialect),
-}
-
-impl Syntax {
-    /// The syntax of a target's protocol.
-    #[must_use]
-    pub fn of(target: &Target) -> Self {
-        match dialect(target) {
-            Dialect::Mysql => Self::Mysql,
-            Dialect::Pgsql => Self::Pgsql,
-        }
-    }
-
-    /// A quoted identifier.
-    #[must_use]
-    pub fn name(self, name: &str) -> String {
-        match self {
-            Self::Mysql => quote(Dialect::Mysql, name),
-            Self::Pgsql => quote(Dialect::Pgsql, name),
-            Self::Sqlite(dialect) => quote(dialect, name),
-        }
-    }
-
-    /// The quoted name of a table.
-    #[must_use]
-    pub fn table(self, schema: Option<&str>, table: &str) -> String {
-        let schema = schema.map(|schema| self.name(schema) + ".");
-        schema.unwrap_or_default() + &self.name(table)
-    }
-
-    /// A string literal.
-    #[must_use]
-    pub fn text(self, text: &str) -> String {
-        let text = text.replace('\'', "''");
-        match self {
-            Self::Mysql => format!("'{}'", text.replace('\\', r"\\").replace('\0', r"\0")),
-            Self::Pgsql | Self::Sqlite(_) => format!("'{text}'"),
-        }
-    }
-}
 
 impl Connection {
     /// How its server reads names and literals.
@@ -84,14 +35,10 @@ impl Connection {
         let (deadline, limit) = (self.deadline, self.limit);
         let mut collector = Collector::for_page();
         let run = async {
-            match self.idle_client(Purpose::Ingest).await? {
-                Client::Mysql(client) => client.query(sql, &[], &mut collector).await.map(drop),
-                Client::Pgsql(client) => client.query(sql, &[], usize::MAX, &mut collector).await,
-            }
+            let client = self.idle_client(Purpose::Ingest).await?;
+            client.query(sql, &[], usize::MAX, &mut collector).await
         };
-        let outcome = timeout_at(deadline, run).await;
-        let outcome = outcome.map_err(|_| ToolError::timeout(limit))?;
-        outcome.map_err(|failure| failure.into_error(limit))?;
+        within(deadline, limit, run).await?;
         Ok(collector.into_page())
     }
 }
@@ -148,14 +95,7 @@ impl Writer {
     /// The server's, or `TIMEOUT`.
     pub async fn texts(&mut self, sql: &str) -> Result<Vec<Texts>, ToolError> {
         let mut collector = Collector::new(DESCRIPTION);
-        match &mut self.0 {
-            Client::Mysql(client) => in_time(client.query(sql, &[], &mut collector))
-                .await
-                .map(drop)?,
-            Client::Pgsql(client) => {
-                in_time(client.query(sql, &[], usize::MAX, &mut collector)).await?;
-            }
-        }
+        in_time(self.0.query(sql, &[], usize::MAX, &mut collector)).await?;
         Ok(collector.result.rows.into_iter().map(Texts).collect())
     }
 
@@ -178,7 +118,5 @@ impl Writer {
 }
 
 async fn in_time<T>(exchange: impl Future<Output = Result<T, Failure>>) -> Result<T, ToolError> {
-    let outcome = timeout(WRITE_TIME, exchange).await;
-    let outcome = outcome.map_err(|_| ToolError::timeout(WRITE_TIME))?;
-    outcome.map_err(|failure| failure.into_error(WRITE_TIME))
+    within(Instant::now() + WRITE_TIME, WRITE_TIME, exchange).await
 }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::failure::{Failure, ServerError, shortened};
 use super::socket::Socket;
-use crate::sql::rows::{Collector, Encoding, Field, MAX_WARNINGS};
+use crate::rows::{Collector, Encoding, Field, MAX_WARNINGS};
 
 /// How much of a message that is no row is kept. The description of 1664 columns fits.
 const MAX_CONTROL_BYTES: usize = 256 * 1024;
@@ -64,9 +64,7 @@ impl Client {
         let mut out = Vec::new();
         frontend::query(&mut out, b"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY");
         frontend::query(&mut out, sql.as_bytes());
-        self.is_busy = true;
-        self.socket.send(&out).await?;
-        self.read_answer(collector).await?;
+        self.exchange(&out, collector).await?;
         self.is_busy = true;
         self.read_answer(collector).await
     }
@@ -87,9 +85,7 @@ impl Client {
         let max_rows = i32::try_from(max_rows).unwrap_or(0);
         frontend::execute(&mut out, b"", max_rows.cast_unsigned());
         frontend::sync(&mut out);
-        self.is_busy = true;
-        self.socket.send(&out).await?;
-        self.read_answer(collector).await
+        self.exchange(&out, collector).await
     }
 
     /// Asks for a statement's parameters and columns, without running it.
@@ -102,9 +98,7 @@ impl Client {
         frontend::parse(&mut out, b"", sql.as_bytes(), &[]);
         frontend::describe(&mut out, Target::Statement, b"");
         frontend::sync(&mut out);
-        self.is_busy = true;
-        self.socket.send(&out).await?;
-        self.read_answer(collector).await
+        self.exchange(&out, collector).await
     }
 
     /// Commits a sink's transaction, and leaves.
@@ -146,6 +140,17 @@ impl Client {
             cancel().await?;
         }
         Ok(())
+    }
+
+    /// Sends `messages`, and reads the answer to the first of them that ends in ReadyForQuery.
+    async fn exchange(
+        &mut self,
+        messages: &[u8],
+        collector: &mut Collector,
+    ) -> Result<(), Failure> {
+        self.is_busy = true;
+        self.socket.send(messages).await?;
+        self.read_answer(collector).await
     }
 
     /// Reads up to ReadyForQuery, or until the limit on bytes is reached.

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::failure::Failure;
 use super::pgsql::Client;
 use super::{DESCRIPTION, Texts};
-use crate::sql::dialect::{is_schema_allowed, quote};
-use crate::sql::rows::Collector;
+use crate::dialect::{is_schema_allowed, quote};
+use crate::rows::Collector;
 
 /// These build on the role's values, which a start-up parameter would hide. `ISO` leaves the order
 /// in which days and months are read.

@@ -1,12 +1,12 @@
 //! Functions that wait, lock, signal, touch files or run SQL from a string. A read-only
 //! transaction stops few of them, and most need no privilege.
 
+use quorumsql_ai_tool::glob;
 use quorumsql_proto::ai::Target;
 use quorumsql_wire::sql::Dialect;
 
 use super::tokens::Tokens;
-use crate::mcp::glob;
-use crate::sql::dialect::any_glob;
+use crate::dialect::any_glob;
 
 #[rustfmt::skip]
 const MYSQL: &[&str] = &[

@@ -10,15 +10,15 @@ mod schemas;
 mod tests;
 mod tokens;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError, first_chars};
 use quorumsql_proto::ai::Target;
 use quorumsql_wire::sql::{Dialect, LexemeKind};
 
-pub(super) use self::tokens::Tokens;
-use super::dialect::{dialect, is_schema_allowed};
-use crate::mcp::{ErrorCode, ToolError};
+pub use self::tokens::Tokens;
+use crate::dialect::{dialect, is_schema_allowed};
 
 /// Longest text of a statement.
-pub(super) const MAX_STATEMENT_BYTES: usize = 256 * 1024;
+pub const MAX_STATEMENT_BYTES: usize = 256 * 1024;
 
 /// Deepest nesting of parentheses.
 const MAX_NESTING: usize = 200;
@@ -103,11 +103,14 @@ pub struct Statement<'a> {
 /// `NOT_READ_ONLY`, `PARSE_ERROR`, `FORBIDDEN` or `LIMIT_EXCEEDED`, with what was found and where.
 pub fn check_read_only<'a>(target: &Target, sql: &'a str) -> Result<Statement<'a>, ToolError> {
     if sql.len() > MAX_STATEMENT_BYTES {
-        return Err(too_much("statement bytes", MAX_STATEMENT_BYTES));
+        return Err(ToolError::limit_exceeded(
+            "statement bytes",
+            MAX_STATEMENT_BYTES,
+        ));
     }
     let mut tokens = Tokens::new(dialect(target), sql);
     check_comments(&tokens)?;
-    while tokens.follows_symbol(tokens.len(), b';') {
+    while tokens.follows_symbol(tokens.count(), b';') {
         tokens.list.pop();
     }
     let Some(end) = tokens.list.last().map(|last| last.span.end) else {
@@ -118,10 +121,11 @@ pub fn check_read_only<'a>(target: &Target, sql: &'a str) -> Result<Statement<'a
     if kind == StatementKind::Explain && !target.allow_explain {
         return Err(explain_forbidden());
     }
-    for at in 0..tokens.len() {
+    for at in 0..tokens.count() {
         let function = || functions::refused(target, &tokens, at);
-        let what = refused_clause(&tokens, at)
-            .or_else(|| function().map(|name| format!("function {}", shortened(&name))));
+        let what = refused_clause(&tokens, at).or_else(|| {
+            function().map(|name| format!("function {}", first_chars(&name, MAX_QUOTED_CHARS)))
+        });
         if let Some(what) = what {
             return Err(not_read_only(&what, tokens.offset(at)));
         }
@@ -135,11 +139,11 @@ pub fn check_read_only<'a>(target: &Target, sql: &'a str) -> Result<Statement<'a
 
 /// Checks that `condition` stays within the parentheses that are put around it. The statement
 /// that it becomes a part of must still pass [`check_read_only`].
-pub(super) fn check_condition(dialect: Dialect, condition: &str) -> Result<(), ToolError> {
+pub fn check_condition(dialect: Dialect, condition: &str) -> Result<(), ToolError> {
     // An open quote or comment would swallow the final token.
     let text = format!("{condition}\n0");
     let tokens = Tokens::new(dialect, &text);
-    let last = tokens.len().saturating_sub(1);
+    let last = tokens.count().saturating_sub(1);
     if tokens.offset(last) != text.len() - 1 {
         return Err(unreadable(&tokens, 0, "a quote or comment is not closed"));
     }
@@ -147,24 +151,17 @@ pub(super) fn check_condition(dialect: Dialect, condition: &str) -> Result<(), T
 }
 
 /// The error for a plan that the target does not show.
-pub(super) fn explain_forbidden() -> ToolError {
+pub fn explain_forbidden() -> ToolError {
     ToolError::new(ErrorCode::Forbidden, "this target has allow_explain = 0")
 }
 
 /// The error for a schema that the target's lists exclude.
-pub(super) fn schema_forbidden(name: &str) -> ToolError {
-    let message = format!("schema {} is not open to this target", shortened(name));
+pub fn schema_forbidden(name: &str) -> ToolError {
+    let message = format!(
+        "schema {} is not open to this target",
+        first_chars(name, MAX_QUOTED_CHARS)
+    );
     ToolError::new(ErrorCode::Forbidden, message).hint("list_schemas shows those that are")
-}
-
-/// The error for a fixed cap.
-pub(super) fn too_much(which: &str, allowed: usize) -> ToolError {
-    ToolError::new(
-        ErrorCode::LimitExceeded,
-        format!("more than {allowed} {which}"),
-    )
-    .detail("which", which)
-    .detail("allowed", allowed)
 }
 
 /// MySQL runs what some comments hold, and servers of different versions differ in which.
@@ -196,7 +193,7 @@ fn check_structure(tokens: &Tokens<'_>) -> Result<(), ToolError> {
         match lexeme.kind {
             LexemeKind::Symbol(b';') => return Err(not_read_only("second statement", offset)),
             LexemeKind::Symbol(b'(') if open.len() == MAX_NESTING => {
-                return Err(too_much("nested parentheses", MAX_NESTING));
+                return Err(ToolError::limit_exceeded("nested parentheses", MAX_NESTING));
             }
             LexemeKind::Symbol(b'(') => open.push(offset),
             LexemeKind::Symbol(b')') if open.pop().is_none() => {
@@ -272,7 +269,7 @@ fn explain_kind(tokens: &Tokens<'_>) -> Result<StatementKind, ToolError> {
     let describes_table = tokens.dialect == Dialect::Mysql
         && tokens.is_name(1)
         && !tokens.is(1, "ANALYZE")
-        && tokens.len() <= longest;
+        && tokens.count() <= longest;
     if describes_table {
         return Ok(StatementKind::Show);
     }
@@ -282,7 +279,7 @@ fn explain_kind(tokens: &Tokens<'_>) -> Result<StatementKind, ToolError> {
 fn refused_kind(tokens: &Tokens<'_>, prefix: &str, at: usize) -> ToolError {
     match tokens.name(at) {
         Some(word) => {
-            let word = shortened(&word).to_ascii_uppercase();
+            let word = first_chars(&word, MAX_QUOTED_CHARS).to_ascii_uppercase();
             not_read_only(&format!("statement kind {prefix}{word}"), tokens.offset(at))
         }
         None => unreadable(tokens, tokens.offset(at), "a keyword is expected"),
@@ -338,7 +335,7 @@ fn check_objects(
     if let Some(name) = schemas.find(|name| !is_schema_allowed(target, name)) {
         return Err(schema_forbidden(&name));
     }
-    let mut names = (0..tokens.len()).filter_map(|at| tokens.name(at));
+    let mut names = (0..tokens.count()).filter_map(|at| tokens.name(at));
     if tokens.dialect == Dialect::Pgsql
         && let Some(name) =
             names.find(|name| REFUSED_CATALOGUES.contains(&&*name.to_ascii_lowercase()))
@@ -369,8 +366,4 @@ fn unreadable(tokens: &Tokens<'_>, offset: usize, problem: &str) -> ToolError {
         .detail("line", line)
         .detail("column", column)
         .detail("dialect", dialect)
-}
-
-fn shortened(word: &str) -> String {
-    word.chars().take(MAX_QUOTED_CHARS).collect()
 }

@@ -30,7 +30,7 @@ pub(super) fn of_query(tokens: &Tokens<'_>) -> Vec<usize> {
     let mut found = Vec::new();
     let (mut clause, mut outer) = (Clause::Expression, Vec::new());
     let mut expects_table = false;
-    for at in 0..tokens.len() {
+    for at in 0..tokens.count() {
         let is_table = std::mem::take(&mut expects_table);
         let is_from = tokens.is(at, "FROM") && !tokens.is(at.wrapping_sub(1), "DISTINCT");
         if tokens.is_symbol(at, b'(') {
@@ -63,8 +63,8 @@ pub(super) fn of_query(tokens: &Tokens<'_>) -> Vec<usize> {
 
 /// The places of the tokens that name a schema in MySQL's SHOW or DESCRIBE.
 pub(super) fn of_show(tokens: &Tokens<'_>) -> Vec<usize> {
-    let end = (0..tokens.len()).find(|at| tokens.is(*at, "WHERE"));
-    let places = 0..end.unwrap_or(tokens.len());
+    let end = (0..tokens.count()).find(|at| tokens.is(*at, "WHERE"));
+    let places = 0..end.unwrap_or(tokens.count());
     let lists_tables = (1..=3).any(|at| tokens.is_any(at, &["TABLES", "STATUS"]));
     // In `SHOW COLUMNS FROM t FROM s`, the first is a table.
     let after_from = places

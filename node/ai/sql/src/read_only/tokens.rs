@@ -5,14 +5,15 @@ use std::borrow::Cow;
 use quorumsql_wire::sql::{Dialect, Lexeme, LexemeKind, lexemes};
 
 /// The tokens of a text. Every question about a place beyond the ends is answered with no.
-pub(in crate::sql) struct Tokens<'a> {
-    pub(in crate::sql) dialect: Dialect,
-    pub(in crate::sql) sql: &'a str,
-    pub(in crate::sql) list: Vec<Lexeme>,
+pub struct Tokens<'a> {
+    pub(crate) dialect: Dialect,
+    pub(crate) sql: &'a str,
+    pub(crate) list: Vec<Lexeme>,
 }
 
 impl<'a> Tokens<'a> {
-    pub(in crate::sql) fn new(dialect: Dialect, sql: &'a str) -> Self {
+    /// Splits `sql` into tokens.
+    pub fn new(dialect: Dialect, sql: &'a str) -> Self {
         Self {
             dialect,
             sql,
@@ -20,49 +21,52 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    pub(in crate::sql) fn len(&self) -> usize {
+    /// The number of tokens.
+    pub fn count(&self) -> usize {
         self.list.len()
     }
 
-    pub(in crate::sql) fn kind(&self, at: usize) -> Option<LexemeKind> {
+    pub(crate) fn kind(&self, at: usize) -> Option<LexemeKind> {
         self.list.get(at).map(|lexeme| lexeme.kind)
     }
 
-    pub(in crate::sql) fn text(&self, at: usize) -> &'a str {
+    pub(crate) fn text(&self, at: usize) -> &'a str {
         let span = self.list.get(at).map(|lexeme| lexeme.span.clone());
         span.and_then(|span| self.sql.get(span)).unwrap_or_default()
     }
 
     /// The byte at which the token begins.
-    pub(in crate::sql) fn offset(&self, at: usize) -> usize {
+    pub(crate) fn offset(&self, at: usize) -> usize {
         self.list
             .get(at)
             .map_or(self.sql.len(), |lexeme| lexeme.span.start)
     }
 
-    pub(in crate::sql) fn is_symbol(&self, at: usize, symbol: u8) -> bool {
+    /// Whether the token at `at` is `symbol`.
+    pub fn is_symbol(&self, at: usize, symbol: u8) -> bool {
         self.kind(at) == Some(LexemeKind::Symbol(symbol))
     }
 
     /// Whether the token before `at` is `symbol`.
-    pub(in crate::sql) fn follows_symbol(&self, at: usize, symbol: u8) -> bool {
+    pub(crate) fn follows_symbol(&self, at: usize, symbol: u8) -> bool {
         self.is_symbol(at.wrapping_sub(1), symbol)
     }
 
     /// Whether the token is one of the keywords `words`. The second part of `t.into` is a name.
-    pub(in crate::sql) fn is_any(&self, at: usize, words: &[&str]) -> bool {
+    pub fn is_any(&self, at: usize, words: &[&str]) -> bool {
         let text = self.text(at);
         self.kind(at) == Some(LexemeKind::Word)
             && words.iter().any(|word| word.eq_ignore_ascii_case(text))
             && !self.is_qualified(at)
     }
 
-    pub(in crate::sql) fn is(&self, at: usize, word: &str) -> bool {
+    /// Whether the token at `at` is the keyword `word`.
+    pub fn is(&self, at: usize, word: &str) -> bool {
         self.is_any(at, &[word])
     }
 
     /// Whether `words` follow one another from `at` on.
-    pub(in crate::sql) fn is_phrase(&self, at: usize, words: &[&str]) -> bool {
+    pub(crate) fn is_phrase(&self, at: usize, words: &[&str]) -> bool {
         (at..).zip(words).all(|(at, word)| self.is(at, word))
     }
 
@@ -71,12 +75,12 @@ impl<'a> Tokens<'a> {
         self.follows_symbol(at, b'.') && self.is_name(at.wrapping_sub(2))
     }
 
-    pub(in crate::sql) fn is_name(&self, at: usize) -> bool {
+    pub(crate) fn is_name(&self, at: usize) -> bool {
         matches!(self.kind(at), Some(LexemeKind::Word | LexemeKind::Quoted))
     }
 
     /// The name that the token spells, without quotes.
-    pub(in crate::sql) fn name(&self, at: usize) -> Option<Cow<'a, str>> {
+    pub fn name(&self, at: usize) -> Option<Cow<'a, str>> {
         let text = self.text(at);
         match self.kind(at)? {
             LexemeKind::Word => Some(text.into()),
@@ -90,7 +94,7 @@ impl<'a> Tokens<'a> {
     }
 
     /// The blanks and comments between the tokens and around them, each with its offset.
-    pub(in crate::sql) fn gaps(&self) -> impl Iterator<Item = (usize, &'a str)> {
+    pub(crate) fn gaps(&self) -> impl Iterator<Item = (usize, &'a str)> {
         let ends = std::iter::once(0).chain(self.list.iter().map(|lexeme| lexeme.span.end));
         let gap = |(at, start): (usize, usize)| {
             let gap = self.sql.get(start..self.offset(at));

@@ -1,9 +1,10 @@
 //! A table as one line of compact DDL: what a model needs to write a query, in few tokens.
 
+use quorumsql_ai_tool::first_chars;
 use quorumsql_wire::sql::Dialect;
 
 use super::{Column, ForeignKey, Index, Table, TableKind};
-use crate::sql::dialect::quote;
+use crate::dialect::quote;
 
 /// Most characters of a comment.
 const MAX_COMMENT_CHARS: usize = 200;
@@ -27,7 +28,7 @@ const RESERVED: [&str; 22] = [
 ];
 
 /// The line of `table`, which is in `schema`. No name or comment can end the line.
-pub(in crate::sql) fn table_ddl(dialect: Dialect, schema: &str, table: &Table) -> String {
+pub fn table_ddl(dialect: Dialect, schema: &str, table: &Table) -> String {
     let writer = Writer {
         dialect,
         schema,
@@ -158,7 +159,7 @@ fn labels(all: &[String]) -> String {
 /// A comment as a JSON string, so that its end is certain.
 fn comment(text: Option<&str>) -> String {
     text.map_or_else(String::new, |text| {
-        let head: String = text.chars().take(MAX_COMMENT_CHARS).collect();
+        let head = first_chars(text, MAX_COMMENT_CHARS);
         format!(" COMMENT {}", serde_json::Value::from(head))
     })
 }

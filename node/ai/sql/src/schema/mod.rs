@@ -7,26 +7,26 @@ mod types;
 
 use std::collections::BTreeMap;
 
+use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::sql::Dialect;
 use serde_json::Value;
 
-pub(super) use self::ddl::table_ddl;
-pub(super) use self::queries::Part;
+pub use self::ddl::table_ddl;
+pub use self::queries::Part;
 use self::queries::Query;
-pub(super) use self::relationships::declared_relationships;
+pub use self::relationships::declared_relationships;
 pub use self::relationships::{Relationship, infer_relationships};
 pub use self::types::{
     Check, Column, ForeignKey, Index, IndexColumn, Routine, Schema, Table, TableKind,
 };
-use super::connection::{Connection, Family, Texts};
-use super::dialect::{is_dictionary, is_schema_allowed};
-use crate::mcp::ToolError;
+use crate::connection::{Connection, Family, Texts};
+use crate::dialect::{is_dictionary, is_schema_allowed};
 
 /// MySQL's error for a table of `information_schema` that an older server lacks.
-const UNKNOWN_TABLE: u16 = 1109;
+const UNKNOWN_TABLE: u64 = 1109;
 
 /// Everything that is known of tables.
-pub(super) const TABLE_PARTS: &[Part] = &[
+pub const TABLE_PARTS: &[Part] = &[
     Part::Columns,
     Part::Indexes,
     Part::ForeignKeys,
@@ -75,7 +75,7 @@ pub async fn read_schemas(
 }
 
 /// The tables of `schema`, or only `table`, with `parts`.
-pub(super) async fn read_tables(
+pub async fn read_tables(
     connection: &mut Connection,
     schema: &str,
     table: Option<&str>,
@@ -91,7 +91,7 @@ pub(super) async fn read_tables(
 }
 
 /// The foreign keys whose parent is `table`.
-pub(super) async fn read_referrers(
+pub async fn read_referrers(
     connection: &mut Connection,
     schema: &str,
     table: &str,
@@ -179,7 +179,7 @@ async fn run(
     }
     let sql = query.text.replace("{filter}", &filter);
     match connection.texts(&sql, &parameters).await {
-        Err(error) if error.details.get("errno") == Some(&UNKNOWN_TABLE.into()) => Ok(Vec::new()),
+        Err(error) if error.errno() == Some(UNKNOWN_TABLE) => Ok(Vec::new()),
         rows => rows,
     }
 }

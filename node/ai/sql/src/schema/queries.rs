@@ -1,10 +1,10 @@
 //! The statements that describe schemas. Each part has the same columns on every kind of server.
 
-use crate::sql::connection::Family;
+use crate::connection::Family;
 
 /// A part of a description. Its rows begin with the schema and the table, then:
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::sql) enum Part {
+pub enum Part {
     /// Kind, engine, rows, data bytes, index bytes, created, updated, comment.
     Tables,
     /// Name, type, base type, nullable, default, extra, character set, collation, comment, and

@@ -51,7 +51,7 @@ impl Relationship {
 }
 
 /// The foreign keys of `table`.
-pub(in crate::sql) fn declared_relationships(schema: &str, table: &Table) -> Vec<Relationship> {
+pub fn declared_relationships(schema: &str, table: &Table) -> Vec<Relationship> {
     let keys = table.foreign_keys.iter().map(|key| Relationship {
         child_schema: schema.into(),
         child_table: table.name.clone(),
@@ -177,7 +177,7 @@ fn inferred(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::{Index, IndexColumn};
+    use crate::schema::{Index, IndexColumn};
 
     /// A table whose first column is its primary key.
     fn table(name: &str, columns: &[(&str, &str)]) -> Table {

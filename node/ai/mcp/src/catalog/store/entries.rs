@@ -16,7 +16,7 @@ const MAX_ABOUT_OBJECT: usize = 200;
 
 impl Store {
     /// The index of the log up to which the copy is complete.
-    pub(in crate::catalog) fn curated_index(&self) -> Result<u64, Error> {
+    pub(crate) fn curated_index(&self) -> Result<u64, Error> {
         Ok(self.position()?.1)
     }
 
@@ -28,11 +28,7 @@ impl Store {
     }
 
     /// Applies the changes after the index `since`. Returns whether the copy is now complete.
-    pub(in crate::catalog) fn apply(
-        &self,
-        since: u64,
-        changes: &RowChanges,
-    ) -> Result<bool, Error> {
+    pub(crate) fn apply(&self, since: u64, changes: &RowChanges) -> Result<bool, Error> {
         if self.position()?.0 != changes.cluster_id {
             self.clear()?;
             let sql = "UPDATE copy SET cluster_id = ?1";
@@ -142,7 +138,7 @@ impl Store {
     }
 
     /// The row with this id, and its target.
-    pub(in crate::catalog) fn entry(&self, id: u64) -> Result<Option<(String, Stored)>, Error> {
+    pub(crate) fn entry(&self, id: u64) -> Result<Option<(String, Stored)>, Error> {
         let read = |row: &Row<'_>| Ok((row.get("target_id")?, stored(row)?));
         self.one(
             "SELECT * FROM curated WHERE id = ?1",
@@ -151,7 +147,7 @@ impl Store {
         )
     }
 
-    pub(in crate::catalog) fn entry_by_key(
+    pub(crate) fn entry_by_key(
         &self,
         target: &str,
         kind: &str,
@@ -162,7 +158,7 @@ impl Store {
     }
 
     /// The newest `limit` rows of these kinds that `wanted` accepts.
-    pub(in crate::catalog) fn entries(
+    pub(crate) fn entries(
         &self,
         target: &str,
         kinds: &[&str],
@@ -178,7 +174,7 @@ impl Store {
     }
 
     /// The entries of one kind that mention the object with this key, newest first.
-    pub(in crate::catalog) fn entries_about(
+    pub(crate) fn entries_about(
         &self,
         target: &str,
         kind: &str,
@@ -192,7 +188,7 @@ impl Store {
     }
 
     /// How many entries an agent's run has written last.
-    pub(in crate::catalog) fn entries_of_run(&self, agent_run_id: u64) -> Result<u64, Error> {
+    pub(crate) fn entries_of_run(&self, agent_run_id: u64) -> Result<u64, Error> {
         let sql = "SELECT count(*) AS entries FROM curated WHERE agent_run_id = ?1";
         let count = self.one(sql, [agent_run_id.cast_signed()], |row| {
             number(row, "entries")
@@ -201,7 +197,7 @@ impl Store {
     }
 
     /// The best `limit` entries of these kinds that match an FTS5 query and that `wanted` accepts.
-    pub(in crate::catalog) fn search_entries(
+    pub(crate) fn search_entries(
         &self,
         target: &str,
         kinds: &[&str],
@@ -226,7 +222,7 @@ impl Store {
     }
 }
 
-pub(super) fn stored(row: &Row<'_>) -> Result<Stored, Error> {
+pub(crate) fn stored(row: &Row<'_>) -> Result<Stored, Error> {
     Ok(Stored {
         id: number(row, "id")?,
         kind: row.get("kind")?,

@@ -13,22 +13,22 @@ mod vectors;
 use std::path::Path;
 use std::time::Duration;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError, first_chars};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Row, Transaction, TransactionBehavior};
 use serde::de::DeserializeOwned;
 
-pub(super) use self::runs::{Listed, Order};
-use crate::mcp::{ErrorCode, ToolError};
+pub(crate) use self::runs::{Listed, Order};
 
 /// The version of `layout.sql`, and of the way in which text is indexed.
-pub(super) const LAYOUT: u32 = 2;
+pub(crate) const LAYOUT: u32 = 2;
 const TOKENIZER: &str = "tokenize = 'porter unicode61 remove_diacritics 2'";
 /// Characters of a snippet. FTS5 counts words, and a word can be long.
 const MAX_SNIPPET_CHARS: usize = 240;
 
 /// Why work on the store failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error(transparent)]
     Sqlite(#[from] rusqlite::Error),
     #[error(transparent)]
@@ -39,12 +39,12 @@ pub(super) enum Error {
 }
 
 /// An open `mcp_catalog.db`. All methods block.
-pub(super) struct Store {
+pub(crate) struct Store {
     connection: Connection,
 }
 
 /// Runs `work` on the store in `slot`, which is opened if necessary.
-pub(super) fn run<T>(
+pub(crate) fn run<T>(
     slot: &mut Option<Store>,
     path: &Path,
     work: impl FnOnce(&mut Store) -> Result<T, Error>,
@@ -163,10 +163,10 @@ impl Store {
 
 /// What a search has found. A higher score is better.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct Hit<T> {
-    pub(super) item: T,
-    pub(super) score: f64,
-    pub(super) snippet: String,
+pub(crate) struct Hit<T> {
+    pub(crate) item: T,
+    pub(crate) score: f64,
+    pub(crate) snippet: String,
 }
 
 impl<T> Hit<T> {
@@ -175,7 +175,7 @@ impl<T> Hit<T> {
         Ok(Self {
             item,
             score: row.get("score")?,
-            snippet: snippet.chars().take(MAX_SNIPPET_CHARS).collect(),
+            snippet: first_chars(&snippet, MAX_SNIPPET_CHARS),
         })
     }
 }

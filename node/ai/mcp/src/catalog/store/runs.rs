@@ -9,17 +9,17 @@ use crate::catalog::words::searchable;
 
 /// An object without its details.
 #[derive(Clone, PartialEq, Debug)]
-pub(in crate::catalog) struct Listed {
-    pub(in crate::catalog) id: u64,
-    pub(in crate::catalog) name: Name,
-    pub(in crate::catalog) kind: String,
-    pub(in crate::catalog) rows_est: Option<i64>,
-    pub(in crate::catalog) data_bytes: Option<i64>,
+pub(crate) struct Listed {
+    pub(crate) id: u64,
+    pub(crate) name: Name,
+    pub(crate) kind: String,
+    pub(crate) rows_est: Option<i64>,
+    pub(crate) data_bytes: Option<i64>,
 }
 
 /// The order of a list of objects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::catalog) enum Order {
+pub(crate) enum Order {
     Name,
     Rows,
     Size,
@@ -33,11 +33,7 @@ const BY_KEY: &str = "SELECT * FROM objects WHERE run_id = ?1 AND object_key = ?
 
 impl Store {
     /// Adds a harvest, which the entry at `log_index` has committed.
-    pub(in crate::catalog) fn add_run(
-        &self,
-        harvest: Harvest,
-        log_index: u64,
-    ) -> Result<(), Error> {
+    pub(crate) fn add_run(&self, harvest: Harvest, log_index: u64) -> Result<(), Error> {
         let run_id = harvest.run.run_id.cast_signed();
         let transaction = self.begin()?;
         let added = transaction.execute(
@@ -111,11 +107,7 @@ impl Store {
 
     /// Removes the runs that are not among `kept`, the cluster's list at `log_index`. Returns the
     /// runs that stay.
-    pub(in crate::catalog) fn keep_runs(
-        &self,
-        kept: &[u64],
-        log_index: u64,
-    ) -> Result<Vec<u64>, Error> {
+    pub(crate) fn keep_runs(&self, kept: &[u64], log_index: u64) -> Result<Vec<u64>, Error> {
         let runs = self.all("SELECT run_id, log_index FROM runs", [], |row| {
             Ok((number(row, "run_id")?, number(row, "log_index")?))
         })?;
@@ -136,41 +128,33 @@ impl Store {
         Ok(staying)
     }
 
-    pub(in crate::catalog) fn run(&self, run_id: u64) -> Result<Option<Run>, Error> {
+    pub(crate) fn run(&self, run_id: u64) -> Result<Option<Run>, Error> {
         let sql = "SELECT document FROM runs WHERE run_id = ?1";
         self.one(sql, [run_id.cast_signed()], document)
     }
 
-    pub(in crate::catalog) fn has_schema(&self, run_id: u64, schema: &str) -> Result<bool, Error> {
+    pub(crate) fn has_schema(&self, run_id: u64, schema: &str) -> Result<bool, Error> {
         let sql = "SELECT 1 FROM schemas WHERE run_id = ?1 AND schema_name = ?2";
         Ok(self
             .one(sql, (run_id.cast_signed(), schema), |_| Ok(()))?
             .is_some())
     }
 
-    pub(in crate::catalog) fn object(&self, run_id: u64, id: u64) -> Result<Option<Object>, Error> {
+    pub(crate) fn object(&self, run_id: u64, id: u64) -> Result<Option<Object>, Error> {
         let sql = "SELECT * FROM objects WHERE run_id = ?1 AND object_id = ?2";
         self.one(sql, [run_id, id].map(u64::cast_signed), object)
     }
 
-    pub(in crate::catalog) fn object_by_key(
-        &self,
-        run_id: u64,
-        key: &str,
-    ) -> Result<Option<Object>, Error> {
+    pub(crate) fn object_by_key(&self, run_id: u64, key: &str) -> Result<Option<Object>, Error> {
         self.one(BY_KEY, (run_id.cast_signed(), key), object)
     }
 
-    pub(in crate::catalog) fn listed(
-        &self,
-        run_id: u64,
-        key: &str,
-    ) -> Result<Option<Listed>, Error> {
+    pub(crate) fn listed(&self, run_id: u64, key: &str) -> Result<Option<Listed>, Error> {
         self.one(BY_KEY, (run_id.cast_signed(), key), listed)
     }
 
     /// All objects that `wanted` accepts.
-    pub(in crate::catalog) fn objects(
+    pub(crate) fn objects(
         &self,
         run_id: u64,
         order: Order,
@@ -190,7 +174,7 @@ impl Store {
     }
 
     /// The best `limit` objects that match an FTS5 query and that `wanted` accepts.
-    pub(in crate::catalog) fn search_objects(
+    pub(crate) fn search_objects(
         &self,
         run_id: u64,
         query: &str,
@@ -210,7 +194,7 @@ impl Store {
     }
 
     /// The harvested relationships of the object with this key, or of all objects.
-    pub(in crate::catalog) fn relationships(
+    pub(crate) fn relationships(
         &self,
         run_id: u64,
         key: Option<&str>,

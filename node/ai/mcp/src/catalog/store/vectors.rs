@@ -1,18 +1,20 @@
 //! The vectors of the curated rows.
 
+use quorumsql_ai_retrieval::cosine_distance;
+use quorumsql_ai_retrieval::vector::{floats, to_bytes};
+use quorumsql_ai_tool::first_chars;
 use rusqlite::Row;
 
 use super::entries::stored;
 use super::{Error, Hit, MAX_SNIPPET_CHARS, Store, number};
 use crate::catalog::entry::{KINDS, Stored};
-use crate::rag::store::{cosine_distance, floats};
 
 /// Some entry is always the nearest. Below this cosine it has nothing to do with the query.
 const LEAST_COSINE: f64 = 0.25;
 
 impl Store {
     /// Up to `limit` entries of a target that `model` has not seen.
-    pub(in crate::catalog) fn unembedded(
+    pub(crate) fn unembedded(
         &self,
         target: &str,
         model: &str,
@@ -26,14 +28,13 @@ impl Store {
     }
 
     /// Stores an entry's vector, or that the model has refused it, unless it has changed meanwhile.
-    pub(in crate::catalog) fn add_vector(
+    pub(crate) fn add_vector(
         &self,
         entry: &Stored,
         model: &str,
         vector: Option<&[f32]>,
     ) -> Result<(), Error> {
-        let values = vector.unwrap_or_default().iter();
-        let bytes: Vec<u8> = values.flat_map(|value| value.to_le_bytes()).collect();
+        let bytes = to_bytes(vector.unwrap_or_default());
         let sql = "INSERT OR REPLACE INTO vectors
                    SELECT id, ?3, ?4 FROM curated WHERE id = ?1 AND version = ?2";
         let (id, version) = (entry.id.cast_signed(), entry.version.cast_signed());
@@ -42,7 +43,7 @@ impl Store {
     }
 
     /// The `limit` entries of these kinds that are nearest to `query` and that `wanted` accepts.
-    pub(in crate::catalog) fn nearest_entries(
+    pub(crate) fn nearest_entries(
         &self,
         target: &str,
         kinds: &[&str],
@@ -64,7 +65,7 @@ impl Store {
         let hit = |(id, score)| {
             let entry = self.entry(id)?.map(|(_, entry)| entry).filter(&wanted);
             Ok(entry.map(|item| Hit {
-                snippet: item.entry.text().chars().take(MAX_SNIPPET_CHARS).collect(),
+                snippet: first_chars(&item.entry.text(), MAX_SNIPPET_CHARS),
                 item,
                 score,
             }))

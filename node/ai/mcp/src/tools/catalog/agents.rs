@@ -1,14 +1,15 @@
 //! `agent.*`: a client's round of enrichment, and the budget that it has given itself. A run is a
 //! curated row, so that every node knows it. Its events go to the audit only.
 
+use quorumsql_ai_tool::{ErrorCode, ToolError, now_ms};
 use quorumsql_proto::feed::{WriteRequest, Written};
 use serde_json::{Map, Value, json};
 
 use super::view::{id, read};
 use super::writes::RESERVE;
+use crate::call::Call;
 use crate::catalog::entry::Stored;
-use crate::catalog::now_ms;
-use crate::mcp::{Call, ErrorCode, Output, ToolError};
+use crate::output::Output;
 
 /// The kind of a run's row.
 const KIND: &str = "agent_run";
@@ -36,7 +37,7 @@ impl AgentRun {
 
     /// The caller's own run with this id.
     async fn find(call: &Call, id: u64) -> Result<Self, ToolError> {
-        let replica = &call.worker.catalog.replica;
+        let replica = &call.services.catalog.replica;
         replica.refresh().await?;
         let is_own = |(target, row): &(String, Stored)| {
             row.kind == KIND && row.author == call.user.name() && call.user.has_target(target)
@@ -81,7 +82,7 @@ impl AgentRun {
             reserve: RESERVE,
             ..self.request(call)
         };
-        call.worker.catalog.replica.write(request).await
+        call.services.catalog.replica.write(request).await
     }
 }
 
@@ -106,14 +107,18 @@ pub(super) async fn start(call: &Call) -> Result<Output, ToolError> {
         .collect();
     earlier.sort_by_key(|run| !run.is_running());
     for run in earlier.iter().skip(KEPT_RUNS - 1) {
-        call.worker.catalog.replica.write(run.request(call)).await?;
+        call.services
+            .catalog
+            .replica
+            .write(run.request(call))
+            .await?;
     }
     let started_at = now_ms() / 1000;
     facts.extend([
         ("run_id".into(), run_id.into()),
         ("started_at".into(), started_at.into()),
     ]);
-    facts.extend(given(call, &["model_name", "prompt_hash"]));
+    facts.extend(call.arguments.pick(&["model_name", "prompt_hash"]));
     let run = AgentRun {
         target: target.clone(),
         key: call.id.clone(),
@@ -139,11 +144,6 @@ fn budget(call: &Call) -> Result<Map<String, Value>, ToolError> {
     Err(ToolError::argument("budget", expected))
 }
 
-fn given(call: &Call, names: &[&str]) -> Map<String, Value> {
-    let given = |name: &&str| Some(((*name).to_owned(), call.arguments.value(name)?.clone()));
-    names.iter().filter_map(given).collect()
-}
-
 async fn named_run(call: &Call) -> Result<AgentRun, ToolError> {
     AgentRun::find(
         call,
@@ -165,7 +165,7 @@ pub(super) async fn finish(call: &Call) -> Result<Output, ToolError> {
     if run.is_running() {
         run.facts
             .insert("finished_at".into(), (now_ms() / 1000).into());
-        run.facts.extend(given(call, &["status", "error"]));
+        run.facts.extend(call.arguments.pick(&["status", "error"]));
         run.save(call).await?;
     }
     Ok(Output::own(
@@ -181,7 +181,7 @@ pub(super) async fn charge(call: &Call, id: u64, adds_entry: bool) -> Result<(),
         return Err(no_such_run());
     }
     let entries = call
-        .worker
+        .services
         .catalog
         .replica
         .with(move |store| store.entries_of_run(id));

@@ -1,6 +1,10 @@
 //! From the arguments of each `llm.*` tool that writes to the entry that it wants stored.
 
-use serde_json::{Map, Value, json};
+use quorumsql_ai_retrieval::words::words;
+use quorumsql_ai_sql::raw::hex;
+use quorumsql_ai_sql::read_only::check_read_only;
+use quorumsql_ai_tool::{ErrorCode, ToolError};
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::view::{View, compact};
@@ -9,9 +13,7 @@ use crate::catalog::entry::{
 };
 use crate::catalog::harvest::{Name, Object};
 use crate::catalog::store::{Error, Listed, Order};
-use crate::catalog::words::{strings, words};
-use crate::mcp::{ErrorCode, ToolError};
-use crate::sql;
+use crate::catalog::words::strings;
 
 /// The roles of a domain's members.
 const ROLES: &[&str] = &["core", "lookup", "event", "bridge", "other"];
@@ -29,12 +31,12 @@ impl Draft {
     /// Takes the title, the confidence, and the arguments named by `fields` as they are.
     fn new(view: &View<'_>, kind: &'static str, key: String, fields: &[&str]) -> Self {
         let arguments = view.arguments;
-        let given = |name: &&str| Some(((*name).to_owned(), arguments.value(name)?.clone()));
+
         let usual = if kind == SUMMARY { 0.5 } else { 0.6 };
         let entry = Entry {
             title: arguments.text("title").unwrap_or(&key).into(),
             confidence: arguments.number("confidence").unwrap_or(usual),
-            content: fields.iter().filter_map(given).collect::<Map<_, _>>(),
+            content: arguments.pick(fields),
             ..Entry::default()
         };
         Self { kind, key, entry }
@@ -60,8 +62,7 @@ fn key(view: &View<'_>, parameter: &str) -> Result<String, Error> {
 }
 
 fn hash(text: &str) -> String {
-    let hash = Sha256::digest(text);
-    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&Sha256::digest(text)[..8]).to_lowercase()
 }
 
 /// `llm.summary_upsert`.
@@ -205,7 +206,7 @@ pub(super) fn question(view: &View<'_>) -> Result<Draft, Error> {
         .chain(view.arguments.text("example_sql"))
         .collect();
     for text in &texts {
-        sql::check_read_only(view.target, text)?;
+        check_read_only(view.target, text)?;
     }
     let question = key(view, "question_nl")?.to_lowercase();
     let key = hash(&words(&question).collect::<Vec<_>>().join(" "));

@@ -3,6 +3,7 @@
 mod agents;
 mod drafts;
 mod objects;
+mod prompts;
 mod runs;
 mod search;
 #[cfg(test)]
@@ -10,9 +11,14 @@ mod tests;
 mod view;
 mod writes;
 
+pub(crate) use self::prompts::PROMPTS;
+
+use quorumsql_ai_tool::{Kind, Parameter};
+
 use self::view::read;
-use super::entry::KINDS;
-use crate::mcp::{Effect, Handler, Kind, Parameter, Resource, Scope, TargetUse, Tool};
+use crate::catalog::entry::KINDS;
+use crate::scope::Scope;
+use crate::tool::{Effect, Handler, Resource, TargetUse, Tool};
 
 const fn required(name: &'static str, kind: Kind) -> Parameter {
     Parameter::required(name, kind)
@@ -59,13 +65,8 @@ const fn reader(
     run: Handler,
 ) -> Tool {
     Tool {
-        name,
-        description,
-        scope: Scope::QueryMeta,
         target: TargetUse::Catalog,
-        effect: Effect::Reads,
-        parameters,
-        run,
+        ..Tool::reader(Scope::QueryMeta, name, description, parameters, run)
     }
 }
 
@@ -90,7 +91,7 @@ macro_rules! storing {
 }
 
 /// The tools of discovery and NL2SQL.
-pub const TOOLS: &[Tool] = &[
+pub(crate) const TOOLS: &[Tool] = &[
     Tool {
         effect: Effect::Adds,
         ..writer(
@@ -329,7 +330,7 @@ pub const TOOLS: &[Tool] = &[
 
 /// The resources of the catalog. Each has the name of the tool that shows the same, so that
 /// `tool_deny` and rules hold for both.
-pub const RESOURCES: &[Resource] = &[
+pub(crate) const RESOURCES: &[Resource] = &[
     Resource {
         uri: "quorumsql://target/{target_id}/object/{schema}/{name}",
         mime_type: "application/json",

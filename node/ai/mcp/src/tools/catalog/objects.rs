@@ -2,6 +2,8 @@
 
 use std::collections::HashSet;
 
+use quorumsql_ai_sql::schema::{Index, Table};
+use quorumsql_ai_tool::ToolError;
 use serde_json::{Value, json};
 
 use super::view::{View, compact};
@@ -9,8 +11,7 @@ use crate::catalog::entry::{DOMAIN, NOTE, RELATIONSHIP, SUMMARY, Status, Stored}
 use crate::catalog::harvest::{Details, Name, Object};
 use crate::catalog::relationship::{Relationship, Side, Source};
 use crate::catalog::store::{Error, Listed, Order};
-use crate::mcp::{Output, ToolError};
-use crate::sql::{Index, Table};
+use crate::output::Output;
 
 /// Relationships that one call follows.
 const MAX_RELATIONSHIPS: usize = 2000;

@@ -1,15 +1,17 @@
 //! The prompts that lead a client's model through discovery and NL2SQL. They are constant but for
 //! the caller's own arguments. Tools are named as `/mcp` lists them.
 
+use quorumsql_ai_tool::{Arguments, Kind, Parameter};
 use serde_json::Value;
 
-use crate::mcp::{Arguments, Kind, Parameter, Prompt, Scope};
+use crate::scope::Scope;
+use crate::tool::Prompt;
 
 const TARGET: Parameter =
     Parameter::optional("target_id", Kind::NAME).about("The database; see list_targets.");
 
 /// The prompts on schemas and SQL.
-pub const PROMPTS: &[Prompt] = &[
+pub(crate) const PROMPTS: &[Prompt] = &[
     Prompt {
         name: "explore_schema",
         description: "Harvest a schema and describe it, so that later questions are answered well.",

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::view::id;
+use crate::call::Call;
 use crate::catalog::discovery;
 use crate::catalog::store::LAYOUT;
-use crate::mcp::{Call, ErrorCode, Output, ToolError};
+use crate::config::target_unavailable;
+use crate::output::Output;
 
 /// How long a call waits for its run, unless it says otherwise.
 const USUAL_WAIT: f64 = 30.0;
@@ -45,13 +48,9 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
         return Err(ToolError::new(ErrorCode::Forbidden, message));
     }
     if !target.skip_reason.is_empty() {
-        let message = format!(
-            "target {} cannot be used: {}",
-            target.id, target.skip_reason
-        );
-        return Err(ToolError::new(ErrorCode::BackendUnavailable, message));
+        return Err(target_unavailable(target));
     }
-    call.worker.accounts.admit(target).await?;
+    call.services.accounts.admit(target).await?;
     let arguments = &call.arguments;
     let mut filter = arguments.texts("schema_filter");
     filter.extend(
@@ -61,7 +60,16 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
     );
     let filter = filter.into_iter().map(Into::into).collect();
     let notes = arguments.text("notes").unwrap_or_default().into();
-    let (run_id, task) = discovery::start(call, filter, notes).await?;
+    let (catalog, caller) = (&call.services.catalog, (call.id.as_str(), call.user.name()));
+    let (run_id, task) = discovery::start(
+        catalog,
+        call.config.clone(),
+        target.clone(),
+        caller,
+        filter,
+        notes,
+    )
+    .await?;
     if let Ok(ended) = timeout_at(until, task).await {
         ended.map_err(ToolError::internal)?;
     }
@@ -69,7 +77,7 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
 }
 
 async fn status(call: &Call, run_id: u64) -> Result<Value, ToolError> {
-    let (replica, target) = (&call.worker.catalog.replica, &call.target()?.id);
+    let (replica, target) = (&call.services.catalog.replica, &call.target()?.id);
     // The row first: it is removed only after the harvest is committed.
     replica.refresh().await?;
     let row = replica.with(move |store| store.entry(run_id)).await?;
@@ -107,7 +115,7 @@ async fn status(call: &Call, run_id: u64) -> Result<Value, ToolError> {
 
 /// Older clients call this first. The catalog needs no such call.
 pub(super) async fn init(call: &Call) -> Result<Output, ToolError> {
-    call.worker.catalog.replica.refresh().await?;
+    call.services.catalog.replica.refresh().await?;
     Ok(Output::own(
         json!({"layout_version": LAYOUT, "ready": true}),
     ))

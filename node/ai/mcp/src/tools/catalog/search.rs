@@ -1,14 +1,16 @@
 //! The tools that find objects and entries by words or meaning, and those that show an entry.
 
+use quorumsql_ai_tool::{ErrorCode, ToolError, first_chars};
 use serde_json::{Value, json};
 
 use super::view::{View, compact, id, read};
+use crate::call::Call;
 use crate::catalog::entry::{DOMAIN, KINDS, NOTE, QUESTION, RELATIONSHIP, SUMMARY, Stored};
 use crate::catalog::harvest::Name;
-use crate::catalog::meaning::{self, Query};
+use crate::catalog::semantic::{self, Query};
 use crate::catalog::store::{Error, Hit, Listed};
 use crate::catalog::words;
-use crate::mcp::{Call, ErrorCode, Output, ToolError};
+use crate::output::Output;
 
 /// Objects, and entries, that one search of objects ranks.
 const CANDIDATES: usize = 200;
@@ -80,7 +82,7 @@ fn add_described_objects(
 fn gist(stored: &Stored) -> Option<String> {
     let summary = stored.entry.content.get("summary")?;
     let text = *words::strings(summary.get("hypothesis").unwrap_or(summary)).first()?;
-    Some(text.chars().take(MAX_SUMMARY_CHARS).collect())
+    Some(first_chars(text, MAX_SUMMARY_CHARS))
 }
 
 /// Four digits. The scores of a small catalog are tiny, so decimal places would not do.
@@ -108,7 +110,10 @@ fn results(
 pub(super) async fn llm_search(call: &Call) -> Result<Output, ToolError> {
     let query = match call.arguments.required_text("query")?.trim() {
         "" => None,
-        text => meaning::prepare(call, text).await,
+        text => {
+            let (catalog, rag) = (&call.services.catalog, &call.services.rag);
+            semantic::prepare(catalog, rag, &call.target()?.id, text, call.limits.time).await
+        }
     };
     let (query, failure) = match query.transpose() {
         Ok(query) => (query, None),
@@ -143,7 +148,7 @@ pub(super) fn entries(view: &View<'_>, meaning: Option<&Query>) -> Result<Output
     };
     if let Some(Query { model, vector }) = meaning {
         let near = (view.store).nearest_entries(target, &kinds, (model, vector), limit, shows)?;
-        hits = meaning::fuse(hits, near);
+        hits = semantic::fuse(hits, near);
     }
     let shown = hits.into_iter().take(limit).map(|hit| {
         let mut shown = brief(view, &hit.item)?;

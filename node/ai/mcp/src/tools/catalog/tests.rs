@@ -2,19 +2,22 @@
 
 use std::path::Path;
 
+use quorumsql_ai_retrieval::words::words;
+use quorumsql_ai_sql::schema::{Column, ForeignKey, Index, IndexColumn, Schema, Table};
+use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError, plain_name};
 use quorumsql_proto::ai::Target;
 use quorumsql_proto::feed::{CuratedRow, RowChanges};
 use serde_json::{Value, json};
 
 use super::drafts::{self, Draft};
 use super::view::View;
-use super::{TOOLS, objects, search};
+use super::{PROMPTS, TOOLS, objects, search};
 use crate::catalog::harvest::{Harvest, Run};
-use crate::catalog::meaning::Query;
+use crate::catalog::relationship;
+use crate::catalog::semantic::Query;
 use crate::catalog::store::{self, Error, Store};
-use crate::catalog::{PROMPTS, relationship};
-use crate::mcp::{Arguments, ErrorCode, Output, ToolError, registry};
-use crate::sql::{Column, ForeignKey, Index, IndexColumn, Schema, Table};
+use crate::output::Output;
+use crate::registry;
 
 /// A table whose first column is its primary key.
 fn table(name: &str, columns: &[&str]) -> Table {
@@ -376,14 +379,14 @@ fn results_keep_to_max_bytes_and_pages_have_every_object_once() {
 #[test]
 fn prompts_name_only_tools_that_exist() {
     let tools: Vec<_> = registry::tools()
-        .map(|tool| registry::plain_name(tool.name))
+        .map(|tool| plain_name(tool.name))
         .collect();
     let parameters: Vec<_> = registry::tools()
         .flat_map(|tool| tool.all_parameters())
         .collect();
     for prompt in PROMPTS {
         let text = (prompt.text)(&Arguments::default());
-        for word in crate::catalog::words::words(&text).filter(|word| word.contains('_')) {
+        for word in words(&text).filter(|word| word.contains('_')) {
             let is_tool = tools.iter().any(|name| name == word);
             let is_parameter = parameters.iter().any(|it| it.name == word);
             let is_value = ["rows_desc", "max_objects"].contains(&word);

@@ -1,14 +1,15 @@
 //! The catalog as one call sees it: one target, one run, and only the schemas that are allowed.
 
+use quorumsql_ai_sql::dialect::is_schema_allowed;
+use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError};
 use quorumsql_proto::ai::Target;
 use serde_json::{Value, json};
 
+use crate::call::Call;
 use crate::catalog::entry::{Mention, Status, Stored};
 use crate::catalog::harvest::{Name, Object, Run};
 use crate::catalog::replica::{Committed, Replica};
 use crate::catalog::store::{Error, Store};
-use crate::mcp::{Arguments, Call, ErrorCode, ToolError};
-use crate::sql;
 
 pub(super) struct View<'a> {
     pub(super) store: &'a Store,
@@ -25,7 +26,7 @@ pub(super) async fn read<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&View<'_>) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, ToolError> {
-    let (replica, target) = (&call.worker.catalog.replica, call.target()?.clone());
+    let (replica, target) = (&call.services.catalog.replica, call.target()?.clone());
     let mut harvests = replica.refresh().await?;
     harvests.retain(|harvest| harvest.target == target.id);
     let run_id = choose_run(replica, &harvests, RunRef::of(&call.arguments), &target).await?;
@@ -95,7 +96,7 @@ async fn choose_run(
         match (replica.with(look).await?, wanted) {
             ((false, _), _) => {}
             ((true, _), RunRef::About(_)) => return Ok(Some(run_id)),
-            ((true, true), _) if sql::is_schema_allowed(target, schema) => return Ok(Some(run_id)),
+            ((true, true), _) if is_schema_allowed(target, schema) => return Ok(Some(run_id)),
             ((true, _), _) => break,
         }
     }
@@ -133,7 +134,7 @@ impl View<'_> {
 
     /// The lists of schemas may have changed since the harvest, so every read applies them.
     pub(super) fn allows(&self, name: &Name) -> bool {
-        sql::is_schema_allowed(self.target, &name.schema)
+        is_schema_allowed(self.target, &name.schema)
     }
 
     pub(super) fn shows(&self, stored: &Stored) -> bool {

@@ -1,5 +1,6 @@
 //! Storing and removing entries.
 
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::feed::WriteRequest;
 use serde_json::json;
 
@@ -7,9 +8,11 @@ use super::agents;
 use super::drafts::Draft;
 use super::search::{named_entry, no_such_entry};
 use super::view::{View, id, read};
+use crate::call::Call;
 use crate::catalog::entry::{Status, Stored};
 use crate::catalog::store::Error;
-use crate::mcp::{Call, ErrorCode, Output, Scope, ToolError};
+use crate::output::Output;
+use crate::scope::Scope;
 
 /// Room among the curated rows that agents leave free, so that a full catalog can be harvested.
 pub(super) const RESERVE: u64 = 256 << 10;
@@ -70,7 +73,7 @@ async fn try_to_store(call: &Call, drafter: Drafter) -> Result<(u64, u64), ToolE
         expected_version: Some(version),
         reserve: RESERVE,
     };
-    match call.worker.catalog.replica.write(request).await {
+    match call.services.catalog.replica.write(request).await {
         Ok(written) => Ok((written.id, written.version)),
         Err(error) if error.code == ErrorCode::LimitExceeded => {
             Err(error.hint("write less, or make room with llm.delete"))
@@ -117,6 +120,6 @@ pub(super) async fn delete(call: &Call) -> Result<Output, ToolError> {
         author: call.user.name().into(),
         ..WriteRequest::default()
     };
-    call.worker.catalog.replica.write(request).await?;
+    call.services.catalog.replica.write(request).await?;
     Ok(Output::own(json!({"id": old.id, "deleted": true})))
 }

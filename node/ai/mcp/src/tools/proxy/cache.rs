@@ -1,18 +1,22 @@
 //! The caches of query results and of prepared statements. No tool shows a cached result.
 
-use super::reader;
-use super::select::{DB_TYPE, LIMIT, Select, output, schema_column};
-use crate::mcp::{Call, OFFSET, Output, Scope, Tool, ToolError};
+use quorumsql_ai_tool::ToolError;
 
-pub(in crate::mcp) const TOOLS: &[Tool] = &[
-    reader(
+use super::select::{DB_TYPE, LIMIT, Select, output, schema_column};
+use crate::call::Call;
+use crate::output::{OFFSET, Output};
+use crate::scope::Scope;
+use crate::tool::Tool;
+
+pub(crate) const TOOLS: &[Tool] = &[
+    Tool::reader(
         Scope::CacheRead,
         "get_cache_stats",
         "Counters of the query cache (entries, bytes, lookups, hits) and of prepared statements on the node that answers, and the query rules that cache.",
         &[DB_TYPE],
         |call| Box::pin(counters(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::CacheRead,
         "get_cache_entries",
         "The statements that the query cache has answered, by digest, with their hits. Never their results.",

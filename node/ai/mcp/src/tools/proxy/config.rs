@@ -1,43 +1,46 @@
 //! The configuration: to read, and to try a change on a private copy. Only an admin applies one.
 
+use quorumsql_ai_tool::{Kind, Parameter, ToolError};
 use quorumsql_proto::ai;
 
-use super::reader;
 use super::select::{LIMIT, Select, Table, quoted, read};
-use crate::mcp::{Call, Kind, OFFSET, Output, Parameter, Scope, Tool, ToolError};
+use crate::call::Call;
+use crate::output::{OFFSET, Output};
+use crate::scope::Scope;
+use crate::tool::Tool;
 
 const MODULE: Parameter = Parameter::optional("module", Kind::NAME).about("such as mysql_servers");
 
-pub(in crate::mcp) const TOOLS: &[Tool] = &[
-    reader(
+pub(crate) const TOOLS: &[Tool] = &[
+    Tool::reader(
         Scope::ConfigRead,
         "get_config",
         "The values in force of the proxy's variables. Secrets are masked.",
         &[Parameter::required("name", Kind::NAME).about("a name or a glob, such as mysql-monitor_*"), LIMIT, OFFSET],
         |call| Box::pin(variables(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigRead,
         "list_variables",
         "Pages through all variables of the proxy, with the values in force.",
         &[Parameter::optional("filter", Kind::NAME).about("a part of the name"), LIMIT, OFFSET],
         |call| Box::pin(variables(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigRead,
         "get_status",
         "Each module of the configuration: its revision, its rows that are not loaded or not saved, and who edited it last.",
         &[],
         |call| Box::pin(async { Ok(read(call, "SHOW CONFIG").await?.output(call, "modules")) }),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigRead,
         "config.get_table",
         "The rows in force of a configuration table, such as mysql_servers or pgsql_query_rules, without NULL columns. Secrets are masked. Without a table, the tables' names.",
         &[Parameter::optional("table", Kind::NAME), LIMIT, OFFSET],
         |call| Box::pin(table(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigRead,
         "config.diff",
         "How the edited configuration (MEMORY) differs from the one in force, from the saved one, or from an earlier revision.",
@@ -48,14 +51,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(diff(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigRead,
         "config.history",
         "Who changed the configuration and when, newest first. With a revision, what that one changed.",
         &[MODULE, Parameter::optional("revision", Kind::ID), LIMIT.about("default 20")],
         |call| Box::pin(history(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigPropose,
         "config.propose",
         "Tries a change of the proxy's configuration on a private copy, and returns the diff and the SQL for an admin to run. Changes nothing.",
@@ -63,7 +66,7 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
             .about("INSERT, UPDATE or DELETE of configuration tables, or SET of variables, separated by semicolons; no LOAD")],
         |call| Box::pin(async { propose(call, call.arguments.required_text("statements")?.into()).await }),
     ),
-    reader(
+    Tool::reader(
         Scope::ConfigPropose,
         "set_config",
         "Proposes a value for one variable: checks it, and returns the diff and the SQL for an admin to run. Changes nothing.",
@@ -164,7 +167,7 @@ async fn set_variable(call: &Call) -> Result<Output, ToolError> {
 async fn propose(call: &Call, sql: String) -> Result<Output, ToolError> {
     let user = call.user.name().into();
     let proposal = call
-        .worker
+        .services
         .node()
         .propose(ai::ProposeRequest { user, sql })
         .await?

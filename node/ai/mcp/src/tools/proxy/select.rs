@@ -1,10 +1,12 @@
 //! A read of the node's admin tables, and its rows as a result. Arguments are bound, never pasted.
 
-use quorumsql_proto::ai::{self, value::Kind as Cell};
+use quorumsql_ai_tool::{Kind, Parameter, ToolError, cut};
+use quorumsql_proto::ai;
+use quorumsql_proto::ai::value::Kind as Cell;
 use serde_json::{Map, Value, json};
 
-use crate::mcp::audit::cut;
-use crate::mcp::{Call, Kind, OFFSET, Output, Parameter, ToolError};
+use crate::call::Call;
+use crate::output::{OFFSET, Output};
 
 pub(super) const DB_TYPE: Parameter =
     Parameter::optional("db_type", Kind::Choice(&["mysql", "pgsql"])).about("default mysql");
@@ -100,7 +102,7 @@ async fn read_bound(
 ) -> Result<Table, ToolError> {
     let user = call.user.name().into();
     let rows = call
-        .worker
+        .services
         .node()
         .read(ai::ReadRequest {
             user,

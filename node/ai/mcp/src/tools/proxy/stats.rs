@@ -2,11 +2,13 @@
 //!
 //! The node keeps other clients' statements only as digests, so no tool here can show their values.
 
-use super::reader;
+use quorumsql_ai_tool::{Arguments, Kind, Parameter, ToolError};
+
 use super::select::{DB_TYPE, LIMIT, Select, db_type, output, quoted, read, schema_column};
-use crate::mcp::{
-    Arguments, Call, Kind, OFFSET, Output, Parameter, Prompt, Scope, Tool, ToolError,
-};
+use crate::call::Call;
+use crate::output::{OFFSET, Output};
+use crate::scope::Scope;
+use crate::tool::{Prompt, Tool};
 
 const USERNAME: Parameter = Parameter::optional("username", Kind::NAME);
 const SCHEMANAME: Parameter = Parameter::optional("schemaname", Kind::NAME);
@@ -21,7 +23,7 @@ const PROCESSES: &[Parameter] = &[
     OFFSET,
 ];
 
-pub(super) const SHOW_CLUSTER: Tool = reader(
+pub(super) const SHOW_CLUSTER: Tool = Tool::reader(
     Scope::Stats,
     "show_cluster",
     "The proxy's nodes: role, term, applied index, lag and last contact; and whether they have a quorum.",
@@ -29,8 +31,8 @@ pub(super) const SHOW_CLUSTER: Tool = reader(
     |call| Box::pin(cluster(call)),
 );
 
-pub(in crate::mcp) const TOOLS: &[Tool] = &[
-    reader(
+pub(crate) const TOOLS: &[Tool] = &[
+    Tool::reader(
         Scope::Stats,
         "show_status",
         "Global counters of the node that answers, such as Questions and Client_Connections_connected.",
@@ -42,14 +44,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(status(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_processlist",
         "The client sessions of all nodes and what each runs, the longest first.",
         PROCESSES,
         |call| Box::pin(processes(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_queries",
         "Applications' statements by digest, with counts and times in microseconds. Use it to find slow or frequent statements.",
@@ -70,14 +72,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(queries(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_commands",
         "Counts and a histogram of times for each kind of statement that has run, such as SELECT.",
         &[DB_TYPE, Parameter::optional("command", Kind::NAME)],
         |call| Box::pin(commands(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_connections",
         "Each database server's status, pooled connections, errors, traffic and latency.",
@@ -91,7 +93,7 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(connections(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_errors",
         "Errors that the database servers have returned, by server, user and code.",
@@ -107,14 +109,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(errors(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_users",
         "Client connections of each database user, and how near each is to its limit.",
         &[DB_TYPE, USERNAME, LIMIT, OFFSET],
         |call| Box::pin(users(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_query_rules",
         "Hits of each query rule.",
@@ -126,14 +128,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(query_rules(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_prepared_statements",
         "The statements that clients have prepared, and how many clients and servers hold each.",
         &[DB_TYPE, USERNAME, LIMIT, OFFSET],
         |call| Box::pin(prepared_statements(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_gtid",
         "The GTIDs that each MySQL server has executed.",
@@ -141,14 +143,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         |call| Box::pin(gtids(call)),
     ),
     SHOW_CLUSTER,
-    reader(
+    Tool::reader(
         Scope::Stats,
         "show_failovers",
         "The writer and the alerts of each failover domain, and the newest decisions with their reasons.",
         &[LIMIT.about("of decisions; default 20")],
         |call| Box::pin(failovers(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "explain_rules",
         "Shows which query rules an application's statement would match, and where it would run. Runs nothing.",
@@ -161,7 +163,7 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(explain_rules(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::Stats,
         "stats.get_tool_usage",
         "Calls of this server's tools on the node that answers: counts, errors and times.",
@@ -173,14 +175,14 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
         ],
         |call| Box::pin(tool_usage(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::AdminRead,
         "admin_list_users",
         "The database users that the proxy lets in, with their hostgroups and limits. Never passwords.",
         &[DB_TYPE, LIMIT, OFFSET],
         |call| Box::pin(configured_users(call)),
     ),
-    reader(
+    Tool::reader(
         Scope::AdminRead,
         "admin_show_processes",
         "The client sessions of all nodes and what each runs, the longest first.",
@@ -189,7 +191,7 @@ pub(in crate::mcp) const TOOLS: &[Tool] = &[
     ),
 ];
 
-pub(in crate::mcp) const PROMPTS: &[Prompt] = &[Prompt {
+pub(crate) const PROMPTS: &[Prompt] = &[Prompt {
     name: "incident_review",
     description: "Finds out what happened to the databases and the proxy.",
     scope: Scope::Stats,

@@ -1,12 +1,15 @@
 //! The databases that a caller may read.
 
+use quorumsql_ai_tool::ToolError;
 use quorumsql_proto::ai;
 use serde_json::{Value, json};
 
-use super::reader;
-use crate::mcp::{Call, OFFSET, Output, Scope, Tool, ToolError};
+use crate::call::Call;
+use crate::output::{OFFSET, Output};
+use crate::scope::Scope;
+use crate::tool::Tool;
 
-pub(super) const LIST_TARGETS: Tool = reader(
+pub(super) const LIST_TARGETS: Tool = Tool::reader(
     Scope::QueryMeta,
     "list_targets",
     "Your databases, with dialect, time zone and limits.",
@@ -14,10 +17,10 @@ pub(super) const LIST_TARGETS: Tool = reader(
     |call| Box::pin(list_targets(call)),
 );
 
-pub(in crate::mcp) const TOOLS: &[Tool] = &[LIST_TARGETS];
+pub(crate) const TOOLS: &[Tool] = &[LIST_TARGETS];
 
 async fn list_targets(call: &Call) -> Result<Output, ToolError> {
-    let checks = call.worker.accounts.checks();
+    let checks = call.services.accounts.checks();
     let targets = call.config.targets_of(&call.user);
     let targets: Vec<_> = targets
         .map(|target| describe(call, target, &checks))
@@ -35,7 +38,7 @@ fn describe(call: &Call, target: &ai::Target, checks: &[ai::TargetCheck]) -> Val
         .into_iter()
         .flatten()
         .find(|reason| !reason.is_empty());
-    let server = call.worker.accounts.server(&target.id);
+    let server = call.services.accounts.server(&target.id);
     let user = &call.user.row;
     let mut described = json!({
         "target_id": target.id,

@@ -1,17 +1,20 @@
 //! `rag.admin.stats` and `rag.admin.sync`.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
+use quorumsql_ai_retrieval::config::{RagConfig, Source};
+use quorumsql_ai_retrieval::control;
+use quorumsql_ai_retrieval::query::enabled;
+use quorumsql_ai_tool::{ErrorCode, Kind, Parameter, ToolError, now_ms};
 use quorumsql_proto::admin::{SourceStatus, StartIngestRequest};
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
-use super::{enabled, is_visible, searchable, tool};
-use crate::mcp::{
-    Call, Effect, ErrorCode, Kind, OFFSET, Output, Parameter, Scope, Tool, ToolError,
-};
-use crate::rag::config::{RagConfig, Source};
-use crate::rag::control;
+use super::{is_visible, searchable, tool};
+use crate::call::Call;
+use crate::output::{OFFSET, Output};
+use crate::scope::Scope;
+use crate::tool::{Effect, Tool};
 
 /// How long a call waits for the end of a run.
 const RUN_TIME: Duration = Duration::from_secs(10);
@@ -43,10 +46,10 @@ pub(super) const SYNC: Tool = Tool {
 };
 
 async fn stats(call: &Call) -> Result<Output, ToolError> {
-    let config = enabled(&call.worker)?;
+    let config = enabled(&call.services.rag)?;
     let is_shown = |source: &Source| is_visible(&config, &call.user, source);
-    let sources = control::sources(&call.worker, is_shown).await?;
-    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let sources = control::sources(&call.services.rag, is_shown).await?;
+    let now_ms = now_ms();
     let show = |source: &SourceStatus| {
         let mut shown = json!(source);
         let lag_ms = now_ms.saturating_sub(source.synced_ms);
@@ -58,19 +61,19 @@ async fn stats(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn sync(call: &Call) -> Result<Output, ToolError> {
-    let (config, worker) = (enabled(&call.worker)?, &call.worker);
+    let (config, rag) = (enabled(&call.services.rag)?, &call.services.rag);
     // The caller needs the run's id before its time is up.
     let until = Instant::now() + RUN_TIME.min(call.limits.time / 2);
     let mut run = match call.arguments.text("run_id") {
-        Some(run_id) => control::follow_at_leader(worker, run_id).await?,
-        None => control::start_at_leader(worker, &request(call, &config)?).await?,
+        Some(run_id) => control::follow_at_leader(rag, run_id).await?,
+        None => control::start_at_leader(rag, &request(call, &config)?).await?,
     };
     let sources = searchable(&config, &call.user);
     if sources.iter().all(|source| source.name != run.source) {
         return Err(ToolError::new(ErrorCode::NotFound, "the run is unknown"));
     }
     while run.state == "running" {
-        let later = timeout_at(until, control::follow_at_leader(worker, &run.run_id)).await;
+        let later = timeout_at(until, control::follow_at_leader(rag, &run.run_id)).await;
         let Ok(later) = later else { break };
         run = later?;
     }

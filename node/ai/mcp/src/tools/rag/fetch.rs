@@ -1,15 +1,17 @@
 //! `rag.fetch_from_source`: the present rows behind documents.
 
-use serde::Deserialize;
+use quorumsql_ai_retrieval::RagContext;
+use quorumsql_ai_retrieval::config::Source;
+use quorumsql_ai_retrieval::query::{COUNT, MAX_IDS, enabled, origins};
+use quorumsql_ai_tool::{Arguments, ErrorCode, Kind, Parameter, ToolError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::request::{Request, Shown, Task, ids, members};
-use super::{COUNT, MAX_IDS, dispatch, enabled, searchable};
-use crate::mcp::{Arguments, Call, ErrorCode, Kind, Output, Parameter, ToolError, User};
-use crate::rag::config::Source;
-use crate::sql::{KeyedTable, RowReader};
-use crate::worker::Worker;
+use super::searchable;
+use crate::call::Call;
+use crate::output::Output;
+use crate::tools::sql::{KeyedTable, RowReader};
+use crate::user::User;
 
 const LIMITS: &[Parameter] = &[
     Parameter::optional("max_rows", Kind::Integer(1, MAX_IDS as i64)),
@@ -18,45 +20,18 @@ const LIMITS: &[Parameter] = &[
 const DEFAULT_ROWS: usize = 10;
 const DEFAULT_BYTES: usize = 200_000;
 
-/// Where a document has come from.
-#[derive(Deserialize)]
-struct Origin {
-    doc_id: String,
-    source_id: i64,
-    key: String,
-}
-
-/// The sources and keys of the documents that `arguments` name, as far as `sources` have them.
-async fn origins<'a>(
-    worker: &Worker,
-    sources: &[&'a Source],
-    arguments: &Arguments,
-    deadline: Instant,
-) -> Result<Vec<(&'a Source, Origin)>, ToolError> {
-    let task = Task::Keys(ids(arguments, "doc_ids", MAX_IDS)?);
-    let request = Request::new(sources, task, Shown::default(), usize::MAX);
-    let list = request.list_name();
-    let found = dispatch::answer(worker, request, deadline).await?[list].take();
-    let found: Vec<Origin> = serde_json::from_value(found).map_err(ToolError::internal)?;
-    let with_source = |origin: Origin| {
-        let source = sources.iter().find(|source| source.id == origin.source_id);
-        Some((*source?, origin))
-    };
-    Ok(found.into_iter().filter_map(with_source).collect())
-}
-
 /// The target of a call that names none. It must be known before rules and limits are applied.
 pub(crate) async fn target_of_documents(
-    worker: &Worker,
+    rag: &RagContext,
     user: &User,
     arguments: &Arguments,
 ) -> Result<String, ToolError> {
-    let config = enabled(worker)?;
+    let config = enabled(rag)?;
     let (sources, deadline) = (
         searchable(&config, user),
         Instant::now() + config.limits.timeout,
     );
-    let found = timeout_at(deadline, origins(worker, &sources, arguments, deadline)).await;
+    let found = timeout_at(deadline, origins(rag, &sources, arguments, deadline)).await;
     let found = found.map_err(|_| ToolError::timeout(config.limits.timeout))??;
     let mut targets = found.iter().map(|(source, _)| &source.target_id);
     let none = || ToolError::new(ErrorCode::NotFound, "no source has any of these documents");
@@ -71,13 +46,13 @@ pub(crate) async fn target_of_documents(
 }
 
 pub(super) async fn rows(call: &Call) -> Result<Output, ToolError> {
-    let (config, target) = (enabled(&call.worker)?, call.target()?);
-    let limits = members(&call.arguments, "limits", LIMITS)?;
+    let (config, target) = (enabled(&call.services.rag)?, call.target()?);
+    let limits = call.arguments.members("limits", LIMITS)?;
     let max_rows = limits.count("max_rows").unwrap_or(DEFAULT_ROWS);
     let max_bytes = limits.count("max_bytes").unwrap_or(DEFAULT_BYTES);
     let mut sources = searchable(&config, &call.user);
     sources.retain(|source| source.target_id == target.id);
-    let origins = origins(&call.worker, &sources, &call.arguments, call.deadline).await?;
+    let origins = origins(&call.services.rag, &sources, &call.arguments, call.deadline).await?;
     let tables = origins
         .iter()
         .map(|(source, _)| table(source, &call.arguments));

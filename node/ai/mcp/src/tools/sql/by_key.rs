@@ -1,19 +1,20 @@
 //! Single rows by their keys, under the limits of a call.
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::key::{Column, Key};
+use quorumsql_ai_sql::raw::ValueKind;
+use quorumsql_ai_sql::read_only::check_read_only;
+use quorumsql_ai_sql::rows::{Field, Reading, json_bytes};
+use quorumsql_ai_tool::ToolError;
 use serde_json::{Map, Value, json};
 
 use super::connect;
 use super::result::compact;
 use super::run::{execute, reading};
-use crate::mcp::{Call, ToolError};
-use crate::sql::connection::Connection;
-use crate::sql::key::{Column, Key};
-use crate::sql::raw::ValueKind;
-use crate::sql::read_only::check_read_only;
-use crate::sql::rows::{Reading, json_bytes};
+use crate::call::Call;
 
 /// Some columns of a table that has a unique key. The names are unquoted.
-pub struct KeyedTable<'a> {
+pub(crate) struct KeyedTable<'a> {
     /// Absent for the target's default.
     pub schema: Option<&'a str>,
     /// The table or view.
@@ -27,7 +28,7 @@ pub struct KeyedTable<'a> {
 }
 
 /// A connection to a call's target, and the room that is left in its result.
-pub struct RowReader<'a> {
+pub(crate) struct RowReader<'a> {
     call: &'a Call,
     connection: Connection,
     rows_left: usize,
@@ -40,7 +41,7 @@ impl<'a> RowReader<'a> {
     ///
     /// # Errors
     /// Those of [`Connection::open`].
-    pub async fn open(call: &'a Call, rows: usize, bytes: usize) -> Result<Self, ToolError> {
+    pub(crate) async fn open(call: &'a Call, rows: usize, bytes: usize) -> Result<Self, ToolError> {
         Ok(Self {
             call,
             connection: connect(call).await?,
@@ -52,7 +53,7 @@ impl<'a> RowReader<'a> {
 
     /// Whether a limit has kept a row from being read.
     #[must_use]
-    pub fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.is_full
     }
 
@@ -61,7 +62,7 @@ impl<'a> RowReader<'a> {
     ///
     /// # Errors
     /// The server's, or those of the read-only check.
-    pub async fn read(
+    pub(crate) async fn read(
         &mut self,
         table: &KeyedTable<'_>,
         key: &str,
@@ -104,7 +105,7 @@ impl<'a> RowReader<'a> {
             Column::new(
                 syntax,
                 name,
-                fields.get(at).map_or(ValueKind::Text, ValueKind::of),
+                fields.get(at).map_or(ValueKind::Text, Field::value_kind),
             )
         };
         let has_key = Key(names.into_iter().enumerate().map(column).collect()).among(&[key.into()]);

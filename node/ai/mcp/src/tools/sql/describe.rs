@@ -1,18 +1,19 @@
 //! The tools that describe schemas. They read no rows.
 
+use quorumsql_ai_sql::dialect::any_glob;
+use quorumsql_ai_sql::rows::json_bytes;
+use quorumsql_ai_sql::schema::{
+    self, Index, Part, Relationship, TABLE_PARTS, Table, declared_relationships,
+    infer_relationships, read_referrers, table_ddl,
+};
+use quorumsql_ai_tool::{ToolError, count_within, cut};
 use serde_json::{Value, json};
 
 use super::connect;
 use super::result::{compact, page};
 use super::subject::{Subject, find_table, open_schema};
-use crate::mcp::{Call, Output, ToolError, count_within, cut};
-use crate::sql::dialect::any_glob;
-use crate::sql::read_only::too_much;
-use crate::sql::rows::json_bytes;
-use crate::sql::schema::{
-    self, Index, Part, Relationship, TABLE_PARTS, Table, declared_relationships,
-    infer_relationships, read_referrers, table_ddl,
-};
+use crate::call::Call;
+use crate::output::Output;
 
 /// What DDL and relationships are made of.
 const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::ForeignKeys];
@@ -91,7 +92,7 @@ pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
     value["foreign_keys"] = related(&declared_relationships(&schema, &table));
     value["referenced_by"] = related(&referrers);
     if json_bytes(&value) > call.limits.bytes {
-        let error = too_much("bytes of description", call.limits.bytes);
+        let error = ToolError::limit_exceeded("bytes of description", call.limits.bytes);
         return Err(error.hint("list_columns and get_constraints give its parts"));
     }
     Ok(Output::data(value))

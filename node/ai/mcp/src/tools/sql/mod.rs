@@ -9,12 +9,15 @@ mod run;
 mod sample;
 mod subject;
 
-pub use self::by_key::{KeyedTable, RowReader};
-use super::Connection;
-use super::read_only::MAX_STATEMENT_BYTES;
-use crate::mcp::{
-    Call, Effect, Handler, Kind, OFFSET, Parameter, Resource, Scope, TargetUse, Tool, ToolError,
-};
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::read_only::MAX_STATEMENT_BYTES;
+use quorumsql_ai_tool::{Kind, Parameter, ToolError};
+
+pub(crate) use self::by_key::{KeyedTable, RowReader};
+use crate::call::Call;
+use crate::output::OFFSET;
+use crate::scope::Scope;
+use crate::tool::{Handler, Resource, TargetUse, Tool};
 
 const SCHEMA: Parameter = Parameter::optional("schema", Kind::NAME);
 const TABLE: Parameter = Parameter::required("table", Kind::NAME);
@@ -39,18 +42,13 @@ const fn tool(
     run: Handler,
 ) -> Tool {
     Tool {
-        name,
-        description,
-        scope,
         target: TargetUse::Connection,
-        effect: Effect::Reads,
-        parameters,
-        run,
+        ..Tool::reader(scope, name, description, parameters, run)
     }
 }
 
 /// The tools that read a target's schemas and rows.
-pub const TOOLS: &[Tool] = &[
+pub(crate) const TOOLS: &[Tool] = &[
     tool(
         "list_schemas",
         Scope::QueryMeta,
@@ -199,7 +197,7 @@ pub const TOOLS: &[Tool] = &[
 ];
 
 /// The resources that are read from a target.
-pub const RESOURCES: &[Resource] = &[Resource {
+pub(crate) const RESOURCES: &[Resource] = &[Resource {
     uri: "quorumsql://target/{target_id}/schema/{schema}",
     mime_type: "text/plain",
     tool: tool(

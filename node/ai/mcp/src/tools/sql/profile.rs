@@ -1,15 +1,16 @@
 //! The tools that sum up the values of columns.
 
+use quorumsql_ai_sql::connection::Family;
+use quorumsql_ai_sql::schema::{Column, Part};
+use quorumsql_ai_tool::ToolError;
 use serde_json::{Value, json};
 
 use super::result::compact;
 use super::run::select;
 use super::sample::{MAX_SCANNED_ROWS, frequent_values};
 use super::subject::Subject;
-use crate::mcp::{Call, Output, ToolError};
-use crate::sql::connection::Family;
-use crate::sql::read_only::too_much;
-use crate::sql::schema::{Column, Part};
+use crate::call::Call;
+use crate::output::Output;
 
 /// Most columns that one scan profiles. Each takes four columns of its result.
 const MAX_PROFILED_COLUMNS: usize = 120;
@@ -123,7 +124,10 @@ async fn scan(
     let sql = format!("SELECT count(*){aggregates} FROM {source}");
     let result = select(call, &mut subject.connection, &sql, 1).await?;
     let Some((rows, values)) = result.rows.first().and_then(|row| row.split_first()) else {
-        return Err(too_much("bytes of profile", call.limits.bytes));
+        return Err(ToolError::limit_exceeded(
+            "bytes of profile",
+            call.limits.bytes,
+        ));
     };
     let rows = rows.as_u64().unwrap_or(0);
     for (profile, [filled, distinct, min, max]) in profiles.iter_mut().zip(values.as_chunks().0) {

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::rows::{RowSet, Truncation, json_bytes};
+use quorumsql_ai_tool::{ToolError, count_within};
 use serde_json::{Value, json};
 
-use crate::mcp::{Call, Output, ToolError, count_within};
-use crate::sql::Connection;
-use crate::sql::rows::{RowSet, Truncation, json_bytes};
+use crate::call::Call;
+use crate::output::Output;
 
 /// Items of a page, unless the caller says otherwise.
 const PAGE_SIZE: usize = 50;

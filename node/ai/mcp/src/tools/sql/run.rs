@@ -1,17 +1,17 @@
 //! The tools that take a caller's SQL.
 
-use quorumsql_wire::sql::{Dialect, ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
+use quorumsql_ai_sql::connection::{Connection, Family};
+use quorumsql_ai_sql::dialect::scan;
+use quorumsql_ai_sql::plan::{self, PlanOptions};
+use quorumsql_ai_sql::read_only::{Statement, StatementKind, check_read_only, explain_forbidden};
+use quorumsql_ai_sql::rows::{Reading, RowSet, json_bytes};
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::{Value, json};
 
 use super::connect;
 use super::result::{columns, compact, row_set};
-use crate::mcp::{Call, ErrorCode, Output, ToolError};
-use crate::sql::connection::{Connection, Family};
-use crate::sql::plan::{self, PlanOptions};
-use crate::sql::read_only::{
-    Statement, StatementKind, check_read_only, explain_forbidden, too_much,
-};
-use crate::sql::rows::{Reading, RowSet, json_bytes};
+use crate::call::Call;
+use crate::output::Output;
 
 /// Rows of a result, unless the caller asks for more or fewer.
 const DEFAULT_ROWS: usize = 200;
@@ -64,7 +64,10 @@ pub(super) async fn explain_sql(call: &Call) -> Result<Output, ToolError> {
     }
     let plan = plan::explain(&mut connection, statement.text, parameters, options).await?;
     if json_bytes(&plan.plan) > call.limits.bytes {
-        return Err(too_much("bytes of plan", call.limits.bytes).hint("format text is shorter"));
+        return Err(
+            ToolError::limit_exceeded("bytes of plan", call.limits.bytes)
+                .hint("format text is shorter"),
+        );
     }
     Ok(Output::data(json!({
         "plan": plan.plan,
@@ -86,11 +89,7 @@ pub(super) async fn prepare_query(call: &Call) -> Result<Output, ToolError> {
         Err(error) if error.code == ErrorCode::BackendError => return Ok(refused(error)),
         described => described?,
     };
-    let (sql, mut facts) = (statement.text.as_bytes(), StatementFacts::new());
-    match connection.dialect() {
-        Dialect::Mysql => scan_mysql(sql, &ScanOptions::MYSQL, &mut facts),
-        Dialect::Pgsql => scan_pgsql(sql, &ScanOptions::PGSQL, &mut facts),
-    }
+    let facts = scan(connection.dialect(), statement.text);
     Ok(Output::data(json!({
         "ok": true,
         "parameters": described.parameters,

@@ -2,16 +2,18 @@
 
 use std::hash::{BuildHasher, RandomState};
 
+use quorumsql_ai_sql::connection::Family;
+use quorumsql_ai_sql::read_only::{Tokens, check_condition};
+use quorumsql_ai_sql::rows::integer;
+use quorumsql_ai_sql::schema::{Part, TableKind};
+use quorumsql_ai_tool::ToolError;
 use serde_json::{Value, json};
 
 use super::result::row_set;
 use super::run::select;
 use super::subject::Subject;
-use crate::mcp::{Call, Output, ToolError};
-use crate::sql::connection::Family;
-use crate::sql::read_only::{Tokens, check_condition};
-use crate::sql::rows::integer;
-use crate::sql::schema::{Part, TableKind};
+use crate::call::Call;
+use crate::output::Output;
 
 /// Most rows that are counted or shuffled.
 pub(super) const MAX_SCANNED_ROWS: u64 = 100_000;
@@ -136,7 +138,7 @@ fn order_by(subject: &Subject, text: &str) -> Result<String, ToolError> {
         };
         keys.push(subject.quoted(column) + direction);
         at += 1 + usize::from(tokens.is_any(at + 1, &["ASC", "DESC"]));
-        if at == tokens.len() {
+        if at == tokens.count() {
             return Ok(format!(" ORDER BY {}", keys.join(", ")));
         }
         if !tokens.is_symbol(at, b',') {

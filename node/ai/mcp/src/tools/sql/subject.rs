@@ -3,20 +3,21 @@
 
 use std::sync::LazyLock;
 
+use quorumsql_ai_sql::connection::Connection;
+use quorumsql_ai_sql::dialect::{is_schema_allowed, quote};
+use quorumsql_ai_sql::read_only::schema_forbidden;
+use quorumsql_ai_sql::schema::{Column, Part, Schema, Table, list_schemas, read_tables};
+use quorumsql_ai_tool::{ErrorCode, ToolError};
 use regex::Regex;
 
 use super::named_schema;
-use crate::mcp::{Call, ErrorCode, ToolError};
-use crate::sql::connection::Connection;
-use crate::sql::dialect::{is_schema_allowed, quote};
-use crate::sql::read_only::schema_forbidden;
-use crate::sql::schema::{Column, Part, Schema, Table, list_schemas, read_tables};
+use crate::call::Call;
 
 /// Most names that an error proposes.
 const MAX_SIMILAR: usize = 10;
 
 /// MySQL's errors for a database that does not exist, or that the account may not use.
-const UNKNOWN_DATABASE: [u16; 2] = [1044, 1049];
+const UNKNOWN_DATABASE: [u64; 2] = [1044, 1049];
 
 /// The table is not in the default schema, there is no default, or that schema is closed.
 const NO_SUCH_TABLE: [ErrorCode; 3] = [
@@ -164,18 +165,11 @@ async fn connect_to_schema(
     named: Option<&str>,
 ) -> Result<(Connection, String), ToolError> {
     let opened = Connection::open(call.target()?, named, call.limits.time).await;
-    let connection = opened.map_err(|error| {
-        let errno = error.details.get("errno");
-        match named {
-            Some(name)
-                if UNKNOWN_DATABASE
-                    .iter()
-                    .any(|code| errno == Some(&(*code).into())) =>
-            {
-                not_found("schema", name, std::iter::empty())
-            }
-            _ => error,
+    let connection = opened.map_err(|error| match (named, error.errno()) {
+        (Some(name), Some(errno)) if UNKNOWN_DATABASE.contains(&errno) => {
+            not_found("schema", name, std::iter::empty())
         }
+        _ => error,
     })?;
     let name = named.or(connection.current_schema()).map(str::to_owned);
     let name = name.ok_or_else(|| ToolError::argument("schema", "given: there is no default"))?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use rten::{Model, NodeId, RunOptions, ThreadPool, Value};
 use rten_text::TokenId;
 
-use crate::rag::batch::Pooling;
+use crate::batch::Pooling;
 
 /// The most threads that compute. A single text gains little from more.
 const MAX_THREADS: usize = 4;

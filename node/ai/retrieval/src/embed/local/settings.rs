@@ -8,8 +8,8 @@ use quorumsql_host::user_file::{self, FileError};
 use serde_json::Value;
 
 use super::Defect;
-use crate::rag::batch::{Pooling, Recipe};
-use crate::rag::config::{Endpoint, MAX_PREFIX_BYTES};
+use crate::batch::{Pooling, Recipe};
+use crate::config::{Endpoint, MAX_PREFIX_BYTES};
 
 const POOLING_FILE: &str = "1_Pooling/config.json";
 const PROMPTS_FILE: &str = "config_sentence_transformers.json";

@@ -1,0 +1,74 @@
+//! The rights of MCP users.
+
+/// A right that `mcp_users.scopes` gives.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Scope {
+    /// Read schemas and the catalogue.
+    QueryMeta,
+    /// Read rows.
+    QuerySql,
+    /// Harvest, and write to the catalogue.
+    CatalogWrite,
+    /// Mark a summary as reviewed.
+    CatalogReview,
+    /// Read statistics.
+    Stats,
+    /// Read the configuration.
+    ConfigRead,
+    /// Try a change of the configuration.
+    ConfigPropose,
+    /// List users and sessions.
+    AdminRead,
+    /// Read what the caches hold.
+    CacheRead,
+    /// Search and fetch indexed rows.
+    Rag,
+    /// See the state of sources, and have them read.
+    RagAdmin,
+}
+
+impl Scope {
+    /// The scopes that make tools visible. `CatalogReview` is missing: it only widens what other
+    /// tools may do, and the shared token of a path must not have it.
+    pub(crate) const OF_TOOLS: [Self; 10] = [
+        Self::QueryMeta,
+        Self::QuerySql,
+        Self::CatalogWrite,
+        Self::Stats,
+        Self::ConfigRead,
+        Self::ConfigPropose,
+        Self::AdminRead,
+        Self::CacheRead,
+        Self::Rag,
+        Self::RagAdmin,
+    ];
+
+    /// The word in `mcp_users.scopes`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::QueryMeta => "query:meta",
+            Self::QuerySql => "query:sql",
+            Self::CatalogWrite => "catalog:write",
+            Self::CatalogReview => "catalog:review",
+            Self::Stats => "stats",
+            Self::ConfigRead => "config:read",
+            Self::ConfigPropose => "config:propose",
+            Self::AdminRead => "admin:read",
+            Self::CacheRead => "cache:read",
+            Self::Rag => "rag",
+            Self::RagAdmin => "rag:admin",
+        }
+    }
+
+    /// The compatible path `/mcp/GROUP` that lists the tools of this scope.
+    pub(crate) fn group(self) -> &'static str {
+        match self {
+            Self::QueryMeta | Self::QuerySql | Self::CatalogWrite | Self::CatalogReview => "query",
+            Self::Stats => "stats",
+            Self::ConfigRead | Self::ConfigPropose => "config",
+            Self::AdminRead => "admin",
+            Self::CacheRead => "cache",
+            Self::Rag | Self::RagAdmin => "rag",
+        }
+    }
+}

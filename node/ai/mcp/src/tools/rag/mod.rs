@@ -1,0 +1,111 @@
+//! The tools of the group `rag`. They decide which sources the caller may see; the searches
+//! themselves are in `quorumsql_ai_retrieval::query`.
+
+mod admin;
+mod fetch;
+
+use std::sync::Arc;
+
+use quorumsql_ai_retrieval::config::{RagConfig, Source};
+use quorumsql_ai_retrieval::query::{
+    self, DOC_IDS, GET_CHUNKS, GET_DOCS, Operation, SEARCH_FTS, SEARCH_HYBRID, SEARCH_VECTOR,
+    enabled,
+};
+use quorumsql_ai_tool::{Kind, Parameter, ToolError};
+
+use crate::call::Call;
+use crate::output::Output;
+use crate::scope::Scope;
+use crate::tool::{Handler, TargetUse, Tool};
+use crate::user::User;
+
+pub(crate) use self::fetch::target_of_documents;
+
+const fn tool(
+    name: &'static str,
+    description: &'static str,
+    parameters: &'static [Parameter],
+    run: Handler,
+) -> Tool {
+    Tool::reader(Scope::Rag, name, description, parameters, run)
+}
+
+/// The tools of the group `rag`.
+pub(crate) const TOOLS: &[Tool] = &[
+    tool(
+        SEARCH_HYBRID.name,
+        "Find passages of the indexed rows by words and by meaning together. Use this first. Read a hit with rag.get_chunks, or ask for include_body. degraded says that only words were used for some source.",
+        SEARCH_HYBRID.parameters,
+        |call| Box::pin(read(call, SEARCH_HYBRID)),
+    ),
+    tool(
+        SEARCH_FTS.name,
+        "Find passages by words alone, for names, codes and error messages. Any word may match; there are no operators.",
+        SEARCH_FTS.parameters,
+        |call| Box::pin(read(call, SEARCH_FTS)),
+    ),
+    tool(
+        SEARCH_VECTOR.name,
+        "Find passages by meaning alone. Give query_text or query_embedding. The score is the cosine.",
+        SEARCH_VECTOR.parameters,
+        |call| Box::pin(read(call, SEARCH_VECTOR)),
+    ),
+    tool(
+        GET_CHUNKS.name,
+        "The text of passages that a search has found.",
+        GET_CHUNKS.parameters,
+        |call| Box::pin(read(call, GET_CHUNKS)),
+    ),
+    tool(
+        GET_DOCS.name,
+        "Whole documents, as they were indexed.",
+        GET_DOCS.parameters,
+        |call| Box::pin(read(call, GET_DOCS)),
+    ),
+    Tool {
+        target: TargetUse::Connection,
+        ..tool(
+            "rag.fetch_from_source",
+            "The present rows behind documents, from the database. Only the columns that the source offers; target_id can be left out.",
+            &[
+                DOC_IDS,
+                Parameter::optional("columns", Kind::List(&Kind::NAME, 512)),
+                Parameter::optional("limits", Kind::Object(256)).about("max_rows (10), max_bytes"),
+            ],
+            |call| Box::pin(fetch::rows(call)),
+        )
+    },
+    admin::STATS,
+    admin::SYNC,
+];
+
+/// Whether `user` may know of a source. An index outlasts its target's servers, but not the
+/// admin's `active = 0`.
+fn is_visible(config: &RagConfig, user: &User, source: &Source) -> bool {
+    let target = config.target(&source.target_id);
+    user.has_target(&source.target_id) && target.is_ok_and(|it| it.skip_reason != "inactive")
+}
+
+/// The sources that `user` may search, by id.
+fn searchable<'a>(config: &'a RagConfig, user: &User) -> Vec<&'a Source> {
+    let sources = config.active().map(Arc::as_ref);
+    sources.filter(|it| is_visible(config, user, it)).collect()
+}
+
+async fn read(call: &Call, operation: Operation) -> Result<Output, ToolError> {
+    let (rag, caps) = (&call.services.rag, (call.limits.rows, call.limits.bytes));
+    let config = enabled(rag)?;
+    let sources = searchable(&config, &call.user);
+    let (result, rows) = query::run(
+        rag,
+        &config,
+        operation,
+        &call.arguments,
+        &sources,
+        caps,
+        call.deadline,
+    )
+    .await?;
+    let is_cut = result["truncated"] == true;
+    Ok(Output::data(result).rows(rows, is_cut))
+}

@@ -1,0 +1,30 @@
+//! Vectors as bytes. Stores, columns and clients all use little-endian 32-bit floats.
+
+/// The values of a vector of little-endian floats.
+pub fn floats(bytes: &[u8]) -> Vec<f32> {
+    let (values, _) = bytes.as_chunks();
+    values.iter().copied().map(f32::from_le_bytes).collect()
+}
+
+/// Decodes a vector; `None` if `bytes` end in the middle of a float.
+pub(crate) fn whole_floats(bytes: &[u8]) -> Option<Vec<f32>> {
+    bytes
+        .len()
+        .is_multiple_of(size_of::<f32>())
+        .then(|| floats(bytes))
+}
+
+/// Encodes a vector for [`floats`].
+pub fn to_bytes(values: &[f32]) -> Vec<u8> {
+    values
+        .iter()
+        .flat_map(|value| value.to_le_bytes())
+        .collect()
+}
+
+/// Whether a vector can be compared with others.
+#[must_use]
+pub(crate) fn has_direction(values: &[f32]) -> bool {
+    let squares: f32 = values.iter().map(|value| value * value).sum();
+    squares.is_finite() && squares > 0.0
+}

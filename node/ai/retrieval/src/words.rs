@@ -1,0 +1,72 @@
+//! Words for full-text search: how a text is split, which words a query keeps, and the FTS5 table.
+
+use std::collections::HashSet;
+
+use rusqlite::Connection;
+
+/// The FTS5 tokenizer of a source that names none.
+pub(crate) const DEFAULT_TOKENIZER: &str = "porter unicode61 remove_diacritics 2";
+
+/// The most distinct words of a query.
+pub(crate) const MAX_TERMS: usize = 1024;
+
+/// English words that every question has. Terms are joined by OR, so one of these would make any
+/// question match any other.
+const STOP_WORDS: &[&str] = &[
+    "a", "an", "and", "are", "as", "at", "be", "by", "can", "did", "do", "does", "for", "from",
+    "has", "have", "how", "i", "in", "is", "it", "me", "of", "on", "or", "our", "s", "that", "the",
+    "their", "there", "this", "to", "was", "we", "were", "what", "which", "who", "with",
+];
+
+/// The words and identifiers of a text.
+pub fn words(text: &str) -> impl Iterator<Item = &str> {
+    let separates =
+        |c: char| c.is_whitespace() || c.is_control() || (c.is_ascii_punctuation() && c != '_');
+    text.split(separates).filter(|word| !word.is_empty())
+}
+
+/// The distinct words of what somebody has typed. Those that every English text has are left out,
+/// unless there are no others: they would make any chunk a hit.
+pub(crate) fn terms(text: &str) -> Vec<String> {
+    let mut seen = HashSet::new();
+    let mut terms: Vec<String> = words(text).map(Into::into).collect();
+    terms.retain(|term| seen.insert(term.to_lowercase()));
+    drop_stop_words(&mut terms);
+    terms
+}
+
+/// The FTS5 query that any of `terms` matches. Each is quoted, so none is an operator.
+pub fn any_of(terms: &[String]) -> Option<String> {
+    (!terms.is_empty()).then(|| format!("\"{}\"", terms.join("\" OR \"")))
+}
+
+/// Checks that FTS5 knows a tokenizer and its options.
+///
+/// # Errors
+/// SQLite's reason.
+pub(crate) fn check_tokenizer(tokenizer: &str) -> Result<(), String> {
+    Connection::open_in_memory()
+        .and_then(|connection| create_words(&connection, tokenizer))
+        .map_err(|error| format!("tokenizer '{tokenizer}': {error}"))
+}
+
+/// The table has external content, not none: FTS5 must be given the old text of a deleted row to
+/// keep the totals exact that scores are made of.
+pub(crate) fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()> {
+    let tokenizer = match tokenizer {
+        "" => DEFAULT_TOKENIZER.into(),
+        other => other.replace('\'', "''"),
+    };
+    connection.execute_batch(&format!(
+        "CREATE VIRTUAL TABLE words USING fts5(title, body, content = 'chunk_texts',
+             content_rowid = 'id', tokenize = '{tokenizer}')"
+    ))
+}
+
+/// Removes the stop words from `terms`, unless there are no other words.
+pub fn drop_stop_words(terms: &mut Vec<String>) {
+    let is_significant = |term: &String| !STOP_WORDS.contains(&term.to_lowercase().as_str());
+    if terms.iter().any(is_significant) {
+        terms.retain(is_significant);
+    }
+}
