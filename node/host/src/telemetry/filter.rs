@@ -34,6 +34,14 @@ const ALIASES: [(&str, &str); 25] = [
     ("topology", "quorumsql_topology"),
 ];
 
+/// Targets that bootstrap files may name below `quorumsql_ai::`, and the targets of that code.
+const AI_ALIASES: [(&str, &str); 4] = [
+    ("catalog", "quorumsql_ai_mcp::catalog"),
+    ("mcp", "quorumsql_ai_mcp"),
+    ("rag", "quorumsql_ai_retrieval"),
+    ("sql", "quorumsql_ai_sql"),
+];
+
 /// A bare level is meant for our own crates, whose names all begin with `quorumsql`.
 ///
 /// Libraries are heard from `warn` on, openraft from `error` on: it warns ten times a second while
@@ -95,14 +103,14 @@ fn normalize_directive(directive: &str) -> Option<String> {
 }
 
 fn resolve_alias(directive: &str) -> String {
-    let resolved = directive
-        .trim()
-        .strip_prefix("quorumsql::")
-        .and_then(|path| {
-            let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
-            let (_, target) = ALIASES.iter().find(|(alias, _)| *alias == module)?;
-            Some(format!("{target}{rest}"))
-        });
+    let resolve = |prefix: &str, aliases: &[(&str, &str)]| {
+        let path = directive.trim().strip_prefix(prefix)?;
+        let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+        let (_, target) = aliases.iter().find(|(alias, _)| *alias == module)?;
+        Some(format!("{target}{rest}"))
+    };
+    let resolved =
+        resolve("quorumsql::", &ALIASES).or_else(|| resolve("quorumsql_ai::", &AI_ALIASES));
     resolved.unwrap_or_else(|| directive.to_owned())
 }
 
@@ -167,5 +175,17 @@ mod tests {
         assert!(logs(level, "quorumsql_api::http::metrics", Level::INFO));
         assert!(logs(level, "quorumsql::admin_port", Level::INFO));
         assert!(!logs(level, "quorumsql_admin", Level::INFO));
+    }
+
+    #[test]
+    fn a_target_of_the_ai_worker_selects_the_crates_that_have_its_code() {
+        let level = "warn,quorumsql_ai=info,quorumsql_ai::rag::ingest=debug";
+        assert!(logs(
+            level,
+            "quorumsql_ai_retrieval::ingest::task",
+            Level::DEBUG
+        ));
+        assert!(!logs(level, "quorumsql_ai_retrieval::sink", Level::DEBUG));
+        assert!(logs(level, "quorumsql_ai_mcp::pipeline", Level::INFO));
     }
 }
