@@ -1,8 +1,8 @@
 //! `quorumsql ai-worker`: the process that runs the MCP server and retrieval.
 //!
 //! The worker is a child process of the node, so that nothing in it can slow or crash a client's
-//! query. The worker has no passwords of databases and opens no port: the node (`node/src/ai`) lends
-//! it the listening sockets, and serves it over gRPC on a Unix socket.
+//! query. The worker has no passwords of databases and opens no port: the node (`node/src/ai`)
+//! lends it the listening sockets, and serves it over gRPC on a Unix socket.
 //!
 //! | crate | job |
 //! |---|---|

@@ -1,6 +1,7 @@
-//! What may run at once, and how often: connections, requests, calls and their memory.
+//! Admission control: caps on connections, requests, calls and result memory, and each user's
+//! request rate.
 //!
-//! Every cap is given by the caller at each use, so a LOAD changes it at once.
+//! The caller passes the cap with each use, so a LOAD changes the cap at once.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -12,10 +13,10 @@ use tokio::time::Instant;
 use crate::config::Config;
 use crate::user::User;
 
-/// Cancellations that a running call may be behind.
+/// How many cancellations a running call may leave unread before it misses one.
 const CANCELLATIONS: usize = 256;
 
-/// Something of which there is only so much.
+/// A resource that has a cap. The strings are user names, except for the target id in `CallsOn`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Capacity {
     Connections,
@@ -26,7 +27,7 @@ pub(crate) enum Capacity {
     ResultBytes,
 }
 
-/// A wish for `amount` of a capacity, of which there is `cap`.
+/// A request for `amount` of a capacity whose total is `cap`.
 #[derive(Clone, Debug)]
 pub(crate) struct Demand {
     capacity: Capacity,
@@ -35,7 +36,7 @@ pub(crate) struct Demand {
 }
 
 impl Demand {
-    /// One of `cap`.
+    /// Asks for one of `cap` slots.
     pub(crate) fn one(capacity: Capacity, cap: u32) -> Self {
         Self {
             capacity,
@@ -44,7 +45,8 @@ impl Demand {
         }
     }
 
-    /// Memory for a result. One that is larger than the budget takes all of it, and so runs alone.
+    /// Asks for a result's memory. A result above the budget takes the whole budget, and so runs
+    /// alone.
     pub(crate) fn memory(bytes: u64, budget: u64) -> Self {
         Self {
             capacity: Capacity::ResultBytes,
@@ -54,12 +56,12 @@ impl Demand {
     }
 }
 
-/// The counts of this worker.
+/// This worker's use of each capacity, and the users' request rates.
 pub(crate) struct Admission {
     used: Mutex<HashMap<Capacity, u64>>,
     released: Notify,
     rates: Mutex<HashMap<String, Bucket>>,
-    /// The requests that `notifications/cancelled` has named.
+    /// Broadcasts the key of each request that a `notifications/cancelled` names.
     pub(crate) cancellations: broadcast::Sender<String>,
 }
 
@@ -75,7 +77,7 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Meets all demands or none; the error is the first that cannot be met.
+    /// Grants all demands or none. The error names the first capacity that is full.
     pub(crate) fn take(self: &Arc<Self>, demands: &[Demand]) -> Result<Permit, Capacity> {
         let mut used = self.used.lock();
         for Demand {
@@ -122,7 +124,7 @@ impl Admission {
         self.used.lock().get(capacity).copied().unwrap_or(0)
     }
 
-    /// Counts a request of `user`, unless it is beyond `max_rps`.
+    /// Counts a request of `user`. Returns false if the request exceeds `max_rps`.
     pub(crate) fn within_rate(&self, user: &User) -> bool {
         let now = Instant::now();
         let mut rates = self.rates.lock();
@@ -130,15 +132,15 @@ impl Admission {
         bucket.take(user.row.max_rps, now)
     }
 
-    /// Drops the rates of users that `config` does not have.
-    pub(crate) fn forget_others(&self, config: &Config) {
+    /// Drops the rate buckets of users that `config` no longer has.
+    pub(crate) fn forget_removed_users(&self, config: &Config) {
         self.rates
             .lock()
             .retain(|name, _| config.users.contains_key(name));
     }
 }
 
-/// Demands that were met; dropping it gives them back.
+/// Granted demands. Dropping the permit releases them.
 pub(crate) struct Permit {
     admission: Arc<Admission>,
     demands: Vec<Demand>,
@@ -171,7 +173,7 @@ impl Drop for Permit {
     }
 }
 
-/// A token bucket that holds what two seconds allow.
+/// A token bucket that holds the requests of two seconds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bucket {
     tokens: f64,

@@ -1,4 +1,5 @@
-//! What the worker reports to its node, which writes the audit and keeps the statistics.
+//! Reports calls and request counts to the node, which writes the audit log and keeps the
+//! statistics.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -18,20 +19,23 @@ use crate::scope::Scope;
 use crate::services::Services;
 use crate::tool::Tool;
 
-/// Records that wait for the node. When there is no room, no call runs.
+/// The most records that wait for the node. While the queue is full, no call runs.
 const QUEUE: usize = 1_024;
-/// Records in one report; with the two caps below, it stays under the node's 4 MiB.
+/// The most records in one report. With the two caps below, a report stays under the node's limit
+/// of 4 MiB.
 const BATCH: usize = 128;
 pub(crate) const MAX_ARGUMENTS_BYTES: usize = 20 << 10;
 const MAX_DIGEST_BYTES: usize = 4 << 10;
-/// Requests that are refused before any call get so many records a second. The rest are only
-/// counted, so that a flood cannot push the calls out of the audit.
+/// The most records a second for requests that are refused before any call. Further refusals are
+/// only counted, so that a flood cannot push real calls out of the audit log.
 const REFUSALS_PER_SECOND: u32 = 20;
-/// Between two reports that are not full, so that the node wakes seldom under load.
+/// The pause after a report that is not full, so that the node wakes seldom under load.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long a call waits for room in the queue, and the worker before it repeats a report.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// Arguments that name objects; the audit shows them also where it hides values.
+/// How long a call waits for room in the queue, and how long the worker waits before it repeats a
+/// failed report.
+const NODE_WAIT: Duration = Duration::from_secs(1);
+/// Arguments that name database objects. The audit shows their values even where it hides other
+/// values.
 const NAMES: [&str; 7] = [
     "schema",
     "table",
@@ -42,7 +46,7 @@ const NAMES: [&str; 7] = [
     "name",
 ];
 
-/// The queue to the node.
+/// The audit records and request counts that wait to be sent to the node.
 pub(crate) struct Audit {
     records: mpsc::Sender<ai::Record>,
     counts: Mutex<Counts>,
@@ -52,12 +56,12 @@ pub(crate) struct Audit {
 
 #[derive(Default)]
 struct Counts {
-    /// By era, method and HTTP status.
+    /// The number of requests by protocol era, method and HTTP status.
     requests: HashMap<(&'static str, &'static str, u16), u64>,
     dropped: u64,
 }
 
-/// Room for the records of one call: its begin, a violation, and its end.
+/// Queue slots for the three records that a call can have: its begin, a violation, and its end.
 pub(crate) struct Reservation<'a>(mpsc::PermitIterator<'a, ai::Record>);
 
 impl Reservation<'_> {
@@ -84,9 +88,10 @@ impl Audit {
         (audit, receiver)
     }
 
-    /// `None` if the node does not keep up; the call must then not run.
+    /// Reserves queue slots for a call. Returns `None` if the node does not keep up; the call must
+    /// then not run.
     pub(crate) async fn reserve(&self) -> Option<Reservation<'_>> {
-        let permits = timeout(PATIENCE, self.records.reserve_many(3)).await;
+        let permits = timeout(NODE_WAIT, self.records.reserve_many(3)).await;
         let reservation = permits.ok().and_then(Result::ok).map(Reservation);
         self.counts.lock().dropped += u64::from(reservation.is_none());
         reservation
@@ -115,7 +120,7 @@ impl Audit {
         self.wake();
     }
 
-    /// Has the counts reported soon.
+    /// Wakes the reporting task, so that changed counts reach the node soon.
     pub(crate) fn wake(&self) {
         self.counted.notify_one();
     }
@@ -145,7 +150,7 @@ impl Audit {
             let report = self.assemble(admission, records, targets);
             while let Err(error) = node.report(report.clone()).await {
                 tracing::warn!("the node takes no report of MCP calls: {}", error.message());
-                sleep(PATIENCE).await;
+                sleep(NODE_WAIT).await;
             }
             if report.records.len() < BATCH {
                 sleep(PAUSE).await;
@@ -154,7 +159,8 @@ impl Audit {
         }
     }
 
-    /// Waits until there is something to report, which may be a record.
+    /// Waits until there is something to report. Returns the audit record, if a record ended the
+    /// wait.
     async fn idle(
         &self,
         accounts: &Accounts,
@@ -221,7 +227,7 @@ pub(crate) fn describe_arguments(
         return;
     }
     record.digest_text = cut(&text, MAX_DIGEST_BYTES).into();
-    // A proposal may hold a new password.
+    // The arguments of a proposal may contain a new password.
     let is_full = detail == ai::AuditArguments::Full && tool.scope != Scope::ConfigPropose;
     let mut shown = arguments.clone();
     shown.retain(|name, _| name == "intent" || is_full);

@@ -1,4 +1,4 @@
-//! What a tool is given.
+//! The context that a tool runs with: caller, arguments, target and limits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,71 +10,69 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::config::Config;
-use crate::rules::{Question, Subject};
+use crate::rules::{RuleInput, Subject};
 use crate::services::Services;
 use crate::user::User;
 
-/// The tightest of the limits of the target, the user, the rules and the node.
+/// The limits of one call: the lowest of those set for the target, the user, the rules and the
+/// node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Limits {
-    /// Rows of a result. An argument such as `max_rows` is the tool's to apply.
+    /// The most rows of a result. The tool itself applies an argument such as `max_rows`.
     pub rows: usize,
-    /// Bytes of a result's values.
+    /// The most bytes of all values of a result.
     pub bytes: usize,
-    /// Bytes of one value.
+    /// The most bytes of one value.
     pub cell_bytes: usize,
-    /// The planner's estimate, if there is a limit.
+    /// The highest cost that the planner may estimate; `None` for no limit.
     pub cost: Option<u64>,
-    /// The whole call, with the argument `timeout_sec`. A target's time limit counts only for
-    /// [`TargetUse::Connection`](crate::tool::TargetUse::Connection).
+    /// The time limit of the whole call, lowered by the argument `timeout_sec`. A target's time
+    /// limit applies only to [`TargetUse::Connection`](crate::tool::TargetUse::Connection).
     pub time: Duration,
 }
 
-/// One call of a tool, after it has passed the checks and the rules.
+/// One call of a tool that has passed the checks and the rules.
 ///
-/// The tool's future is dropped when the client leaves, when an admin kills the call, and soon
-/// after the deadline. Whatever has to end then, ends in a `Drop`.
+/// The tool's future is dropped when the client disconnects, when an admin kills the call, and soon
+/// after the deadline. Cleanup that must happen in those cases belongs in a `Drop`.
 pub(crate) struct Call {
-    /// The id in the audit and in the result.
+    /// The call's id, which the audit log and the result show.
     pub id: String,
-    /// What all calls share.
     pub services: Arc<Services>,
     /// The configuration under which the call runs.
     pub config: Arc<Config>,
-    /// The caller.
     pub user: Arc<User>,
-    /// The arguments, as the rules have left them.
+    /// The arguments, after any rewriting by rules.
     pub arguments: Arguments,
-    /// A rule has changed the arguments.
+    /// Whether a rule has rewritten the arguments.
     pub rewritten: bool,
-    /// Its limits.
     pub limits: Limits,
-    /// When `limits.time` has passed.
+    /// The moment at which `limits.time` runs out.
     pub deadline: Instant,
     pub(crate) tool: &'static str,
     pub(crate) matched_rules: Vec<i64>,
     pub(crate) target: Option<Arc<ai::Target>>,
-    pub(crate) remarks: Mutex<Remarks>,
+    pub(crate) notes: Mutex<AuditNotes>,
 }
 
-/// What a tool adds to the audit of its call.
+/// Facts that a tool adds to the audit records of its call.
 #[derive(Default)]
-pub(crate) struct Remarks {
+pub(crate) struct AuditNotes {
     pub(crate) violation: Option<String>,
     pub(crate) note: Option<String>,
     pub(crate) run_id: Option<u64>,
 }
 
 impl Call {
-    /// The target, which the caller may use. Only a tool without one gets an error.
+    /// The call's target, which the caller may use. Fails only for a tool that has no target.
     pub(crate) fn target(&self) -> Result<&Arc<ai::Target>, ToolError> {
         self.target
             .as_ref()
             .ok_or_else(|| ToolError::new(ErrorCode::Internal, "the tool has no target"))
     }
 
-    /// Refuses to read the argument `table` as this schema and table, if a call that named them so
-    /// would meet other rules. Otherwise `hr.pay` would escape the rules on the schema `hr`.
+    /// Checks that reading the argument `table` as `schema` and `table` matches the same rules as
+    /// the call did. Otherwise the table name `hr.pay` would escape the rules on the schema `hr`.
     pub(crate) fn check_other_spelling(
         &self,
         schema: Option<&str>,
@@ -85,7 +83,7 @@ impl Call {
         if let Some(schema) = schema {
             arguments["schema"] = schema.into();
         }
-        let question = Question {
+        let input = RuleInput {
             user: self.user.name(),
             tool: self.tool,
             target: self.target.as_deref(),
@@ -93,7 +91,7 @@ impl Call {
             subject: Subject::Arguments(&arguments.to_string()),
         };
         let rules = self.config.rules.as_ref().map_err(ToolError::internal)?;
-        let verdict = rules.evaluate(&question, self.config.settings.block_by_default);
+        let verdict = rules.evaluate(&input, self.config.settings.block_by_default);
         if verdict.matched == self.matched_rules {
             return Ok(());
         }
@@ -101,18 +99,19 @@ impl Call {
         Err(ToolError::argument("table", expected))
     }
 
-    /// Audits that a server's session was not in the state that a read leaves.
+    /// Writes a security record: the statement has left the server session in a state that no read
+    /// can cause.
     pub(crate) fn report_violation(&self, what: impl Into<String>) {
-        self.remarks.lock().violation = Some(what.into());
+        self.notes.lock().violation = Some(what.into());
     }
 
     /// Audits `json` as the call's arguments, unless arguments are not audited at all.
     pub(crate) fn note(&self, json: impl Into<String>) {
-        self.remarks.lock().note = Some(json.into());
+        self.notes.lock().note = Some(json.into());
     }
 
-    /// Says which harvest the call was about.
+    /// Notes in the audit which harvest the call has used.
     pub(crate) fn set_run_id(&self, run_id: u64) {
-        self.remarks.lock().run_id = Some(run_id);
+        self.notes.lock().run_id = Some(run_id);
     }
 }

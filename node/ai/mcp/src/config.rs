@@ -1,4 +1,5 @@
-//! The node's configuration, prepared for calls. A request sees one from its start to its end.
+//! The node's configuration, prepared for calls. A request uses one version from its start to its
+//! end.
 
 use std::collections::HashMap;
 use std::mem::take;
@@ -15,9 +16,9 @@ use crate::user::{Addresses, User};
 
 /// One version of the configuration.
 pub struct Config {
-    /// The variables.
+    /// The values of the `mcp-*` variables.
     pub(crate) settings: ai::Settings,
-    /// All targets, by id; also those that cannot be used.
+    /// All targets in the order of their ids, including those that cannot be used.
     pub targets: Vec<Arc<ai::Target>>,
     /// The active users, by name.
     pub(crate) users: HashMap<String, Arc<User>>,
@@ -31,12 +32,12 @@ pub struct Config {
     pub(crate) tls: Result<Arc<ServerConfig>, String>,
     /// The node's data directory.
     pub data_dir: PathBuf,
-    /// The rest of the node's message: its id, name, quorum and so on.
+    /// The rest of the node's message: the node's id and name, the quorum, and so on.
     pub node: ai::Config,
 }
 
 impl Config {
-    /// Prepares what the node has sent.
+    /// Indexes the node's message, and compiles its rules and its certificate.
     pub fn new(mut node: ai::Config) -> Self {
         let user = |row: ai::User| (row.name.clone(), Arc::new(User::new(row)));
         let token = |token: ai::Token| (token.id.clone(), token);
@@ -57,7 +58,7 @@ impl Config {
         }
     }
 
-    /// The target with this id, whoever may use it.
+    /// The target with this id, without a check of any user's rights.
     pub(crate) fn target(&self, id: &str) -> Option<&Arc<ai::Target>> {
         self.targets.iter().find(|target| target.id == id)
     }
@@ -73,7 +74,7 @@ impl Config {
     }
 }
 
-/// TLS with the node's certificate.
+/// The TLS settings of the port, with the node's certificate.
 fn server_tls(chain: Vec<Vec<u8>>, key: Vec<u8>) -> Result<Arc<ServerConfig>, String> {
     let (chain, key) = (
         chain.into_iter().map(Into::into).collect(),

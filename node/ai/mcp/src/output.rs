@@ -1,4 +1,4 @@
-//! What a tool returns.
+//! The result of a tool, and the hint on how to get the rest of a truncated result.
 
 use quorumsql_ai_tool::{Arguments, Kind, Parameter, count_within};
 use serde_json::{Value, json};
@@ -15,11 +15,12 @@ pub(crate) struct Output {
     pub value: Value,
     /// The text block, if it is not the JSON of `value`: CSV, or DDL.
     pub text: Option<String>,
-    /// Others wrote some of the content, so the result is marked as data.
+    /// Whether the content has text from databases or agents. Such a result is marked as data, not
+    /// instructions.
     pub untrusted: bool,
     /// Rows returned, for statistics and the audit.
     pub rows: u64,
-    /// A limit has cut the result.
+    /// Whether a limit has cut the result.
     pub truncated: bool,
 }
 
@@ -32,7 +33,8 @@ impl Output {
         }
     }
 
-    /// A result that holds only our own words and numbers, and what an admin has configured.
+    /// A result that holds only the server's own words and numbers, and values that an admin has
+    /// configured.
     pub(crate) fn own(value: Value) -> Self {
         Self {
             value,
@@ -58,7 +60,7 @@ impl Output {
         Self::data(value).rows(count, is_cut)
     }
 
-    /// Says how to get the rest of a result that was cut, unless the tool has done so.
+    /// Adds a hint on how to get the rest of a truncated result, unless the tool has given one.
     pub(crate) fn with_hint(mut self, parameters: &[Parameter], arguments: &Arguments) -> Self {
         let says_how = ["hint", "next_page_token"]
             .iter()
@@ -71,7 +73,7 @@ impl Output {
             let next = arguments.count(OFFSET.name).unwrap_or(0) as u64 + self.rows;
             format!("for the rest, call again with offset {next}")
         } else if arguments.count("limit") == Some(self.rows as usize) {
-            // The caller has all that it asked for.
+            // The result has as many rows as the caller's `limit` asked for.
             return self;
         } else if names.is_empty() {
             "for the rest, an admin must raise max_rows or max_bytes".into()
@@ -85,7 +87,7 @@ impl Output {
         self
     }
 
-    /// Says how many rows the result has, and whether there were more.
+    /// Sets the number of rows, and whether a limit has left rows out.
     pub(crate) fn rows(mut self, rows: usize, truncated: bool) -> Self {
         self.rows = rows as u64;
         self.truncated = truncated;

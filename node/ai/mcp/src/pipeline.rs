@@ -1,4 +1,5 @@
-//! One call of a tool: arguments, target, rules, limits, admission, the tool, and the audit.
+//! The steps of one tool call: arguments, target, rules, limits, admission, the tool itself, and
+//! the audit.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -16,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admission::{Capacity, Demand, Permit};
 use crate::audit::{MAX_ARGUMENTS_BYTES, Reservation, describe_arguments};
-use crate::call::{Call, Limits, Remarks};
+use crate::call::{AuditNotes, Call, Limits};
 use crate::config::{Config, target_unavailable};
 use crate::output::Output;
 use crate::request::Request;
-use crate::rules::{Action, Question, Subject, Verdict};
+use crate::rules::{Action, RuleInput, Subject, Verdict};
 use crate::scope::Scope;
 use crate::tool::{TARGET_ID, TargetUse, Tool};
 use crate::tools::rag::target_of_documents;
@@ -31,30 +32,31 @@ const DEFAULT_BYTES: u64 = 40_000;
 const DEFAULT_CELL_BYTES: u64 = 8_192;
 /// How far a user's `max_bytes` can raise [`DEFAULT_BYTES`].
 const MAX_BYTES: u64 = 100_000;
-/// A result is in memory as values, as text, and twice in the answer.
+/// The copies of a result in memory: as values, as text, and twice in the answer.
 const COPIES_OF_RESULT: u64 = 4;
-/// How long a call waits for its turn.
+/// How long a call waits for a free slot.
 const ADMISSION_TIME: Duration = Duration::from_secs(2);
 /// How long after the deadline a tool may take to report the timeout itself.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// What the caller gets.
+/// The outcome of a call, ready for the protocol's handler.
 pub(crate) struct Reply {
     pub(crate) call_id: String,
     /// The result, or the error as JSON.
     pub(crate) value: Value,
     pub(crate) text: String,
-    /// Others have written some of it.
+    /// Whether the reply has text from databases or agents.
     pub(crate) untrusted: bool,
     pub(crate) error: Option<ToolError>,
 }
 
-/// Runs `tool`, which the caller may use, unless `left` says that the client has gone.
+/// Runs `tool` and audits the call. The handler has checked that the caller may use the tool.
+/// `disconnected` fires when the client has gone.
 pub(crate) async fn run(
     request: &Request,
     tool: &'static Tool,
     given: Map<String, Value>,
-    left: &CancellationToken,
+    disconnected: &CancellationToken,
 ) -> Reply {
     let (started, id) = (Instant::now(), call_id());
     let cancellations = request.server.admission.cancellations.subscribe();
@@ -67,7 +69,7 @@ pub(crate) async fn run(
             )),
         );
     };
-    let mut trail = Trail {
+    let mut audit = CallAudit {
         reservation,
         record: ai::Record {
             call_id: id.clone(),
@@ -76,13 +78,13 @@ pub(crate) async fn run(
         },
         has_begun: false,
     };
-    let steps = AssertUnwindSafe(steps(request, tool, given, &mut trail)).catch_unwind();
+    let steps = AssertUnwindSafe(steps(request, tool, given, &mut audit)).catch_unwind();
     let outcome = tokio::select! {
         biased;
         outcome = steps => outcome.unwrap_or_else(|_| Err(ToolError::internal("the tool has panicked"))),
-        why = cancelled(request, &id, left, cancellations) => Err(ToolError::new(ErrorCode::Cancelled, why)),
+        why = cancelled(request, &id, disconnected, cancellations) => Err(ToolError::new(ErrorCode::Cancelled, why)),
     };
-    let record = &mut trail.record;
+    let record = &mut audit.record;
     (record.rows, record.truncated) = outcome
         .as_ref()
         .map_or((0, false), |output| (output.rows, output.truncated));
@@ -91,8 +93,8 @@ pub(crate) async fn run(
     record.error_code = code.map_or("", ErrorCode::name).into();
     record.bytes = reply.text.len() as u64;
     record.duration_us = started.elapsed().as_micros() as u64;
-    let is_denied = !trail.has_begun && code.is_some();
-    trail.write(if is_denied {
+    let is_denied = !audit.has_begun && code.is_some();
+    audit.write(if is_denied {
         ai::Phase::Denied
     } else {
         ai::Phase::End
@@ -100,14 +102,14 @@ pub(crate) async fn run(
     reply
 }
 
-/// The audit of one call.
-struct Trail<'a> {
+/// Writes the audit records of one call.
+struct CallAudit<'a> {
     reservation: Reservation<'a>,
     record: ai::Record,
     has_begun: bool,
 }
 
-impl Trail<'_> {
+impl CallAudit<'_> {
     fn write(&mut self, phase: ai::Phase) {
         self.has_begun |= phase == ai::Phase::Begin;
         self.reservation.write(phase, &self.record);
@@ -115,14 +117,14 @@ impl Trail<'_> {
 
     fn add(
         &mut self,
-        Remarks {
+        AuditNotes {
             violation,
             note,
             run_id,
-        }: Remarks,
+        }: AuditNotes,
     ) {
         self.record.run_id = run_id.unwrap_or(0);
-        // Without a digest's text, the audit is to have nothing of the arguments.
+        // An empty `digest_text` means that arguments must not be audited at all.
         if let Some(note) = note.filter(|_| !self.record.digest_text.is_empty()) {
             self.record.arguments = cut(&note, MAX_ARGUMENTS_BYTES).into();
         }
@@ -141,7 +143,7 @@ async fn steps(
     request: &Request,
     tool: &'static Tool,
     given: Map<String, Value>,
-    trail: &mut Trail<'_>,
+    audit: &mut CallAudit<'_>,
 ) -> Result<Output, ToolError> {
     let arguments = Arguments::check(&tool.all_parameters(), given)?;
     let target = match (tool.target, arguments.text(TARGET_ID.name)) {
@@ -162,7 +164,7 @@ async fn steps(
         tool,
         target.as_deref(),
         &arguments,
-        &mut trail.record,
+        &mut audit.record,
     )?;
     match &verdict.action {
         Action::Run => {}
@@ -184,7 +186,7 @@ async fn steps(
         .lock()
         .push(permit.split_off(&Capacity::ResultBytes));
     let call = Call {
-        id: trail.record.call_id.clone(),
+        id: audit.record.call_id.clone(),
         services: request.server.services.clone(),
         config: request.config.clone(),
         user: request.caller.user.clone(),
@@ -195,16 +197,17 @@ async fn steps(
         tool: tool.name,
         matched_rules: verdict.matched,
         target,
-        remarks: Mutex::default(),
+        notes: Mutex::default(),
     };
-    trail.write(ai::Phase::Begin);
+    audit.write(ai::Phase::Begin);
     let outcome = timeout_at(call.deadline + GRACE, (tool.run)(&call)).await;
-    trail.add(call.remarks.into_inner());
+    audit.add(call.notes.into_inner());
     let output = outcome.map_err(|_| ToolError::timeout(limits.time))??;
     Ok(output.with_hint(tool.parameters, &call.arguments))
 }
 
-/// The target of this name, or the caller's only one. One that the caller may not use is unknown.
+/// The target with this id, or the caller's only target. A target that the caller may not use is
+/// reported as unknown.
 fn find_target(request: &Request, id: Option<&str>) -> Result<Arc<ai::Target>, ToolError> {
     let own: Vec<_> = request.config.targets_of(&request.caller.user).collect();
     let known: Vec<_> = own.iter().map(|target| target.id.as_str()).collect();
@@ -224,7 +227,7 @@ fn find_target(request: &Request, id: Option<&str>) -> Result<Arc<ai::Target>, T
     Ok(Arc::clone(found))
 }
 
-/// Asks the rules, and notes the call and their verdict in `record`.
+/// Evaluates the rules, and notes the call and the verdict in `record`.
 fn apply_rules(
     request: &Request,
     tool: &Tool,
@@ -233,7 +236,7 @@ fn apply_rules(
     record: &mut ai::Record,
 ) -> Result<Verdict, ToolError> {
     let json;
-    let question = Question {
+    let input = RuleInput {
         user: request.caller.user.name(),
         tool: tool.name,
         target,
@@ -252,9 +255,9 @@ fn apply_rules(
     let verdict = rules
         .as_ref()
         .map_err(ToolError::internal)?
-        .evaluate(&question, settings.block_by_default);
+        .evaluate(&input, settings.block_by_default);
     record.target_id = target.map(|target| target.id.clone()).unwrap_or_default();
-    record.schema = question.effective_schema().into();
+    record.schema = input.effective_schema().into();
     record.rules.clone_from(&verdict.matched);
     record.verdict = verdict.word().into();
     let detail = match verdict.log {
@@ -263,11 +266,12 @@ fn apply_rules(
         None => settings.audit_arguments(),
     };
 
-    describe_arguments(record, tool, question.dialect(), arguments.all(), detail);
+    describe_arguments(record, tool, input.dialect(), arguments.all(), detail);
     Ok(verdict)
 }
 
-/// The arguments that a rule has made. They are checked like a caller's, and so is their SQL.
+/// The arguments as a rule has rewritten them. They and their SQL pass the same checks as a
+/// caller's own.
 fn rewritten(
     tool: &Tool,
     old: &Arguments,
@@ -337,7 +341,7 @@ fn limits(
     }
 }
 
-/// Waits until the target can be used and the call has room.
+/// Waits until the target's account has passed its check and the call has its slots and memory.
 async fn admit(
     request: &Request,
     tool: &Tool,
@@ -360,7 +364,8 @@ async fn admit(
     ];
     if let Some(target) = target {
         let connects = tool.target == TargetUse::Connection;
-        // The catalogue outlasts a target's servers, but not the admin's `active = 0`.
+        // The catalog stays readable while a target has no server, but not after an admin sets
+        // `active = 0`.
         if target.skip_reason == "inactive" || (connects && !target.skip_reason.is_empty()) {
             return Err(target_unavailable(target));
         }
@@ -393,11 +398,11 @@ async fn admit(
         })
 }
 
-/// Ends when the call is to end early, and says why.
+/// Waits until the call is cancelled, and returns the reason.
 async fn cancelled(
     request: &Request,
     call_id: &str,
-    left: &CancellationToken,
+    disconnected: &CancellationToken,
     mut cancellations: broadcast::Receiver<String>,
 ) -> &'static str {
     let named = async {
@@ -415,7 +420,7 @@ async fn cancelled(
             || !(token_id.is_empty() || config.tokens.contains_key(token_id))
     };
     tokio::select! {
-        () = left.cancelled() => "the client has left",
+        () = disconnected.cancelled() => "the client has left",
         () = named => "the client has cancelled the call",
         () = configs.wait_for(is_ended).map(drop) => "an admin has killed the call or revoked its token",
     }

@@ -1,4 +1,4 @@
-//! All tools, resources and prompts. A module adds its lists here.
+//! The lists of all tools, resources and prompts. A new module of tools adds its lists here.
 
 use crate::tool::{Prompt, Resource, Tool};
 use crate::tools::proxy::{cache, config, stats, targets};

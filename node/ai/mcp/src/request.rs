@@ -10,18 +10,18 @@ use crate::config::Config;
 use crate::server::Server;
 use crate::token::Caller;
 
-/// A request that has passed the checks.
+/// A request that has passed the HTTP checks and authentication.
 pub(crate) struct Request {
     pub(crate) server: Arc<Server>,
     pub(crate) config: Arc<Config>,
     pub(crate) caller: Caller,
-    /// The group of a compatible path.
+    /// The group, if the path is `/mcp/GROUP`.
     pub(crate) group: Option<&'static str>,
-    /// What each of its audit records says.
+    /// The fields that all audit records of the request share.
     pub(crate) record: ai::Record,
-    /// What `notifications/cancelled` names it by.
+    /// The key by which a `notifications/cancelled` finds the request.
     pub(crate) cancellation_key: String,
-    /// Held until the answer has been written, so that a client that does not read costs a bounded
-    /// amount.
+    /// Held until the answer has been written, which bounds the memory of clients that do not read
+    /// their answers.
     pub(crate) permits: Mutex<Vec<Permit>>,
 }

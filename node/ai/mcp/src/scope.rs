@@ -19,11 +19,11 @@ pub(crate) enum Scope {
     ConfigPropose,
     /// List users and sessions.
     AdminRead,
-    /// Read what the caches hold.
+    /// Read the statistics of the caches.
     CacheRead,
     /// Search and fetch indexed rows.
     Rag,
-    /// See the state of sources, and have them read.
+    /// See the state of sources, and start their ingest.
     RagAdmin,
 }
 
@@ -60,7 +60,7 @@ impl Scope {
         }
     }
 
-    /// The compatible path `/mcp/GROUP` that lists the tools of this scope.
+    /// The group whose path, `/mcp/GROUP`, lists the tools of this scope.
     pub(crate) fn group(self) -> &'static str {
         match self {
             Self::QueryMeta | Self::QuerySql | Self::CatalogWrite | Self::CatalogReview => "query",

@@ -24,8 +24,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Begins to follow the catalog and to report calls. `channel` is the connection to the node, and
-    /// `node` a client of the node's own service on that connection.
+    /// Begins to follow the catalog and to report calls. `channel` is the connection to the node,
+    /// and `node` a client of the node's own service on that connection.
     pub fn start(
         channel: Channel,
         node: NodeClient<Channel>,
@@ -61,7 +61,7 @@ impl Server {
 
     /// Puts `config` in force for new requests. Calls end that it kills, or whose token it revokes.
     pub fn update(&self, config: Arc<Config>) {
-        self.admission.forget_others(&config);
+        self.admission.forget_removed_users(&config);
         self.config.send_replace(config);
     }
 }

@@ -24,18 +24,19 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_util::codec::{FramedRead, LinesCodec};
 
-/// Where the token is if no file is named. It is no flag, because `ps` shows flags to everybody.
+/// The environment variable with the token, if no file is named. The token is not a flag, because
+/// `ps` shows flags to all users.
 const TOKEN_VARIABLE: &str = "QUORUMSQL_MCP_TOKEN";
 /// The longest line: the highest `mcp-max_request_bytes`.
 const MAX_LINE_BYTES: usize = 16 << 20;
 /// The largest answer.
 const MAX_ANSWER_BYTES: usize = 512 << 20;
-/// Requests at once; further lines wait.
+/// The most concurrent requests; further lines wait.
 const MAX_REQUESTS: usize = 16;
 const CONNECT_TIME: Duration = Duration::from_secs(10);
-/// Above the highest `mcp-timeout_ms`.
+/// The timeout of a request, above the highest `mcp-timeout_ms`.
 const ANSWER_TIME: Duration = Duration::from_secs(330);
-/// Where systems keep the public authorities.
+/// The files in which operating systems keep the public certificate authorities.
 const BUNDLES: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -85,14 +86,15 @@ pub async fn run(args: &StdioArgs) -> anyhow::Result<()> {
 #[derive(Default)]
 struct Bridge {
     tasks: JoinSet<Option<Value>>,
-    /// The requests in work, by the JSON of their ids.
+    /// The running requests, by the JSON of their ids.
     running: HashMap<String, AbortHandle>,
     /// The revision that `initialize` has agreed on, or that the last request named.
     version: Option<String>,
 }
 
 impl Bridge {
-    /// Starts what the line asks for; a line that is no JSON is answered at once.
+    /// Starts the request on one input line. Returns an immediate answer only for a line that is
+    /// not JSON.
     fn on_line(&mut self, server: &Arc<Server>, line: String) -> Option<Value> {
         let message: Value = match serde_json::from_str(&line) {
             Ok(message) => message,
@@ -107,7 +109,8 @@ impl Bridge {
         };
         let params = &message["params"];
         match message["method"].as_str() {
-            // Closing the connection reaches the node that runs the call, also behind a balancer.
+            // Closing the connection cancels the call on the node that runs it, even behind a load
+            // balancer.
             Some("notifications/cancelled") => {
                 self.running
                     .remove(&params["requestId"].to_string())?
@@ -186,7 +189,8 @@ impl Server {
         })
     }
 
-    /// What the client is told about `message`. Every request gets an answer with its id.
+    /// Posts `message`, and returns the answer for the client. Every request gets an answer with
+    /// its id, even after a failure.
     async fn answer(
         &self,
         message: &Value,
@@ -295,7 +299,7 @@ async fn exchange(
     tokio::join!(answer, connection).0
 }
 
-/// A header's value; the protocol wraps one that is not visible ASCII.
+/// Encodes a header's value. The protocol wraps a value in base64 unless it is visible ASCII.
 fn header_text(value: &str) -> String {
     match value.bytes().all(|byte| byte.is_ascii_graphic()) && !value.starts_with("=?") {
         true => value.into(),

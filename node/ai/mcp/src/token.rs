@@ -9,7 +9,7 @@ use subtle::ConstantTimeEq as _;
 use crate::config::Config;
 use crate::user::User;
 
-/// Why a request has no user.
+/// Why authentication has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum AuthError {
     Missing,
@@ -20,7 +20,7 @@ pub(crate) enum AuthError {
 }
 
 impl AuthError {
-    /// The word in the audit.
+    /// The error code in the audit.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Missing => "missing",
@@ -31,15 +31,15 @@ impl AuthError {
     }
 }
 
-/// Who has sent a request.
+/// The authenticated sender of a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     pub(crate) user: Arc<User>,
-    /// Empty for the token of a compatible path.
+    /// Empty if the caller has used the shared token of a path `/mcp/GROUP`.
     pub(crate) token_id: String,
 }
 
-/// The row of `token`, whether or not its secret is right.
+/// The row with the id in `token`. The token's secret is not checked here.
 pub(crate) fn row_of<'a>(config: &'a Config, token: &str) -> Option<&'a ai::Token> {
     config.tokens.get(parts(token)?.0)
 }
@@ -48,7 +48,8 @@ fn parts(token: &str) -> Option<(&str, &str)> {
     token.strip_prefix("qsql_")?.split_once('_')
 }
 
-/// Finds the owner of `token`, which came to the path of `group`; `now` is in seconds since 1970.
+/// Finds the owner of `token`. `group` is set if the path is `/mcp/GROUP`, and `now` is in seconds
+/// since 1970.
 pub(crate) fn authenticate(
     config: &Config,
     token: &str,

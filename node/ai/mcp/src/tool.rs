@@ -1,5 +1,5 @@
-//! How tools, resources and prompts are described. Each module keeps constant lists of its own,
-//! and `registry` joins them. No text here ever comes from a database.
+//! The descriptions of tools, resources and prompts. Each module under `tools` keeps constant lists
+//! of them, and `registry` joins the lists. No text in a description comes from a database.
 
 use futures::future::BoxFuture;
 use quorumsql_ai_tool::{Arguments, Kind, Parameter, ToolError, input_schema};
@@ -9,78 +9,74 @@ use crate::call::Call;
 use crate::output::Output;
 use crate::scope::Scope;
 
-/// What runs a call: `|call| Box::pin(function(call))`.
+/// The function that runs a call, written as `|call| Box::pin(function(call))`.
 pub(crate) type Handler = for<'a> fn(&'a Call) -> BoxFuture<'a, Result<Output, ToolError>>;
 
-/// What a tool has to do with targets. All but `None` get the parameter `target_id`, which a
-/// caller with one target may leave out.
+/// How a tool uses a target. A tool with a target gets the parameter `target_id`, which a caller
+/// with only one target may omit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TargetUse {
-    /// Nothing.
+    /// The tool has no target.
     None,
-    /// It reads or writes what is stored about a target, and needs no server.
+    /// The tool uses the target's catalog, and needs no database server.
     Catalog,
-    /// It connects to the target, which must be effective and have room (`max_concurrency`).
+    /// The tool connects to the target, which must be usable and have a free slot
+    /// (`max_concurrency`).
     Connection,
 }
 
-/// What a tool changes. No tool changes a database or the configuration.
+/// The changes that a tool makes. No tool changes a database or the configuration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Effect {
-    /// Nothing.
+    /// The tool changes nothing.
     Reads,
-    /// It sets a row of the catalogue; a second equal call changes nothing more.
+    /// The tool sets a row of the catalog; repeating the call changes nothing more.
     Sets,
-    /// It adds to the catalogue or the audit with each call.
+    /// Each call adds to the catalog or the audit.
     Adds,
-    /// It removes a row of the catalog.
+    /// The tool removes a row of the catalog.
     Removes,
 }
 
-/// A tool.
+/// The description of a tool, and the function that runs it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tool {
     /// The name with dots, as in `catalog.search`. Calls and rules may write `_` for a dot.
     pub name: &'static str,
-    /// When to use it and what it returns, in at most 400 characters.
+    /// Tells a model when to use the tool and what it returns, in at most 400 characters.
     pub description: &'static str,
-    /// The right that it takes, which also gives its group.
+    /// The scope that a caller needs. The scope also decides the tool's group.
     pub scope: Scope,
-    /// Whether it has a target.
     pub target: TargetUse,
-    /// What it changes.
     pub effect: Effect,
-    /// Its parameters, without `target_id`. These names have a meaning before the tool runs:
-    /// rules match `sql` and `schema`, and `timeout_sec` lowers the time limit.
+    /// The parameters, without `target_id`. Three names have an effect before the tool runs: rules
+    /// match `sql` and `schema`, and `timeout_sec` lowers the time limit.
     pub parameters: &'static [Parameter],
-    /// What runs it.
     pub run: Handler,
 }
 
-/// A resource, or a template of resources. Reading one is a call of `tool`, with the same rights,
-/// rules and audit; the content is the result's text.
+/// A resource, or a template of resources. Reading a resource is a call of `tool`, with the same
+/// rights, rules and audit; the content is the result's text.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resource {
     /// The URI. Each `{name}` stands for one path segment and becomes the argument of that name.
     pub uri: &'static str,
-    /// The type of the content.
     pub mime_type: &'static str,
-    /// Its name, description, rights and handler. It need not be in any list of tools.
+    /// Supplies the resource's name, description, scope and handler. The tool need not be in any
+    /// list of tools.
     pub tool: Tool,
 }
 
 /// A prompt: a fixed text that leads the client's model through the tools.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Prompt {
-    /// Its name.
     pub name: &'static str,
-    /// What it is for.
     pub description: &'static str,
-    /// The right that its tools take.
+    /// The scope that the prompt's tools need.
     pub scope: Scope,
-    /// Its parameters, all of them `Text`.
+    /// The parameters, all of kind `Text`.
     pub parameters: &'static [Parameter],
-    /// Makes the user's message.
+    /// Builds the text of the user's message.
     pub text: fn(&Arguments) -> String,
 }
 
@@ -107,7 +103,7 @@ impl Tool {
         }
     }
 
-    /// Its parameters, with `target_id` if it has a target.
+    /// The tool's parameters, with `target_id` if the tool has a target.
     pub(crate) fn all_parameters(&self) -> Vec<Parameter> {
         let target = (self.target != TargetUse::None).then_some(TARGET_ID);
         target
@@ -116,19 +112,19 @@ impl Tool {
             .collect()
     }
 
-    /// Its JSON Schema.
+    /// The JSON Schema of the tool's arguments.
     pub(crate) fn input_schema(&self) -> Map<String, Value> {
         input_schema(&self.all_parameters())
     }
 }
 
 impl Resource {
-    /// Whether its URI has variables.
+    /// Whether the URI has variables.
     pub(crate) fn is_template(&self) -> bool {
         self.uri.contains('{')
     }
 
-    /// The values of the variables, if `uri` is one of this resource's.
+    /// The values of the URI's variables, if `uri` matches this resource.
     pub(crate) fn arguments(&self, uri: &str) -> Option<Map<String, Value>> {
         let (mut arguments, mut given) = (Map::new(), uri.split('/'));
         for segment in self.uri.split('/') {

@@ -1,4 +1,4 @@
-//! Who calls, and what they may use.
+//! MCP users, and the tools, targets and addresses that each may use.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,6 @@ use crate::scope::Scope;
 /// A row of `mcp_users`.
 #[derive(Clone, Debug)]
 pub(crate) struct User {
-    /// The row.
     pub row: ai::User,
     networks: Addresses,
 }
@@ -22,8 +21,8 @@ impl User {
         Self { row, networks }
     }
 
-    /// Whoever knows `mcp-GROUP_endpoint_auth`: the tools of that path, on all targets, with the
-    /// default limits of `mcp_users`.
+    /// The user for a caller with the shared token `mcp-GROUP_endpoint_auth`. This user has the
+    /// group's tools on all targets, with the default limits of `mcp_users`.
     pub(crate) fn of_endpoint(group: &str) -> Self {
         let of_group = Scope::OF_TOOLS
             .iter()
@@ -38,7 +37,6 @@ impl User {
         })
     }
 
-    /// The name.
     pub(crate) fn name(&self) -> &str {
         &self.row.name
     }
@@ -53,7 +51,8 @@ impl User {
         self.row.targets.iter().any(|pattern| glob(pattern, id))
     }
 
-    /// Whether the scopes and both lists of tools admit `tool`.
+    /// Whether the user's scopes, `tool_allow` and `tool_deny` admit the tool with this name and
+    /// scope.
     pub(crate) fn has_tool(&self, tool: &str, scope: Scope) -> bool {
         let name = plain_name(tool);
         let listed = |patterns: &[String]| patterns.iter().any(|p| glob(&plain_name(p), &name));
@@ -68,7 +67,8 @@ impl User {
     }
 }
 
-/// A list of networks. An empty one admits everybody, one that cannot be read nobody.
+/// A list of networks. An empty list admits every address; a list that cannot be parsed admits
+/// none.
 #[derive(Clone, Debug)]
 pub(crate) struct Addresses(Option<Networks>);
 

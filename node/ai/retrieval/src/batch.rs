@@ -1,4 +1,4 @@
-//! The content of a batch file: one step of a source's index.
+//! The content of a batch file: one set of changes to a source's index.
 //!
 //! A file is `MAGIC`, a version byte and a protobuf message. Files outlive the build that wrote
 //! them: never reuse a tag, and raise `VERSION` for a field that older builds must not ignore.
@@ -16,10 +16,10 @@ pub type Hash = Vec<u8>;
 /// Changes that every node applies in one transaction, in the order of the fields.
 #[derive(Clone, PartialEq, Message)]
 pub struct Batch {
-    /// When the leader made it, in milliseconds since 1970.
+    /// When the leader made the batch, in milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub created_ms: u64,
-    /// The index as it is after this batch. Every batch states all of it.
+    /// The layout of the index after this batch. Every batch states the whole layout.
     #[prost(message, required, tag = "2")]
     pub layout: Layout,
     /// Keys of rows that are gone. Unknown keys are ignored.
@@ -31,31 +31,32 @@ pub struct Batch {
     /// New and changed rows. Each replaces what the store has under its key.
     #[prost(message, repeated, tag = "5")]
     pub documents: Vec<Document>,
-    /// Vectors that the store lacks. It keeps a vector while some chunk has that text after a
-    /// batch, so unchanged text needs none here, even if it has moved to another document.
+    /// Vectors that the store lacks. The store keeps a vector as long as some chunk has its text
+    /// after a batch, so unchanged text needs no vector here, even if it has moved to another
+    /// document.
     #[prost(message, repeated, tag = "6")]
     pub vectors: Vec<Vector>,
 }
 
-/// The origin of an index, and how it is searched.
+/// The settings of an index: where its rows come from, and how it is searched.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Layout {
-    /// The target that the rows were read from. It decides who may find them, so a change
-    /// removes all documents first.
+    /// The target that the rows were read from. The target decides who may find the rows, so a
+    /// change removes all documents first.
     #[prost(string, tag = "1")]
     pub target_id: String,
-    /// What gives keys their meaning, such as table and key column. A change removes all
-    /// documents first.
+    /// Identifies the table and its key columns. A change removes all documents first, because
+    /// their keys would mean other rows.
     #[prost(string, tag = "2")]
     pub origin: String,
-    /// The FTS5 tokenizer; empty for [`DEFAULT_TOKENIZER`]. A change indexes all words again.
+    /// The FTS5 tokenizer; empty for `words::DEFAULT_TOKENIZER`. A change indexes all words again.
     #[prost(string, tag = "3")]
     pub tokenizer: String,
     /// The model whose vectors are searched.
     #[prost(message, optional, tag = "4")]
     pub active: Option<Model>,
-    /// The model whose vectors are being collected. The switch is the batch that names it as
-    /// `active`. Vectors of any model other than these two are removed.
+    /// The model whose vectors are being collected to replace `active`. Searches switch with the
+    /// batch that names this model as `active`. Vectors of any third model are removed.
     #[prost(message, optional, tag = "5")]
     pub next: Option<Model>,
     /// Whether scripts without blanks are indexed as pairs of characters. A change indexes all
@@ -65,8 +66,8 @@ pub struct Layout {
     /// The types of metadata fields; `None` until a pass of this build has seen the table.
     #[prost(message, optional, tag = "7")]
     pub field_types: Option<FieldTypes>,
-    /// The defaults for chunks and words that the index was begun with, and keeps: 0 below feature
-    /// level 6, and 1 from there on.
+    /// The set of defaults for chunks and words that the index was created with, and keeps: 0 below
+    /// feature level 6, and 1 from level 6 on.
     #[prost(uint32, tag = "10")]
     pub edition: u32,
 }
@@ -74,30 +75,31 @@ pub struct Layout {
 /// The metadata fields that a filter does not compare as plain text.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct FieldTypes {
-    /// Exact numbers, which may be stored as strings.
+    /// The fields with exact numbers, which may be stored as strings.
     #[prost(string, repeated, tag = "1")]
     pub decimals: Vec<String>,
-    /// `CHAR(n)`.
+    /// The fields of type `CHAR(n)`, whose trailing blanks do not count.
     #[prost(string, repeated, tag = "2")]
     pub padded: Vec<String>,
-    /// Dates with a time.
+    /// The fields with a date and a time.
     #[prost(string, repeated, tag = "3")]
     pub times: Vec<String>,
 }
 
-/// An embedding model, with all that embedding a query takes after the configuration has moved on.
+/// An embedding model, with everything needed to embed a query even after the configuration has
+/// changed.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Model {
-    /// Vectors with the same id are comparable.
+    /// Identifies the model and its settings. Vectors of the same id are comparable.
     #[prost(string, tag = "1")]
     pub id: String,
     /// The number of values of a vector.
     #[prost(uint32, tag = "2")]
     pub dim: u32,
-    /// Its row in `genai_endpoints`; empty if the vectors come from a column.
+    /// The model's row in `genai_endpoints`; empty if the vectors come from a column.
     #[prost(string, tag = "3")]
     pub endpoint: String,
-    /// The name that the endpoint knows it by.
+    /// The model's name at the endpoint.
     #[prost(string, tag = "4")]
     pub name: String,
     /// How texts are embedded. `None` means no prefixes, and [`Recipe::of_plain_folder`].
@@ -105,11 +107,11 @@ pub struct Model {
     pub recipe: Option<Recipe>,
 }
 
-/// How a model is used. It is stored with the vectors, so that every node embeds a query to match
-/// them, whatever the configuration or the model's files say by now.
+/// The settings with which a model embeds texts. They are stored with the vectors, so that every
+/// node embeds queries to match, whatever the configuration or the model's files say later.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Recipe {
-    /// The model's window; 0 if it is unknown.
+    /// The model's window, in tokens; 0 if it is unknown.
     #[prost(uint32, tag = "1")]
     pub max_tokens: u32,
     /// The pooling of a model in a folder.
@@ -137,25 +139,25 @@ impl Recipe {
     }
 }
 
-/// How the vectors of a text's tokens become one.
+/// How the vectors of a text's tokens are combined into one vector.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, prost::Enumeration)]
 #[repr(i32)]
 pub enum Pooling {
     /// The mean of all tokens.
     Mean = 0,
-    /// The first token.
+    /// The vector of the first token.
     Cls = 1,
     /// Any other way, which the network must apply itself.
     Other = 2,
 }
 
-/// One row of the source.
+/// One row of a source, as it is indexed.
 #[derive(Clone, PartialEq, Message)]
 pub struct Document {
     /// The primary key as text.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Changes whenever the document would.
+    /// A hash that changes whenever the document would change.
     #[prost(bytes = "vec", tag = "2")]
     pub row_hash: Hash,
     /// The id that callers see.
@@ -178,30 +180,30 @@ pub struct Document {
 /// A range of a document's body.
 #[derive(Clone, PartialEq, Message)]
 pub struct Chunk {
-    /// The offset of its first byte.
+    /// The offset of the chunk's first byte.
     #[prost(uint32, tag = "1")]
     pub start: u32,
-    /// The offset behind its last byte.
+    /// The offset after the chunk's last byte.
     #[prost(uint32, tag = "2")]
     pub end: u32,
-    /// The digest of what is embedded. It names the chunk's vector.
+    /// The hash of the text that is embedded. The chunk's vector is stored under this hash.
     #[prost(bytes = "vec", tag = "3")]
     pub text_hash: Hash,
-    /// Whether its end is beyond the model's window.
+    /// Whether the chunk is longer than the model's window, so that its end is not embedded.
     #[prost(bool, tag = "10")]
     pub is_truncated: bool,
 }
 
-/// A row that is not indexed. It is counted until it changes or goes.
+/// A row that cannot be indexed. The status counts the row until it changes or is deleted.
 #[derive(Clone, PartialEq, Message)]
 pub struct Skipped {
     /// The primary key as text.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Changes whenever the row does.
+    /// A hash that changes whenever the row changes.
     #[prost(bytes = "vec", tag = "2")]
     pub row_hash: Hash,
-    /// One of a few fixed words, such as `too_large`. Rows are counted by it.
+    /// One of a few fixed words, such as `too_large`. The status counts rows by reason.
     #[prost(string, tag = "3")]
     pub reason: String,
 }
@@ -215,7 +217,7 @@ pub struct Vector {
     /// [`Chunk::text_hash`].
     #[prost(bytes = "vec", tag = "2")]
     pub text_hash: Hash,
-    /// Empty if the model has refused the text, which is then set aside.
+    /// The vector; empty if the model has refused the text.
     #[prost(float, repeated, tag = "3")]
     pub values: Vec<f32>,
 }
@@ -223,16 +225,16 @@ pub struct Vector {
 /// Why a file cannot be applied.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
-    /// A newer build has written it.
+    /// A newer build has written the file, in the format with this number.
     #[error("the batch has format {0}, and this build reads up to {VERSION}: upgrade this node")]
     Version(u8),
-    /// It is no batch, or contradicts itself.
+    /// The file is not a batch, or contradicts itself.
     #[error("the batch is malformed: {0}")]
     Malformed(String),
 }
 
 impl Document {
-    /// The text of one of its chunks; empty if the range does not fit the body.
+    /// The text of one of the document's chunks; empty if the range does not fit the body.
     pub fn text(&self, chunk: &Chunk) -> &str {
         self.range(chunk).unwrap_or_default()
     }
@@ -255,10 +257,10 @@ impl Layout {
 }
 
 impl Batch {
-    /// The bytes of the file.
+    /// Encodes the batch as a file.
     ///
     /// # Errors
-    /// If no node could apply it. Once committed, such a batch would stop its feed.
+    /// If no node could apply the batch. Once committed, such a batch would block its feed.
     pub(crate) fn to_file(&self) -> Result<Vec<u8>, Error> {
         self.check()?;
         let mut file = Vec::with_capacity(MAGIC.len() + 1 + self.encoded_len());
@@ -267,10 +269,10 @@ impl Batch {
         Ok(file)
     }
 
-    /// Reads a file.
+    /// Decodes a file.
     ///
     /// # Errors
-    /// If a newer build has written it, or it is no batch.
+    /// If a newer build has written the file, or the file is not a batch.
     pub(crate) fn from_file(file: &[u8]) -> Result<Self, Error> {
         let batch = match file.strip_prefix(MAGIC) {
             Some([VERSION, message @ ..]) => Self::decode(message).map_err(malformed)?,

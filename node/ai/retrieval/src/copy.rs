@@ -1,8 +1,9 @@
-//! Copies of whole stores, for a member that lacks batches which their feed no longer has.
+//! Copies a whole store to a member that lacks batches which the feed no longer has.
 //!
-//! The giver makes a consistent copy of its store in a file, and names its size and hash. The taker
-//! asks for it piece by piece, so neither holds it in memory, and other calls between the members
-//! need not wait. No question takes long: while the copy is being made, the answer says so.
+//! The sender writes a consistent copy of its store to a file, and names the file's size and hash.
+//! The receiver requests the file piece by piece, so neither side holds it in memory, and other
+//! calls between the members need not wait. No request takes long: while the copy is being written,
+//! the answer says so.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -29,20 +30,20 @@ use crate::peers;
 const PIECE_BYTES: u64 = 512 << 10;
 /// The largest store that is copied.
 const MAX_STORE_BYTES: u64 = 64 << 30;
-/// Copies that a worker keeps at once. Each takes as much of the disk as its store.
+/// The most copies that a worker keeps at once. Each copy takes as much disk space as its store.
 const MAX_COPIES: usize = 2;
-/// How long a question waits for a copy that is being made.
+/// How long one request waits for a copy that is being written.
 const MAKING_TIME: Duration = Duration::from_secs(5);
-/// How long a taker waits for one copy to be made.
+/// How long a receiver waits in all for a copy to be written.
 const LONGEST_MAKING: Duration = Duration::from_secs(3600);
-/// For one question.
+/// The timeout of one request.
 const ANSWER_TIME: Duration = Duration::from_secs(20);
-/// A copy that nobody has asked for so long is dropped.
+/// A copy is dropped when no request has used it for this long.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Question {
-    /// Tells this transfer from all others.
+    /// A random number that identifies the transfer.
     ticket: u64,
     step: Step,
 }
@@ -66,16 +67,16 @@ struct Offer {
     sha256: [u8; 32],
 }
 
-/// A copy whose file has no name any more, so nothing is left of it after a crash.
-type Made = Result<(Offer, Arc<File>), Status>;
+/// A finished copy. Its file is already unlinked, so a crash leaves nothing behind.
+type FinishedCopy = Result<(Offer, Arc<File>), Status>;
 
-/// When a copy was last asked for, and the copy once it is made.
-type Open = (Instant, watch::Receiver<Option<Made>>);
+/// When a copy was last requested, and the copy once it is finished.
+type Transfer = (Instant, watch::Receiver<Option<FinishedCopy>>);
 
-/// The copies that this worker gives, by ticket.
+/// The copies that this worker is sending, by ticket.
 pub(crate) struct Copies {
     directory: PathBuf,
-    open: Mutex<HashMap<u64, Open>>,
+    open: Mutex<HashMap<u64, Transfer>>,
     opened: Notify,
 }
 
@@ -93,7 +94,7 @@ impl Copies {
         }
     }
 
-    /// Drops the copies whose takers are gone. Idle while there are none.
+    /// Drops the copies whose receivers have gone. The task sleeps while there are no copies.
     pub(crate) async fn sweep(self: Arc<Self>) {
         loop {
             self.opened.notified().await;
@@ -153,7 +154,7 @@ impl Copies {
         Ok(())
     }
 
-    /// The copy, or `None` if it is still being made after a while.
+    /// The copy, or `None` if it is not finished within [`MAKING_TIME`].
     async fn made(&self, ticket: u64) -> Result<Option<(Offer, Arc<File>)>, Status> {
         let used = self.open.lock().get_mut(&ticket).map(|(used_at, made)| {
             *used_at = Instant::now();
@@ -168,9 +169,9 @@ impl Copies {
     }
 }
 
-/// `NOT_FOUND` lets the taker start the feed anew, so it is said only of a store that surely lacks
-/// the batch, not of one that cannot be read now.
-fn make(store: &Path, path: &Path, min_index: u64) -> Made {
+/// Writes a copy of `store`. `NOT_FOUND` lets the receiver restart the feed, so it is returned only
+/// for a store that surely lacks the batch, never for one that is unreadable at the moment.
+fn make(store: &Path, path: &Path, min_index: u64) -> FinishedCopy {
     let none = || Status::not_found("its store is older, too");
     if !store.try_exists().map_err(unavailable)? {
         return Err(none());
@@ -201,8 +202,8 @@ fn describe(mut file: &File) -> io::Result<Offer> {
     Ok(Offer { size, sha256 })
 }
 
-/// Puts another member's store of a source at `path`, whole and durable. Its last batch has the log
-/// index `min_index` or a later one. After an error there is no file.
+/// Fetches another member's store of a source to `path`, complete and synced to disk. The store's
+/// last batch has the log index `min_index` or a later one. After an error there is no file.
 ///
 /// # Errors
 /// `NOT_FOUND` if every member has said that it has no such store; else `UNAVAILABLE`.
@@ -244,7 +245,7 @@ pub(crate) async fn fetch(
     Err(Status::unavailable("the members have changed"))
 }
 
-/// Takes a copy from the giver whom `ask` reaches, and returns its size.
+/// Fetches a copy from the member that `ask` reaches, and returns its size.
 async fn take<F: Future<Output = Result<Vec<u8>, Status>>>(
     ask: impl Fn(Vec<u8>) -> F,
     source_id: i64,
@@ -315,8 +316,8 @@ fn unavailable(error: impl ToString) -> Status {
 mod tests {
     use super::*;
 
-    /// A giver whose store of source 1 has several pieces, and the batch with the index 7.
-    fn giver() -> (tempfile::TempDir, Copies) {
+    /// A sender whose store of source 1 has several pieces, and the batch with the index 7.
+    fn sender() -> (tempfile::TempDir, Copies) {
         let root = tempfile::tempdir().unwrap();
         let copies = Copies::new(root.path());
         fs::create_dir_all(&copies.directory).unwrap();
@@ -329,7 +330,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_copy_is_whole_or_absent() {
-        let (root, copies) = giver();
+        let (root, copies) = sender();
         let (copies, path) = (&copies, root.path().join("taken"));
         let ask = |body: Vec<u8>| copies.answer(serde_json::from_slice(&body).unwrap());
         for (source_id, min_index) in [(2, 1), (1, 8)] {
@@ -358,7 +359,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_store_that_cannot_be_read_is_not_said_to_be_missing() {
-        let (_root, copies) = giver();
+        let (_root, copies) = sender();
         fs::write(copies.directory.join("2.db"), [1; 4096]).unwrap();
         copies.begin(1, 2, 1).unwrap();
         assert_eq!(

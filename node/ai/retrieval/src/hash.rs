@@ -4,7 +4,8 @@ use sha2::{Digest, Sha256};
 
 use crate::batch::Hash;
 
-/// A hash of `parts` that tells where each ends. It is stored: a change rebuilds every index.
+/// A hash of `parts` and their lengths. Indexes store these hashes, so a change of the function
+/// rebuilds every index.
 pub(crate) fn digest<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Hash {
     let mut hash = Sha256::new();
     for part in parts {

@@ -2,8 +2,8 @@
 //!
 //! A *source* is a table that is indexed. Each row becomes a *document*, whose body is cut into
 //! *chunks*. The leader's worker reads each source and appends the changes, as *batches*, to the
-//! source's *feed*: a list of files whose hashes the Raft log commits. Every worker applies the feed
-//! to a *store* of its own, a SQLite file, and searches that store.
+//! source's *feed*: a list of files whose hashes the Raft log commits. Every worker applies the
+//! feed to a *store* of its own, a SQLite file, and searches that store.
 //!
 //! # The life of an indexed row
 //!
@@ -13,12 +13,12 @@
 //! 2. **Read.** `ingest::table` reads those rows through the data plane, in the workload class
 //!    `rag_ingest`. `ingest::document` maps and chunks them. A row whose hash is in the index
 //!    already goes no further.
-//! 3. **Embed.** `ingest::vectors` asks [`embed`] for the texts that have no vector. If the model is
-//!    down, the vectors follow in a later batch.
-//! 4. **Ship.** Documents, vectors and the cursor behind them are one [`batch`]. The node
-//!    (`node/src/ai/feeds`) puts the batch's file on the disks of a majority, then proposes its number
-//!    and hash. A new leader continues from the last cursor. `sink` writes committed chunks to a
-//!    database table.
+//! 3. **Embed.** `ingest::vectors` asks [`embed`] for the texts that have no vector. If the model
+//!    is down, the vectors follow in a later batch.
+//! 4. **Ship.** Documents, vectors and the cursor after them are one [`batch`]. The node
+//!    (`node/src/ai/feeds`) puts the batch's file on the disks of a majority, then proposes its
+//!    number and hash. A new leader continues from the last cursor. `sink` writes committed chunks
+//!    to a database table.
 //! 5. **Apply.** Every worker applies the batches to its stores (`replica`, `store`). If the feed
 //!    no longer has a batch that a store lacks, `copy` fetches the store of another member.
 //! 6. **Search.** [`query`] waits until the store has the last batch that its node knows, or asks
@@ -33,8 +33,8 @@
 //! An index stores how its vectors were made ([`batch::Recipe`]) and the defaults that it was
 //! created with, so an upgrade changes neither.
 //!
-//! [`nearest`] supplies the nearest keys when the data plane rewrites a statement with `DISTANCE()`.
-//! [`control`] answers operators: the status, and manual runs on the leader.
+//! [`nearest`] supplies the nearest keys when the data plane rewrites a statement with
+//! `DISTANCE()`. [`control`] answers operators: the status, and manual runs on the leader.
 //! [`Retrieval`] starts all of this.
 
 pub mod batch;

@@ -1,5 +1,8 @@
-//! The worker's part of `DISTANCE()` on port 6033: which source answers for a column, and which
-//! rows are nearest. Whether the client may know that is for its database server to say.
+//! The worker's part of `DISTANCE()` on port 6033: finds the source for a column, and the nearest
+//! rows.
+//!
+//! The data plane rewrites the statement with the keys from here. The client's own database server
+//! then decides which of those rows the client may see.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::store::{self, Metric, Snapshot};
 use crate::{peers, replica};
 
 /// How long a store may take to catch up before a peer is asked.
-const PATIENCE: Duration = Duration::from_millis(250);
+const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 const METRICS: [(&str, Metric); 5] = [
     ("COSINE", Metric::Cosine),
@@ -25,58 +28,59 @@ const METRICS: [(&str, Metric); 5] = [
     ("MANHATTAN", Metric::Manhattan),
 ];
 
-/// The body of a question of [`Topic::Nearest`], as JSON. A mistake of the client's is answered
-/// with `INVALID_ARGUMENT`.
+/// The body of a question of [`Topic::Nearest`], as JSON. A client's mistake is answered with
+/// `INVALID_ARGUMENT`.
 #[derive(Serialize, Deserialize)]
 pub enum Question {
-    /// For an `Option<Indexed>`.
+    /// Asks which source answers for a column. The answer is an `Option<Indexed>`.
     Describe {
         /// The schema of the statement's table.
         schema: String,
-        /// That table.
+        /// The statement's table.
         table: String,
         /// The column that the call names.
         column: String,
     },
-    /// For [`Neighbors`].
+    /// Asks for the nearest rows. The answer is [`Neighbors`].
     Search(Search),
-    /// The same from a member whose store lacks the batch with this index. It is never passed on.
+    /// The same search from a member whose store lacks the batch with this log index. This question
+    /// is never forwarded.
     SearchAt(Search, u64),
 }
 
 /// The table from which a column's vectors were made.
 #[derive(Serialize, Deserialize)]
 pub struct Indexed {
-    /// Its source.
+    /// The id of the source that indexes the table.
     pub source_id: i64,
-    /// Stands for the table and the target through which it is read.
+    /// Identifies the table and the target through which it is read.
     pub origin: String,
-    /// Its schema.
+    /// The table's schema.
     pub schema: String,
-    /// Its name.
+    /// The table's name.
     pub table: String,
-    /// Its key.
+    /// The table's key column.
     pub key: String,
-    /// All that the source reads.
+    /// The columns that documents and vectors are made of.
     pub columns: Vec<String>,
-    /// For a call that names none.
+    /// The metric for a call that names none.
     pub metric: String,
 }
 
 /// A question for the nearest rows.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Search {
-    /// The source.
+    /// The source to search.
     pub source_id: i64,
-    /// That of the table to which the client has the rights.
+    /// The [`Indexed::origin`] of the table on which the client's rights were checked.
     pub origin: String,
-    /// The vector.
+    /// The query vector.
     pub vector: Vec<f32>,
-    /// In capitals.
+    /// The name of the metric, in upper case.
     pub metric: String,
     /// The most rows.
     pub rows: usize,
-    /// The keys to choose from; `None` = all.
+    /// The keys to choose from; `None` for all.
     pub among: Option<Vec<String>>,
 }
 
@@ -96,7 +100,7 @@ pub(crate) async fn answer(rag: &RagContext, body: &[u8]) -> Result<Vec<u8>, Sta
         Question::SearchAt(search, head) => {
             listing_if_shown(rag, search.source_id).await?;
             let ready = rag.replica.wait_for_index(search.source_id, head);
-            match timeout(PATIENCE, ready).await {
+            match timeout(CATCH_UP_TIME, ready).await {
                 Ok(Ok(())) => search_here(rag, &config, search).await,
                 _ => Err(unavailable("its index is behind, too")),
             }
@@ -152,7 +156,7 @@ fn describe(
     }))
 }
 
-/// This node answers once its store has the head that it knows, or else a peer.
+/// Searches this node's store once it has the last batch that the node knows, or else asks a peer.
 async fn search_anywhere(
     rag: &RagContext,
     config: &RagConfig,
@@ -168,7 +172,7 @@ async fn search_anywhere(
         peers::ask_any(&rag.channel, Topic::Nearest, question, limit).await
     };
     let mut ready = pin!(replica.wait_for_index(search.source_id, head));
-    let outcome = match timeout(PATIENCE, &mut ready).await {
+    let outcome = match timeout(CATCH_UP_TIME, &mut ready).await {
         Ok(outcome) => outcome,
         Err(_) => tokio::select! {
             outcome = ready => outcome,
@@ -181,7 +185,7 @@ async fn search_anywhere(
     }
 }
 
-/// The committed batches, unless they hide the source.
+/// The committed batches. Fails if the source is hidden.
 async fn listing_if_shown(rag: &RagContext, source_id: i64) -> Result<replica::Listing, Status> {
     let listing = rag.replica.listing().await.map_err(unavailable)?;
     if listing.is_hidden(source_id) {

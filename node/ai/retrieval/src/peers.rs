@@ -1,5 +1,6 @@
-//! Questions between workers. Each goes through the asker's node and the member's node, so it has
-//! the members' TLS, and no worker listens on the network for it.
+//! Questions between workers. A question goes through the asking worker's node and the other
+//! member's node (`node/src/ai/link.rs`), so it travels over the members' TLS, and no worker
+//! listens on the network for it.
 
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use tonic::{Code, Status};
 
 /// The largest question or answer.
 pub const MAX_BYTES: usize = 16 << 20;
-/// Stands for the leader's id.
+/// The `node_id` that addresses the current leader.
 pub const LEADER: u64 = 0;
 
 /// Asks the worker of the member `node_id`, which may be this one.
 ///
 /// # Errors
-/// The worker's own; `UNAVAILABLE` if it cannot be reached; `DEADLINE_EXCEEDED`.
+/// The other worker's error, `UNAVAILABLE` if that worker cannot be reached, or
+/// `DEADLINE_EXCEEDED`.
 pub async fn ask(
     channel: &Channel,
     node_id: u64,
@@ -39,7 +41,7 @@ pub async fn ask(
 /// Asks the other members in turn, the leader first, until one is available.
 ///
 /// # Errors
-/// That member's, or `UNAVAILABLE`.
+/// The error of the member that answered, or `UNAVAILABLE`.
 pub(crate) async fn ask_any(
     channel: &Channel,
     topic: Topic,
@@ -56,25 +58,26 @@ pub(crate) async fn ask_any(
     Err(last)
 }
 
-/// The ids of the other members, the leader first. With `confirmed` none can be missing.
+/// The ids of the other members, the leader first. With `confirmed`, the list is sure to be
+/// complete.
 pub(crate) async fn others(channel: &Channel, confirmed: bool) -> Result<Vec<u64>, Status> {
     let mut node = NodeClient::new(channel.clone());
     let peers = node.peers(ai::PeersRequest { confirmed }).await?;
     Ok(peers.into_inner().node_ids)
 }
 
-/// The body of a question or an answer.
+/// Encodes the body of a question or an answer as JSON.
 ///
 /// # Errors
-/// `INTERNAL`, if it has no form in JSON.
+/// `INTERNAL`, if the message cannot be serialised.
 pub fn encode(message: &impl Serialize) -> Result<Vec<u8>, Status> {
     serde_json::to_vec(message).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The message in a body.
+/// Decodes the body of a question or an answer.
 ///
 /// # Errors
-/// `INTERNAL`, if it is another one.
+/// `INTERNAL`, if the body is not a `T`.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     serde_json::from_slice(body).map_err(|error| Status::internal(error.to_string()))
 }

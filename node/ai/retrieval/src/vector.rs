@@ -1,6 +1,6 @@
 //! Vectors as bytes. Stores, columns and clients all use little-endian 32-bit floats.
 
-/// The values of a vector of little-endian floats.
+/// Decodes a vector. Bytes after the last whole float are ignored.
 pub fn floats(bytes: &[u8]) -> Vec<f32> {
     let (values, _) = bytes.as_chunks();
     values.iter().copied().map(f32::from_le_bytes).collect()
@@ -22,7 +22,7 @@ pub fn to_bytes(values: &[f32]) -> Vec<u8> {
         .collect()
 }
 
-/// Whether a vector can be compared with others.
+/// Whether a vector has a finite length above zero, so that it has a cosine with others.
 #[must_use]
 pub(crate) fn has_direction(values: &[f32]) -> bool {
     let squares: f32 = values.iter().map(|value| value * value).sum();

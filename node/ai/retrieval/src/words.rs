@@ -10,8 +10,8 @@ pub(crate) const DEFAULT_TOKENIZER: &str = "porter unicode61 remove_diacritics 2
 /// The most distinct words of a query.
 pub(crate) const MAX_TERMS: usize = 1024;
 
-/// English words that every question has. Terms are joined by OR, so one of these would make any
-/// question match any other.
+/// English words that almost every text has. Terms are joined by OR, so a stop word would match
+/// nearly everything.
 const STOP_WORDS: &[&str] = &[
     "a", "an", "and", "are", "as", "at", "be", "by", "can", "did", "do", "does", "for", "from",
     "has", "have", "how", "i", "in", "is", "it", "me", "of", "on", "or", "our", "s", "that", "the",
@@ -25,8 +25,7 @@ pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(separates).filter(|word| !word.is_empty())
 }
 
-/// The distinct words of what somebody has typed. Those that every English text has are left out,
-/// unless there are no others: they would make any chunk a hit.
+/// The distinct words of a query, without stop words.
 pub(crate) fn terms(text: &str) -> Vec<String> {
     let mut seen = HashSet::new();
     let mut terms: Vec<String> = words(text).map(Into::into).collect();
@@ -35,7 +34,8 @@ pub(crate) fn terms(text: &str) -> Vec<String> {
     terms
 }
 
-/// The FTS5 query that any of `terms` matches. Each is quoted, so none is an operator.
+/// The FTS5 query that matches any of `terms`. Each term is quoted, so that none acts as an
+/// operator.
 pub fn any_of(terms: &[String]) -> Option<String> {
     (!terms.is_empty()).then(|| format!("\"{}\"", terms.join("\" OR \"")))
 }
@@ -50,8 +50,8 @@ pub(crate) fn check_tokenizer(tokenizer: &str) -> Result<(), String> {
         .map_err(|error| format!("tokenizer '{tokenizer}': {error}"))
 }
 
-/// The table has external content, not none: FTS5 must be given the old text of a deleted row to
-/// keep the totals exact that scores are made of.
+/// Creates the FTS5 table. The table has external content instead of none: FTS5 needs the old text
+/// of a deleted row to keep the totals exact from which scores are computed.
 pub(crate) fn create_words(connection: &Connection, tokenizer: &str) -> rusqlite::Result<()> {
     let tokenizer = match tokenizer {
         "" => DEFAULT_TOKENIZER.into(),

@@ -1,5 +1,4 @@
-//! What differs in the text of MySQL's and PostgreSQL's statements, and which schemas
-//! a target opens.
+//! The differences between MySQL's and PostgreSQL's SQL text, and the schemas that a target allows.
 
 use quorumsql_ai_tool::glob;
 use quorumsql_proto::ai::{Protocol, Target};
@@ -30,7 +29,8 @@ pub fn any_glob(patterns: &[impl AsRef<str>], name: &str) -> bool {
     patterns.iter().any(|pattern| fits(pattern.as_ref()))
 }
 
-/// Whether `name` describes the other schemas. Statements may read it; tools do not list it.
+/// Whether the schema `name` is a data dictionary. Statements may read a dictionary; tools do not
+/// list it.
 pub(crate) fn is_dictionary(target: &Target, name: &str) -> bool {
     name.eq_ignore_ascii_case("information_schema")
         || dialect(target) == Dialect::Pgsql && name.starts_with("pg_")
@@ -43,7 +43,7 @@ pub fn is_schema_allowed(target: &Target, name: &str) -> bool {
         return false;
     }
     if dialect(target) == Dialect::Mysql && any_glob(&MYSQL_SYSTEM_SCHEMAS, name) {
-        // A pattern such as `*` does not open them.
+        // A system schema must be allowed by its exact name, not by a pattern such as `*`.
         let mut allowed = target.schemas_allow.iter();
         return allowed.any(|allowed| allowed.eq_ignore_ascii_case(name));
     }
@@ -52,14 +52,15 @@ pub fn is_schema_allowed(target: &Target, name: &str) -> bool {
         || any_glob(&target.schemas_allow, name)
 }
 
-/// How a server reads names and literals, with the settings that our connections make.
+/// How a server reads identifiers and literals, under the settings that this crate's connections
+/// make.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Syntax {
     /// MySQL and MariaDB.
     Mysql,
     /// PostgreSQL.
     Pgsql,
-    /// The demo's embedded database, behind this protocol.
+    /// The demo's embedded SQLite database, which speaks this protocol.
     Sqlite(Dialect),
 }
 

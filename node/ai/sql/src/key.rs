@@ -1,15 +1,15 @@
 //! Keys and watermarks: their stored texts, and the conditions that find their rows. Pure.
 //!
-//! A stored text never depends on the session. A `TIMESTAMP` or `timestamptz` is stored as a session
-//! in UTC prints it.
+//! A stored text never depends on the session. A `TIMESTAMP` or `timestamptz` is stored as a
+//! session in UTC prints it.
 
 use crate::dialect::Syntax;
 use crate::raw::{Cell, ValueKind, hex};
 use crate::time::{in_utc, parse_time, with_offset};
 
-/// More than daylight saving ever moves a clock, in seconds.
+/// An upper bound of the shift of a clock for daylight saving, in seconds.
 pub const MAX_CLOCK_SHIFT: i64 = 3 * 3600;
-/// Alternatives in one pair of parentheses. SQLite limits the depth of an expression to 1,000.
+/// The most OR terms in one pair of parentheses. SQLite limits the depth of an expression to 1,000.
 const GROUP_KEYS: usize = 50;
 
 /// The text of a key: its only value, or a JSON array of its values.
@@ -20,7 +20,7 @@ pub fn join(values: &[String]) -> String {
     }
 }
 
-/// The values of a key of `columns` columns; none if `key` is no such key.
+/// Splits a key's text into its values. Returns none unless the key has exactly `columns` values.
 pub fn split(key: &str, columns: usize) -> Vec<String> {
     if columns == 1 {
         return vec![key.into()];
@@ -53,8 +53,8 @@ pub struct Column {
 }
 
 impl Column {
-    /// `sql` is the quoted name. Only MySQL's `TIMESTAMP` depends on the session's zone, so that type
-    /// name counts as a `Datetime` on other servers.
+    /// `sql` is the quoted name. Only MySQL's `TIMESTAMP` depends on the session's zone, so that
+    /// type name counts as a `Datetime` on other servers.
     pub fn new(syntax: Syntax, sql: String, kind: ValueKind) -> Self {
         let kind = match (kind, syntax) {
             (ValueKind::Timestamp, Syntax::Pgsql | Syntax::Sqlite(_))
@@ -64,8 +64,9 @@ impl Column {
         Self { sql, kind, syntax }
     }
 
-    /// The expression that selects the column for [`Self::read`]. MySQL prints no offset, so its
-    /// text alone stands for two moments when clocks go back.
+    /// The expression that selects the column for [`Self::read`]. A `TIMESTAMP` comes with its
+    /// seconds since 1970: MySQL prints no offset, so the text alone is ambiguous when clocks go
+    /// back.
     pub fn selection(&self) -> String {
         match self.kind {
             ValueKind::Timestamp => format!("CONCAT({}, '/', FLOOR({}))", self.sql, self.operand()),
@@ -73,7 +74,8 @@ impl Column {
         }
     }
 
-    /// A selected value as the server prints it, but a `TIMESTAMP` with its offset.
+    /// Decodes a cell of [`Self::selection`]: the value as the server prints it, with the offset
+    /// added to a `TIMESTAMP`.
     pub fn read(&self, cell: Cell) -> Cell {
         if let (ValueKind::Timestamp, Cell::Bytes(bytes)) = (self.kind, &cell)
             && let Some((local, seconds)) = String::from_utf8_lossy(bytes).split_once('/')
@@ -114,7 +116,8 @@ impl Column {
         }
     }
 
-    /// MySQL would compare a quoted number as a double, which a large key does not fit.
+    /// A literal for the stored `text`. Numbers stay unquoted: MySQL would compare a quoted number
+    /// as a double, which rounds a large key.
     pub fn literal(&self, text: &str) -> String {
         let digits = text.strip_prefix('-').unwrap_or(text).replacen('.', "", 1);
         let is_number = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
@@ -140,8 +143,9 @@ impl Column {
         }
     }
 
-    /// Compares a `TIMESTAMP` with microseconds since 1970. The seconds decide. The bounds in local
-    /// time are for the index, and are wider near a change of the clock.
+    /// Compares a `TIMESTAMP` with microseconds since 1970. The comparison in seconds is the exact
+    /// one. The added bounds in local time let the server use an index, and are wider near a change
+    /// of the clock.
     pub fn compare_moment(&self, operator: &str, microseconds: i64) -> String {
         let (column, microseconds) = (&self.sql, microseconds.max(0));
         let (seconds, fraction) = (microseconds / 1_000_000, microseconds % 1_000_000);
@@ -193,7 +197,7 @@ impl Key {
         self.each(|column| format!("{} IS NOT NULL", column.sql), " AND ")
     }
 
-    /// Takes the cells of [`Self::selection`], and returns the key's text.
+    /// Consumes the cells of [`Self::selection`], and returns the key's stored text.
     pub fn text(&self, cells: &mut impl Iterator<Item = Cell>) -> Option<String> {
         let values = self.0.iter().map(|column| column.text(cells.next()?));
         Some(join(&values.collect::<Option<Vec<_>>>()?))
@@ -226,10 +230,10 @@ impl Key {
             .collect())
     }
 
-    /// The condition for the rows that [`Self::order`] puts behind the row with `values`.
+    /// The condition for the rows that sort after the row with `values`, in [`Self::order`].
     pub fn after(&self, values: &[String]) -> String {
         let parts = self.0.iter().zip(values);
-        // Each server uses an index for only one of the two forms.
+        // PostgreSQL uses an index only for a row comparison, and MySQL only for the form with OR.
         if self.0[0].syntax == Syntax::Pgsql {
             let literals: Vec<_> = parts.map(|(column, value)| column.literal(value)).collect();
             return format!("({}) > ({})", self.order(), literals.join(", "));

@@ -1,8 +1,15 @@
-//! Reading from targets: connections, the read-only check, descriptions of schemas, and the tools
-//! that are made of them.
+//! SQL access to *targets*: the databases that MCP tools and retrieval read.
 //!
-//! Three things keep a call from writing, each by itself: the account (`account`), the read-only
-//! transaction, and a connection that carries one statement at a time (both in `connection`).
+//! Every connection goes through this node's data plane ([`connection`]), so the worker holds no
+//! password. Three barriers keep a call from writing, and each suffices alone:
+//!
+//! 1. The target's account has no privilege that writes ([`account`]).
+//! 2. Statements run in a read-only transaction.
+//! 3. A connection carries one statement at a time.
+//!
+//! [`read_only`] checks a statement's text as well, to give clear errors and to refuse locks,
+//! sleeps and access to files. [`schema`] and [`plan`] read metadata. Tools get results as JSON
+//! ([`rows`]), and retrieval gets them as bytes ([`raw`], [`key`]).
 
 pub mod account;
 pub mod connection;

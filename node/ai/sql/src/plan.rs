@@ -4,7 +4,7 @@ use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::Value;
 
 use crate::connection::{Connection, Family};
-use crate::rows::Reading;
+use crate::rows::ResultOptions;
 
 /// A scan of a whole table gets a warning from this many rows on.
 const LARGE_SCAN_ROWS: f64 = 100_000.0;
@@ -12,12 +12,12 @@ const LARGE_SCAN_ROWS: f64 = 100_000.0;
 /// Largest plan that is read.
 const MAX_PLAN_BYTES: usize = 1 << 20;
 
-/// What the planner is asked for.
+/// The options of an EXPLAIN.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PlanOptions {
     /// Asks for the plan as JSON instead of text.
     pub json: bool,
-    /// Runs the statement; PostgreSQL only.
+    /// Whether the statement is run; PostgreSQL only.
     pub analyze: bool,
 }
 
@@ -42,15 +42,15 @@ pub async fn explain(
     options: PlanOptions,
 ) -> Result<Plan, ToolError> {
     let family = connection.family();
-    let reading = Reading {
+    let result_options = ResultOptions {
         max_rows: usize::MAX,
         max_bytes: MAX_PLAN_BYTES,
         max_cell_bytes: MAX_PLAN_BYTES,
         all_text: true,
-        ..Reading::default()
+        ..ResultOptions::default()
     };
     let sql = format!("{} {query}", prefix(family, options));
-    let result = connection.query(&sql, parameters, reading).await?;
+    let result = connection.query(&sql, parameters, result_options).await?;
     if result.truncation.is_some() {
         return Err(ToolError::limit_exceeded("bytes of plan", MAX_PLAN_BYTES));
     }
@@ -145,7 +145,8 @@ fn find_scans(node: &Value, warnings: &mut Vec<String>) {
     let access = first(&["Node Type", "access_type"]).and_then(Value::as_str);
     let table = first(&["Relation Name", "table_name"]).and_then(Value::as_str);
     let rows = first(&["rows_examined_per_scan", "estimated_rows", "rows"]).and_then(number);
-    // PostgreSQL's estimate is that of the rows behind the filter. Reading one costs about 0.01.
+    // PostgreSQL estimates only the rows that pass the filter. The scanned rows are derived from
+    // the cost instead: reading a row costs about 0.01.
     let rows = rows.or_else(|| Some(number(node.get("Total Cost")?)? * 50.0));
     if let (Some("Seq Scan" | "ALL" | "table"), Some(table), Some(rows)) = (access, table, rows)
         && rows >= LARGE_SCAN_ROWS

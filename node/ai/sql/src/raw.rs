@@ -1,18 +1,18 @@
-//! Rows as the server has sent them, for ingest: it must tell text from bytes, and never work on a
-//! value that was cut.
+//! Rows as the server has sent them, for retrieval's ingest, which must tell text from bytes and
+//! never index a value that was cut.
 
-/// A value.
+/// One value of a raw row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cell {
     /// NULL.
     Null,
-    /// In the text format of its protocol.
+    /// The value in the text format of its protocol.
     Bytes(Vec<u8>),
-    /// It would have made its row larger than the limit.
+    /// The value was dropped, because it would make its row larger than [`Page::MAX_BYTES`].
     TooLarge,
 }
 
-/// What a column's values are, as far as comparing and decoding them goes.
+/// The type of a column, as far as comparing and decoding its values depends on it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ValueKind {
     /// A whole number.
@@ -49,16 +49,16 @@ pub enum ValueKind {
 /// The rows of a result, or its first ones.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// One for each column.
+    /// The kind of each column.
     pub kinds: Vec<ValueKind>,
-    /// Each is whole.
+    /// The rows, each with all its columns.
     pub rows: Vec<Vec<Cell>>,
-    /// Whether further rows were left unread. The connection is then of no more use.
+    /// Whether further rows were left unread. The connection can then run no further statement.
     pub is_cut: bool,
 }
 
 impl Page {
-    /// The most bytes of a row. No further row is read once a page has as many.
+    /// The most bytes of a row. A page also ends once its rows have this many bytes together.
     pub const MAX_BYTES: usize = 4 << 20;
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct PageBuilder {
 }
 
 impl PageBuilder {
-    /// Notes that a row comes, and says whether it is wanted.
+    /// Begins a row. Returns false if the page is full.
     pub(crate) fn begin_row(&mut self) -> bool {
         self.page.is_cut = self.bytes >= Page::MAX_BYTES;
         !self.page.is_cut
@@ -102,7 +102,7 @@ impl PageBuilder {
     }
 }
 
-/// The bytes of a `bytea`.
+/// Decodes the text of a `bytea`: `\x` and hexadecimal digits.
 pub fn from_hex(text: &[u8]) -> Vec<u8> {
     let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
     let pairs = text.get(2..).unwrap_or_default().as_chunks::<2>().0.iter();

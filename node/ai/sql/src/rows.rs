@@ -26,22 +26,22 @@ const SUMMARY_NUMBERS: usize = 4;
 /// Most warnings that a result repeats.
 pub(crate) const MAX_WARNINGS: usize = 5;
 
-/// How much of a result is wanted, and in which form.
+/// The limits of a result, and the form of its values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Reading {
+pub struct ResultOptions {
     /// The most rows.
     pub max_rows: usize,
-    /// Bytes of the rows' JSON.
+    /// The most bytes of the rows' JSON.
     pub max_bytes: usize,
     /// The most bytes of one value. A longer value is cut.
     pub max_cell_bytes: usize,
-    /// Every value is a string, whatever its type.
+    /// Returns every value as a string, whatever its type.
     pub all_text: bool,
-    /// Binary values come whole, not as a summary.
+    /// Returns binary values whole, in base64, instead of a summary.
     pub base64: bool,
-    /// Vectors come whole, not as a summary.
+    /// Returns vectors whole instead of a summary.
     pub full_vectors: bool,
-    /// Values of JSON columns come as values, not as strings.
+    /// Parses the values of JSON columns instead of returning them as strings.
     pub parse_json: bool,
 }
 
@@ -115,7 +115,7 @@ pub struct RowSet {
     pub truncation: Option<Truncation>,
     /// The columns in which a value was cut.
     pub cut_columns: BTreeSet<usize>,
-    /// The columns in which bytes that are no UTF-8 were replaced.
+    /// The columns in which invalid UTF-8 was replaced.
     pub lossy_columns: BTreeSet<usize>,
     /// The server's first warnings or notices.
     pub warnings: Vec<String>,
@@ -126,19 +126,19 @@ pub struct RowSet {
 /// Builds a [`RowSet`] value by value. It tells the reader how much of each value to keep, so that
 /// neither a huge value nor a huge row is ever in memory.
 pub(crate) struct Collector {
-    reading: Reading,
+    result_options: ResultOptions,
     pub(crate) result: RowSet,
     row: Vec<Value>,
     bytes: usize,
     values: usize,
-    /// If present, it gets the values instead of `result`.
+    /// If present, the values go to this page instead of `result`.
     page: Option<PageBuilder>,
 }
 
 impl Collector {
-    pub(crate) fn new(reading: Reading) -> Self {
+    pub(crate) fn new(result_options: ResultOptions) -> Self {
         Self {
-            reading,
+            result_options,
             result: RowSet::default(),
             row: Vec::new(),
             bytes: 0,
@@ -151,7 +151,7 @@ impl Collector {
     pub(crate) fn for_page() -> Self {
         Self {
             page: Some(PageBuilder::default()),
-            ..Self::new(Reading::default())
+            ..Self::new(ResultOptions::default())
         }
     }
 
@@ -167,19 +167,19 @@ impl Collector {
         if self.result.fields.len() == MAX_COLUMNS {
             return Err(ToolError::limit_exceeded("columns", MAX_COLUMNS));
         }
-        if self.reading.all_text {
+        if self.result_options.all_text {
             field.encoding = Encoding::Text;
         }
         self.result.fields.push(field);
         Ok(())
     }
 
-    /// Notes that a row comes, and says whether it is wanted.
+    /// Begins a row. Returns false if a limit has been reached.
     pub(crate) fn begin_row(&mut self) -> bool {
         if let Some(page) = &mut self.page {
             return page.begin_row();
         }
-        if self.result.rows.len() >= self.reading.max_rows {
+        if self.result.rows.len() >= self.result_options.max_rows {
             self.result.truncation.get_or_insert(Truncation::Rows);
         }
         self.result.truncation.is_none()
@@ -195,8 +195,11 @@ impl Collector {
         if let Some(page) = &self.page {
             return page.wanted_bytes();
         }
-        let cell = self.reading.max_cell_bytes.min(self.reading.max_bytes);
-        let binary = if self.reading.base64 {
+        let cell = self
+            .result_options
+            .max_cell_bytes
+            .min(self.result_options.max_bytes);
+        let binary = if self.result_options.base64 {
             cell
         } else {
             SUMMARY_BYTES
@@ -205,7 +208,7 @@ impl Collector {
             Encoding::Text | Encoding::Json => cell,
             Encoding::Binary => binary,
             Encoding::Hex => 2 + 2 * binary,
-            Encoding::Vector if self.reading.full_vectors => cell,
+            Encoding::Vector if self.result_options.full_vectors => cell,
             // A number is never cut. The longest has 255 digits, with ZEROFILL.
             _ => 512,
         }
@@ -251,7 +254,7 @@ impl Collector {
         // A comma or a bracket follows each value, and each row has two more.
         self.bytes += json_bytes(&value) + if self.row.is_empty() { 3 } else { 1 };
         self.values += 1;
-        if self.bytes > self.reading.max_bytes || self.values > MAX_VALUES {
+        if self.bytes > self.result_options.max_bytes || self.values > MAX_VALUES {
             self.result.truncation = Some(Truncation::Bytes);
             return;
         }
@@ -279,7 +282,7 @@ impl Collector {
     }
 
     fn json(&mut self, head: &[u8], is_cut: bool) -> Value {
-        if self.reading.parse_json && !is_cut {
+        if self.result_options.parse_json && !is_cut {
             // An object of one short member takes some 600 bytes of memory.
             self.values += 2 * head.len();
             if self.values <= MAX_VALUES
@@ -293,7 +296,7 @@ impl Collector {
 
     fn binary(&mut self, head: &[u8], length: usize) -> Value {
         self.values += OBJECT_VALUES;
-        if !self.reading.base64 {
+        if !self.result_options.base64 {
             return json!({"$bytes": length, "hex": hex(head).to_lowercase()});
         }
         if head.len() < length {
@@ -306,7 +309,7 @@ impl Collector {
     fn vector(&mut self, head: &[u8], length: usize) -> Value {
         let numbers = head.as_chunks::<4>().0.iter();
         let numbers = numbers.map(|bytes| float(&f32::from_le_bytes(*bytes).to_string()));
-        if !self.reading.full_vectors {
+        if !self.result_options.full_vectors {
             self.values += OBJECT_VALUES;
             let head: Value = numbers.take(SUMMARY_NUMBERS).collect();
             return json!({"dim": length / 4, "head": head});
@@ -322,7 +325,7 @@ impl Collector {
 /// The memory of a small object, counted in values.
 const OBJECT_VALUES: usize = 20;
 
-/// A number, or its digits if a reader that has only doubles would change it.
+/// An integer as a JSON number, or as a string if a reader that has only doubles would round it.
 pub fn integer(text: &str) -> Value {
     let exact = -MAX_EXACT_INTEGER..=MAX_EXACT_INTEGER;
     match text.parse::<i64>() {
@@ -359,8 +362,8 @@ pub fn json_bytes(value: &Value) -> usize {
 mod tests {
     use super::*;
 
-    fn collect(encoding: Encoding, reading: Reading, values: &[&[u8]]) -> RowSet {
-        let mut collector = Collector::new(reading);
+    fn collect(encoding: Encoding, result_options: ResultOptions, values: &[&[u8]]) -> RowSet {
+        let mut collector = Collector::new(result_options);
         let field = Field {
             name: "a".into(),
             type_name: String::new(),
@@ -376,21 +379,21 @@ mod tests {
         collector.result
     }
 
-    fn reading() -> Reading {
-        Reading {
+    fn result_options() -> ResultOptions {
+        ResultOptions {
             max_rows: 10,
             max_bytes: 1000,
             max_cell_bytes: 5,
-            ..Reading::default()
+            ..ResultOptions::default()
         }
     }
 
     #[test]
     fn text_is_cut_between_characters_and_only_bad_bytes_are_lossy() {
-        let cut = collect(Encoding::Text, reading(), &["ééé".as_bytes()]);
+        let cut = collect(Encoding::Text, result_options(), &["ééé".as_bytes()]);
         assert_eq!(json!(cut.rows), json!([["éé"]]));
         assert_eq!((cut.cut_columns.len(), cut.lossy_columns.len()), (1, 0));
-        let bad = collect(Encoding::Text, reading(), &[b"a\xff"]);
+        let bad = collect(Encoding::Text, result_options(), &[b"a\xff"]);
         assert_eq!(json!(bad.rows), json!([["a\u{fffd}"]]));
         assert_eq!((bad.cut_columns.len(), bad.lossy_columns.len()), (0, 1));
     }
@@ -403,7 +406,7 @@ mod tests {
             b"-9007199254740992",
         ];
         assert_eq!(
-            json!(collect(Encoding::Integer, reading(), &values).rows),
+            json!(collect(Encoding::Integer, result_options(), &values).rows),
             json!([
                 [9_007_199_254_740_991_i64],
                 ["9007199254740992"],
@@ -414,11 +417,15 @@ mod tests {
 
     #[test]
     fn the_limit_on_bytes_counts_escapes() {
-        let reading = Reading {
+        let result_options = ResultOptions {
             max_bytes: 80,
-            ..reading()
+            ..result_options()
         };
-        let result = collect(Encoding::Text, reading, &[&b"\x01\x01\x01\x01\x01"[..]; 9]);
+        let result = collect(
+            Encoding::Text,
+            result_options,
+            &[&b"\x01\x01\x01\x01\x01"[..]; 9],
+        );
         assert_eq!(result.truncation, Some(Truncation::Bytes));
         assert_eq!(result.rows.len(), 2);
         assert!(json_bytes(&json!(result.rows)) <= 80);

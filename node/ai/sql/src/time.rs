@@ -1,4 +1,4 @@
-//! The texts of times, as servers print them. Pure.
+//! Parses and prints times in the forms that database servers use. Pure.
 
 use chrono::DateTime;
 
@@ -20,7 +20,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
         Some(("-", offset)) => -seconds_of(offset)?,
         Some(_) => return None,
     };
-    // In years that begin in March, the leap day is the last.
+    // Counting years from March puts the leap day at the end of the year.
     let (year, month) = if month > 2 {
         (year, month - 3)
     } else {
@@ -31,7 +31,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
     (day > 0).then_some(seconds * 1_000_000 + microseconds)
 }
 
-/// Up to `N` numbers, each within its bound. The missing ones are 0.
+/// Parses up to `N` numbers, each within its bound. Missing numbers are 0.
 fn numbers<const N: usize>(text: &str, separator: char, bounds: [u32; N]) -> Option<[i64; N]> {
     let mut numbers = [0; N];
     for (at, part) in text.split(separator).enumerate() {
@@ -48,7 +48,7 @@ pub fn split_offset(text: &str) -> (&str, &str) {
     text.split_at(offset.map_or(text.len(), |at| clock + at))
 }
 
-/// The same moment in UTC, without an offset and with the same digits behind the point. `None` for
+/// Converts a timestamp to UTC, without an offset and with the same fractional digits. `None` for
 /// values such as `infinity`.
 pub(crate) fn in_utc(text: &str) -> Option<String> {
     let time = DateTime::from_timestamp(parse_time(text)?.div_euclid(1_000_000), 0)?;

@@ -1,4 +1,4 @@
-//! The arguments of a call, checked against the tool's parameters before the tool sees them.
+//! The arguments of a call, checked against the tool's parameters before the tool runs.
 
 use serde_json::{Map, Value};
 
@@ -9,12 +9,13 @@ use crate::sizes::first_chars;
 /// How much of an unknown name an error message repeats.
 const MAX_QUOTED_CHARS: usize = 64;
 
-/// Arguments that fit their parameters. Every reader gives `None` for one that was left out.
+/// Arguments that fit their parameters. Each getter returns `None` for an omitted argument.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Arguments(Map<String, Value>);
 
 impl Arguments {
-    /// Checks `given`. A null counts as left out: many clients send one for that.
+    /// Checks `given` against `parameters`. A null counts as omitted, because many clients send
+    /// null for an omitted argument.
     pub fn check(
         parameters: &[Parameter],
         mut given: Map<String, Value>,
@@ -54,50 +55,50 @@ impl Arguments {
         Ok(Self(given))
     }
 
-    /// An argument of any kind.
+    /// The argument `name`, whatever its kind.
     pub fn value(&self, name: &str) -> Option<&Value> {
         self.0.get(name)
     }
 
-    /// A `Text` or a `Choice`.
+    /// The argument `name`, if its kind is `Text` or `Choice`.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.value(name)?.as_str()
     }
 
-    /// A `Text` or a `Choice` that the tool cannot do without.
+    /// Like [`Self::text`], but an omitted argument is an error.
     pub fn required_text(&self, name: &str) -> Result<&str, ToolError> {
         self.text(name)
             .ok_or_else(|| ToolError::argument(name, "given"))
     }
 
-    /// An `Integer`.
+    /// The argument `name`, if its kind is `Integer`.
     pub fn integer(&self, name: &str) -> Option<i64> {
         integer(self.value(name)?)
     }
 
-    /// An `Integer` that counts something.
+    /// The `Integer` argument `name` as a count; `None` if it is negative.
     pub fn count(&self, name: &str) -> Option<usize> {
         self.integer(name)?.try_into().ok()
     }
 
-    /// A `Number`.
+    /// The argument `name`, if its kind is `Number`.
     pub fn number(&self, name: &str) -> Option<f64> {
         self.value(name)?.as_f64()
     }
 
-    /// A `Flag`.
+    /// The argument `name`, if its kind is `Flag`.
     pub fn flag(&self, name: &str) -> Option<bool> {
         self.value(name)?.as_bool()
     }
 
-    /// The items of a `List`; none if it was left out.
+    /// The items of the `List` argument `name`; empty if it is omitted.
     pub fn list(&self, name: &str) -> &[Value] {
         self.value(name)
             .and_then(Value::as_array)
             .map_or(&[], Vec::as_slice)
     }
 
-    /// The strings of a `List`; none if it was left out.
+    /// The strings of the `List` argument `name`; empty if it is omitted.
     pub fn texts(&self, name: &str) -> Vec<&str> {
         self.list(name).iter().filter_map(Value::as_str).collect()
     }
@@ -119,7 +120,7 @@ impl Arguments {
         names.iter().filter_map(given).collect()
     }
 
-    /// All of them.
+    /// All arguments, by name.
     pub fn all(&self) -> &Map<String, Value> {
         &self.0
     }

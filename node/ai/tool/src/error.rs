@@ -1,4 +1,5 @@
-//! Why a tool failed. A failure is a result with `isError`, which a model can read and act on.
+//! The errors of tools. An MCP client gets an error as a result with `isError`, which a model can
+//! read and act on.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub enum ErrorCode {
     CostExceeded,
     /// The time limit has passed.
     Timeout,
-    /// The client has left, or an admin has ended the call.
+    /// The client has disconnected, or an admin has killed the call.
     Cancelled,
     /// Too many calls run at once, or the cluster has no quorum.
     Busy,
@@ -38,11 +39,11 @@ pub enum ErrorCode {
     BackendError,
     /// The embedding model has failed.
     UpstreamError,
-    /// The catalogue is missing or behind.
+    /// The catalog is missing or out of date.
     StaleCatalog,
-    /// Somebody else has changed the row.
+    /// Another writer has changed the catalog entry.
     Conflict,
-    /// A fault of ours. The caller gets the call's id; the log gets the message.
+    /// A bug or fault in the worker. The caller gets the call's id, and the log gets the message.
     Internal,
 }
 
@@ -85,15 +86,15 @@ impl ErrorCode {
     }
 }
 
-/// A failed call.
+/// The error of a tool call, or of a statement on a target.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 #[error("{}: {message}", code.name())]
 pub struct ToolError {
-    /// The kind.
+    /// The kind of failure.
     pub code: ErrorCode,
-    /// What happened.
+    /// A description of the failure, for the caller.
     pub message: String,
-    /// What the caller can do about it.
+    /// Advice on what the caller can do next.
     pub hint: Option<&'static str>,
     /// Whether the same call may succeed later.
     pub retryable: bool,
@@ -134,7 +135,7 @@ impl ToolError {
         .detail("allowed", allowed)
     }
 
-    /// The time limit `limit` has passed.
+    /// The error for a call that has run longer than `limit`.
     pub fn timeout(limit: Duration) -> Self {
         let ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         Self::new(
@@ -144,18 +145,18 @@ impl ToolError {
         .detail("ms", ms)
     }
 
-    /// A fault of ours.
+    /// The error for a bug or fault in the worker.
     pub fn internal(cause: impl std::fmt::Display) -> Self {
         Self::new(ErrorCode::Internal, cause.to_string())
     }
 
-    /// Adds advice.
+    /// Sets the hint.
     pub fn hint(mut self, hint: &'static str) -> Self {
         self.hint = Some(hint);
         self
     }
 
-    /// Adds a fact.
+    /// Adds an entry to the details.
     pub fn detail(mut self, key: &str, value: impl Into<Value>) -> Self {
         self.details.insert(key.into(), value.into());
         self
@@ -192,10 +193,10 @@ impl ToolError {
     }
 }
 
-/// When a caller that was told `BUSY` should try again.
+/// The default `retry_after_ms` of a `BUSY` error.
 const RETRY_AFTER_MS: u32 = 250;
 
-/// What the node has answered to a request of the worker.
+/// Converts the node's refusal of one of the worker's gRPC requests.
 impl From<tonic::Status> for ToolError {
     fn from(status: tonic::Status) -> Self {
         use tonic::Code;

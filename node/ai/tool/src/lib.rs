@@ -1,8 +1,8 @@
 //! The parts of a tool call that MCP and retrieval share: parameters, checked arguments and errors.
 //!
 //! A *tool* is a function that an MCP client calls with JSON arguments. The tool declares its
-//! [`Parameter`]s, [`Arguments::check`] compares a call with them, and a failure is a [`ToolError`].
-//! This crate does no I/O.
+//! [`Parameter`]s, [`Arguments::check`] compares a call with them, and a failure is a
+//! [`ToolError`]. This crate does no I/O.
 
 mod arguments;
 mod clock;

@@ -1,9 +1,10 @@
-//! Patterns over names.
+//! Comparing names: glob patterns, and the two spellings of a tool's name.
 
 /// Whether `name` fits `pattern`, in which `*` is any text and `?` one character.
 pub fn glob(pattern: &str, name: &str) -> bool {
     let (mut pattern, mut name) = (pattern.chars(), name.chars());
-    // Only the last star ever has to take more, so the time is at most the product of the lengths.
+    // After a mismatch only the last star needs to match more text, so the time is at most the
+    // product of the two lengths.
     let mut star = None;
     loop {
         match (pattern.next(), name.clone().next()) {
@@ -25,7 +26,8 @@ pub fn glob(pattern: &str, name: &str) -> bool {
     }
 }
 
-/// The form in which names are compared, and listed at `/mcp`: desktop clients refuse dots.
+/// A tool's name with `_` for each dot. Names are compared in this form, and `/mcp` lists them so,
+/// because desktop clients refuse dots.
 pub fn plain_name(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 /// The values that a parameter takes.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Kind {
-    /// A string of at most so many bytes.
+    /// A string of at most this many bytes.
     Text(usize),
     /// A whole number within bounds, both included.
     Integer(i64, i64),
@@ -13,13 +13,13 @@ pub enum Kind {
     Number(f64, f64),
     /// `true` or `false`.
     Flag,
-    /// One of these strings.
+    /// A string from this list.
     Choice(&'static [&'static str]),
     /// A string, a number, a boolean or null.
     Scalar,
-    /// Any object whose JSON text has at most so many bytes.
+    /// Any object whose JSON text has at most this many bytes.
     Object(usize),
-    /// At most so many values of one kind.
+    /// A list of at most so many values of one kind.
     List(&'static Kind, usize),
     /// A value of either kind.
     Either(&'static Kind, &'static Kind),
@@ -31,8 +31,8 @@ impl Kind {
     /// An id or a count that has no bound of its own.
     pub const ID: Self = Self::Integer(0, i64::MAX);
 
-    /// The JSON Schema. Models pay for every byte of it, so it leaves out bounds and caps. The
-    /// error of a call that exceeds one names it.
+    /// The JSON Schema of the kind. Every byte costs a model tokens, so the schema leaves out the
+    /// bounds; a call that exceeds a bound gets an error that names it.
     fn schema(&self) -> Value {
         match *self {
             Self::Text(_) => json!({"type": "string"}),
@@ -95,13 +95,13 @@ pub(crate) fn integer(value: &Value) -> Option<i64> {
 /// One parameter of a tool or a prompt.
 #[derive(Clone, Copy, Debug)]
 pub struct Parameter {
-    /// Its name.
+    /// The name in a call's arguments.
     pub name: &'static str,
-    /// Its values.
+    /// The values that are accepted.
     pub kind: Kind,
-    /// Whether a call must give it.
+    /// Whether every call must give this parameter.
     pub required: bool,
-    /// What the name does not say, such as the default; may be empty.
+    /// A description for the model, such as the default value; may be empty.
     pub about: &'static str,
 }
 

@@ -1,6 +1,6 @@
 //! Keeps texts and lists within a size limit.
 
-/// The start of `text`, of at most `max` bytes.
+/// The longest prefix of `text` that has at most `max` bytes and ends between two characters.
 pub fn cut(text: &str, max: usize) -> &str {
     let end = (0..=max.min(text.len())).rfind(|&at| text.is_char_boundary(at));
     &text[..end.unwrap_or(0)]

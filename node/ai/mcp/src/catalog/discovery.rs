@@ -1,8 +1,9 @@
-//! A run of `discovery.run_static`: read a target's schemas, and commit them to its feed.
+//! A run of `discovery.run_static`: reads a target's schemas, and commits them to the target's
+//! feed.
 //!
-//! A run begins as a curated row, which gives it its id and tells every node that it is under way.
-//! The row is removed when the harvest is committed, and otherwise says why the run failed. Runs on
-//! different nodes do not exclude each other, so a node that dies leaves no lock behind.
+//! A run begins as a curated row, which gives the run its id and tells every node that it is under
+//! way. The row is removed when the harvest is committed, and otherwise says why the run failed.
+//! Runs on different nodes do not exclude each other, so a node that dies leaves no lock behind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,27 +17,27 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::entry::{Entry, Stored};
+use super::entry::{Entry, StoredEntry};
 use super::harvest::{Harvest, Run};
 use super::{Catalog, relationship};
 use crate::config::Config;
 
-/// The kind of a run's row.
+/// The `kind` of a run's curated row.
 pub(crate) const KIND: &str = "harvest";
 /// The longest time for reading the schemas.
 const READ_TIME: Duration = Duration::from_secs(300);
-/// A run that has neither ended nor failed after this time has lost its node.
+/// A run that has neither ended nor failed after this time counts as abandoned by its node.
 const ABANDONED_AFTER: Duration = Duration::from_secs(420);
-/// Harvests that a node makes at once. Each holds its schemas in memory.
+/// The most harvests that a node runs at once. Each harvest holds its schemas in memory.
 const MAX_RUNNING: usize = 4;
-/// What a harvest counts for in `genai-discovery_max_qps`.
+/// The number of statements that a harvest counts as for `genai-discovery_max_qps`.
 const STATEMENTS: u32 = 8;
-/// Rows of failed runs that a target keeps.
+/// The most rows of failed runs that a target keeps.
 const KEPT_FAILURES: usize = 5;
-/// Characters of a stored error message.
+/// The most characters of a stored error message.
 const MAX_ERROR_CHARS: usize = 1000;
 
-/// A run that this node makes.
+/// A run in progress on this node.
 struct Job {
     slot: Slot,
     target: Arc<Target>,
@@ -46,7 +47,7 @@ struct Job {
     run: Run,
 }
 
-/// This node's right to harvest a target, until it is dropped.
+/// Marks a target as being harvested by this node, until the slot is dropped.
 struct Slot {
     catalog: Arc<Catalog>,
     target: String,
@@ -79,7 +80,7 @@ impl Drop for Slot {
     }
 }
 
-/// Starts a run, which goes on if the caller leaves. Returns its id and its task.
+/// Starts a run, which continues if the caller disconnects. Returns the run's id and its task.
 pub(crate) async fn start(
     catalog: &Arc<Catalog>,
     config: Arc<Config>,
@@ -129,7 +130,7 @@ fn with_body(row: &WriteRequest, error: Option<String>) -> WriteRequest {
 impl Job {
     async fn run(self) {
         let (target, run_id) = (&self.target.id, self.run.run_id);
-        if let Err(error) = self.tidy_up().await {
+        if let Err(error) = self.remove_old_runs().await {
             tracing::warn!(reason = error.message, "old harvests stay for now");
         }
         let row = match self.harvest().await {
@@ -143,7 +144,8 @@ impl Job {
                 with_body(&self.row, Some(error))
             }
         };
-        // Whoever sees the end may start the next run at once.
+        // The slot is freed before the end is recorded, because a caller that sees the end may
+        // start the next run at once.
         let catalog = self.slot.catalog.clone();
         drop(self.slot);
         if let Err(error) = catalog.replica.write(row).await {
@@ -165,7 +167,7 @@ impl Job {
             .await
             .map_err(|_| ToolError::timeout(READ_TIME))??;
         drop(connection);
-        // An empty harvest would hide the last good one, because of a typing error.
+        // A typing error in the filter must not hide the last good harvest behind an empty one.
         if schemas.is_empty() {
             let message = "the account sees no schema that the target and schema_filter allow";
             return Err(ToolError::new(ErrorCode::NotFound, message));
@@ -192,7 +194,7 @@ impl Job {
     }
 
     /// Removes the harvests of deleted targets, and this target's older failures.
-    async fn tidy_up(&self) -> Result<(), ToolError> {
+    async fn remove_old_runs(&self) -> Result<(), ToolError> {
         let replica = &self.slot.catalog.replica;
         let mut orphans = replica.refresh().await?;
         orphans.dedup_by(|older, newest| older.target == newest.target);
@@ -203,10 +205,10 @@ impl Job {
             replica.discard(orphan).await?;
         }
         let target = self.target.id.clone();
-        let has_failed = |row: &Stored| failure(row).is_some();
+        let has_failed = |row: &StoredEntry| failure(row).is_some();
         let failures =
             replica.with(move |store| store.entries(&target, &[KIND], usize::MAX, has_failed));
-        for Stored { key, .. } in failures.await?.into_iter().skip(KEPT_FAILURES - 1) {
+        for StoredEntry { key, .. } in failures.await?.into_iter().skip(KEPT_FAILURES - 1) {
             replica
                 .write(WriteRequest {
                     key,
@@ -218,8 +220,8 @@ impl Job {
     }
 }
 
-/// Why the run of this row has failed; `None` while it is under way.
-pub(crate) fn failure(row: &Stored) -> Option<&str> {
+/// Why the run of this row has failed; `None` while the run is under way.
+pub(crate) fn failure(row: &StoredEntry) -> Option<&str> {
     let Entry { content, .. } = &row.entry;
     let is_abandoned = now_ms() / 1000 > row.updated_at + ABANDONED_AFTER.as_secs();
     let error = content.get("error").and_then(Value::as_str);

@@ -1,4 +1,4 @@
-//! What agents write about a schema.
+//! Catalog entries: the summaries, notes and stored questions that agents write about a schema.
 
 use std::collections::HashSet;
 
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 use super::harvest::{Name, Object};
 use super::words::strings;
 
-/// Characters of an entry that are embedded. Models read little more.
+/// The most characters of an entry that are embedded. Embedding models read little more.
 const MAX_TEXT_CHARS: usize = 2000;
 
 /// The kinds of entry that `llm.search` finds.
@@ -28,13 +28,13 @@ pub(crate) const RELATIONSHIP: &str = "relationship";
 pub(crate) enum Status {
     #[default]
     Draft,
-    /// Somebody with the scope `catalog:review` has written it.
+    /// A user with the scope `catalog:review` has written the entry.
     Reviewed,
-    /// Something that it mentions is gone, or its writer has said so.
+    /// An object that the entry mentions is gone, or the writer has marked the entry as stale.
     Stale,
 }
 
-/// The body of a curated row. It is stored in the log, so a new field needs a default.
+/// The body of a curated row. The Raft log stores it, so a new field needs a default.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Entry {
@@ -42,14 +42,15 @@ pub(crate) struct Entry {
     pub(crate) confidence: f64,
     pub(crate) status: Status,
     pub(crate) agent_run_id: Option<u64>,
-    /// What it is about.
+    /// The objects that the entry is about.
     pub(crate) mentions: Vec<Mention>,
-    /// The writer's arguments, with names for the ids of objects.
+    /// The arguments of the tool that wrote the entry, with object ids replaced by names.
     pub(crate) content: Map<String, Value>,
 }
 
 impl Entry {
-    /// What a model is given of it. A question is compared with a question, not with its SQL.
+    /// The text that is embedded. For a stored question this is the question, not its SQL, because
+    /// queries are questions too.
     pub(crate) fn text(&self) -> String {
         let texts = match self.content.get("question_nl") {
             Some(question) => strings(question),
@@ -103,9 +104,9 @@ impl Names {
     }
 }
 
-/// An entry with the facts of its row.
+/// An entry, with the columns of its curated row.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StoredEntry {
     pub(crate) id: u64,
     pub(crate) kind: String,
     pub(crate) key: String,

@@ -9,17 +9,17 @@ use sha2::{Digest, Sha256};
 
 use super::relationship::Relationship;
 
-/// The content of a batch, as JSON. Builds of different versions read each other's, so a new field
-/// needs a default, here and in the types of `sql`.
+/// The content of a batch, as JSON. Builds of different versions read each other's batches, so a
+/// new field needs a default, here and in `quorumsql_ai_sql::schema`.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Harvest {
     pub(crate) run: Run,
     pub(crate) schemas: Vec<Schema>,
-    /// Inferred once, by the node that harvested, so that all builds show the same.
+    /// Inferred once, by the node that harvested, so that all builds show the same relationships.
     pub(crate) inferred: Vec<Relationship>,
 }
 
-/// The facts about a harvest.
+/// The metadata of a harvest.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(crate) run_id: u64,
@@ -28,14 +28,14 @@ pub(crate) struct Run {
     /// Seconds since 1970.
     pub(crate) started_at: u64,
     pub(crate) finished_at: u64,
-    /// Globs. None means every schema.
+    /// Globs on schema names. An empty list means every schema.
     pub(crate) schema_filter: Vec<String>,
     pub(crate) notes: String,
     pub(crate) counts: Counts,
 }
 
 impl Run {
-    /// Whether the run would have found the schema.
+    /// Whether the run's filter includes `schema`.
     pub(crate) fn covers(&self, schema: &str) -> bool {
         self.schema_filter.is_empty() || self.schema_filter.iter().any(|it| glob(it, schema))
     }
@@ -96,7 +96,7 @@ pub(crate) struct Object {
     pub(crate) details: Details,
 }
 
-/// What the server has said about an object.
+/// The server's description of an object.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Details {
@@ -141,8 +141,8 @@ impl Object {
     }
 }
 
-/// The objects of a harvest. An id is a hash of the name: a client that has kept one across a new
-/// harvest still means the same object by it.
+/// The objects of a harvest. An object's id is a hash of its name, so an id that a client keeps
+/// across harvests still means the same object.
 pub(crate) fn objects(schemas: Vec<Schema>) -> Vec<Object> {
     let mut taken = HashSet::new();
     let mut objects = Vec::new();

@@ -14,7 +14,7 @@ pub(crate) struct Side {
     pub(crate) columns: Vec<String>,
 }
 
-/// Who says that a relationship exists.
+/// Where the knowledge of a relationship comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Source {
@@ -23,7 +23,7 @@ pub(crate) enum Source {
     Curated,
 }
 
-/// A child refers to a parent. Tools show it as it is serialised.
+/// A reference from a child table to a parent table. Tools show the serialised form as it is.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Relationship {
     pub(crate) child: Side,

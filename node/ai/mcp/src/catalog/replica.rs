@@ -1,4 +1,5 @@
-//! This node's copy of the catalog, and the way to the cluster's.
+//! Keeps this node's copy of the catalog up to date, and writes harvests and entries to the
+//! cluster.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use tonic::{Code, Status};
 use super::harvest::Harvest;
 use super::store::{self, Store};
 
-/// A target's feed has this name, followed by the target's id.
+/// The name of a target's feed is this prefix and the target's id.
 const FEED_PREFIX: &str = "harvest/";
 /// The largest batch, which the node checks too.
 const MAX_BATCH_BYTES: usize = 32 << 20;
-/// The pause after a failure to catch up. It doubles up to the second.
+/// The first and the longest pause after a failure to catch up. The pause doubles with each
+/// failure.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// A harvest that the cluster has committed.
@@ -46,7 +48,7 @@ pub(crate) struct Replica {
     feeds: FeedsClient<Channel>,
     curated: CuratedClient<Channel>,
     path: PathBuf,
-    /// Opened at its first use, and again after it was found damaged.
+    /// Opened at first use, and again after damage was found.
     store: Arc<Mutex<Option<Store>>>,
     /// Held while curated rows are copied.
     copying: Mutex<()>,
@@ -77,7 +79,8 @@ impl Replica {
         done.await.map_err(ToolError::internal)?
     }
 
-    /// Applies what the cluster commits, so that calls seldom wait and every node has every file.
+    /// Applies what the cluster commits as it arrives, so that calls seldom wait and every node has
+    /// every batch's file.
     pub(crate) async fn follow(&self) {
         let mut pause = RETRY_PAUSE.0;
         loop {
@@ -101,7 +104,7 @@ impl Replica {
         let loaded = self
             .with(move |store| store.keep_runs(&kept, index))
             .await?;
-        // One that cannot be fetched must not keep the others away.
+        // A harvest that cannot be fetched must not keep the others from loading.
         let mut outcome = Ok(());
         for harvest in harvests.iter().filter(|it| !loaded.contains(&it.run_id)) {
             outcome = outcome.and(self.load(harvest).await.map(drop));
@@ -111,8 +114,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Brings the curated rows up to all that any node has acknowledged, or without a leader to what
-    /// this node knows. Returns the harvests of that moment, each target's newest first.
+    /// Copies the curated rows up to every write that any node has acknowledged, or without a
+    /// leader up to what this node knows. Returns the harvests of that moment, each target's newest
+    /// first.
     pub(crate) async fn refresh(&self) -> Result<Vec<Committed>, ToolError> {
         let (harvests, _) = self.list(true).await?;
         self.copy_rows().await?;
@@ -142,7 +146,7 @@ impl Replica {
         }
     }
 
-    /// Brings a harvest into the copy. `false` means that no member has it any more.
+    /// Loads a harvest into the copy. Returns false if no member has its file any more.
     pub(crate) async fn load(&self, harvest: &Committed) -> Result<bool, ToolError> {
         let (run_id, index) = (harvest.run_id, harvest.batch.index);
         let is_loaded = move |store: &mut Store| Ok(store.run(run_id)?.is_some());
@@ -166,7 +170,7 @@ impl Replica {
         Ok(true)
     }
 
-    /// Commits a harvest. Its target keeps the newest `keep`.
+    /// Commits a harvest. The target keeps its newest `keep` harvests.
     pub(crate) async fn publish(&self, harvest: Harvest, keep: u32) -> Result<(), ToolError> {
         let feed = format!("{FEED_PREFIX}{}", harvest.run.target_id);
         let cursor = harvest.run.run_id.to_be_bytes().into();
@@ -193,7 +197,7 @@ impl Replica {
         appended.map(drop).map_err(failed_write)
     }
 
-    /// Removes a harvest, and its target's earlier ones.
+    /// Removes a harvest, and the earlier harvests of its target.
     pub(crate) async fn discard(&self, harvest: Committed) -> Result<(), ToolError> {
         let cut = self.feeds.clone().cut(harvest.batch).await;
         cut.map(drop).map_err(failed_write)

@@ -1,6 +1,7 @@
-//! The search of entries by meaning, with the model that `genai-catalog_endpoint` names.
+//! Semantic search of entries, with the embedding model that `genai-catalog_endpoint` names.
 //!
-//! Entries are few and small, so each node embeds them itself, when a search finds them lacking.
+//! Entries are few and small, so each node embeds them itself, when a search finds entries without
+//! a vector.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +14,24 @@ use quorumsql_ai_tool::ToolError;
 use tokio::time::timeout;
 
 use super::Catalog;
-use super::entry::Stored;
+use super::entry::StoredEntry;
 use super::store::{Hit, Store};
 
-/// How long a search waits for the model. The embedding of entries goes on after that.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Entries in one request to the model.
+/// How long a search waits for the model. The embedding of entries continues in the background.
+const MODEL_WAIT: Duration = Duration::from_secs(3);
+/// The most entries in one request to the model.
 const PAGE: usize = 16;
 /// The constant of reciprocal rank fusion.
 const K0: f64 = 60.0;
 
-/// A query under the model that has embedded all entries of a target.
+/// The vector of a query, from a model that has embedded all entries of the target.
 pub(crate) struct Query {
     pub(crate) model: String,
     pub(crate) vector: Arc<[f32]>,
 }
 
-/// The call's query, or why words must do; `None` if no model is configured.
+/// Embeds the query `text`, and the entries of `target` that lack a vector. The error says why the
+/// search must fall back to words. Returns `None` if no model is configured.
 pub(crate) async fn prepare(
     catalog: &Arc<Catalog>,
     rag: &Arc<RagContext>,
@@ -70,7 +72,7 @@ pub(crate) async fn prepare(
         Ok(Query { model, vector })
     };
     let late = || Err("the model has not embedded the query and all entries in time".into());
-    let query = timeout(PATIENCE.min(time_limit / 2), query).await;
+    let query = timeout(MODEL_WAIT.min(time_limit / 2), query).await;
     Some(query.unwrap_or_else(|_| late()))
 }
 
@@ -105,9 +107,12 @@ async fn embed_entries(
     }
 }
 
-/// Merges two rankings. An entry gets `1 / (60 + rank)` from each that has it.
-pub(crate) fn fuse(by_words: Vec<Hit<Stored>>, by_meaning: Vec<Hit<Stored>>) -> Vec<Hit<Stored>> {
-    let mut fused: Vec<Hit<Stored>> = Vec::new();
+/// Merges two rankings. An entry scores `1 / (60 + rank)` in each ranking that has it.
+pub(crate) fn fuse(
+    by_words: Vec<Hit<StoredEntry>>,
+    by_meaning: Vec<Hit<StoredEntry>>,
+) -> Vec<Hit<StoredEntry>> {
+    let mut fused: Vec<Hit<StoredEntry>> = Vec::new();
     for ranking in [by_words, by_meaning] {
         for (rank, hit) in (1..).zip(ranking) {
             let score = 1.0 / (K0 + f64::from(rank));

@@ -1,11 +1,12 @@
-//! From people's text to the words that FTS5 indexes and searches.
+//! Prepares the catalog's texts and queries for FTS5, so that the parts of an identifier such as
+//! `OrderLines` are found as words.
 
 use std::collections::HashSet;
 
 use quorumsql_ai_retrieval::words::{any_of, drop_stop_words, words};
 use serde_json::Value;
 
-/// Terms of one search. Further ones are ignored.
+/// The most terms of one search. Further terms are ignored.
 const MAX_TERMS: usize = 48;
 
 /// Splits an identifier at `_` and where a capital begins a word: `XMLOrder_id` has three parts.
@@ -40,8 +41,8 @@ pub(crate) fn searchable(text: &str) -> String {
     all
 }
 
-/// The FTS5 query for what somebody has typed, or `None` if that has no words. Each term is quoted,
-/// so none is an operator.
+/// The FTS5 query for a caller's text, or `None` if the text has no words. Each term is quoted, so
+/// that none acts as an operator.
 pub(crate) fn query(text: &str) -> Option<String> {
     let mut seen = HashSet::new();
     let mut terms: Vec<String> = words(text)
@@ -54,7 +55,7 @@ pub(crate) fn query(text: &str) -> Option<String> {
     any_of(&terms)
 }
 
-/// All strings in a JSON value. The names of its fields are left out: every entry has them.
+/// All strings in a JSON value. Field names are left out, because every entry has the same ones.
 pub(crate) fn strings(value: &Value) -> Vec<&str> {
     match value {
         Value::String(text) => vec![text],

@@ -1,4 +1,4 @@
-//! The checks that need only a request's head.
+//! The checks that need only the method, the URI and the headers of a request.
 
 use std::net::IpAddr;
 
@@ -10,14 +10,15 @@ use hyper::{Method, StatusCode};
 use super::{Refusal, Response, empty};
 use crate::config::Config;
 
-/// The compatible paths below `/mcp`.
+/// The groups of tools that have a path of their own, `/mcp/GROUP`, as in ProxySQL.
 const GROUPS: [&str; 7] = ["query", "stats", "config", "admin", "cache", "rag", "ai"];
 
 fn text(head: &Parts, name: HeaderName) -> Option<&str> {
     head.headers.get(name)?.to_str().ok()
 }
 
-/// Checks path, method, Host, Origin and address; gives the group of a compatible path.
+/// Checks the path, the method, Host, Origin and the client's address. Returns the group if the
+/// path is `/mcp/GROUP`.
 pub(super) fn check_route(
     config: &Config,
     head: &Parts,
@@ -64,7 +65,7 @@ fn group(path: &str) -> Result<Option<&'static str>, Refusal> {
     }
 }
 
-/// An entry without a port admits every port.
+/// Whether the request's host is in `allowed`. An entry without a port admits every port.
 fn is_allowed_host(allowed: &[String], head: &Parts) -> bool {
     let of_header = || text(head, header::HOST)?.parse::<Authority>().ok();
     let Some(given) = head.uri.authority().cloned().or_else(of_header) else {
@@ -79,7 +80,7 @@ fn is_allowed_host(allowed: &[String], head: &Parts) -> bool {
     allowed.is_empty() || allowed.iter().any(is_given)
 }
 
-/// The request's Origin, if it has one that is allowed.
+/// The request's Origin header, if `mcp-allowed_origins` lists it.
 pub(super) fn allowed_origin<'a>(config: &Config, head: &'a Parts) -> Option<&'a HeaderValue> {
     let origin = head.headers.get(header::ORIGIN)?;
     let is_given = |entry: &String| {
@@ -96,7 +97,7 @@ pub(super) fn allowed_origin<'a>(config: &Config, head: &'a Parts) -> Option<&'a
         .then_some(origin)
 }
 
-/// Tells a browser of an allowed origin that it may POST.
+/// Answers the CORS preflight of an allowed origin: the browser may POST.
 pub(super) fn preflight(head: &Parts) -> Response {
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
@@ -116,7 +117,8 @@ pub(super) fn bearer(head: &Parts) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Checks the announced size and the types, and leaves the head as `rmcp` is to see it.
+/// Checks Content-Length, Content-Type and Accept. Then rewrites Accept for `rmcp`, and removes the
+/// token.
 pub(super) fn check_content(config: &Config, head: &mut Parts) -> Result<(), Refusal> {
     let max_bytes = config.settings.max_request_bytes as usize;
     let length = text(head, header::CONTENT_LENGTH).and_then(|text| text.parse::<usize>().ok());
@@ -134,7 +136,8 @@ pub(super) fn check_content(config: &Config, head: &mut Parts) -> Result<(), Ref
     {
         return Err(Refusal::ContentType);
     }
-    // Every answer is JSON, so a client need not take event streams, as `rmcp` would demand.
+    // Every answer is JSON, so a client need not accept event streams, although `rmcp` demands
+    // that.
     let mut accepted = head
         .headers
         .get_all(header::ACCEPT)

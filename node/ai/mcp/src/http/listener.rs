@@ -1,4 +1,4 @@
-//! Connections: their number, TLS, and how long they live.
+//! Accepts connections: their cap, TLS, and their idle timeouts.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -19,26 +19,27 @@ use crate::server::Server;
 
 /// How long a connection lives unless a request with a valid token comes.
 const ANONYMOUS_TIME: Duration = Duration::from_secs(10);
-/// The largest head of a request.
+/// The most bytes of a request's line and headers.
 const MAX_HEAD_BYTES: u32 = 16 << 10;
-/// Requests at once on one HTTP/2 connection.
+/// The most concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 32;
-/// What an HTTP/2 client may send before it is read.
+/// The flow-control window of HTTP/2: the bytes that a client may send before the server reads
+/// them.
 const WINDOW_BYTES: u32 = 128 << 10;
-/// After `accept` has failed, as it does while no descriptor is free.
+/// The pause after `accept` has failed, as it does while no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// The first byte of TLS's first record.
+/// The first byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: 23\r\n\r\nThis port speaks HTTPS\n";
 
-/// The other end of a connection.
+/// A connected client, and the moment at which its connection is closed.
 pub(super) struct Client {
     pub(super) address: SocketAddr,
     deadline: Mutex<Instant>,
 }
 
 impl Client {
-    /// Keeps the connection for `time` at least.
+    /// Keeps the connection open for at least `time` from now.
     pub(super) fn keep_for(&self, time: Duration) {
         let mut deadline = self.deadline.lock();
         *deadline = (*deadline).max(Instant::now() + time);

@@ -1,4 +1,5 @@
-//! A first look at a request's body: its bounds, and what statistics and the audit need of it.
+//! Parses a request's body before `rmcp` does, to bound its size and to get the fields that
+//! statistics and the audit need.
 
 use hyper::HeaderMap;
 use quorumsql_ai_tool::cut;
@@ -7,20 +8,21 @@ use serde_json::Value;
 
 use super::Refusal;
 
-/// The revisions that begin with `initialize`.
+/// The era of the protocol revisions in which a client begins with `initialize`.
 pub(super) const LEGACY: &str = "legacy";
 const MODERN: &str = "modern";
 
 /// How deep arrays and objects may nest.
 const MAX_DEPTH: usize = 64;
-/// How many values a message may have. Parsed, a small one takes a hundred times its text.
+/// The most values in a message. A small value takes a hundred times its text in memory once it is
+/// parsed.
 const MAX_VALUES: usize = 10_000;
 /// The longest id of a request.
 const MAX_ID_BYTES: usize = 256;
 /// How much of a client's name and version is kept.
 const MAX_NAME_BYTES: usize = 64;
 
-/// The methods that are counted by name.
+/// The methods that statistics count by name.
 const METHODS: [&str; 12] = [
     "initialize",
     "notifications/cancelled",
@@ -39,16 +41,16 @@ const METHODS: [&str; 12] = [
 /// One JSON-RPC request or notification.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Message {
-    /// Null for a notification.
+    /// The request's id; null for a notification.
     pub(super) id: Value,
-    /// One of [`METHODS`], or `other`.
+    /// The method if it is in [`METHODS`], or else `other`.
     pub(super) method: &'static str,
     pub(super) era: &'static str,
-    /// The revision that it asks for.
+    /// The protocol revision that the client asks for.
     pub(super) version: String,
-    /// What the client calls itself.
+    /// The name that the client gives for itself.
     pub(super) client_name: String,
-    /// The request that it cancels.
+    /// The id of the request that a `notifications/cancelled` names.
     pub(super) cancels: Option<Value>,
 }
 
@@ -105,7 +107,7 @@ fn is_id(id: &Value) -> bool {
     id.is_i64() || id.as_str().is_some_and(|id| id.len() <= MAX_ID_BYTES)
 }
 
-/// Measures nesting and values without building anything.
+/// Checks the nesting depth and the number of values, without allocating.
 fn check_bounds(body: &[u8]) -> Result<(), Refusal> {
     let (mut depth, mut values, mut in_string) = (0_usize, 0, false);
     let mut bytes = body.iter();

@@ -1,5 +1,5 @@
-//! The way of an HTTP request up to `rmcp`. Nothing here keeps state between requests, so any node
-//! answers any of them.
+//! Checks an HTTP request and hands it to `rmcp`. No session state is kept between requests, so any
+//! node can answer any request.
 
 mod head;
 pub(crate) mod listener;
@@ -37,7 +37,7 @@ use crate::token::{self, AuthError, Caller};
 const BODY_TIME: Duration = Duration::from_secs(10);
 /// How long a connection may be idle after a request with a valid token.
 const IDLE_TIME: Duration = Duration::from_secs(75);
-/// How long, and how much of, the body of a refused request is read and thrown away.
+/// The most time and bytes that are spent on reading and discarding the body of a refused request.
 const DISCARD_TIME: Duration = Duration::from_secs(2);
 const DISCARD_BYTES: usize = 32 << 20;
 
@@ -81,7 +81,7 @@ async fn answer(
     response
 }
 
-/// The checks in their order. None allocates by the body's size before the token has been checked.
+/// Runs the checks in order. No memory is allocated for the body before the token has been checked.
 async fn serve(
     server: &Arc<Server>,
     config: Arc<Config>,
@@ -141,7 +141,7 @@ async fn serve(
     Ok(dispatch(request, head, body).await)
 }
 
-/// Finds the caller, and notes in `record` what is known of them.
+/// Authenticates the caller, and notes the token id and the user in `record`.
 fn identify(
     config: &Config,
     head: &Parts,
@@ -161,7 +161,7 @@ fn identify(
     }
 }
 
-/// Applies the user's rate, and the caps on requests at once. This comes before the body is read,
+/// Applies the user's rate and the caps on concurrent requests. This runs before the body is read,
 /// so that a flood is refused cheaply.
 fn admit(server: &Server, config: &Config, caller: &Caller) -> Result<Permit, Refusal> {
     let user = &caller.user;
@@ -187,7 +187,8 @@ fn admit(server: &Server, config: &Config, caller: &Caller) -> Result<Permit, Re
 }
 
 async fn read(body: &mut Incoming, max_bytes: usize) -> Result<Bytes, Refusal> {
-    // Frames are copied as they come: each holds on to a buffer that may be far larger than itself.
+    // Frames are copied as they arrive, because each frame keeps alive a buffer that may be far
+    // larger than itself.
     let (mut body, mut bytes) = (Limited::new(body, max_bytes), Vec::new());
     let all = async {
         while let Some(frame) = body.frame().await {
@@ -210,10 +211,10 @@ async fn discard(body: Incoming) {
     let _ = timeout(DISCARD_TIME, all).await;
 }
 
-/// Hands the request to `rmcp`. When the client leaves, this future is dropped, and `rmcp` cancels
-/// the call.
+/// Hands the request to `rmcp`. When the client disconnects, this future is dropped, and `rmcp`
+/// cancels the call.
 async fn dispatch(request: Arc<Request>, head: Parts, body: Bytes) -> Response {
-    // Host and Origin have been checked, against the configuration of the moment.
+    // `check_route` has checked Host and Origin already, against the current configuration.
     let options = StreamableHttpServerConfig::default()
         .with_legacy_session_mode(false)
         .with_json_response(true)
@@ -234,7 +235,7 @@ async fn dispatch(request: Arc<Request>, head: Parts, body: Bytes) -> Response {
     Response::from_parts(head, Full::new(Bytes::from_owner(answer)))
 }
 
-/// An answer's bytes, which give back their permits when they have been written.
+/// The bytes of an answer, with the permits that are released once the bytes are written.
 struct Answer {
     bytes: Bytes,
     _permits: Vec<Permit>,

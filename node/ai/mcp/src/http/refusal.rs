@@ -1,4 +1,4 @@
-//! Why a request does not reach the protocol, and what the client is told.
+//! The reasons for refusing a request before it reaches `rmcp`, and the HTTP response for each.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderName, HeaderValue};
@@ -72,7 +72,8 @@ impl Refusal {
         }
     }
 
-    /// Whether no valid token has been seen. Such a client does not get to keep a connection.
+    /// Whether the connection is closed after this refusal. A client that has shown no valid token
+    /// may not keep a connection.
     pub(super) fn ends_connection(&self) -> bool {
         matches!(
             self,

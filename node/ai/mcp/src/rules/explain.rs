@@ -1,13 +1,13 @@
-//! EXPLAIN MCP RULES.
+//! `EXPLAIN MCP RULES`: traces the rules for a call that is not run.
 
 use quorumsql_proto::ai;
 use serde_json::Value;
 
-use super::{Action, Question, Rules, Step, Subject, Verdict};
+use super::{Action, RuleInput, Rules, Step, Subject, Verdict};
 use crate::user::User;
 
-/// What each rule does with a call, and the verdict. Whatever the question leaves out is taken as
-/// in a call: the user's only target, and for SQL the tool `run_sql_readonly`.
+/// Returns what each rule does with a call, followed by the verdict. Missing fields default as in a
+/// real call: the user's only target, and `run_sql_readonly` for a SQL text.
 pub fn explain(config: &ai::Config, asked: &ai::RuleQuestion) -> Result<Vec<ai::RuleStep>, String> {
     let rules = Rules::compile(&config.rules)?;
     let arguments = match asked.subject.trim_start().starts_with('{') {
@@ -22,7 +22,7 @@ pub fn explain(config: &ai::Config, asked: &ai::RuleQuestion) -> Result<Vec<ai::
     };
     let schema = named(&asked.schema, "schema");
     let sql = arguments["sql"].as_str();
-    let question = Question {
+    let input = RuleInput {
         user: &asked.user,
         tool: match asked.tool.as_str() {
             "" if sql.is_some() => "run_sql_readonly",
@@ -34,7 +34,7 @@ pub fn explain(config: &ai::Config, asked: &ai::RuleQuestion) -> Result<Vec<ai::
     };
     let mut steps = Vec::new();
     let block_by_default = config.settings.as_ref().is_some_and(|s| s.block_by_default);
-    let verdict = rules.trace(&question, block_by_default, &mut |rule, step| {
+    let verdict = rules.trace(&input, block_by_default, &mut |rule, step| {
         steps.push(describe(rule, step));
     });
     for rule in &config.rules[steps.len()..] {

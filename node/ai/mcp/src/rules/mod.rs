@@ -1,4 +1,4 @@
-//! MCP query rules: one pure function for calls and for EXPLAIN MCP RULES.
+//! MCP query rules. One pure function evaluates them, for calls and for `EXPLAIN MCP RULES`.
 
 mod explain;
 #[cfg(test)]
@@ -19,18 +19,18 @@ const MAX_PATTERN_BYTES: usize = 1 << 20;
 /// The longest text that a rule may make.
 const MAX_SUBJECT_BYTES: usize = 1 << 20;
 
-/// Refuses rules that could not be used, and names the first.
+/// Checks that all rules compile. The error names the first rule that does not.
 pub fn check(rules: &[ai::Rule]) -> Result<(), String> {
     Rules::compile(rules).map(drop)
 }
 
-/// The active rules, by id.
+/// The active rules with their compiled patterns, in the order of their ids.
 #[derive(Debug)]
 pub(crate) struct Rules(Vec<(ai::Rule, Option<Regex>)>);
 
-/// A call as the rules see it.
+/// The facts of a call that rules match on.
 #[derive(Clone, Debug)]
-pub(crate) struct Question<'a> {
+pub(crate) struct RuleInput<'a> {
     /// The MCP user.
     pub user: &'a str,
     /// The tool's name, with dots or without.
@@ -39,11 +39,10 @@ pub(crate) struct Question<'a> {
     pub target: Option<&'a ai::Target>,
     /// The argument `schema`.
     pub schema: Option<&'a str>,
-    /// What patterns are matched with.
     pub subject: Subject<'a>,
 }
 
-/// What patterns are matched with.
+/// The text that a rule's `match_pattern` is applied to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Subject<'a> {
     /// The argument `sql`.
@@ -52,7 +51,7 @@ pub(crate) enum Subject<'a> {
     Arguments(&'a str),
 }
 
-/// How the rules end.
+/// The final decision of the rules.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Action {
     /// The call runs.
@@ -64,29 +63,28 @@ pub(crate) enum Action {
     Answer(String),
 }
 
-/// What the rules say of a call.
+/// The result of evaluating the rules for one call.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Verdict {
-    /// Whether it runs.
     pub action: Action,
-    /// The rules that matched.
+    /// The ids of the rules that matched.
     pub matched: Vec<i64>,
     /// The last rule that changed the subject, and the new subject.
     pub rewritten: Option<(i64, String)>,
-    /// The lowest `timeout_ms` of these rules.
+    /// The lowest `timeout_ms` of the matched rules.
     pub timeout_ms: Option<u64>,
-    /// Their lowest `max_rows`.
+    /// The lowest `max_rows` of the matched rules.
     pub max_rows: Option<u64>,
-    /// Their lowest `max_bytes`.
+    /// The lowest `max_bytes` of the matched rules.
     pub max_bytes: Option<u64>,
-    /// Their lowest `max_cost`.
+    /// The lowest `max_cost` of the matched rules.
     pub max_cost: Option<u64>,
-    /// The last `log`.
+    /// The `log` of the last matched rule that sets it.
     pub log: Option<bool>,
 }
 
 impl Verdict {
-    /// The word in the audit and in statistics.
+    /// The name of the verdict in the audit and in statistics.
     pub(crate) fn word(&self) -> &'static str {
         match self.action {
             Action::Block(..) => "block",
@@ -109,14 +107,14 @@ impl Verdict {
     }
 }
 
-/// What became of one rule.
+/// The outcome of one rule, for EXPLAIN.
 #[derive(Clone, Copy, Debug)]
 enum Step<'a> {
-    /// Its `flagIN` is not this, the current flag.
+    /// The rule's `flagIN` differs from the current flag, which is given here.
     OtherChain(i64),
-    /// The column of this name does not fit.
+    /// The rule's column of this name does not match the call.
     NoMatch(&'static str),
-    /// It matched and left this subject.
+    /// The rule matched. The text is the subject after the rule's rewriting.
     Matched(&'a str),
 }
 
@@ -135,14 +133,15 @@ impl Rules {
             .map(Self)
     }
 
-    /// Decides about a call. With `block_by_default`, a rule with `apply` has to allow it.
-    pub(crate) fn evaluate(&self, question: &Question<'_>, block_by_default: bool) -> Verdict {
-        self.trace(question, block_by_default, &mut |_, _| {})
+    /// Evaluates the rules for a call. With `block_by_default`, the call runs only if a rule with
+    /// `apply` matches.
+    pub(crate) fn evaluate(&self, input: &RuleInput<'_>, block_by_default: bool) -> Verdict {
+        self.trace(input, block_by_default, &mut |_, _| {})
     }
 
     fn trace(
         &self,
-        question: &Question<'_>,
+        input: &RuleInput<'_>,
         block_by_default: bool,
         observe: &mut dyn FnMut(&ai::Rule, Step<'_>),
     ) -> Verdict {
@@ -150,7 +149,7 @@ impl Rules {
         let mut subject = if self.0.is_empty() {
             String::new()
         } else {
-            question.folded()
+            input.folded()
         };
         let mut flag = 0;
         for (rule, pattern) in &self.0 {
@@ -158,13 +157,13 @@ impl Rules {
                 observe(rule, Step::OtherChain(flag));
                 continue;
             }
-            if let Some(column) = question.mismatch(rule, pattern.as_ref(), &subject) {
+            if let Some(column) = input.mismatch(rule, pattern.as_ref(), &subject) {
                 observe(rule, Step::NoMatch(column));
                 continue;
             }
             verdict.matched.push(rule.rule_id);
             if !rule.shadow {
-                verdict.action = act(rule, pattern.as_ref(), question, &mut subject, &mut verdict);
+                verdict.action = act(rule, pattern.as_ref(), input, &mut subject, &mut verdict);
                 flag = rule.flag_out.unwrap_or(flag);
             }
             observe(rule, Step::Matched(&subject));
@@ -179,11 +178,11 @@ impl Rules {
     }
 }
 
-/// Does what a rule that has matched says.
+/// Applies the actions of a rule that has matched.
 fn act(
     rule: &ai::Rule,
     pattern: Option<&Regex>,
-    question: &Question<'_>,
+    input: &RuleInput<'_>,
     subject: &mut String,
     verdict: &mut Verdict,
 ) -> Action {
@@ -206,14 +205,14 @@ fn act(
             }
         }
     }
-    let is_sql = matches!(question.subject, Subject::Sql(_));
-    if rule.require_where && is_sql && !fold(subject, question.dialect()).has_where {
+    let is_sql = matches!(input.subject, Subject::Sql(_));
+    if rule.require_where && is_sql && !fold(subject, input.dialect()).has_where {
         return block("the statement needs a WHERE clause");
     }
     Action::Run
 }
 
-impl Question<'_> {
+impl RuleInput<'_> {
     /// The dialect of the target; MySQL for a call without one.
     pub(crate) fn dialect(&self) -> Dialect {
         self.target.map_or(Dialect::Mysql, dialect)
@@ -236,7 +235,7 @@ impl Question<'_> {
         }
     }
 
-    /// The first column of `rule` that does not fit.
+    /// The name of the first column of `rule` that does not match the call.
     fn mismatch(
         &self,
         rule: &ai::Rule,
@@ -306,7 +305,7 @@ fn has_look_around(pattern: &str) -> bool {
     parsed.is_err_and(|error| *error.kind() == ErrorKind::UnsupportedLookAround)
 }
 
-/// `subject` with the first match replaced, or with all; `None` if that is too long.
+/// `subject` with the first match replaced, or all matches; `None` if the result is too long.
 fn replace(pattern: &Regex, subject: &str, replacement: &str, all: bool) -> Option<String> {
     let (mut text, mut copied) = (String::new(), 0);
     for captures in pattern
@@ -322,8 +321,8 @@ fn replace(pattern: &Regex, subject: &str, replacement: &str, all: bool) -> Opti
     (text.len() <= MAX_SUBJECT_BYTES).then_some(text)
 }
 
-/// Appends `replacement`, in which `\1` is a group and `\\` a backslash. `$` is plain: it begins
-/// PostgreSQL's parameters.
+/// Appends `replacement`, in which `\1` is a group and `\\` a backslash. `$` has no special
+/// meaning, because PostgreSQL's parameters begin with it.
 fn expand(replacement: &str, captures: &Captures<'_>, text: &mut String) -> Option<()> {
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {

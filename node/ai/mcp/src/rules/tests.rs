@@ -32,13 +32,13 @@ fn config(rules: Vec<ai::Rule>) -> ai::Config {
 
 /// The steps as `result: detail`.
 fn steps(config: &ai::Config, user: &str, tool: &str, subject: &str) -> Vec<String> {
-    let question = ai::RuleQuestion {
+    let input = ai::RuleQuestion {
         subject: subject.into(),
         user: user.into(),
         tool: tool.into(),
         ..ai::RuleQuestion::default()
     };
-    let steps = explain(config, &question).unwrap();
+    let steps = explain(config, &input).unwrap();
     steps
         .iter()
         .map(|step| format!("{}: {}", step.result, step.detail))

@@ -1,7 +1,7 @@
-//! From events to changed keys, without I/O.
+//! Decodes binary log events into the keys of changed rows, without I/O.
 //!
 //! Keys and the position advance together, at the end of a transaction. So a stream may break
-//! anywhere, and the next one begins with the transaction that was cut.
+//! anywhere, and the next stream begins with the interrupted transaction.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, Read as _};
@@ -24,22 +24,23 @@ use super::statement::Statement;
 
 /// The most keys of one transaction, and of all prepared XA transactions together.
 const MAX_KEYS: usize = 100_000;
-/// The most bytes of those keys.
+/// The most bytes of the keys that [`MAX_KEYS`] counts.
 const MAX_KEY_BYTES: usize = 16 << 20;
 /// The most prepared XA transactions that are remembered.
 const MAX_PREPARED: usize = 1024;
 /// The largest event inside a compressed transaction, and all of them together.
 const MAX_INNER_BYTES: u64 = 8 << 20;
 const MAX_PAYLOAD_BYTES: u64 = 256 << 20;
-/// The most table maps of a statement. A server joins 61 tables, and their triggers add to that.
+/// The most table maps of a statement. A server joins at most 61 tables, and their triggers add
+/// more.
 const MAX_MAPS: usize = 1024;
 
 const HEADER_BYTES: usize = 19;
 const CHECKSUM_BYTES: usize = 4;
-/// The flag of an event that a replica need not know.
+/// The flag of an event that a replica may skip if it does not know the event's type.
 const IGNORABLE: u16 = 0x80;
 
-/// The lengths of the events' own headers, which have not changed since GTIDs exist.
+/// The header lengths of all event types, which have not changed since GTIDs were introduced.
 static FORMAT: LazyLock<FormatDescriptionEvent<'static>> =
     LazyLock::new(|| FormatDescriptionEvent::new(BinlogVersion::Version4));
 
@@ -59,7 +60,7 @@ mod mariadb {
 /// MySQL's second kind of heartbeat.
 const HEARTBEAT_V2: u8 = 41;
 
-/// How long a pass may be put off, from the shortest.
+/// How soon a scan of the whole table must begin, most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Urgency {
     /// Later events cannot be trusted.
@@ -74,14 +75,15 @@ pub(super) enum Urgency {
 #[derive(Default)]
 struct Transaction {
     gtid: Option<Gtid>,
-    /// Its end is an event of its own. Otherwise its first statement is its last.
+    /// Whether a separate event ends the transaction. Otherwise the transaction is a single
+    /// statement.
     has_begun: bool,
     keys: BTreeSet<String>,
     key_bytes: usize,
-    /// The maps of the table and its parents, by their ids.
+    /// The table maps of the source's table and its parents, by table id.
     maps: HashMap<u64, TableMapEvent<'static>>,
     xa_id: Option<String>,
-    /// Something in it has asked for a pass.
+    /// Whether an event of this transaction has requested a scan, so that `keys` may be incomplete.
     is_unclear: bool,
 }
 
@@ -99,13 +101,13 @@ pub(super) struct Decoder {
     layout: Layout,
     has_checksums: bool,
     open: Transaction,
-    /// The keys of XA transactions, whose rows are logged long before they are visible.
+    /// The keys of prepared XA transactions, whose rows are logged long before they become visible.
     prepared: HashMap<String, BTreeSet<String>>,
     /// The transactions that have ended.
     pub(super) gtids: Gtids,
-    /// Their keys, until they are taken.
+    /// The keys that those transactions have changed, until the follower takes them.
     pub(super) keys: BTreeSet<String>,
-    /// The most urgent reason for a pass so far.
+    /// The most urgent reason so far for a scan of the whole table.
     pub(super) pass: Option<(Urgency, PassReason)>,
 }
 
@@ -128,17 +130,18 @@ impl Decoder {
         let read = catch_unwind(AssertUnwindSafe(|| {
             let event = Event::of(bytes, self.has_checksums)?;
             if event.kind == EventType::FORMAT_DESCRIPTION_EVENT as u8 {
-                // It ends with the algorithm, and with room for a checksum in any case.
+                // This event ends with the checksum algorithm and four bytes for a checksum, even
+                // if checksums are off.
                 self.has_checksums = bytes.iter().rev().nth(CHECKSUM_BYTES) == Some(&1);
             }
             self.read(event)
         }));
         if let Err(error) = read.unwrap_or_else(|_| Err(malformed("its bytes"))) {
-            self.ask_for_pass(Urgency::Soon, PassReason::Undecodable(error.to_string()));
+            self.request_pass(Urgency::Soon, PassReason::Undecodable(error.to_string()));
         }
     }
 
-    pub(super) fn ask_for_pass(&mut self, urgency: Urgency, reason: PassReason) {
+    pub(super) fn request_pass(&mut self, urgency: Urgency, reason: PassReason) {
         self.open.is_unclear |= self.open.gtid.is_some();
         if self.pass.as_ref().is_none_or(|(known, _)| urgency < *known) {
             self.pass = Some((urgency, reason));
@@ -169,18 +172,18 @@ impl Decoder {
             | Type::DELETE_ROWS_EVENT_V1
             | Type::PARTIAL_UPDATE_ROWS_EVENT => self.read_rows(kind, event)?,
             Type::TRANSACTION_PAYLOAD_EVENT if event.is_cut => {
-                self.ask_for_pass(Urgency::Soon, PassReason::Oversized);
+                self.request_pass(Urgency::Soon, PassReason::Oversized);
                 self.end();
             }
             Type::TRANSACTION_PAYLOAD_EVENT => self.read_payload(event)?,
             Type::EXECUTE_LOAD_QUERY_EVENT => {
-                self.ask_for_pass(Urgency::Soon, PassReason::Statement)
+                self.request_pass(Urgency::Soon, PassReason::Statement)
             }
             Type::INCIDENT_EVENT | Type::ANONYMOUS_GTID_EVENT => {
                 let gap = "it has an incident, or a transaction without GTID";
-                self.ask_for_pass(Urgency::Now, PassReason::Gap(gap.into()));
+                self.request_pass(Urgency::Now, PassReason::Gap(gap.into()));
             }
-            // The others describe the log, or belong to a statement that follows them.
+            // The other events describe the log, or belong to a statement that follows them.
             _ => {}
         }
         Ok(())
@@ -198,14 +201,14 @@ impl Decoder {
                 self.begin(gtid, flags & mariadb::STANDALONE == 0);
             }
             mariadb::COMPRESSED_QUERY => {
-                self.ask_for_pass(Urgency::Soon, compressed());
+                self.request_pass(Urgency::Soon, compressed());
                 self.end_if_standalone();
             }
             mariadb::FIRST_COMPRESSED_ROWS..=mariadb::LAST_COMPRESSED_ROWS => {
                 if self.open.maps.contains_key(&table_id(event)?) {
-                    self.ask_for_pass(Urgency::Soon, compressed());
+                    self.request_pass(Urgency::Soon, compressed());
                 } else if self.layout.has_unknown_parents {
-                    self.ask_for_pass(Urgency::Late, PassReason::Cascade);
+                    self.request_pass(Urgency::Late, PassReason::Cascade);
                 }
             }
             mariadb::ANNOTATE_ROWS
@@ -220,7 +223,7 @@ impl Decoder {
     }
 
     fn begin(&mut self, gtid: Gtid, has_begun: bool) {
-        // The end of the one before may have been an event that could not be read.
+        // The previous transaction may have ended with an event that could not be decoded.
         self.end();
         (self.open.gtid, self.open.has_begun) = (Some(gtid), has_begun);
     }
@@ -239,7 +242,8 @@ impl Decoder {
         }
     }
 
-    /// What is not remembered here asks for a pass when it is committed.
+    /// Handles XA PREPARE. If the transaction's keys cannot be kept here, its XA COMMIT requests a
+    /// scan.
     fn prepare(&mut self, is_commit: bool) {
         let keys = self.prepared.values().chain([&self.open.keys]).flatten();
         let (count, bytes) = keys.fold((0, 0), |sum, key| (sum.0 + 1, sum.1 + key.len()));
@@ -261,20 +265,21 @@ impl Decoder {
             Statement::XaEnd(id) => self.open.xa_id = Some(id),
             Statement::XaCommit(id) => match self.prepared.remove(&id) {
                 Some(keys) => self.open.keys.extend(keys),
-                None => self.ask_for_pass(Urgency::Soon, PassReason::Xa),
+                None => self.request_pass(Urgency::Soon, PassReason::Xa),
             },
             Statement::XaRollback(id) => drop(self.prepared.remove(&id)),
-            Statement::Ddl => self.ask_for_pass(Urgency::Now, PassReason::Ddl),
-            Statement::Change => self.ask_for_pass(Urgency::Soon, PassReason::Statement),
-            _ if event.is_cut => self.ask_for_pass(Urgency::Soon, PassReason::Oversized),
-            Statement::OtherChange => self.ask_for_pass(Urgency::Late, PassReason::Statement),
+            Statement::Ddl => self.request_pass(Urgency::Now, PassReason::Ddl),
+            Statement::Change => self.request_pass(Urgency::Soon, PassReason::Statement),
+            _ if event.is_cut => self.request_pass(Urgency::Soon, PassReason::Oversized),
+            Statement::OtherChange => self.request_pass(Urgency::Late, PassReason::Statement),
             Statement::Harmless => {}
         }
         self.end_if_standalone();
         Ok(())
     }
 
-    /// Only the names are read of other tables, whose columns may be of any type.
+    /// Reads a table map. For other tables only the name is read, because their columns may have
+    /// types that the library cannot parse.
     fn read_map(&mut self, event: Event<'_>) -> io::Result<()> {
         let name = |at: usize| {
             let [length] = field(event.body, at)?;
@@ -283,7 +288,7 @@ impl Decoder {
                 .body
                 .get(at + 1..end)
                 .ok_or_else(|| malformed("a name"))?;
-            // A NUL follows it.
+            // A NUL follows the name.
             io::Result::Ok((String::from_utf8_lossy(text), end + 1))
         };
         let (schema, next) = name(8)?;
@@ -307,7 +312,7 @@ impl Decoder {
             EventType::WRITE_ROWS_EVENT | EventType::WRITE_ROWS_EVENT_V1
         );
         if self.layout.has_unknown_parents && !is_insert {
-            self.ask_for_pass(Urgency::Late, PassReason::Cascade);
+            self.request_pass(Urgency::Late, PassReason::Cascade);
         }
         let Some(map) = self.open.maps.get(&table_id(event)?) else {
             return Ok(());
@@ -318,7 +323,7 @@ impl Decoder {
             return Ok(());
         }
         if event.is_cut {
-            self.ask_for_pass(Urgency::Soon, PassReason::Oversized);
+            self.request_pass(Urgency::Soon, PassReason::Oversized);
             return Ok(());
         }
         let parents = self.layout.parents.iter();
@@ -332,7 +337,7 @@ impl Decoder {
             Ok(())
         })?;
         if may_cascade {
-            self.ask_for_pass(Urgency::Soon, PassReason::Cascade);
+            self.request_pass(Urgency::Soon, PassReason::Cascade);
         }
         self.add_keys(keys);
         Ok(())
@@ -342,7 +347,7 @@ impl Decoder {
         for key in keys {
             let (open, length) = (&mut self.open, key.len());
             if open.keys.len() == MAX_KEYS || open.key_bytes > MAX_KEY_BYTES {
-                return self.ask_for_pass(Urgency::Now, PassReason::TooManyKeys);
+                return self.request_pass(Urgency::Now, PassReason::TooManyKeys);
             }
             if open.keys.insert(key) {
                 open.key_bytes += length;
@@ -362,7 +367,7 @@ impl Decoder {
             let rest = length.saturating_sub(HEADER_BYTES as u64);
             total += HEADER_BYTES as u64 + rest;
             if total > MAX_PAYLOAD_BYTES {
-                self.ask_for_pass(Urgency::Soon, PassReason::Oversized);
+                self.request_pass(Urgency::Soon, PassReason::Oversized);
                 self.end();
                 break;
             }
@@ -418,7 +423,7 @@ impl<'a> Event<'a> {
 }
 
 fn table_id(event: Event<'_>) -> io::Result<u64> {
-    // Six bytes, and then the flags.
+    // The id has six bytes; the two bytes after it are flags.
     Ok(u64::from_le_bytes(field(event.body, 0)?) << 16 >> 16)
 }
 

@@ -1,4 +1,5 @@
-//! One source's stream from the node, and when it gives keys or asks for a pass.
+//! Follows one source's stream of events from the node, and decides when to return keys or to
+//! request a scan.
 
 use std::time::Duration;
 
@@ -14,39 +15,40 @@ use super::gtids::Gtids;
 use super::layout::Layout;
 use super::{BinlogError, Item, PassReason, Position, Table, client, locate, wait_for};
 
-/// How long a server may take to reach the position. After that, what it lacks counts as lost.
+/// How long a server may take to reach the stored position. After that, the transactions that the
+/// server lacks count as lost.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
 /// Time for the statements that describe the table.
 const DESCRIBE_TIME: Duration = Duration::from_secs(30);
 /// The longest time between two items.
 const TICK: Duration = Duration::from_secs(1);
-/// How long keys wait for further events.
+/// How long changed keys are held back to collect further events.
 const LINGER: Duration = Duration::from_millis(20);
-/// With so many keys no further events are read.
+/// No further events are read once this many keys are waiting.
 const ENOUGH_KEYS: usize = 5000;
-/// How long a pass waits that will probably find nothing.
+/// How long a scan is deferred that will probably find no change.
 const LATE: Duration = Duration::from_secs(300);
 
-/// Follows the changes of one table. After an error or a pass it is of no more use.
+/// Follows the changes of one table. After an error or an [`Item::Pass`], a new follower is needed.
 pub(crate) struct Follower(Result<Box<Stream>, PassReason>);
 
 struct Stream {
     events: Streaming<Events>,
     decoder: Decoder,
     server_id: u32,
-    /// Before this, only an urgent pass begins.
+    /// Before this moment, only an urgent scan may begin.
     rested_at: Instant,
-    /// Since when a pass is put off.
+    /// When a scan was first deferred.
     deferred_at: Option<Instant>,
 }
 
 impl Follower {
-    /// Begins behind `from`. A pass that can wait is not asked for before `rest` has gone by, so
-    /// that a table is not read over and over; keys keep coming meanwhile.
+    /// Begins to follow after the position `from`. A scan that is not urgent is not requested until
+    /// `rest` has passed, so that a table is not read over and over; keys keep coming meanwhile.
     ///
     /// # Errors
-    /// What the servers, the account or the table lack, or that no server answers.
+    /// If the servers, the account or the table do not support this mode, or no server answers.
     pub(crate) async fn open(
         channel: &Channel,
         target: &Target,
@@ -82,9 +84,9 @@ impl Follower {
         tracing::info!(address, table, position = %from, "follows the binary log");
         let mut decoder = Decoder::new(layout, from.gtids);
         if from.is_pass_due {
-            decoder.ask_for_pass(Urgency::Soon, PassReason::Deferred);
+            decoder.request_pass(Urgency::Soon, PassReason::Deferred);
         } else if server.server_id != from.server_id {
-            decoder.ask_for_pass(Urgency::Late, PassReason::OtherServer);
+            decoder.request_pass(Urgency::Late, PassReason::OtherServer);
         }
         first.events.iter().for_each(|event| decoder.push(event));
         Ok(Self(Ok(Box::new(Stream {
@@ -96,7 +98,7 @@ impl Follower {
         }))))
     }
 
-    /// What has changed since the last call. Returns within about a second. Cancel-safe.
+    /// The changes since the last call. Returns within about a second. Cancel-safe.
     ///
     /// # Errors
     /// The server is gone, has left the hostgroup, or refuses the account.
@@ -160,14 +162,16 @@ impl Stream {
     }
 }
 
-/// The table as it is at `from` or later. If later, the log has DDL to come, and with it a pass.
+/// Describes the table as it is at `from` or later. If later, the log still has the DDL, which
+/// causes a scan.
 async fn describe(target: &Target, table: &Table, from: &Position) -> Result<Layout, BinlogError> {
     let mut connection = Connection::open(target, None, DESCRIBE_TIME).await?;
     wait_for(&mut connection, from).await?;
     Layout::read(&mut connection, table).await
 }
 
-/// MySQL would go on without a word if it lacks transactions of another server.
+/// Checks that `server` has all transactions of `from`. MySQL would silently continue if it lacked
+/// transactions of another server.
 fn gap(server: &Server, from: &Position) -> Option<PassReason> {
     let gtids = Gtids::parse(&format!("{},{}", server.gtids, server.replicated_gtids));
     let has_all = gtids.is_some_and(|gtids| gtids.contains(&from.gtids));

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A server's UUID, and a tag or nothing.
+/// A server's UUID, and a tag that may be empty.
 pub(super) type Origin = (u128, String);
 
-/// The name of one transaction.
+/// The global id of one transaction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Gtid {
     Mysql(Origin, u64),
@@ -17,17 +17,17 @@ pub(super) enum Gtid {
     },
 }
 
-/// The transactions of one server; only one of the two fields is used.
+/// A set of transactions. Only the field for the server's kind is used.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Gtids {
-    /// MySQL: first and last numbers of runs, ascending, that do not touch.
+    /// MySQL: the first and last number of each interval, ascending and not adjacent.
     runs: BTreeMap<Origin, Vec<(u64, u64)>>,
     /// MariaDB: the server and the sequence number of each domain's last transaction.
     domains: BTreeMap<u32, (u32, u64)>,
 }
 
 impl Gtids {
-    /// Reads `uuid:1-5:tag:7,…` or `0-1-5,…`. Of two GTIDs of a domain the higher one counts.
+    /// Parses `uuid:1-5:tag:7,…` or `0-1-5,…`. If a domain has two GTIDs, the higher one counts.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut gtids = Self::default();
         for item in text.split(',').map(str::trim).filter(|one| !one.is_empty()) {
@@ -87,7 +87,7 @@ impl Gtids {
         runs.insert(from, (first, last));
     }
 
-    /// Whether a server that is here has come as far as `other`.
+    /// Whether this set has every transaction of `other`.
     pub(super) fn contains(&self, other: &Self) -> bool {
         let has_runs = |(origin, needed): (&Origin, &Vec<(u64, u64)>)| {
             let own = self.runs.get(origin).map_or(&[][..], Vec::as_slice);
@@ -101,18 +101,19 @@ impl Gtids {
         other.runs.iter().all(has_runs) && other.domains.iter().all(has_domain)
     }
 
-    /// As MariaDB's `@slave_connect_state`.
+    /// The set in the form of MariaDB's `@slave_connect_state`.
     pub(super) fn for_mariadb(&self) -> String {
         let gtid =
             |(domain, (server, sequence)): (_, &(_, _))| format!("{domain}-{server}-{sequence}");
         self.domains.iter().map(gtid).collect::<Vec<_>>().join(",")
     }
 
-    /// As in MySQL's COM_BINLOG_DUMP_GTID.
+    /// The set in the form of MySQL's COM_BINLOG_DUMP_GTID.
     pub(super) fn for_mysql(&self) -> Vec<u8> {
         let is_tagged = self.runs.keys().any(|(_, tag)| !tag.is_empty());
         let count = self.runs.len() as u64;
-        // The format's number stands at both ends.
+        // In the tagged format, the format's number is both the first and the last byte of the
+        // count.
         let head = if is_tagged {
             1 << 56 | count << 8 | 1
         } else {

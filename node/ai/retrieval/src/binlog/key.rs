@@ -1,11 +1,11 @@
-//! From a key in a row image to the text that the index has for it.
+//! Converts a key in a row image to the text that the index stores.
 
 use mysql_common::binlog::value::BinlogValue;
 use mysql_common::value::Value;
 use quorumsql_ai_sql::raw::hex;
 use quorumsql_ai_sql::time::mysql_timestamp;
 
-/// The type of a key column. Row images tell neither signs nor character sets.
+/// The type of a key column. A row image shows neither signedness nor character set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum KeyType {
     /// `digits` is the width of a ZEROFILL column, else 0.
@@ -14,25 +14,27 @@ pub(super) enum KeyType {
         is_unsigned: bool,
         digits: usize,
     },
-    /// Also DECIMAL without a fraction, which the decoder gives as text.
+    /// UTF-8 text, or a DECIMAL without a fraction, which the decoder returns as text.
     Utf8,
     /// A character set of which only the ASCII part is read.
     Ascii,
-    /// `length` is that of a BINARY column, whose last zeros are not logged; 0 for VARBINARY.
+    /// `length` is the width of a BINARY column, whose trailing zeros are not logged; 0 for
+    /// VARBINARY.
     Binary {
         length: usize,
     },
-    /// MariaDB's.
+    /// MariaDB's type UUID.
     Uuid,
     Date,
-    /// DATETIME or TIMESTAMP, with so many digits behind the point.
+    /// DATETIME or TIMESTAMP, with this many fractional digits.
     Time {
         digits: usize,
     },
 }
 
 impl KeyType {
-    /// Of `COLUMN_TYPE` and `CHARACTER_SET_NAME`; `None` = such keys are not decoded.
+    /// The type for a `COLUMN_TYPE` and a `CHARACTER_SET_NAME`; `None` if such keys cannot be
+    /// decoded.
     pub(super) fn of(column_type: &str, charset: &str) -> Option<Self> {
         let mut parts = column_type.split(['(', ')', ' ']);
         let (name, arguments) = (parts.next()?, parts.next().unwrap_or_default());
@@ -65,13 +67,13 @@ impl KeyType {
         })
     }
 
-    /// The texts that `value` may have; `None` = it is not what the type says.
+    /// The stored texts that `value` may have; `None` if the value does not fit the type.
     pub(super) fn texts(self, value: &BinlogValue<'_>) -> Option<Vec<String>> {
         let BinlogValue::Value(value) = value else {
             return None;
         };
         let text = match (self, value) {
-            // No document has such a key.
+            // No document has a NULL key.
             (_, Value::NULL) => return Some(Vec::new()),
             (_, Value::Int(number)) => self.integer(number.cast_unsigned())?,
             (_, Value::UInt(number)) => self.integer(*number)?,
@@ -114,7 +116,8 @@ fn time(value: &Value, digits: usize) -> Option<String> {
             format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}"),
             format!("{microsecond:06}"),
         ),
-        // A TIMESTAMP, as seconds since 1970. The decoder takes those after 2038 for negative.
+        // A TIMESTAMP, as seconds since 1970. The library returns times after 2038 as negative
+        // numbers.
         Value::Bytes(bytes) => {
             let text = std::str::from_utf8(bytes).ok()?;
             let (seconds, fraction) = text.split_once('.').unwrap_or((text, "000000"));
@@ -135,8 +138,9 @@ fn padded_hex(bytes: &[u8], length: usize) -> String {
     format!("{:0<width$}", hex(bytes), width = 2 * length)
 }
 
-/// MariaDB stores the five groups in their order or reversed, depending on the UUID's version and
-/// on the server that made the table. A key too many costs only a lookup.
+/// Both possible spellings of a UUID. MariaDB stores the five groups in order or reversed,
+/// depending on the UUID's version and on the server that created the table. A surplus key costs
+/// only a lookup.
 fn uuids(bytes: &[u8]) -> Vec<String> {
     let digits = padded_hex(bytes, 16).to_lowercase();
     let straight = [0..8, 8..12, 12..16, 16..20, 20..32];

@@ -1,4 +1,5 @@
-//! What the log does not say of a table: where its key is, and which tables cascade into it.
+//! Reads the facts about a table that the binary log lacks: the position of its key, and the tables
+//! whose changes cascade into it.
 
 use quorumsql_ai_sql::connection::{Connection, Texts};
 use quorumsql_ai_sql::dialect::Syntax;
@@ -27,7 +28,7 @@ pub(super) struct Name {
 }
 
 impl Name {
-    /// In any case of letters, since servers differ in that.
+    /// Compares without regard to case, because servers differ in that.
     pub(super) fn is(&self, schema: &str, table: &str) -> bool {
         is_same(&self.table, table) && is_same(&self.schema, schema)
     }
@@ -38,15 +39,15 @@ pub(super) fn is_same(one: &str, other: &str) -> bool {
     one.eq(other.chars().flat_map(char::to_lowercase))
 }
 
-/// What the decoder looks for.
+/// The table that the decoder looks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Layout {
     pub(super) name: Name,
-    /// Each column of the key: its place in a row, from 0, and its type.
+    /// Each column of the key: its position in a row, from 0, and its type.
     pub(super) key: Vec<(usize, KeyType)>,
-    /// The tables whose changes cascade into it, also by way of others.
+    /// The tables whose changes cascade into this table, directly or through others.
     pub(super) parents: Vec<Parent>,
-    /// There may be more of them: the account cannot see the definition of one.
+    /// Whether `parents` may be incomplete, as when the account cannot see a table's definition.
     pub(super) has_unknown_parents: bool,
 }
 
@@ -56,7 +57,7 @@ pub(super) struct Parent {
     pub(super) name: Name,
     pub(super) on_delete: bool,
     pub(super) on_update: bool,
-    /// The places of the referenced columns; `None` = the account does not see them.
+    /// The positions of the referenced columns; `None` if the account cannot see them.
     pub(super) columns: Option<Vec<usize>>,
 }
 
@@ -103,7 +104,8 @@ impl Layout {
         Ok(layout)
     }
 
-    /// MariaDB shows the rules of foreign keys to an account that only reads in SHOW CREATE alone.
+    /// Follows the foreign keys with SHOW CREATE TABLE, the only place where MariaDB shows their
+    /// rules to a read-only account.
     async fn find_parents(&mut self, connection: &mut Connection) -> Result<(), ToolError> {
         let (mut tables, mut done) = (vec![self.name.clone()], 0);
         while let Some(child) = tables.get(done).cloned() {
@@ -115,7 +117,7 @@ impl Layout {
                 Err(error) if is_hidden(&error) => String::new(),
                 Err(error) => return Err(error),
             };
-            // An empty one is also what comes of a definition that is too long for a cell.
+            // A definition that is too long for a cell also arrives empty.
             self.has_unknown_parents |= definition.is_empty();
             for (mut parent, names) in cascading_keys(&definition, &child.schema) {
                 if self.parents.len() == MAX_PARENTS {
@@ -135,7 +137,8 @@ impl Layout {
     }
 }
 
-/// The foreign keys with an action in a text of SHOW CREATE TABLE, each with its referenced columns.
+/// The foreign keys with an action in a text of SHOW CREATE TABLE, each with its referenced
+/// columns.
 pub(super) fn cascading_keys(definition: &str, schema: &str) -> Vec<(Parent, Vec<String>)> {
     let words: Vec<&str> = lexemes(Dialect::Mysql, definition)
         .map(|lexeme| &definition[lexeme.span])
@@ -178,12 +181,12 @@ fn unquote(word: &str) -> String {
     inner.map_or_else(|| word.to_owned(), |inner| inner.replace("``", "`"))
 }
 
-/// Whether the account may not see a table, or it does not exist.
+/// Whether the error says that the account may not see a table, or that the table does not exist.
 fn is_hidden(error: &ToolError) -> bool {
     matches!(error.errno(), Some(1044 | 1049 | 1142 | 1146))
 }
 
-/// A column's place and its row of `COLUMNS`.
+/// A column's position and its row of `COLUMNS`.
 fn find<'a>(columns: &'a [Texts], name: &str) -> Option<(usize, &'a Texts)> {
     let row = columns.iter().find(|row| is_same(&row.text(0), name))?;
     Some((row.text(1).parse::<usize>().ok()?.checked_sub(1)?, row))

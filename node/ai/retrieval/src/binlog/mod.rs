@@ -1,10 +1,12 @@
-//! Which rows of a table have changed, by the binary log of MySQL or MariaDB.
+//! Finds the changed rows of a table in the binary log of MySQL or MariaDB.
 //!
 //! ```text
-//! server ─► node (has the password) ─► follower ─► decoder ─► keys and a position, or "a pass"
+//! server ─► node (has the password) ─► follower ─► decoder ─► keys and a position, or a pass
 //! ```
-//! The log gives only keys. The rows are read by SQL, on a connection that has passed [`wait_for`].
-//! Whatever may have changed rows without naming their keys asks for a pass over the whole table.
+//!
+//! The log supplies only keys. The rows are then read with SQL, on a connection that has passed
+//! [`wait_for`]. Any event that may have changed rows without naming their keys requests a *pass*:
+//! a scan of the whole table.
 
 mod decoder;
 mod follower;
@@ -26,31 +28,32 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 pub(crate) use self::follower::Follower;
-pub(crate) use self::position::{BadPosition, Position};
+pub(crate) use self::position::Position;
 pub(crate) use self::visibility::wait_for;
 
-/// The largest message from the node: an event of 8 MiB and what has arrived with it.
+/// The largest message from the node: an event of 8 MiB and the events that arrived with it.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// The table of a source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Table {
-    /// `None` = the target's default.
+    /// `None` for the target's default schema.
     pub schema: Option<String>,
-    /// Without quotes.
+    /// The table's name, unquoted.
     pub name: String,
     /// The columns that identify a row.
     pub key_columns: Vec<String>,
 }
 
-/// What the log has shown.
+/// The next result of following the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Item {
-    /// The rows with these keys may have changed or gone, and no others up to `position`.
+    /// The rows with these keys may have been changed or deleted up to `position`, and no other
+    /// rows.
     Keys {
-        /// As the index stores them. May be none.
+        /// The keys in the form that the index stores; may be empty.
         keys: Vec<String>,
-        /// Where to go on when those rows are stored.
+        /// The position to continue from, once those rows are stored.
         position: Position,
     },
     /// Any row may have changed. Take a new [`position()`], read the whole table, and follow anew.
@@ -60,34 +63,34 @@ pub(crate) enum Item {
 /// Why the log cannot tell which rows have changed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum PassReason {
-    /// The server's refusal to begin at the position, or what it is missing.
+    /// The server refuses to begin at the position, or lacks transactions.
     #[error("the binary log has a gap: {0}")]
     Gap(String),
     /// ALTER, TRUNCATE, RENAME, DROP and the like.
     #[error("DDL has changed the table, or one to which it refers")]
     Ddl,
-    /// By a session with another `binlog_format`.
+    /// A session with another `binlog_format` has written.
     #[error("a change was logged as a statement, not as rows")]
     Statement,
-    /// InnoDB does not log them.
+    /// InnoDB does not log the rows that a cascade changes.
     #[error("a foreign key may have cascaded into the table")]
     Cascade,
-    /// Above 8 MiB.
+    /// An event is larger than 8 MiB.
     #[error("an event is too large")]
     Oversized,
-    /// What is wrong with it.
+    /// The text says what is wrong with the event.
     #[error("an event cannot be decoded: {0}")]
     Undecodable(String),
-    /// More than 100,000.
+    /// A transaction has changed more than 100,000 rows.
     #[error("a transaction has changed too many rows")]
     TooManyKeys,
-    /// Its rows were logged when it was prepared.
+    /// The transaction's rows were logged when it was prepared, before the follower began.
     #[error("an XA transaction was committed that was prepared before the position")]
     Xa,
     /// Rows that were read from the former server may have been lost with it.
     #[error("the binary log comes from another server now")]
     OtherServer,
-    /// One of the above was stored with the position.
+    /// A deferred scan was stored with the position.
     #[error("an earlier change was not in the binary log")]
     Deferred,
 }
@@ -95,24 +98,24 @@ pub(crate) enum PassReason {
 /// Why the log cannot be followed now.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub(crate) enum BinlogError {
-    /// What the servers, the account or the table lack.
+    /// The text says what the servers, the account or the table lack.
     #[error("mode binlog is not possible: {0}")]
     Unsuitable(String),
-    /// No server sends its log.
+    /// No server is sending its log.
     #[error("the binary log cannot be read: {0}")]
     Unavailable(String),
     /// The server of a connection has not applied the position.
     #[error("the server that rows are read from is behind the binary log")]
     Behind,
-    /// One of our statements has failed.
+    /// A statement of the worker has failed.
     #[error(transparent)]
     Sql(#[from] ToolError),
 }
 
 impl BinlogError {
-    /// Whether only an operator can mend it.
+    /// Whether the error lasts until an operator acts.
     #[must_use]
-    pub(crate) const fn is_lasting(&self) -> bool {
+    pub(crate) const fn is_permanent(&self) -> bool {
         matches!(self, Self::Unsuitable(_))
     }
 }
@@ -126,10 +129,10 @@ impl From<Status> for BinlogError {
     }
 }
 
-/// Where the binary log of `target` ends now.
+/// The current end of the binary log of `target`.
 ///
 /// # Errors
-/// No server of its hostgroup has a log that will do, or none answers.
+/// No server of the target's hostgroup has a suitable log, or none answers.
 pub(crate) async fn position(channel: &Channel, target: &Target) -> Result<Position, BinlogError> {
     Position::at_end_of(&locate(channel, target).await?)
 }

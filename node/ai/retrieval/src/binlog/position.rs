@@ -1,4 +1,5 @@
-//! How far a source has followed the log. It holds on every server of the same history.
+//! How far a source has followed the binary log. A position is made of GTIDs, so it is valid on
+//! every server with the same history.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,22 +10,23 @@ use serde::{Deserialize, Serialize};
 use super::BinlogError;
 use super::gtids::Gtids;
 
-/// The longest GTID set. It travels in every log entry of the source.
+/// The longest GTID set. The set is part of the cursor, which is in every Raft entry of the source.
 const MAX_GTIDS_BYTES: usize = 2800;
 const PASS_DUE: &str = " pass due";
 
-/// Its text is such as `0-1-55 on server 1`.
+/// A position in the binary log, stored as a text such as `0-1-55 on server 1`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Position {
     pub(super) gtids: Gtids,
-    /// Whose log was read last.
+    /// The server whose log was read last.
     pub(super) server_id: u32,
-    /// A pass was put off, and must not be forgotten when another node goes on from here.
+    /// Whether a scan is deferred. The flag is stored so that a new leader does not forget the
+    /// scan.
     pub(super) is_pass_due: bool,
 }
 
-/// A text that no [`Position`] has given.
+/// The error for a text that is not a [`Position`].
 #[derive(Debug, thiserror::Error)]
 #[error("not a position in a binary log")]
 pub struct BadPosition;

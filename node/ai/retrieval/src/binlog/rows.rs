@@ -9,12 +9,12 @@ use quorumsql_ai_sql::key;
 
 use super::layout::{Layout, Parent};
 
-/// The most texts that one key may have. Each UUID in it has two.
+/// The most spellings of one key. Each UUID in a key doubles their number.
 const MAX_SPELLINGS: usize = 16;
 
 /// A row with the columns that `binlog_row_image` asks for.
 pub(super) struct Image<'a> {
-    /// Their places in the table, ascending.
+    /// The positions of those columns in the table, ascending.
     columns: &'a [usize],
     values: BinlogRow,
 }
@@ -39,7 +39,7 @@ pub(super) fn each_row(
         bits.map(|bits| bits.iter_ones().collect())
             .unwrap_or_default()
     });
-    // Such rows would take no bytes, and never end.
+    // Rows without columns take no bytes, so the loop below would never end.
     if old.is_empty() && new.is_empty() {
         return Err(io::Error::other("its rows have no columns"));
     }
@@ -81,7 +81,7 @@ pub(super) fn row_keys(
     Ok(keys)
 }
 
-/// Whether the change of a row of `parent` sets off its foreign key's action.
+/// Whether the change of a row of `parent` triggers its foreign key's action.
 pub(super) fn cascades(parent: &Parent, before: Side<'_>, after: Side<'_>) -> bool {
     match (before, after) {
         (Some(_), None) => parent.on_delete,

@@ -1,4 +1,5 @@
-//! What a statement in the log means for a table. In doubt it concerns the table.
+//! Classifies a statement in the binary log by its effect on one table. When in doubt, the
+//! statement counts as affecting the table.
 
 use quorumsql_wire::sql::{Dialect, lexemes};
 
@@ -8,17 +9,17 @@ use super::layout::{Layout, Name, is_same};
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Statement {
     Begin,
-    /// COMMIT or ROLLBACK. What is rolled back in a log has changed a table without transactions.
+    /// COMMIT or ROLLBACK. A log has a ROLLBACK only if a non-transactional table was changed.
     End,
-    /// With the id of the XA transaction, as all three below.
+    /// This variant and the next two carry the id of the XA transaction.
     XaEnd(String),
     XaCommit(String),
     XaRollback(String),
     /// DDL that names the table or a parent.
     Ddl,
-    /// DML that does.
+    /// DML that names the table or a parent.
     Change,
-    /// DML on other tables, which may reach ours by a trigger, a function or a view.
+    /// DML on other tables, which may reach the table through a trigger, a function or a view.
     OtherChange,
     Harmless,
 }
@@ -73,8 +74,8 @@ impl Statement {
     }
 }
 
-/// Whether `text`, in lower case, has `name` as a whole word. The text may be in any character set
-/// and have any quotes, so a name that those could change counts as found.
+/// Whether `text`, in lower case, has `name` as a whole word. The text may use any character set
+/// and any quotes, so a name that these could alter always counts as found.
 fn names(text: &str, name: &str) -> bool {
     if !name.is_ascii() || name.contains(['`', '"']) {
         return true;

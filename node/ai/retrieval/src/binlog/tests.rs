@@ -10,7 +10,7 @@ use super::{PassReason, Position};
 const MARIADB: &[u8] = include_bytes!("recorded/mariadb.bin");
 const MYSQL: &[u8] = include_bytes!("recorded/mysql.bin");
 
-/// The steps, in the order of the files.
+/// The steps, in the order of the files in `recorded`.
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Rows,

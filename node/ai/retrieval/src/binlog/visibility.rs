@@ -1,7 +1,7 @@
-//! Whether a connection sees what the log has shown.
+//! Waits until a connection can see the transactions that the binary log has shown.
 //!
-//! The data plane may give a connection to a replica that is behind the server whose log is read.
-//! That server itself sends a transaction before it commits it, so it may be behind, too.
+//! The data plane may route a connection to a replica that lags behind the server whose log is
+//! read. That server may lag too, because it sends a transaction before it commits it.
 
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use super::gtids::Gtids;
 use super::{BinlogError, Position};
 
 /// Longest wait for a server to catch up.
-const PATIENCE: Duration = Duration::from_secs(3);
+const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 
 const COMMITTED: &str = "SHOW STATUS LIKE 'Binlog_snapshot_%'";
 
-/// Waits until the server of `connection` has committed all up to `position`. Call it before the
-/// transaction reads a table, which fixes what it sees.
+/// Waits until the server of `connection` has committed everything up to `position`. Call this
+/// before the transaction reads a table, because the first read fixes its snapshot.
 ///
 /// # Errors
-/// [`BinlogError::Behind`] after three seconds, or the server's.
+/// [`BinlogError::Behind`] after three seconds, or the server's error.
 pub(crate) async fn wait_for(
     connection: &mut Connection,
     position: &Position,
 ) -> Result<(), BinlogError> {
     let mut pauses = Pauses {
         next: FIRST_PAUSE,
-        until: Instant::now() + PATIENCE,
+        until: Instant::now() + CATCH_UP_TIME,
     };
     let wanted = &position.gtids;
     if !connection.server_version().contains("MariaDB") {
@@ -49,8 +49,8 @@ pub(crate) async fn wait_for(
     Ok(())
 }
 
-/// MariaDB's `gtid_binlog_pos` counts what is written to the log. Only its "snapshot position"
-/// tells how much of the log is committed.
+/// Waits for MariaDB's "snapshot position", the only sign of how much of the log is committed.
+/// `gtid_binlog_pos` also counts transactions that are logged but not yet committed.
 async fn wait_for_commits(
     connection: &mut Connection,
     wanted: &Gtids,
@@ -71,7 +71,8 @@ async fn wait_for_commits(
         let committed = place(&file, &offset);
         let is_committed = match end {
             Some(end) => committed >= end,
-            // It needs no privilege, but the server reads the file up to there.
+            // BINLOG_GTID_POS needs no privilege, but makes the server read the file up to that
+            // offset.
             None => {
                 let file = Syntax::Mysql.text(&file);
                 let gtids = format!(
@@ -100,7 +101,7 @@ async fn has(connection: &mut Connection, gtids: &str, wanted: &Gtids) -> Result
     Ok(gtids.is_some_and(|gtids| gtids.contains(wanted)))
 }
 
-/// Growing pauses between questions.
+/// Doubling pauses between polls, up to a deadline.
 struct Pauses {
     next: Duration,
     until: Instant,

@@ -1,5 +1,7 @@
-//! The JSON columns of `rag_sources`. A misspelt key would change what is indexed or where it is
-//! sent, so an unknown one is refused. An error completes a sentence that begins with the column.
+//! Parses the JSON columns of `rag_sources`.
+//!
+//! Unknown keys are refused, because a misspelt key would change what is indexed or where it is
+//! sent. Each error text continues a sentence that begins with the column's name.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -45,10 +47,10 @@ fn optional_name(name: Option<String>) -> Result<Option<String>, String> {
     name.as_deref().map(identifier).transpose()
 }
 
-/// `doc_map_json`.
+/// `doc_map_json`: how the columns of a row become a document.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct DocMap {
-    /// `doc_id.format`, by default `NAME:{KEY}`. It contains the whole key.
+    /// `doc_id.format`, by default `NAME:{KEY}`. The format contains every column of the key.
     pub doc_id: Vec<IdPiece>,
     /// `title.concat`; may be empty.
     pub title: Vec<Piece>,
@@ -61,9 +63,9 @@ pub struct DocMap {
 /// A part of a document's id.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub enum IdPiece {
-    /// `{name}`.
+    /// The value of a column, written as `{name}`.
     Column(String),
-    /// What stands between columns.
+    /// Fixed text between columns.
     Literal(String),
     /// The values of a composite key, escaped and separated by colons.
     Key,
@@ -72,14 +74,14 @@ pub enum IdPiece {
 /// A part of a title or a body.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub enum Piece {
-    /// `{"col": …}`.
+    /// The value of a column: `{"col": …}`.
     Column {
-        /// The column.
+        /// The column's name.
         name: String,
-        /// It is cut to so many characters.
+        /// The value is cut to this many characters.
         max_chars: Option<usize>,
     },
-    /// `{"lit": …}`.
+    /// Fixed text: `{"lit": …}`.
     Literal(String),
 }
 
@@ -222,28 +224,28 @@ impl MetadataJson {
     }
 }
 
-/// `chunking_json`.
+/// `chunking_json`: how a document's body is cut into chunks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Chunking {
-    /// Without it a document is one chunk.
+    /// If false, a document is one chunk.
     pub enabled: bool,
-    /// What the three sizes count.
+    /// The unit of the three sizes.
     pub unit: Unit,
     /// The largest chunk.
     pub chunk_size: usize,
     /// Whether the row has `chunk_size`. If not, chunks may be cut to the model's window.
     #[serde(skip)]
     pub is_size_stated: bool,
-    /// What a chunk repeats of the one before; less than `chunk_size`.
+    /// How much of the previous chunk a chunk repeats; less than `chunk_size`.
     pub overlap: usize,
-    /// A shorter last chunk joins the one before.
+    /// A last chunk below this size is joined to the previous chunk.
     pub min_chunk_size: usize,
-    /// FTS5's option `tokenize`. SQLite has accepted it, and it has no quotes.
+    /// FTS5's option `tokenize`. SQLite has accepted the text, and it contains no quotes.
     pub tokenizer: String,
 }
 
-/// What the sizes of chunks count.
+/// The unit of the sizes of chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unit {
@@ -277,7 +279,8 @@ impl Chunking {
         if chunking.overlap >= size {
             chunking.overlap = size / 4;
         }
-        // The default would let a last chunk double a small size.
+        // With a small `chunk_size`, the default minimum would let the last chunk grow to twice
+        // that size.
         if chunking.min_chunk_size >= size {
             chunking.min_chunk_size = size / 5;
         }
@@ -289,29 +292,29 @@ impl Chunking {
 }
 
 fn is_tokenizer(text: &str) -> bool {
-    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || " _".contains(sign);
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || " _".contains(character);
 
     (1..=100).contains(&text.trim().len())
         && text.chars().all(is_plain)
         && check_tokenizer(text).is_ok()
 }
 
-/// `embedding_json`, if it is enabled. It has an endpoint, a column or both.
+/// `embedding_json`: where a source's vectors come from. An endpoint, a column or both are set.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Embedding {
     /// The row of `genai_endpoints` that embeds queries, and chunks unless there is a column.
     pub endpoint: Option<String>,
     /// The column of the table that has each row's vector.
     pub column: Option<String>,
-    /// `model`, or else the endpoint's. It may be empty.
+    /// `model`, or else the endpoint's model; may be empty.
     pub model: String,
     /// The length of every vector.
     pub dim: usize,
-    /// Whether the endpoint is asked for that length, by OpenAI's `dimensions`.
+    /// Whether requests ask for that length, with OpenAI's parameter `dimensions`.
     pub send_dimensions: bool,
-    /// Texts in one request.
+    /// The most texts in one request.
     pub batch_size: usize,
-    /// For one request of ingest; `None` = the endpoint's.
+    /// The timeout of one request of ingest; `None` for the endpoint's timeout.
     pub timeout: Option<Duration>,
 }
 
@@ -365,7 +368,7 @@ impl Embedding {
     }
 }
 
-/// `watermark_json`.
+/// `watermark_json`: how changed and deleted rows are found.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Watermark {
     /// How new and changed rows are found.
@@ -374,7 +377,7 @@ pub struct Watermark {
     pub overlap: Duration,
     /// A column that is neither NULL, 0 nor false in rows that count as deleted.
     pub tombstone_column: Option<String>,
-    /// Between two comparisons of all keys, which find deleted rows; `None` = never.
+    /// The interval of the comparison of all keys, which finds deleted rows; `None` for never.
     pub reconcile: Option<Duration>,
     /// A comparison that would delete a larger share of the documents is refused.
     pub max_delete_fraction: f64,
@@ -435,16 +438,16 @@ impl Watermark {
     }
 }
 
-/// `sink_json`.
+/// `sink_json`: a database table that receives a copy of the chunks and vectors.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Sink {
-    /// The type of its vector column. It also tells the protocol.
+    /// The type of the table's vector column, which also decides the protocol.
     pub format: SinkFormat,
     /// The hostgroup of the writer.
     pub hostgroup_id: u32,
     /// The row of `mcp_auth_profiles` that may write the table.
     pub auth_profile_id: String,
-    /// From `table`, if that is `schema.table`.
+    /// The schema, if `table` was given as `schema.table`.
     pub schema: Option<String>,
     /// The table, unquoted.
     pub table: String,
@@ -474,10 +477,11 @@ struct SinkJson {
 }
 
 impl Sink {
-    /// Parses the column. The node needs it for the sink's login.
+    /// Parses `sink_json`; `None` if it is empty. The node calls this too, to set up the sink's
+    /// login.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The text that says what is wrong with the column.
     pub fn parse(text: &str) -> Result<Option<Self>, String> {
         if ["", "{}"].contains(&text.trim()) {
             return Ok(None);
@@ -493,7 +497,7 @@ impl Sink {
         }))
     }
 
-    /// The protocol of its servers.
+    /// The protocol of the sink's servers.
     #[must_use]
     pub fn protocol(&self) -> ai::Protocol {
         match self.format {

@@ -12,7 +12,8 @@ use crate::batch::Pooling;
 
 /// The longest prefix of a query or a passage.
 pub const MAX_PREFIX_BYTES: usize = 1024;
-/// Endings of the names of query parameters that hold a secret. `base_url` is stored and shown.
+/// Suffixes of query parameters that hold a secret. Such a `base_url` is refused, because it is
+/// stored and shown.
 const SECRET_PARAMETERS: [&str; 4] = ["key", "token", "secret", "password"];
 
 /// A service or a folder that turns texts into vectors.
@@ -24,29 +25,29 @@ pub struct Endpoint {
     pub location: Location,
     /// The model of sources that name none.
     pub model: String,
-    /// What `api_key_ref` refers to on this node, or why it cannot be read there.
+    /// The key that `api_key_ref` refers to on this node, or why this node cannot read it.
     pub api_key: Result<Option<Secret>, String>,
-    /// For one request, unless the source has its own.
+    /// The timeout of one request, unless the source has its own.
     pub timeout: Duration,
-    /// Requests at once.
+    /// The most concurrent requests.
     pub max_inflight: usize,
-    /// Requests a second.
+    /// The most requests a second.
     pub max_rps: u32,
-    /// Whether texts leave the house.
+    /// Whether texts sent to this endpoint leave the organisation.
     pub is_cloud: bool,
     /// A PEM file with the authorities to trust instead of the system's.
     pub tls_ca: Option<PathBuf>,
-    /// The model's window.
+    /// The model's window, in tokens.
     pub max_tokens: Option<u32>,
-    /// The text before each query; `None` = as the model's files say.
+    /// The text before each query; `None` to take it from the model's files.
     pub query_prefix: Option<String>,
-    /// The text before each chunk; `None` = as the model's files say.
+    /// The text before each chunk; `None` to take it from the model's files.
     pub passage_prefix: Option<String>,
-    /// The pooling of a model in a folder; `None` = as its files say.
+    /// The pooling of a model in a folder; `None` to take it from the model's files.
     pub pooling: Option<Pooling>,
-    /// The header that carries the key; `None` = chosen by the address.
+    /// The header that carries the key; `None` to choose it by the URL.
     pub api_key_header: Option<HeaderName>,
-    /// The URL of the HTTP proxy, which may have a login, or why this node lacks it.
+    /// The URL of the HTTP proxy, which may contain a login, or why this node cannot read the URL.
     pub proxy: Result<Option<Secret>, String>,
     pub(super) is_active: bool,
 }
@@ -60,7 +61,7 @@ pub enum Location {
     Folder(PathBuf),
 }
 
-/// A key. It is never printed.
+/// A key or a URL with a login. `Debug` never prints it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -74,7 +75,8 @@ impl Endpoint {
     /// Parses a row.
     ///
     /// # Errors
-    /// The row, the column and the reason. It quotes no value: that may be a key.
+    /// A text with the row, the column and the reason. The text quotes no value, because a value
+    /// may be a key.
     pub fn parse(row: &ai::Endpoint) -> Result<Self, String> {
         let at = |column: &'static str| {
             move |why: String| format!("genai_endpoints ({}): {column} {why}", row.id)

@@ -1,5 +1,5 @@
-//! The module RAG and the variables of retrieval, parsed. LOAD and the worker use the same parser,
-//! so what LOAD has accepted means the same to the worker.
+//! The configuration of retrieval: the tables of the module RAG, and the variables. LOAD and the
+//! worker use the same parser, so the worker accepts whatever LOAD has accepted.
 
 mod columns;
 mod endpoint;
@@ -34,20 +34,22 @@ pub fn sink_name(source_id: i64) -> String {
     format!("rag/sink/{source_id}")
 }
 
-/// One version of the configuration of retrieval. It is sent again only when it has changed.
+/// One version of the configuration of retrieval.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RagConfig {
     /// `genai-rag_enabled`. While it is off, nothing is indexed or searched, and stores are kept.
     pub is_enabled: bool,
     /// Whether this node leads, and so whether its worker indexes.
     pub is_leader: bool,
-    /// A store that was made in another cluster, as before a restore, is void.
+    /// The cluster's id. A store that was made in another cluster, as before a restore, is void.
     pub cluster_id: String,
-    /// The edition of a new index. It is 0 while a member may run a build that knows no other.
+    /// The set of defaults that a new index gets; 0 while a member may run a build that knows no
+    /// other.
     pub edition: u32,
-    /// The variables.
+    /// The limits that variables set.
     pub limits: Limits,
-    /// All sources by id, also the disabled ones: those keep their stores.
+    /// All sources in the order of their ids. Disabled sources are included, because they keep
+    /// their stores.
     pub sources: Vec<Arc<Source>>,
     /// The active endpoints, by id.
     pub endpoints: Vec<Arc<Endpoint>>,
@@ -74,7 +76,7 @@ pub struct Limits {
     pub timeout: Duration,
     /// Beyond this size, a source's vectors are scanned in an 8-bit copy.
     pub flat_max_bytes: u64,
-    /// How many batches a feed keeps. A node that lacks an older one copies a store.
+    /// How many batches a feed keeps. A node that lacks an older batch copies a peer's store.
     pub keep_batches: u32,
 }
 
@@ -138,7 +140,7 @@ impl RagConfig {
     /// The endpoint `id`, if texts of the target `target_id` may be sent to it.
     ///
     /// # Errors
-    /// Why not, in words for the status.
+    /// The reason, worded for the source's status.
     pub(crate) fn endpoint_for(&self, id: &str, target_id: &str) -> Result<&Arc<Endpoint>, String> {
         let endpoint = self.endpoint(id);
         let endpoint = endpoint.ok_or_else(|| format!("the endpoint {id} is not active"))?;
@@ -151,7 +153,7 @@ impl RagConfig {
         Ok(endpoint)
     }
 
-    /// The endpoint by which the catalogue of a target is searched, if there is one.
+    /// The endpoint that embeds the catalog of a target, if there is one.
     #[must_use]
     pub fn catalog_endpoint(&self, target_id: &str) -> Option<&Arc<Endpoint>> {
         match self.catalog_endpoint.as_str() {
@@ -165,16 +167,17 @@ impl RagConfig {
     /// The target with this id, as the tools use it.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such target.
     pub fn target(&self, id: &str) -> Result<&Arc<ai::Target>, String> {
         let found = self.targets.iter().find(|target| target.id == id);
         found.ok_or_else(|| format!("runtime_mcp_target_profiles has no target {id}"))
     }
 
-    /// The source's target as ingest logs in to it: its sessions have the class `rag_ingest`.
+    /// The source's target with ingest's login, whose sessions have the workload class
+    /// `rag_ingest`.
     ///
     /// # Errors
-    /// Why the node cannot use it.
+    /// Why the node cannot use the target.
     pub fn reader(&self, source: &Source) -> Result<ai::Target, String> {
         let target = self.target(&source.target_id)?;
         usable(target, &format!("the target {}", target.id))?;
@@ -184,10 +187,10 @@ impl RagConfig {
         })
     }
 
-    /// The login for the source's sink. It is not among the targets, so no tool can use it.
+    /// The login for the source's sink. This login is not among the targets, so no tool can use it.
     ///
     /// # Errors
-    /// Why the node cannot use it.
+    /// Why the node cannot use the login.
     pub(crate) fn sink_login(&self, source: &Source) -> Result<ai::Target, String> {
         let name = sink_name(source.id);
         let login = self.sinks.iter().find(|login| login.id == name);
@@ -229,10 +232,11 @@ pub fn check(rag: &ai::Rag) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses a composite key while the cluster may have members that would drop its source.
+/// Refuses a composite key while the cluster may have members that are too old to read it, and
+/// would drop its source.
 ///
 /// # Errors
-/// The row, and what to do.
+/// A text that names the row and says what to do.
 pub fn check_level(level: u32, rag: &ai::Rag) -> Result<(), String> {
     const COMPOSITE_KEYS: u32 = 6;
     match rag.sources.iter().find(|row| row.pk_column.contains(',')) {
@@ -245,7 +249,7 @@ pub fn check_level(level: u32, rag: &ai::Rag) -> Result<(), String> {
     }
 }
 
-/// A name of a table or column. Whoever puts it into a statement quotes it.
+/// Checks the name of a table or column. Code that puts the name into a statement must quote it.
 fn identifier(name: &str) -> Result<String, String> {
     if name.is_empty() || name.len() > 256 || name.contains(char::is_control) {
         return Err("needs a name of 1 to 256 bytes, without control characters".into());
@@ -261,9 +265,10 @@ fn table_name(text: &str) -> Result<(Option<String>, String), String> {
     }
 }
 
-/// A name that becomes part of ids, labels and command lines.
+/// Checks a name that becomes part of ids, labels and command lines.
 fn plain_name(name: &str) -> Result<String, String> {
-    let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || "_.-".contains(sign);
+    let is_allowed =
+        |character: char| character.is_ascii_alphanumeric() || "_.-".contains(character);
     if (1..=64).contains(&name.len()) && name.chars().all(is_allowed) {
         return Ok(name.to_owned());
     }

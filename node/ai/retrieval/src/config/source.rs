@@ -15,33 +15,35 @@ const MAX_KEY_COLUMNS: usize = 16;
 pub struct Source {
     /// `source_id`.
     pub id: i64,
-    /// Letters, digits and `_.-`.
+    /// The source's name: letters, digits and `_.-`.
     pub name: String,
-    /// `enabled`.
+    /// The column `enabled`.
     pub is_enabled: bool,
-    /// The MCP target through which it is read. Whoever may use that may search the source.
+    /// The MCP target through which the table is read. Every user of that target may search the
+    /// source.
     pub target_id: String,
-    /// From `table_name`, if that is `schema.table`.
+    /// The schema, if `table_name` is `schema.table`.
     pub schema: Option<String>,
     /// The table or view, unquoted.
     pub table: String,
-    /// The columns of its unique key, unquoted; at least one.
+    /// The columns of the table's unique key, unquoted; at least one.
     pub key_columns: Vec<String>,
-    /// The admin's condition on rows, as it was written. The reader checks its statement.
+    /// The admin's condition on rows, unchecked. Ingest applies the read-only check to the
+    /// statement that contains it.
     pub where_sql: Option<String>,
     /// How a row becomes a document.
     pub doc_map: DocMap,
     /// How a document becomes chunks.
     pub chunking: Chunking,
-    /// Where vectors come from; `None` = words only.
+    /// Where vectors come from; `None` if the source is searched by words only.
     pub embedding: Option<Embedding>,
     /// How changes are found.
     pub watermark: Watermark,
     /// The table to which chunks and vectors are written, too.
     pub sink: Option<Sink>,
-    /// What `rag.fetch_from_source` may return.
+    /// The columns that `rag.fetch_from_source` may return.
     pub fetch_columns: Vec<String>,
-    /// Between two passes; `None` = only by hand.
+    /// The interval between two passes; `None` if the source is read only by manual runs.
     pub refresh: Option<Duration>,
 }
 
@@ -49,7 +51,7 @@ impl Source {
     /// Parses a row. `endpoints` are all rows of `genai_endpoints`.
     ///
     /// # Errors
-    /// The row, the column and the reason.
+    /// A text with the row, the column and the reason.
     pub fn parse(row: &ai::RagSource, endpoints: &[ai::Endpoint]) -> Result<Self, String> {
         let at = |column: &'static str| {
             move |why: String| format!("rag_sources ({}): {column} {why}", row.id)
@@ -87,7 +89,8 @@ impl Source {
         })
     }
 
-    /// Stands for what gives keys their meaning, if the table is read through `target`.
+    /// Identifies the table and its key columns, as read through `target`. See
+    /// [`Layout::origin`](crate::batch::Layout::origin).
     #[must_use]
     pub fn origin(&self, target: Option<&ai::Target>) -> String {
         let database = target.map(|it| (it.protocol, &it.default_schema));
@@ -118,22 +121,24 @@ fn key_columns(list: &str) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-/// A column, which need not exist, whose `DISTANCE()` a source's vectors answer.
+/// A row of `vector_columns`: `DISTANCE()` on this column is answered from a source's vectors. The
+/// column need not exist in the table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VectorColumn {
     /// `schemaname`.
     pub schema: String,
     /// `tablename`.
     pub table: String,
-    /// The key that the source's documents have.
+    /// The key column, which is the same as the source's.
     pub pk_column: String,
     /// `vector_column`.
     pub column: String,
-    /// A source that has vectors.
+    /// The source whose vectors are used.
     pub source_id: i64,
-    /// That of the source.
+    /// The dimension of the source's vectors.
     pub dim: usize,
-    /// For a call that names none: `COSINE`, `DOT`, `EUCLIDEAN`, `EUCLIDEAN_SQUARED`, `MANHATTAN`.
+    /// The metric for a call that names none: `COSINE`, `DOT`, `EUCLIDEAN`, `EUCLIDEAN_SQUARED` or
+    /// `MANHATTAN`.
     pub metric: String,
 }
 
@@ -141,7 +146,7 @@ impl VectorColumn {
     /// Parses a row.
     ///
     /// # Errors
-    /// The row, the column and the reason.
+    /// A text with the row, the column and the reason.
     pub fn parse(row: &ai::VectorColumn, sources: &[Source]) -> Result<Self, String> {
         let name = format!("{}.{}.{}", row.schemaname, row.tablename, row.vector_column);
         let at = |column: &'static str| {

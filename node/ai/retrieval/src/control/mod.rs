@@ -1,21 +1,22 @@
-//! What operators ask of retrieval: how the sources stand, a run by hand, a search.
+//! Operators' requests: the status of sources, manual runs, and searches.
 //!
-//! The questions are the messages of the gRPC service `Retrieval`, as JSON. They come from this
+//! The requests are the messages of the gRPC service `Retrieval`, as JSON. They come from this
 //! worker's node or from another member, which has checked the caller's rights.
+//! `node/src/ai/retrieval.rs` brings the calls of `ctl rag` here, and builds the status itself
+//! while the worker is dead.
 
 mod runs;
 mod status;
-
-pub(crate) use self::runs::Runs;
-pub use self::runs::{follow_at_leader, start_at_leader};
-pub(crate) use self::status::indexing;
-pub use self::status::{configured, sources};
 
 use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::admin::{RetrievalHits, RetrievalQuery};
 use serde_json::{Map, json};
 use tonic::{Code, Status};
 
+pub(crate) use self::runs::Runs;
+pub use self::runs::{follow_at_leader, start_at_leader};
+pub(crate) use self::status::indexing;
+pub use self::status::{configured, sources};
 use crate::context::RagContext;
 use crate::query::{SEARCH_FTS, SEARCH_HYBRID, SEARCH_VECTOR, search_as_admin};
 
@@ -60,7 +61,7 @@ fn refusal(error: ToolError) -> Status {
             Code::InvalidArgument
         }
         ErrorCode::Forbidden => Code::FailedPrecondition,
-        // A search changes nothing, so its outcome is never in doubt.
+        // A search changes nothing, so it is always safe to retry.
         _ if error.retryable => Code::Unavailable,
         _ => Code::Internal,
     };

@@ -1,4 +1,5 @@
-//! Runs by hand. They live in the leader's worker, and go on when their caller leaves.
+//! Manual runs of ingest. A run lives in the leader's worker, and continues when its caller
+//! disconnects.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,13 +20,13 @@ use crate::context::RagContext;
 use crate::ingest::{self, Ingest, IngestError, Progress};
 use crate::peers::{self, LEADER, decode, encode};
 
-/// Runs that have ended and can still be asked for. Ingest limits those that wait.
+/// How many ended runs are kept for status requests. Ingest itself limits the runs that wait.
 const KEPT_RUNS: usize = 256;
-/// How long a question waits for the end of a run.
+/// How long a status request waits for the end of a run.
 const FOLLOW_TIME: Duration = Duration::from_secs(1);
 /// How long a worker may take to learn of an election, or of a LOAD on another node.
 const NEWS_TIME: Duration = Duration::from_secs(3);
-/// For one question to the leader.
+/// The timeout of one request to the leader.
 const ANSWER_TIME: Duration = Duration::from_secs(15);
 
 enum Outcome {
@@ -158,7 +159,7 @@ fn source_id(config: &RagConfig, name: &str) -> Result<i64, Status> {
     }
 }
 
-/// Has the leader's worker start a run.
+/// Asks the leader's worker to start a run.
 pub async fn start_at_leader(
     rag: &RagContext,
     request: &StartIngestRequest,
@@ -166,7 +167,8 @@ pub async fn start_at_leader(
     ask_leader(rag, Topic::StartIngest, request).await
 }
 
-/// Asks the leader's worker for a run. It answers at its end, or after a second.
+/// Asks the leader's worker for the state of a run. The answer comes when the run ends, or after a
+/// second.
 pub async fn follow_at_leader(rag: &RagContext, run_id: &str) -> Result<IngestRun, Status> {
     let request = GetIngestRequest {
         run_id: run_id.into(),

@@ -1,4 +1,4 @@
-//! How the sources stand on this node: its stores, and what the leader knows of their ingest.
+//! The status of each source: this node's store, combined with the leader's report on ingest.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -22,21 +22,21 @@ use crate::store::{Counts, Position, Snapshot};
 const LEADER_TIME: Duration = Duration::from_secs(2);
 /// How long a store may take to reach the leader's head before it counts as behind.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
-/// How long it may take to open a store and count its rows.
+/// How long opening a store and counting its rows may take.
 const COUNT_TIME: Duration = Duration::from_secs(5);
 
-/// A source as the leader sees it.
+/// The leader's report on one source.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Indexing {
     status: ingest::Status,
-    /// Its errors are for the users of this target only.
+    /// The target that the status is about. Only users of this target may see its errors.
     target_id: String,
     /// The log index of the last batch.
     head: u64,
 }
 
-/// The active sources by id. Only the leader has any.
+/// The ingest status of the active sources, by id. The map is empty except on the leader.
 pub(crate) async fn indexing(
     rag: &RagContext,
     ingest: &Ingest,
@@ -44,7 +44,8 @@ pub(crate) async fn indexing(
     let config = rag.current();
     let status = |source: &Source| ingest.status(source.id);
     let statuses: Vec<_> = config.active().map(|it| (it, status(it))).collect();
-    // After the statuses, so that the heads include all that those report as done.
+    // The feeds are listed after the statuses were taken, so the heads include everything that the
+    // statuses report as done.
     let listing = listing(rag).await?;
     let known = statuses.into_iter().filter_map(|(source, status)| {
         let indexing = Indexing {
@@ -62,7 +63,7 @@ async fn listing(rag: &RagContext) -> Result<Listing, Status> {
     listing.map_err(|error| Status::unavailable(error.to_string()))
 }
 
-/// The sources that `is_shown` accepts, by id.
+/// The status of each source that `is_shown` accepts, in the order of their ids.
 pub async fn sources(
     rag: &RagContext,
     is_shown: impl Fn(&Source) -> bool,
@@ -78,7 +79,7 @@ pub async fn sources(
     let leader = asked
         .await
         .and_then(|body| decode::<HashMap<i64, Indexing>>(&body));
-    let mut looks = Vec::new();
+    let mut statuses = Vec::new();
     for source in config.sources.iter().filter(|source| is_shown(source)) {
         let indexing = match &leader {
             Ok(all) => {
@@ -88,12 +89,13 @@ pub async fn sources(
             }
             Err(why) => Err(format!("the leader cannot be asked: {}", why.message())),
         };
-        looks.push(look(rag, source, indexing, config.is_enabled));
+        statuses.push(source_status(rag, source, indexing, config.is_enabled));
     }
-    join_all(looks).await.into_iter().collect()
+    join_all(statuses).await.into_iter().collect()
 }
 
-/// What the configuration says of a source, with the state `unknown` or `disabled`.
+/// The part of a source's status that the configuration gives, with the state `unknown` or
+/// `disabled`.
 #[must_use]
 pub fn configured(source: &Source, is_rag_enabled: bool) -> SourceStatus {
     let mode = match source.watermark.mode {
@@ -113,19 +115,19 @@ pub fn configured(source: &Source, is_rag_enabled: bool) -> SourceStatus {
     }
 }
 
-/// What this node has of a source.
+/// The state of a source's store on this node.
 #[derive(Default)]
 struct Index {
     counts: Counts,
     layout: Layout,
     position: Position,
-    /// Of the batch at `position`.
+    /// The cursor of the batch at `position`.
     cursor: Cursor,
-    /// Why it lacks a committed batch.
+    /// Why the store lacks a committed batch.
     lag: Option<String>,
 }
 
-async fn look(
+async fn source_status(
     rag: &RagContext,
     source: &Source,
     indexing: Result<Indexing, String>,
@@ -180,7 +182,7 @@ fn describe(
     indexing: Result<Indexing, String>,
 ) -> SourceStatus {
     let lag = index.lag.take();
-    // After a change of the target, the store has the old one's rows for a while.
+    // After a change of the target, the store keeps the old target's rows for a while.
     if index.layout.target_id != configured.target_id {
         let former = std::mem::take(&mut index);
         // No table was ever read, so the counts are known to be 0.

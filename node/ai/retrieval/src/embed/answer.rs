@@ -1,4 +1,4 @@
-//! What an answer of `POST /embeddings` means. Pure.
+//! Interprets the answers of `POST /embeddings`. Pure.
 
 use std::time::Duration;
 
@@ -18,40 +18,43 @@ const MAX_HOLD: Duration = Duration::from_secs(120);
 /// How much of a service's message is shown.
 const MAX_MESSAGE_CHARS: usize = 200;
 
-/// Why a request has given no vectors, with words for the status.
+/// Why a request has returned no vectors. Each variant has a text for the source's status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
     /// The service takes no requests now. The same request may succeed later.
-    Passing(String),
-    /// The service has failed, by itself or because of one of the texts.
+    Transient(String),
+    /// The service has failed, either on its own or because of one of the texts.
     Unclear(String),
-    /// The service has not answered in time, by itself or because of one of the texts.
+    /// The service has not answered in time, either on its own or because of one of the texts.
     Timeout(String),
     /// The request is refused, perhaps for one of its texts.
     Input(String),
     /// No request will succeed until an operator acts.
-    Lasting(String),
+    Permanent(String),
 }
 
 impl Fault {
     pub(super) fn is_outage(&self) -> bool {
-        matches!(self, Self::Passing(_))
+        matches!(self, Self::Transient(_))
     }
 
-    pub(super) fn may_pass(&self) -> bool {
-        matches!(self, Self::Passing(_) | Self::Unclear(_) | Self::Timeout(_))
+    pub(super) fn is_retryable(&self) -> bool {
+        matches!(
+            self,
+            Self::Transient(_) | Self::Unclear(_) | Self::Timeout(_)
+        )
     }
 
-    pub(super) fn may_be_of_text(&self) -> bool {
+    pub(super) fn may_be_caused_by_text(&self) -> bool {
         matches!(self, Self::Input(_) | Self::Unclear(_) | Self::Timeout(_))
     }
 
     pub(super) fn cause(&self) -> &str {
-        let (Self::Passing(cause)
+        let (Self::Transient(cause)
         | Self::Unclear(cause)
         | Self::Timeout(cause)
         | Self::Input(cause)
-        | Self::Lasting(cause)) = self;
+        | Self::Permanent(cause)) = self;
         cause
     }
 }
@@ -63,7 +66,7 @@ struct Answer {
 
 #[derive(Deserialize)]
 struct Item {
-    /// Some compatible servers leave it out, and keep the order.
+    /// Some compatible servers omit the index, and keep the order of the texts.
     index: Option<usize>,
     embedding: Numbers,
 }
@@ -108,7 +111,7 @@ pub(super) fn vectors(body: &[u8], count: usize) -> Result<Vec<Vec<f32>>, Fault>
     vectors.ok_or_else(|| malformed("lacks the vector of a text"))
 }
 
-/// The meaning of an answer that is no success. The text has no part of `key`.
+/// Classifies an error answer. The fault's text contains no part of `key`.
 pub(super) fn fault(status: StatusCode, body: &[u8], key: Option<&str>) -> Fault {
     let json: Value = serde_json::from_slice(body).unwrap_or_default();
     let field = |pointer| json.pointer(pointer).and_then(Value::as_str);
@@ -122,18 +125,18 @@ pub(super) fn fault(status: StatusCode, body: &[u8], key: Option<&str>) -> Fault
         [field("/error/type"), field("/error/code")].contains(&Some("insufficient_quota"));
     match status.as_u16() {
         // OpenAI's message quotes both ends of the key.
-        401 => Fault::Lasting(format!("HTTP {status}: check api_key_ref")),
-        300..400 => Fault::Lasting(format!("HTTP {status}: redirects are not followed")),
-        407 => Fault::Lasting(format!("HTTP {status}: check the login of http_proxy")),
+        401 => Fault::Permanent(format!("HTTP {status}: check api_key_ref")),
+        300..400 => Fault::Permanent(format!("HTTP {status}: redirects are not followed")),
+        407 => Fault::Permanent(format!("HTTP {status}: check the login of http_proxy")),
         // A firewall answers 403 for a text that looks like an attack.
         400 | 403 | 413 | 422 => Fault::Input(text),
-        429 if is_unpaid => Fault::Lasting(text),
+        429 if is_unpaid => Fault::Permanent(text),
         // This is how llama.cpp refuses a long text.
         500 if message.contains("too large") => Fault::Input(text),
-        409 | 429 | 503 => Fault::Passing(text),
+        409 | 429 | 503 => Fault::Transient(text),
         408 | 504 => Fault::Timeout(text),
         424 | 500.. => Fault::Unclear(text),
-        _ => Fault::Lasting(text),
+        _ => Fault::Permanent(text),
     }
 }
 
@@ -146,13 +149,13 @@ fn without_key(message: &str, key: Option<&str>) -> String {
         parts.any(|part| key.windows(width).any(|own| own == part))
     };
     let head = first_chars(message, MAX_MESSAGE_CHARS);
-    let words = head.split(|sign: char| sign.is_whitespace() || sign.is_control());
+    let words = head.split(|character: char| character.is_whitespace() || character.is_control());
     let words = words.map(|word| if shows_key(word) { "********" } else { word });
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// How long the service wants no further request: by `Retry-After`, or because one of OpenAI's
-/// allowances is used up.
+/// How long the service wants no further request: by `Retry-After`, or because one of OpenAI's rate
+/// limits is used up.
 pub(super) fn hold(headers: &HeaderMap) -> Option<Duration> {
     let header = |name: &str| headers.get(name)?.to_str().ok().map(str::trim);
     let number = |name| header(name)?.parse::<f64>().ok();

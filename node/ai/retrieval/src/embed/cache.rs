@@ -20,7 +20,7 @@ pub(super) fn key(model: &Model, text: &str) -> Key {
     hash.finalize().into()
 }
 
-/// The oldest entry goes first.
+/// A bounded cache that evicts the oldest entry first.
 #[derive(Default)]
 pub(super) struct Cache {
     vectors: HashMap<Key, Arc<[f32]>>,

@@ -1,4 +1,4 @@
-//! The way to a service: its address, its key, TLS and the proxy.
+//! Builds the HTTP client of an embedding service: URL, key, TLS and proxy.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -56,7 +56,8 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
 }
 
 pub(super) fn build(endpoint: &Endpoint, url: &Url) -> Result<Client, String> {
-    // reqwest takes the process's provider. An error says that there is one already.
+    // reqwest uses the process's default TLS provider. An error only means that one is installed
+    // already.
     let _installed = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder()
         .default_headers(key_header(endpoint, url)?)
@@ -93,7 +94,8 @@ pub(super) fn is_metadata_address(address: IpAddr) -> bool {
     }
 }
 
-/// Checks the addresses that are connected to, whatever a name has meant before.
+/// Refuses metadata addresses at connection time, so that a name cannot be pointed at one after an
+/// earlier check.
 struct Resolver;
 
 impl Resolve for Resolver {

@@ -1,5 +1,5 @@
-//! The models in folders. Each has a thread that loads it and embeds one text after another, so
-//! its memory does not depend on the number of callers.
+//! Local models, in folders. Each model has a thread that loads it and embeds one text after
+//! another, so its memory does not depend on the number of callers.
 
 mod network;
 mod normalizer;
@@ -31,18 +31,18 @@ use crate::batch::Recipe;
 const NETWORK_FILE: &str = "model.onnx";
 const TOKENS_FILE: &str = "tokenizer.json";
 const MAX_TOKENS_FILE_BYTES: usize = 64 << 20;
-/// The files of all models may take one of so many parts of the worker's memory. Loading and
-/// running them takes about as much again.
+/// The files of all models may take the worker's memory divided by this number. Loading and running
+/// them takes about as much again.
 const MEMORY_PARTS: u64 = 3;
-/// A parsed vocabulary takes about so many times the size of its file.
+/// A parsed vocabulary takes about this many times the size of its file.
 const TOKENS_FACTOR: u64 = 10;
-/// How long a model outlives its last use once no endpoint names it. Searches still need it while
-/// its successor fills the next index.
+/// How long a model stays loaded after its last use, once no endpoint names it. Searches still need
+/// the model while its successor's vectors are collected.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// Why a folder's model cannot be used.
 #[derive(Debug, thiserror::Error)]
-enum Defect {
+enum ModelError {
     #[error("{0} cannot be read: {1}")]
     Unreadable(&'static str, FileError),
     #[error("{0} is damaged or of a kind that is not supported: {1}")]
@@ -65,9 +65,10 @@ pub(super) struct Folders {
 
 struct Folder {
     jobs: SyncSender<Job>,
-    /// One job for each [`Purpose`] at a time, so that a query waits for one text of ingest at most.
+    /// One job for each [`Purpose`] at a time, so that a query waits for one text of ingest at
+    /// most.
     turns: [Arc<Semaphore>; 2],
-    /// `None` while it is being loaded. It is closed when the thread has ended.
+    /// `None` while the model is loading. The channel closes when the thread has ended.
     loaded: watch::Receiver<Option<Result<Arc<Tokens>, String>>>,
     is_named: Arc<AtomicBool>,
 }
@@ -75,7 +76,7 @@ struct Folder {
 struct Job {
     text: String,
     recipe: Recipe,
-    answer: oneshot::Sender<Result<Option<Vec<f32>>, Defect>>,
+    answer: oneshot::Sender<Result<Option<Vec<f32>>, ModelError>>,
     _turn: OwnedSemaphorePermit,
 }
 
@@ -91,13 +92,13 @@ impl Default for Folders {
 }
 
 impl Folders {
-    /// Begins to load `named`, and lets the other models end.
+    /// Begins to load the models in `named`, and lets the other models unload when idle.
     pub(super) fn prepare(&self, named: &[&Path]) {
         for folder in self.models.lock().values() {
             folder.is_named.store(false, Ordering::Relaxed);
         }
         for path in named {
-            // Whoever needs the model gets the error.
+            // An error is ignored here; the next use of the model reports it.
             if let Ok(folder) = self.folder(path) {
                 folder.is_named.store(true, Ordering::Relaxed);
             }
@@ -122,13 +123,13 @@ impl Folders {
             let answer = answer
                 .map_err(|_| call.timed_out())?
                 .ok_or_else(|| ended(call))?;
-            vectors.push(answer.map_err(|defect| unusable(call, path, defect))?);
+            vectors.push(answer.map_err(|error| unusable(call, path, error))?);
         }
         Ok(vectors)
     }
 
     /// Reads a model's settings. The model must load first, so that a folder that is still being
-    /// filled does not pass for one without settings.
+    /// copied is not mistaken for a model without settings.
     pub(super) async fn describe(
         &self,
         call: Call<'_>,
@@ -141,9 +142,9 @@ impl Folders {
             .await
             .map_err(|_| call.timed_out())?;
         let recipe = recipe.map_err(|_| ended(call))?;
-        let count = move |text: &str| contained(|| Ok(tokens.count(text))).unwrap_or(0);
+        let count = move |text: &str| catch_panic(|| Ok(tokens.count(text))).unwrap_or(0);
         Ok((
-            recipe.map_err(|defect| unusable(call, path, defect))?,
+            recipe.map_err(|error| unusable(call, path, error))?,
             Arc::new(count),
         ))
     }
@@ -163,7 +164,8 @@ impl Folders {
         Ok((folder, tokens.map_err(|why| unusable(call, path, why))?))
     }
 
-    /// A model that could not be loaded is tried again, since its files may have been mended.
+    /// Returns the folder's model, and starts its thread if needed. A model that failed to load is
+    /// tried again, because its files may have been fixed.
     fn folder(&self, path: &Path) -> io::Result<Arc<Folder>> {
         let mut models = self.models.lock();
         let known = models.get(path);
@@ -198,7 +200,7 @@ impl Folder {
                     outcome.send_replace(Some(Ok(model.tokens.clone())));
                     model.serve(&queue, &stays);
                 }
-                Err(defect) => drop(outcome.send_replace(Some(Err(defect.to_string())))),
+                Err(error) => drop(outcome.send_replace(Some(Err(error.to_string())))),
             }
         })?;
         Ok(Self {
@@ -213,13 +215,13 @@ impl Folder {
         self.loaded.has_changed().is_ok() && !matches!(*self.loaded.borrow(), Some(Err(_)))
     }
 
-    /// `None` if the thread has ended.
+    /// Has the model's thread embed `text`. Returns `None` if the thread has ended.
     async fn ask(
         &self,
         text: &str,
         recipe: &Recipe,
         purpose: Purpose,
-    ) -> Option<Result<Option<Vec<f32>>, Defect>> {
+    ) -> Option<Result<Option<Vec<f32>>, ModelError>> {
         let turn = self.turns[purpose as usize].clone().acquire_owned().await;
         let (answer, vector) = oneshot::channel();
         let job = Job {
@@ -233,7 +235,7 @@ impl Folder {
     }
 }
 
-/// A model in its thread, which it cannot leave.
+/// A loaded model. It stays in the thread that loaded it.
 struct Loaded {
     tokens: Arc<Tokens>,
     network: Network,
@@ -241,19 +243,19 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn new(folder: &Path, memory: Arc<Semaphore>) -> Result<Self, Defect> {
+    fn new(folder: &Path, memory: Arc<Semaphore>) -> Result<Self, ModelError> {
         let (wanted, left) = (size(folder)?.div_ceil(1 << 20), memory.available_permits());
         let permit = memory.try_acquire_many_owned(wanted.try_into().unwrap_or(u32::MAX));
-        let permit = permit.map_err(|_| Defect::TooLarge(wanted, left))?;
+        let permit = permit.map_err(|_| ModelError::TooLarge(wanted, left))?;
         let json = user_file::read(&folder.join(TOKENS_FILE), MAX_TOKENS_FILE_BYTES);
         let json = json.and_then(user_file::require_utf8);
-        let json = json.map_err(|error| Defect::Unreadable(TOKENS_FILE, error))?;
-        let tokens = contained(|| Tokens::parse(&json).map(Arc::new));
-        let tokens = tokens.map_err(|why| Defect::Damaged(TOKENS_FILE, why))?;
-        let network = contained(|| Network::load(&network_folder(folder).join(NETWORK_FILE)));
+        let json = json.map_err(|error| ModelError::Unreadable(TOKENS_FILE, error))?;
+        let tokens = catch_panic(|| Tokens::parse(&json).map(Arc::new));
+        let tokens = tokens.map_err(|why| ModelError::Damaged(TOKENS_FILE, why))?;
+        let network = catch_panic(|| Network::load(&network_folder(folder).join(NETWORK_FILE)));
         Ok(Self {
             tokens,
-            network: network.map_err(|why| Defect::Damaged(NETWORK_FILE, why))?,
+            network: network.map_err(|why| ModelError::Damaged(NETWORK_FILE, why))?,
             _memory: permit,
         })
     }
@@ -269,17 +271,18 @@ impl Loaded {
         }
     }
 
-    /// `None` for a text that the tokenizer makes nothing of, or that alone makes the model fail.
-    fn embed(&self, text: &str, recipe: &Recipe) -> Result<Option<Vec<f32>>, Defect> {
+    /// Returns `None` for a text that has no tokens, or on which the model fails although it embeds
+    /// a harmless text.
+    fn embed(&self, text: &str, recipe: &Recipe) -> Result<Option<Vec<f32>>, ModelError> {
         self.run(text, recipe).or_else(|cause| {
-            self.run(PROBE, recipe).map_err(Defect::Failed)?;
+            self.run(PROBE, recipe).map_err(ModelError::Failed)?;
             tracing::warn!("a text is set aside: {cause}");
             Ok(None)
         })
     }
 
     fn run(&self, text: &str, recipe: &Recipe) -> Result<Option<Vec<f32>>, String> {
-        contained(|| {
+        catch_panic(|| {
             let ids = self.tokens.encode(text, recipe.max_tokens as usize);
             ids.map(|ids| self.network.run(&ids, recipe.pooling()))
                 .transpose()
@@ -295,29 +298,30 @@ fn network_folder(folder: &Path) -> PathBuf {
     }
 }
 
-/// The libraries panic on some input that they do not expect.
-fn contained<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+/// Turns a panic into an error. The libraries panic on some unexpected input.
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err("see the log".into()))
 }
 
 /// The bytes that the model in `folder` takes in memory.
-fn size(folder: &Path) -> Result<u64, Defect> {
+fn size(folder: &Path) -> Result<u64, ModelError> {
     let inner = network_folder(folder);
     let length = |folder: &Path, name| {
         let length = fs::metadata(folder.join(name)).and_then(|file| match file.is_file() {
             true => Ok(file.len()),
             false => Err(io::Error::other("it is not a file")),
         });
-        length.map_err(|error| Defect::Unreadable(name, error.into()))
+        length.map_err(|error| ModelError::Unreadable(name, error.into()))
     };
-    // A large model has its weights beside it.
+    // A large model has its weights in a separate file.
     let weights =
         ["model.onnx_data", "model.onnx.data"].map(|name| length(&inner, name).unwrap_or(0));
     let network = length(&inner, NETWORK_FILE)? + weights.iter().sum::<u64>();
     Ok(network + TOKENS_FACTOR * length(folder, TOKENS_FILE)?)
 }
 
-/// The limit that `genai-memory_mb` has become, from the text of `/proc/self/limits`.
+/// The process's data limit, which the node sets from `genai-memory_mb`, from the text of
+/// `/proc/self/limits`.
 fn data_limit(limits: &str) -> Option<u64> {
     let (_, rest) = limits.split_once("Max data size")?;
     rest.split_whitespace().next()?.parse().ok()
@@ -344,7 +348,10 @@ mod tests {
             file.set_len(megabytes << 20).unwrap();
         }
         let load = |left| Loaded::new(folder.path(), Arc::new(Semaphore::new(left))).err();
-        assert!(matches!(load(85), Some(Defect::TooLarge(90, 85))));
-        assert!(matches!(load(90), Some(Defect::Unreadable(TOKENS_FILE, _))));
+        assert!(matches!(load(85), Some(ModelError::TooLarge(90, 85))));
+        assert!(matches!(
+            load(90),
+            Some(ModelError::Unreadable(TOKENS_FILE, _))
+        ));
     }
 }

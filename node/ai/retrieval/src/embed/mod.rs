@@ -33,42 +33,42 @@ use crate::config::{Embedding, Endpoint, Location, RagConfig};
 use crate::hash::digest;
 use crate::vector::has_direction;
 
-/// The least time that the embedding of a query may take.
+/// The lowest timeout for embedding a query.
 const QUERY_TIME: Duration = Duration::from_secs(2);
-/// Texts in a request of [`Embedder::texts`].
+/// The most texts in a request of [`Embedder::texts`].
 const DEFAULT_BATCH_SIZE: usize = 16;
 /// OpenAI takes 2,048 inputs and 300,000 tokens in a request. A token has at least one byte.
 const MAX_REQUEST: (usize, usize) = (2048, 256 << 10);
-/// A number of an indented answer, with its line.
+/// The bytes of one number in an indented JSON answer, with its whitespace.
 const BYTES_OF_NUMBER: usize = 32;
 /// A text that no model refuses.
 const PROBE: &str = "test";
 
-/// Begins the name of a model in a folder. The folder is its identity, so that the old index can
-/// still be searched while an endpoint's new folder fills the next.
+/// The prefix of a local model's name. The name is the folder, so the old index can still be
+/// searched while an endpoint's new folder fills the next index.
 const FOLDER_PREFIX: &str = "file:";
-/// Begins the id of vectors that come from the source's table.
+/// The prefix of a model's id if the vectors come from a column of the source's table.
 const COLUMN_PREFIX: &str = "column:";
-/// Ends the id of a model that is asked for its dimension.
+/// The suffix of a model's id if requests ask for its dimension.
 const REQUESTED_SUFFIX: &str = "/requested";
 
-/// Why there are no vectors. No text has a key in it.
+/// Why texts could not be embedded. No message contains an API key.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EmbedError {
-    /// It may pass by itself: an outage, a timeout or a rate limit.
+    /// A failure that may end by itself: an outage, a timeout or a rate limit.
     #[error("the endpoint {endpoint} is not available: {cause}")]
     Unavailable {
-        /// Its id.
+        /// The endpoint's id.
         endpoint: String,
-        /// What it has answered, or why it has not.
+        /// The endpoint's answer, or why there was none.
         cause: String,
     },
-    /// An operator must mend it: the key, the account, the address or the model.
+    /// A failure that an operator must fix: the key, the account, the address or the model.
     #[error("the endpoint {endpoint} cannot be used: {cause}")]
     Unusable {
-        /// Its id.
+        /// The endpoint's id.
         endpoint: String,
-        /// What it has answered, or what it lacks.
+        /// The endpoint's answer, or what the endpoint lacks.
         cause: String,
     },
     /// The model is not the one that the source describes.
@@ -76,19 +76,19 @@ pub enum EmbedError {
         "the model {model} gives vectors of dimension {given}, but embedding_json.dim is {wanted}"
     )]
     Dimension {
-        /// Its name.
+        /// The model's name.
         model: String,
-        /// The length of its vectors.
+        /// The dimension of the model's vectors.
         given: usize,
-        /// The source's.
+        /// The dimension that the source states.
         wanted: usize,
     },
-    /// The configuration forbids it.
+    /// The configuration does not allow the request.
     #[error("{0}")]
     Configuration(String),
 }
 
-/// What requests have cost.
+/// Counts the requests to a model.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Requests, failed ones included.
@@ -97,16 +97,16 @@ pub struct Counters {
     pub retries: AtomicU64,
 }
 
-/// How texts are sent.
+/// The endpoint, model and time limits with which texts are embedded.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
-    /// Where to. The caller has checked that the texts may go there.
+    /// The caller has checked that the texts may be sent to this endpoint.
     pub endpoint: &'a Endpoint,
-    /// With `dim` 0, any dimension will do.
+    /// A model with `dim` 0 accepts any dimension.
     pub model: &'a Model,
-    /// For one request.
+    /// The timeout of one request.
     pub timeout: Duration,
-    /// How long all pauses between tries may be together.
+    /// The most time that the pauses between retries may take together.
     pub patience: Duration,
     /// Where requests are counted.
     pub counters: &'a Counters,
@@ -124,7 +124,7 @@ pub struct Embedder {
 }
 
 impl Embedder {
-    /// Completes `model` with what the endpoint's row and the model's files say about it.
+    /// Completes `model` with the settings from the endpoint's row and the model's files.
     ///
     /// # Errors
     /// If the model is in a folder, and cannot be loaded.
@@ -141,7 +141,7 @@ impl Embedder {
                     passage_prefix: endpoint.passage_prefix.clone().unwrap_or_default(),
                     ..Recipe::default()
                 };
-                // A service cuts texts by itself, so the stated window changes no vector.
+                // A service truncates texts by itself, so the stated window changes no vector.
                 let plain = Recipe {
                     max_tokens: recipe.max_tokens,
                     ..Recipe::default()
@@ -167,10 +167,11 @@ impl Embedder {
         Ok((model, window))
     }
 
-    /// The vector of a query. It is tried once, for two seconds or half of a search's time.
+    /// The vector of a query. The request is tried once, for two seconds or half of a search's
+    /// timeout, whichever is longer.
     ///
     /// # Errors
-    /// Why there is none.
+    /// If the endpoint is inactive, fails or refuses the query.
     pub async fn query(
         &self,
         config: &RagConfig,
@@ -208,7 +209,7 @@ impl Embedder {
     /// The vectors of any number of texts, with a few quick retries.
     ///
     /// # Errors
-    /// Why there are none.
+    /// The error of the first request that fails.
     pub async fn texts(
         &self,
         endpoint: &Endpoint,
@@ -232,7 +233,7 @@ impl Embedder {
         Ok(vectors)
     }
 
-    /// The vectors of as many texts as [`request_length`] allows.
+    /// Embeds `texts` in one request. The caller sizes the request with [`request_length`].
     ///
     /// # Errors
     /// Why there are none.
@@ -240,8 +241,8 @@ impl Embedder {
         self.embed(call, texts, Purpose::Ingest).await
     }
 
-    /// Forgets what `config` no longer has. Loads the local models of its endpoints, which would
-    /// take longer than a query may wait.
+    /// Drops the clients of endpoints that `config` no longer has. Begins to load its local models,
+    /// because loading takes longer than a query may wait.
     pub fn prepare(&self, config: &RagConfig) {
         let is_current = |service: &Service| config.endpoints.iter().any(|it| service.is_for(it));
         self.services.lock().retain(|_, it| is_current(it));
@@ -316,7 +317,8 @@ impl Call<'_> {
 }
 
 impl Model {
-    /// The model that `embedding` describes. `None` if its endpoint must tell, and is not active.
+    /// The model that `embedding` describes; `None` if that depends on an endpoint that is not
+    /// active.
     #[must_use]
     pub fn of(embedding: &Embedding, config: &RagConfig) -> Option<Self> {
         let endpoint = embedding.endpoint.clone().unwrap_or_default();
@@ -342,8 +344,8 @@ impl Model {
         })
     }
 
-    /// Whatever makes the vectors of chunks differ from those of `plain` becomes part of the id,
-    /// so that an index never mixes the two kinds.
+    /// Sets the recipe. Every setting that makes the vectors of chunks differ from those of `plain`
+    /// becomes part of the id, so that an index never mixes the two kinds.
     fn with_recipe(mut self, recipe: Recipe, plain: &Recipe) -> Self {
         let window = (recipe.max_tokens != plain.max_tokens).then_some(recipe.max_tokens);
         let is_plain =
@@ -366,7 +368,7 @@ impl Model {
         }
     }
 
-    /// Whether its vectors are read from the source's table.
+    /// Whether the model's vectors are read from a column of the source's table.
     #[must_use]
     pub(crate) fn is_column(&self) -> bool {
         self.id.starts_with(COLUMN_PREFIX)
@@ -377,7 +379,7 @@ impl Model {
     }
 }
 
-/// What is embedded for a chunk.
+/// The text that is embedded for a chunk.
 #[must_use]
 pub fn input(title: &str, chunk: &str) -> String {
     if title.is_empty() {
@@ -386,7 +388,7 @@ pub fn input(title: &str, chunk: &str) -> String {
     format!("{title}\n{chunk}")
 }
 
-/// How many of the first `texts` go into one request, whose answer must fit its cap, too.
+/// How many of the first `texts` fit into one request, given that the answer has a size cap too.
 #[must_use]
 pub(crate) fn request_length(texts: &[String], batch_size: usize, model: &Model) -> usize {
     let answerable = answer::MAX_BYTES / (BYTES_OF_NUMBER * (model.dim as usize + 8));

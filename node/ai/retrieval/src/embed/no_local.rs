@@ -1,4 +1,4 @@
-//! What a build without the feature `local-model` has instead of models in folders.
+//! The stand-in for local models in a build without the feature `local-model`.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! The client of one OpenAI-compatible service: its limits, retries, and the search for the text
-//! that it refuses.
+//! The client of one OpenAI-compatible service: rate limits, retries, and finding the text for
+//! which a request fails.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,14 +17,15 @@ use crate::config::Endpoint;
 
 /// How often a request is sent at most.
 const MAX_TRIES: u32 = 6;
-/// How often a text must fail alone, for an unclear reason, before it is set aside.
+/// How often a text must fail alone, for an unclear reason, before it counts as refused.
 const FAILURES_ALONE: u32 = 3;
 /// The longest probe: about as long as a default chunk.
 const MAX_PROBE_WORDS: usize = 1000;
-/// The largest answer that is no success.
+/// The largest error answer.
 const MAX_ERROR_BYTES: usize = 1 << 20;
 
-/// Whom a request is for. Each has `max_inflight` of its own, so that no query waits for ingest.
+/// The purpose of a request. Each purpose has its own `max_inflight` slots, so that no query waits
+/// for ingest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Query,
@@ -68,8 +69,8 @@ impl Service {
         self.endpoint == *endpoint
     }
 
-    /// A failed request is halved until the texts at fault are alone. A text is blamed only if the
-    /// service embeds a harmless one both before and after that search.
+    /// Embeds `texts`. A failed request is halved until each text at fault is alone. A text counts
+    /// as refused only if the service embeds a harmless text both before and after that search.
     pub(super) async fn embed(
         &self,
         call: Call<'_>,
@@ -85,17 +86,20 @@ impl Service {
             requests.pop().filter(|(places, _)| !places.is_empty())
         {
             let inputs: Vec<&str> = places.iter().map(|at| texts[*at].as_str()).collect();
-            let fault = match self.insist(call, &inputs, purpose, Fault::is_outage).await {
+            let fault = match self
+                .send_with_retries(call, &inputs, purpose, Fault::is_outage)
+                .await
+            {
                 Ok(found) => {
                     for (at, vector) in places.into_iter().zip(found) {
                         vectors[at] = Some(vector);
                     }
                     continue;
                 }
-                Err(fault) if purpose == Purpose::Ingest && fault.may_be_of_text() => fault,
+                Err(fault) if purpose == Purpose::Ingest && fault.may_be_caused_by_text() => fault,
                 Err(fault) => return Err(error(call, fault)),
             };
-            let is_certain = !fault.may_pass() || tries == FAILURES_ALONE;
+            let is_certain = !fault.is_retryable() || tries == FAILURES_ALONE;
             let is_blamed = places.len() == 1 && is_certain;
             if is_blamed || !is_probed {
                 self.probe(call, &fault, inputs[0]).await?;
@@ -108,7 +112,7 @@ impl Service {
             }
             call.counters
                 .retries
-                .fetch_add(fault.may_pass().into(), Ordering::Relaxed);
+                .fetch_add(fault.is_retryable().into(), Ordering::Relaxed);
             if places.len() == 1 {
                 requests.push((places, tries + 1));
             } else {
@@ -128,30 +132,31 @@ impl Service {
         };
         let text = vec![PROBE; words].join(" ");
         let outcome = self
-            .insist(call, &[&text], Purpose::Ingest, Fault::may_pass)
+            .send_with_retries(call, &[&text], Purpose::Ingest, Fault::is_retryable)
             .await;
         outcome.map(drop).map_err(|fault| error(call, fault))
     }
 
-    /// Repeats a request while `is_repeated` accepts its fault and the caller's patience lasts.
-    async fn insist(
+    /// Sends a request, and repeats it while `is_repeated` accepts its fault and `call.patience`
+    /// lasts.
+    async fn send_with_retries(
         &self,
         call: Call<'_>,
         inputs: &[&str],
         purpose: Purpose,
         is_repeated: fn(&Fault) -> bool,
     ) -> Result<Vec<Vec<f32>>, Fault> {
-        // A short pause that was asked for is part of the ordinary pace.
+        // A short pause that the service has asked for is waited out; a long one fails the request.
         if self.held_for() > call.patience.max(Duration::from_secs(1)) {
-            return Err(Fault::Passing("it has asked for a pause".into()));
+            return Err(Fault::Transient("it has asked for a pause".into()));
         }
         let (mut patience, mut tries) = (call.patience, 1);
         loop {
             sleep(self.held_for()).await;
             let outcome = self.send(call, inputs, purpose).await;
             let pause = back_off(tries).max(self.held_for());
-            let may_pass = outcome.as_ref().is_err_and(is_repeated);
-            if !may_pass || tries == MAX_TRIES || pause > patience {
+            let is_retryable = outcome.as_ref().is_err_and(is_repeated);
+            if !is_retryable || tries == MAX_TRIES || pause > patience {
                 return outcome;
             }
             sleep(pause).await;
@@ -165,13 +170,13 @@ impl Service {
         self.pace.lock().held_until - Instant::now()
     }
 
-    /// The time at which `max_rps` allows a request. None is given away that is more than `limit`
-    /// ahead: its caller would be gone by then.
+    /// Reserves the next moment at which `max_rps` allows a request. Fails if that moment is more
+    /// than `limit` ahead, because the caller would have gone by then.
     fn take_turn(&self, limit: Duration) -> Result<Instant, Fault> {
         let (mut pace, now) = (self.pace.lock(), Instant::now());
         let turn = pace.next_turn.max(now);
         if turn - now > limit {
-            return Err(Fault::Passing("max_rps is reached".into()));
+            return Err(Fault::Transient("max_rps is reached".into()));
         }
         let interval = Duration::from_secs(1).checked_div(self.endpoint.max_rps);
         pace.next_turn = turn + interval.unwrap_or_default();
@@ -212,7 +217,7 @@ impl Service {
 }
 
 fn error(call: Call<'_>, fault: Fault) -> EmbedError {
-    match fault.may_pass() {
+    match fault.is_retryable() {
         true => call.unavailable(fault.cause()),
         false => call.unusable(fault.cause()),
     }
@@ -223,7 +228,7 @@ async fn read(call: Call<'_>, mut response: Response, limit: usize) -> Result<Ve
     while let Some(part) = response.chunk().await.map_err(|it| lost(call, &it))? {
         if body.len() + part.len() > limit {
             let megabytes = limit >> 20;
-            return Err(Fault::Lasting(format!(
+            return Err(Fault::Permanent(format!(
                 "its answer is above {megabytes} MiB"
             )));
         }
@@ -235,8 +240,8 @@ async fn read(call: Call<'_>, mut response: Response, limit: usize) -> Result<Ve
 fn lost(call: Call<'_>, error: &reqwest::Error) -> Fault {
     let cause = client::root_cause(error);
     match (error.is_connect(), &call.endpoint.proxy) {
-        (true, Ok(Some(_))) => Fault::Passing(format!("through http_proxy: {cause}")),
-        (true, _) => Fault::Passing(cause),
+        (true, Ok(Some(_))) => Fault::Transient(format!("through http_proxy: {cause}")),
+        (true, _) => Fault::Transient(cause),
         _ if error.is_timeout() => {
             Fault::Timeout(format!("no answer within {} ms", call.timeout.as_millis()))
         }

@@ -196,7 +196,7 @@ async fn a_query_is_tried_once_and_remembered() {
 
 #[tokio::test]
 async fn a_refused_text_does_not_cost_the_others_their_vectors() {
-    // With 200, the answer is no list of embeddings.
+    // The status 200 stands for an answer that is not a list of embeddings.
     for status in [200, 400, 403, 424, 500, 502, 504] {
         let mock = Mock::start(
             move |_, texts| match texts.iter().any(|text| text == "bad") {

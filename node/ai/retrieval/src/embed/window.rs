@@ -1,4 +1,4 @@
-//! How much of a text a model reads. Pure.
+//! A model's window: the most tokens of a text that the model reads. Pure.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use super::{Model, input};
 /// The tokens that most models put around a text, such as `[CLS]` and `[SEP]`.
 const FRAME_TOKENS: usize = 2;
 
-/// Counts the tokens of a text as one model does, those around the text included.
+/// Counts the tokens of a text as one model does, including the special tokens around the text.
 pub type TokenCounter = Arc<dyn Fn(&str) -> usize + Send + Sync>;
 
-/// A model's window, and the means to measure texts against it.
+/// A model's window, and a counter of tokens to measure texts against it.
 #[derive(Clone)]
 pub struct Window {
     /// [`Model::id`].
@@ -37,7 +37,7 @@ impl Window {
         })
     }
 
-    /// The tokens of all that the model gets for a chunk.
+    /// The tokens of a chunk as the model gets it, with prefix and title.
     #[must_use]
     pub fn tokens(&self, title: &str, chunk: &str) -> usize {
         (self.counter)(&format!("{}{}", self.prefix, input(title, chunk)))
@@ -50,13 +50,17 @@ impl Window {
     }
 }
 
-/// A service does not tell how its model cuts words. This errs on the high side for prose: three
-/// ASCII letters make a token, and so does each other visible character.
+/// Estimates tokens, because a service does not reveal its tokenizer. The estimate is high for
+/// prose: three ASCII letters make a token, and so does each other visible character.
 fn estimate(text: &str) -> usize {
     let of_word = |word: &str| {
-        let thirds = word
-            .chars()
-            .map(|sign| if sign.is_ascii_alphabetic() { 1 } else { 3 });
+        let thirds = word.chars().map(|character| {
+            if character.is_ascii_alphabetic() {
+                1
+            } else {
+                3
+            }
+        });
         thirds.sum::<usize>().max(3)
     };
     FRAME_TOKENS

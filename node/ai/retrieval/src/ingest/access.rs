@@ -2,8 +2,8 @@
 //! all nodes while it may not.
 //!
 //! The verdict has a task and a feed of its own, so that it waits neither for a long pass nor for a
-//! store. Only a server's answer or the loss of the login changes it: an outage, a restart or a new
-//! leader does not.
+//! store. Only a server's answer or the loss of the login changes the verdict: an outage, a restart
+//! or a new leader does not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,27 +19,27 @@ use super::{Cursor, Definition, IngestError, State, Status, table};
 use crate::context::RagContext;
 use crate::replica::{self, AccessRecord};
 
-/// The longest pause between two checks, and the same while the source is hidden.
+/// The longest pause between two checks, normally and while the source is hidden.
 const PAUSE: Duration = Duration::from_secs(15);
 const PAUSE_WHILE_HIDDEN: Duration = Duration::from_secs(5);
-/// A pass that begins so soon after a check needs no other.
+/// A pass that begins within this time after a check needs no check of its own.
 const FRESH_TIME: Duration = Duration::from_secs(1);
 /// The most statements in a record: one for each definition since the last complete pass.
 const MAX_STATEMENTS: usize = 16;
 const MAX_REASON_CHARS: usize = 400;
-/// Stands for the server's address if a pooled connection has answered.
+/// Used in place of the server's address if a pooled connection has answered.
 const POOL: &str = "a pooled connection";
 const POOL_TIME: Duration = Duration::from_secs(10);
 /// A target's skip reasons that an outage or a failover produces.
 const OUTAGES: [&str; 2] = ["hostgroup has no servers", "hostgroup has a writer"];
 
-/// The servers' answers to one statement, from the best to the worst.
+/// The servers' answer to one statement, from the best to the worst.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Verdict {
     Granted,
     /// No server has answered, or only with an error that says nothing about rights.
     Unknown,
-    /// The table or a column is not found. PostgreSQL says so of a revoked schema, too.
+    /// The table or a column is not found. PostgreSQL also reports a revoked schema this way.
     Missing(String),
     Denied(String),
 }
@@ -75,12 +75,12 @@ impl Verdict {
     }
 }
 
-/// The results of the last check.
+/// The result of the last check.
 #[derive(Clone, Default)]
 struct Outcome {
     /// Why the source is hidden; empty if it is not.
     denial: String,
-    /// Whether the present definition is denied, and not just a former one.
+    /// Whether the source's current definition is denied, not only a former one.
     stops_reading: bool,
     /// Why the verdict is not stored, and so has no effect on searches; empty if it is.
     failure: String,
@@ -129,7 +129,8 @@ impl Access {
         }
     }
 
-    /// Fails while the account is denied. Its pooled connections might still read.
+    /// Fails while the account is denied. Ingest must stop then, although pooled connections might
+    /// still read.
     pub(super) fn admit(&self) -> Result<(), IngestError> {
         let outcome = self.outcome.lock();
         if outcome.stops_reading && outcome.denial.is_empty() {
@@ -182,7 +183,7 @@ impl Access {
         let cursor = Cursor::decode(&head.unwrap_or_default().cursor);
         let mut record = stored.clone();
         let stops_reading = match &self.definition.reader {
-            Ok(target) => self.judge(target, &cursor, &mut record).await,
+            Ok(target) => self.check_statements(target, &cursor, &mut record).await,
             Err(reason) if OUTAGES.iter().any(|outage| reason.ends_with(outage)) => false,
             Err(_) if !cursor.has_begun() => false,
             Err(reason) => {
@@ -221,7 +222,12 @@ impl Access {
     }
 
     /// Brings `record` up to date. Returns whether the present definition is denied.
-    async fn judge(&self, target: &Target, cursor: &Cursor, record: &mut AccessRecord) -> bool {
+    async fn check_statements(
+        &self,
+        target: &Target,
+        cursor: &Cursor,
+        record: &mut AccessRecord,
+    ) -> bool {
         let (mut worst, mut is_denied) = (Verdict::Granted, false);
         let present = table::description(&self.definition.source, target).ok();
         if let Some(sql) = &present {
@@ -230,7 +236,8 @@ impl Access {
             }
             let is_new = !record.statements.contains(sql);
             worst = match self.ask(target, sql, &record.denial).await {
-                // An older build has recorded no statement that could vouch for its documents.
+                // The documents come from an older build, which recorded no statement that could
+                // vouch for them.
                 missing @ Verdict::Missing(_)
                     if record.statements.is_empty() && cursor.has_begun() =>
                 {
@@ -277,7 +284,8 @@ impl Access {
             .unwrap_or_default();
         match Verdict::of(&answers) {
             Verdict::Unknown if answers.iter().any(is_full) => match ask_pool(target, sql).await {
-                // A pooled connection does not see a lock, so it lifts only its own denials.
+                // A pooled connection keeps working after an account is locked, so its success
+                // lifts only denials that came from the pool.
                 Verdict::Granted if !denial.is_empty() && !denial.starts_with(POOL) => {
                     Verdict::Unknown
                 }

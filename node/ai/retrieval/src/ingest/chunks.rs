@@ -11,13 +11,13 @@ use crate::embed::Window;
 const MAX_CHUNKS: usize = 2000;
 /// The largest chunk. Only a source without chunking can reach it.
 const MAX_CHUNK_BYTES: usize = 2 << 20;
-/// The estimate for a token. A service does not say how its model cuts words.
+/// The estimated characters of a token. A service does not reveal its tokenizer.
 pub(super) const CHARS_OF_TOKEN: usize = 4;
 /// A chunk with more bytes for each token of the window counts as too long without being tokenized.
 const MAX_BYTES_OF_TOKEN: usize = 12;
 
-/// The chunks of `body`, as ranges of bytes; `None` beyond the caps. It cuts at a blank line if it
-/// can, or else at the end of a line, a sentence, a word or a grapheme.
+/// The chunks of `body`, as ranges of bytes; `None` if they exceed the caps. A chunk ends at a
+/// blank line if possible, or else at the end of a line, a sentence, a word or a grapheme.
 pub(super) fn split(body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>> {
     let scale = match chunking.unit {
         Unit::Chars => 1,
@@ -42,14 +42,14 @@ pub(super) fn split(body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>
 
 /// The window that a source's chunks are measured against.
 #[derive(Clone)]
-pub(super) struct Fit {
+pub(super) struct WindowFit {
     pub(super) window: Window,
-    /// Whether chunks are cut to fit it. If not, longer ones are only reported.
+    /// Whether chunks are cut to fit the window. If not, longer chunks are only reported.
     pub(super) cuts: bool,
 }
 
-impl Fit {
-    /// The chunks of `body`, given those that [`split`] has made.
+impl WindowFit {
+    /// The final chunks of `body`, given the `ranges` that [`split`] has made.
     pub(super) fn apply(
         &self,
         title: &str,
@@ -61,14 +61,15 @@ impl Fit {
         if !self.cuts || ranges.iter().all(fits) {
             return ranges;
         }
-        // Beyond the cap, truncated chunks serve better than a skipped row.
+        // If fitting would make too many chunks, truncated chunks serve better than a skipped row.
         self.cut(title, body, chunking).unwrap_or(ranges)
     }
 
     fn cut(&self, title: &str, body: &str, chunking: &Chunking) -> Option<Vec<Range<usize>>> {
         let window = &self.window;
         let room = window.max_tokens.saturating_sub(window.tokens(title, ""));
-        // A title that fills the window must not shred the body.
+        // A title that nearly fills the window is not counted, or the body would be cut into tiny
+        // chunks.
         let title = if room < window.max_tokens / 8 {
             ""
         } else {

@@ -1,38 +1,39 @@
-//! Where a source stands. It is committed with each batch, and a new leader goes on from it.
+//! The cursor: how far a source has been read. Each batch commits a cursor, and a new leader
+//! continues from the last one.
 
 use serde::{Deserialize, Serialize};
 
 use crate::binlog::Position;
 
-/// What a feed takes.
+/// The largest cursor that a feed accepts.
 const MAX_BYTES: usize = 4 << 10;
 
-/// It is stored as JSON, and outlives the build that wrote it. One that cannot be read counts as
-/// empty, which costs a pass over the whole table and no embedding.
+/// How far a source has been read. The cursor is stored as JSON, and outlives the build that wrote
+/// it. An unreadable cursor counts as empty, which costs a scan of the table but no embedding.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Cursor {
-    /// The index has the changes up to this time, in milliseconds since 1970; 0 if it never had.
-    /// While nothing changes it is committed once a minute.
+    /// The index has all changes up to this time, in milliseconds since 1970; 0 before the first
+    /// pass ends. While nothing changes, the time is committed once a minute.
     pub synced_ms: u64,
-    /// All that was broken at this batch.
+    /// The source's errors at the time of this batch.
     pub error: String,
     /// The watermark up to which rows were read.
     pub mark: Option<String>,
-    /// The same in the binary log.
+    /// The position up to which the binary log was read.
     pub position: Option<Position>,
     /// A hash of the settings that decide which documents there are.
     pub(super) shape: String,
-    /// A hash of those among them that decide which rows count.
+    /// A hash of the settings that decide which rows count: `where_sql` and the tombstone column.
     pub(super) filter: String,
-    /// The `shape` without what the model adds to it. Older builds have stored only `shape`.
+    /// Like `shape`, but without the model's window. Older builds have stored only `shape`.
     pub(super) definition: Option<String>,
     pub(super) pass: Option<Pass>,
     /// When all keys were last compared.
     pub(super) reconciled_ms: u64,
     /// Whether the next comparison may delete any number of documents, because the cause is known.
     pub(super) expects_deletions: bool,
-    /// Why the last comparison has deleted nothing.
+    /// Why the last comparison refused to delete; empty if it did not refuse.
     pub(super) refusal: String,
 }
 
@@ -40,21 +41,21 @@ pub(crate) struct Cursor {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Pass {
-    /// Whether it reads all rows by key, or the changed ones by watermark.
+    /// Whether the pass reads all rows by key. Otherwise it reads the changed rows by watermark.
     pub(super) is_scan: bool,
     pub(super) began_ms: u64,
     /// The last row that was read.
     pub(super) after: Option<Place>,
-    /// The watermark when it began, which becomes the cursor's at its end.
+    /// The watermark when the pass began, which becomes the cursor's `mark` when the pass ends.
     pub(super) next_mark: Option<String>,
-    /// The rows so far that belong in the index.
+    /// The number of rows so far that belong in the index.
     pub(super) rows: u64,
 }
 
-/// A row's place in the order of a pass.
+/// A row's position in the order of a pass.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Place {
-    /// Empty in a scan.
+    /// The row's watermark; empty in a scan.
     pub(super) mark: String,
     pub(super) key: String,
 }
@@ -71,7 +72,8 @@ impl Cursor {
         self.synced_ms > 0 || !self.shape.is_empty()
     }
 
-    /// What does not fit is left out, so that a successor reads more rows again.
+    /// Encodes the cursor. Parts that do not fit are left out, so that a new leader reads more rows
+    /// again.
     pub(super) fn encode(&self) -> Vec<u8> {
         let omissions: [fn(&mut Self); 4] = [
             |_| {},
@@ -94,8 +96,8 @@ impl Cursor {
         forms.find(|it| it.len() <= MAX_BYTES).unwrap_or_default()
     }
 
-    /// Whether it differs from `committed` in more than can wait for the next heartbeat.
-    pub(super) fn is_news(&self, committed: &Self) -> bool {
+    /// Whether the cursor has changes that cannot wait for the next heartbeat.
+    pub(super) fn has_urgent_change(&self, committed: &Self) -> bool {
         self.shape != committed.shape
             || self.error != committed.error
             || self.mark != committed.mark

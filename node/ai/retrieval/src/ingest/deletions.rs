@@ -1,5 +1,5 @@
-//! Finds deleted rows, which no watermark shows, by asking the table for the index's keys. That
-//! needs neither all keys in memory nor the server's order of them.
+//! Finds deleted rows, which no watermark shows, by looking up the index's keys in the table. This
+//! needs neither all keys in memory nor the server's sort order.
 
 use quorumsql_ai_tool::now_ms;
 
@@ -8,14 +8,15 @@ use super::document::Change;
 use super::table::{PAGE_ROWS, Table};
 use super::task::Task;
 
-/// Up to so many keys a comparison is cheap enough for every refresh.
+/// Up to this many keys, a comparison is cheap enough for every refresh.
 const SMALL_SOURCE_KEYS: usize = 10_000;
-/// So many deletions are never suspicious, however small the table is.
+/// Up to this many deletions are never suspicious, however small the table is.
 const FEW_DELETIONS: u64 = 10;
 /// The pause between comparisons of a table that can hide rows without moving a watermark.
 const PRIVACY_PAUSE_MS: u64 = 60_000;
 
-/// Why `missing` of `total` documents must not be deleted: the table may be empty or a wrong one.
+/// The reason for refusing to delete `missing` of `total` documents, if they are too many. The
+/// table may be empty by mistake, or the wrong one.
 pub(super) fn refusal(missing: u64, total: u64, max_fraction: f64) -> Option<String> {
     let is_suspicious = missing > FEW_DELETIONS && missing as f64 > total as f64 * max_fraction;
     is_suspicious.then(|| {
@@ -43,7 +44,7 @@ impl Task {
         if self.definition.source.watermark.reconcile.is_none() {
             return Ok(false);
         }
-        if self.by_hand.is_some() || self.is_reconcile_due() || self.has_old_refusal() {
+        if self.manual_run.is_some() || self.is_reconcile_due() || self.has_old_refusal() {
             return Ok(true);
         }
         let keys = self
@@ -57,8 +58,8 @@ impl Task {
         !self.index.cursor.refusal.is_empty() && !self.reading.has_compared
     }
 
-    /// Deletes the documents that have no row. `scanned` is the number of rows that a scan has
-    /// just found: if the index has no more than these, none is missing.
+    /// Deletes the documents that have no row. `scanned` is the number of rows that a scan has just
+    /// found: if the index has exactly that many keys, no row is missing.
     pub(super) async fn delete_missing(
         &mut self,
         table: &Table,
@@ -80,7 +81,8 @@ impl Task {
         Ok(())
     }
 
-    /// The number of keys in the index, if knowing it is worth a batch of its own.
+    /// The number of keys in the index; `None` if counting them is not worth committing a batch
+    /// early.
     async fn key_count(&mut self, scanned: u64) -> Result<Option<u64>, IngestError> {
         let has_staged = self.index.staged_keys().len() > 0;
         if self.index.is_dry || has_staged && scanned <= SMALL_SOURCE_KEYS as u64 {
@@ -93,8 +95,9 @@ impl Task {
         Ok(Some(counts.docs + counts.skipped.values().sum::<u64>()))
     }
 
-    /// Deletes the documents of rows that exist and no longer count. Rows that are gone are counted
-    /// first, and their pages are then read again to delete them.
+    /// Compares all keys with the table, and returns the reason if it refuses to delete. Documents
+    /// whose rows exist but no longer count are deleted at once. Rows that are gone are counted
+    /// first; their pages are then read again to delete them.
     async fn compare(&mut self, table: &Table) -> Result<Option<String>, IngestError> {
         let (mut total, mut missing) = (0, 0);
         let (mut after, mut pages) = (None, Vec::new());

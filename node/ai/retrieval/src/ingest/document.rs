@@ -1,4 +1,4 @@
-//! Makes a document of a row. Pure.
+//! Maps a row to a document. Pure.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use quorumsql_ai_sql::time::split_offset;
 use serde_json::{Map, Value};
 
 use super::chunks;
-use super::chunks::Fit;
+use super::chunks::WindowFit;
 use crate::batch::{Chunk, Document, FieldTypes, Hash, Skipped};
 use crate::config::{IdPiece, Piece, Source};
 use crate::embed;
 use crate::hash::digest;
 use crate::vector::{has_direction, to_bytes, whole_floats};
 
-/// A title is indexed and embedded with every chunk.
+/// A title is small, because it is indexed and embedded with every chunk.
 const MAX_TITLE_BYTES: usize = 8 << 10;
 const MAX_ID_BYTES: usize = 8 << 10;
 const MAX_METADATA_BYTES: usize = 64 << 10;
@@ -28,10 +28,11 @@ pub(super) enum Skip {
     NotText,
 }
 
-/// What becomes of a row in the index.
+/// The change that a row causes in the index.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Change {
-    /// With the vector of all its chunks, if that comes from a column: empty for none.
+    /// A new or changed document. If vectors come from a column, the second field is the vector of
+    /// all its chunks, and is empty if the row has no usable vector.
     Put(Document, Option<Vec<f32>>),
     Skip(Skipped, Skip),
     Delete,
@@ -45,17 +46,17 @@ pub(super) struct Row {
     pub(super) cells: Vec<Cell>,
 }
 
-/// A source's mapping, for the types that its table has now.
+/// A source's mapping from rows to documents, for the current types of its columns.
 pub(super) struct Mapper {
     source: Arc<Source>,
     columns: Vec<String>,
     kinds: Vec<ValueKind>,
-    /// Stands for all settings that shape a document. It is part of each row's hash.
+    /// A hash of all settings that shape a document. The salt is part of each row's hash.
     salt: Hash,
 }
 
 impl Mapper {
-    /// The columns that it needs; the one with vectors is the last.
+    /// The columns that the mapping needs. A column of vectors comes last.
     pub(super) fn columns(source: &Source) -> Vec<String> {
         let vectors = source
             .embedding
@@ -89,7 +90,7 @@ impl Mapper {
         }
     }
 
-    /// Changes whenever the row's document may.
+    /// A hash that changes whenever the row's document may change.
     pub(super) fn row_hash(&self, row: &Row) -> Hash {
         let cells = row.cells.iter().zip(&self.kinds);
         let tag = |(cell, kind): (&Cell, &ValueKind)| match (cell, kind) {
@@ -107,13 +108,15 @@ impl Mapper {
         digest([&self.salt[..], &tags[..]].into_iter().chain(values))
     }
 
+    /// Maps `row` to a document, or to a skipped row.
+    ///
     /// # Errors
-    /// If the column of vectors has something else, or another dimension.
+    /// If the column of vectors holds no vector, or one of another dimension.
     pub(super) fn map(
         &self,
         row: &Row,
         row_hash: Hash,
-        fit: Option<&Fit>,
+        fit: Option<&WindowFit>,
     ) -> Result<Change, String> {
         let vector = self.vector(row)?;
         let reason = match self.document(row, vector.as_deref(), fit) {
@@ -143,7 +146,7 @@ impl Mapper {
         &self,
         row: &Row,
         vector: Option<&[f32]>,
-        fit: Option<&Fit>,
+        fit: Option<&WindowFit>,
     ) -> Result<Document, Skip> {
         if row.cells.contains(&Cell::TooLarge) {
             return Err(Skip::TooLarge);

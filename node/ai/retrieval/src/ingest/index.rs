@@ -15,19 +15,20 @@ use crate::batch::{Batch, Document, Hash, Layout, Vector};
 use crate::replica::{self, Replica};
 use crate::store::{self, Snapshot};
 
-/// A batch is closed at this size. With one more document and its vectors it stays below the
-/// 32 MiB that a feed takes.
+/// A batch is committed at this size. With one more document and its vectors, the batch stays below
+/// the 32 MiB that a feed accepts.
 const LARGE_BATCH_BYTES: usize = 16 << 20;
 /// The size of a batch while [`LARGE_BATCHES`] are taken.
 const SMALL_BATCH_BYTES: usize = 1 << 20;
-/// What a change takes in memory beyond its encoding.
+/// The memory of a staged change beyond its encoded size.
 const CHANGE_BYTES: usize = 200;
-/// How long a change waits for others.
+/// How long a staged change waits for others before it is committed.
 const GATHER_TIME: Duration = Duration::from_secs(5);
-/// How often a cursor is committed that has only grown older.
+/// How often a cursor is committed in which only the time has changed.
 const HEARTBEAT: Duration = Duration::from_secs(60);
 
-/// Bounds the memory of many sources that are loaded at once, without making one of them wait.
+/// Permits for large batches. They bound the memory when many sources are indexed at once; a source
+/// without a permit commits small batches instead of waiting.
 static LARGE_BATCHES: Semaphore = Semaphore::const_new(2);
 
 pub(super) struct Index {
@@ -38,7 +39,7 @@ pub(super) struct Index {
     /// The log index of the feed's head; `None` until it is loaded.
     head: Option<u64>,
     is_applied: bool,
-    /// Never ahead of the staged changes, so that a commit is right at any moment.
+    /// The cursor is never ahead of the staged changes, so a commit is correct at any moment.
     pub(super) cursor: Cursor,
     pub(super) layout: Layout,
     committed: (Cursor, Layout),
@@ -49,7 +50,7 @@ pub(super) struct Index {
 #[derive(Default)]
 struct Staged {
     changes: BTreeMap<String, Change>,
-    /// By model and text.
+    /// The staged vectors, by model id and text hash.
     vectors: BTreeMap<(String, Hash), Vec<f32>>,
     bytes: usize,
     since: Option<Instant>,
@@ -72,7 +73,7 @@ impl Index {
         }
     }
 
-    /// Drops all that is not committed.
+    /// Drops everything that is not committed.
     pub(super) fn forget(&mut self) {
         *self = Self::new(self.replica.clone(), self.source_id);
     }
@@ -81,7 +82,8 @@ impl Index {
         self.head.is_some()
     }
 
-    /// Takes up the feed's head, or checks that it is still ours, once the store has applied it.
+    /// Waits until the store has applied the feed's head. The first call loads the head's cursor
+    /// and layout; later calls fail if another writer has moved the head.
     pub(super) async fn catch_up(&mut self) -> Result<(), IngestError> {
         let head = self.replica.catch_up(self.source_id).await?;
         let index = head.as_ref().map_or(0, |head| head.index);
@@ -99,7 +101,7 @@ impl Index {
         self.is_applied.then_some(()).ok_or(IngestError::Moved)
     }
 
-    /// Runs `work` on the store, which then has all that was committed.
+    /// Runs `work` on the store, once the store has applied every committed batch.
     pub(super) async fn read<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&Snapshot<'_>) -> Result<T, store::Error> + Send + 'static,
@@ -188,7 +190,8 @@ impl Index {
         staged.bytes >= limit
     }
 
-    /// Whether a pass should commit between two of its pages.
+    /// Whether staged changes or the heartbeat have waited so long that a pass should commit
+    /// between two pages.
     pub(super) fn is_overdue(&self) -> bool {
         let has_waited = self
             .staged
@@ -197,14 +200,14 @@ impl Index {
         has_waited || self.committed_at.elapsed() >= HEARTBEAT
     }
 
-    /// Whether a batch would tell the other nodes something.
-    pub(super) fn has_news(&self) -> bool {
+    /// Whether there is anything worth committing.
+    pub(super) fn has_changes(&self) -> bool {
         let (cursor, layout) = &self.committed;
         let age = Duration::from_millis(self.cursor.synced_ms.abs_diff(cursor.synced_ms));
         !self.staged.changes.is_empty()
             || self.has_staged_vectors()
             || self.layout != *layout
-            || self.cursor.is_news(cursor)
+            || self.cursor.has_urgent_change(cursor)
             || age >= HEARTBEAT
     }
 
@@ -216,7 +219,8 @@ impl Index {
         self.committed.0.synced_ms
     }
 
-    /// Appends what is staged with the cursor, unless another batch has become the head.
+    /// Appends the staged changes and the cursor as a batch, unless another batch has become the
+    /// feed's head.
     pub(super) async fn commit(&mut self) -> Result<(), IngestError> {
         let (batch, _large) = self.take_batch();
         if !self.is_dry {

@@ -1,7 +1,7 @@
 //! Decides an index's layout: its models, and the window that its chunks are measured against.
 
 use super::IngestError;
-use super::chunks::Fit;
+use super::chunks::WindowFit;
 use super::task::Task;
 use crate::batch::{Layout, Model};
 use crate::embed::{EmbedError, Window};
@@ -10,13 +10,14 @@ use crate::embed::{EmbedError, Window};
 #[derive(Default)]
 pub(super) struct Description {
     pub(super) model: Option<Model>,
-    fit: Option<Fit>,
-    /// Why the model's settings are unknown. Nothing is embedded with it until they are known.
+    fit: Option<WindowFit>,
+    /// Why the model's settings are unknown. Nothing is embedded with the model until they are
+    /// known.
     pub(super) failure: Option<EmbedError>,
 }
 
-/// The active and the next model of an index that is to have `wanted`. A model that has vectors
-/// stays active until its successor has all of its own.
+/// The active and the next model of an index that should use `wanted`. A model that has vectors
+/// stays active until its successor has embedded every chunk.
 pub(super) fn plan_models(
     active: Option<Model>,
     wanted: Option<Model>,
@@ -36,7 +37,7 @@ pub(super) fn plan_models(
 }
 
 impl Task {
-    pub(super) fn fit(&self) -> Option<&Fit> {
+    pub(super) fn fit(&self) -> Option<&WindowFit> {
         self.embedding.description.fit.as_ref()
     }
 
@@ -53,9 +54,9 @@ impl Task {
         }
     }
 
-    /// Learns the model's settings before rows are cut into chunks.
+    /// Reads the model's settings, which must be known before rows are cut into chunks.
     pub(super) async fn describe_model(&mut self) {
-        let is_retried = self.by_hand.is_some() && self.embedding.description.failure.is_some();
+        let is_retried = self.manual_run.is_some() && self.embedding.description.failure.is_some();
         if !self.embedding.is_adopted || is_retried {
             self.embedding.description = self.description().await;
             self.embedding.is_adopted = false;
@@ -90,7 +91,8 @@ impl Task {
         };
         let (model, window, failure) = match described {
             Ok((model, window)) => (Some(model), window, None),
-            // Words do not wait for the model, and the index keeps its vectors and its chunks.
+            // Indexing of words does not wait for the model, and the index keeps its vectors and
+            // its chunks.
             Err(failure) => {
                 let window = stored.models().filter_map(|it| Window::of(it, None)).last();
                 let model = definition.model.as_ref().map(|it| last_known(&stored, it));
@@ -100,13 +102,13 @@ impl Task {
         let cuts = self.edition() > 0 && source.chunking.enabled && !source.chunking.is_size_stated;
         Description {
             model,
-            fit: window.map(|window| Fit { window, cuts }),
+            fit: window.map(|window| WindowFit { window, cuts }),
             failure,
         }
     }
 
-    /// Gives the index the layout of the configuration. The table has been found by now, so a
-    /// misspelt name does not cost the index.
+    /// Gives the index the layout of the configuration. This runs after the table has been found,
+    /// so a misspelt table name does not empty the index.
     pub(super) async fn adopt_layout(&mut self) -> Result<(), IngestError> {
         if self.embedding.is_adopted {
             return Ok(());
@@ -116,7 +118,7 @@ impl Task {
         let (is_moved, edition) = (self.is_moved(), self.edition());
         let wanted = self.embedding.description.model.clone();
         let (active, next) = match (&source.embedding, wanted) {
-            // Its endpoint is not active, which is no reason to drop vectors.
+            // The model's endpoint is not active, which is no reason to drop vectors.
             (Some(_), None) => (stored.active, stored.next),
             (_, wanted) => {
                 let has_vectors =
@@ -135,18 +137,19 @@ impl Task {
             field_types: stored.field_types,
         };
         if is_moved {
-            // The batch empties the store. Rows are compared with it only after that.
+            // A batch with the new layout empties the store. Rows may be compared with the store
+            // only after that.
             self.index.cursor = Default::default();
             if !stored.target_id.is_empty() {
                 self.commit().await?;
             }
         }
         self.embedding.is_adopted = true;
-        self.embedding.ask_for_fill();
+        self.embedding.request_fill();
         Ok(())
     }
 
-    /// The model of the configuration, if chunks are sent to it.
+    /// The configured model; `None` if the source has none, or takes its vectors from a column.
     pub(super) fn wanted_model(&self) -> Result<Option<Model>, EmbedError> {
         let Description { model, failure, .. } = &self.embedding.description;
         match failure {

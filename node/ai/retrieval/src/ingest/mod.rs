@@ -1,12 +1,13 @@
-//! Keeps each source's feed up to date with its table. It runs on the leader only.
+//! Keeps each source's feed up to date with its table. Ingest runs on the leader only.
 //!
 //! ```text
 //! table ─► passes ─► documents ─► index (staged changes) ─► vectors ─► batch with cursor ─► feed
 //! ```
-//! A batch and the cursor behind its rows are one entry of the log, and a row whose hash the store
-//! has is dropped. So after a kill some rows are read again, and none is lost or doubled. Vectors
-//! are named by the hash of their text and may follow in later batches: words never wait for a
-//! model that is down, and a new model is filled in the same way.
+//!
+//! A batch and the cursor after its rows are one entry of the Raft log, and a row whose hash is in
+//! the store is dropped. So after a crash some rows are read again, and none is lost or doubled.
+//! Vectors are stored under the hash of their text and may follow in later batches: words never
+//! wait for a model that is down, and a new model's vectors are filled in the same way.
 
 mod access;
 mod chunks;
@@ -30,7 +31,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorumsql_ai_tool::{ErrorCode, ToolError};
 use quorumsql_proto::ai::Target;
-use sha2::Digest as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -45,17 +45,17 @@ use crate::embed::EmbedError;
 use crate::sink::Sink;
 use crate::{batch, replica};
 
-/// Runs by hand that may wait for one source.
+/// The most manual runs that may wait for one source.
 const MAX_WAITING_RUNS: usize = 4;
 
-/// A run by hand.
+/// The options of a manual run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Run {
     /// Read every row, whatever the watermark says.
     pub full: bool,
     /// Only count: write nothing, and call no model.
     pub dry_run: bool,
-    /// Stop after so many rows. The next run goes on from there.
+    /// Stop after this many rows. The next run continues from there.
     pub limit: Option<u64>,
     /// Leave the vectors to a later run.
     pub no_embed: bool,
@@ -67,31 +67,31 @@ pub(crate) enum IngestError {
     /// Another node indexes.
     #[error("this node is not the leader")]
     NotLeader,
-    /// It is unknown or switched off, or retrieval is.
+    /// The source is unknown or disabled, or retrieval is switched off.
     #[error("the source is not enabled")]
     NotEnabled,
-    /// The run has ended early. What it has committed stays.
+    /// The run has ended early. Its committed batches stay.
     #[error("the run was interrupted by a change of the leader or of the configuration")]
     Interrupted,
     /// Too many runs wait.
     #[error("{MAX_WAITING_RUNS} runs of this source are waiting already")]
     Busy,
-    /// The class `rag_ingest` is shed or limited.
+    /// The data plane is shedding or limiting the workload class `rag_ingest`.
     #[error("{0}")]
     Shed(String),
     /// The server's error, or why the table does not fit the source.
     #[error("{0}")]
     Source(String),
-    /// The server's refusal of the account.
+    /// The server has denied the account access.
     #[error("the documents are hidden, because the account cannot read them: {0}")]
     Denied(String),
-    /// Of the binary log.
+    /// The binary log cannot be followed.
     #[error(transparent)]
     Binlog(BinlogError),
-    /// Of the model.
+    /// The embedding model has failed.
     #[error(transparent)]
     Embed(#[from] EmbedError),
-    /// Of the store or the feed.
+    /// The store or the feed has failed.
     #[error("the index cannot be written: {0}")]
     Index(#[from] replica::Error),
     /// A former leader's last batch has arrived, or the feed has begun anew.
@@ -117,7 +117,8 @@ impl From<BinlogError> for IngestError {
     }
 }
 
-/// All that a source's tasks take from the configuration. They start anew when it changes.
+/// Everything that a source's tasks take from the configuration. The tasks restart when the
+/// definition changes.
 #[derive(PartialEq)]
 struct Definition {
     source: Arc<Source>,
@@ -149,7 +150,7 @@ struct Running {
     status: watch::Receiver<Status>,
     sink: Option<Arc<Sink>>,
     access: Arc<Access>,
-    /// Dropping it ends them.
+    /// Dropping the set ends the tasks.
     _tasks: JoinSet<()>,
 }
 
@@ -213,14 +214,14 @@ impl Ingest {
     /// Brings a source up to date now. Dropping the future stops the run at its next page.
     ///
     /// # Errors
-    /// Why it is not up to date. What was committed before stays.
+    /// Why the source is not up to date. Batches that were committed before the error stay.
     pub(crate) async fn run(
         &self,
         source_id: i64,
         run: Run,
         progress: watch::Sender<Progress>,
     ) -> Result<Progress, IngestError> {
-        // The LOAD that has made the source may be only a moment old.
+        // `supervise` may not have seen the LOAD that created the source yet.
         self.update();
         if !self.rag.current().is_leader {
             return Err(IngestError::NotLeader);
@@ -241,7 +242,7 @@ impl Ingest {
         outcome.await.map_err(|_| IngestError::Interrupted)?
     }
 
-    /// What a source is doing; `None` unless this worker indexes it.
+    /// The status of a source; `None` unless this worker indexes it.
     #[must_use]
     pub(crate) fn status(&self, source_id: i64) -> Option<Status> {
         let all = self.running.lock();

@@ -1,4 +1,4 @@
-//! Finds the rows that have changed: by reading all, by a watermark, or by the binary log.
+//! Finds the rows that have changed: by a scan of all rows, by a watermark, or by the binary log.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use quorumsql_ai_tool::now_ms;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::chunks::Fit;
+use super::chunks::WindowFit;
 use super::cursor::{Pass, Place};
 use super::document::{Change, Row, Skip};
 use super::table::{PAGE_ROWS, Table, Window};
@@ -23,43 +23,44 @@ use crate::replica;
 
 /// The rows of a pass's first page. Later pages grow while they fit.
 const FIRST_PAGE_ROWS: usize = 125;
-/// How much longer than a scan took the binary log puts off one that can wait.
+/// In mode `binlog`, a scan that is not urgent waits this many times as long as the last scan took.
 const REST_FACTOR: u32 = 10;
-/// The second in progress, and one for the time of a statement.
+/// Added to the overlap: one second for the second in progress, and one for the time of a
+/// statement.
 const SETTLING_MARGIN: Duration = Duration::from_secs(2);
 
-/// What a task remembers between passes.
+/// The state of reading that a task keeps between passes.
 #[derive(Default)]
-pub(super) struct Reading {
+pub(super) struct ReadState {
     table: Option<Arc<Table>>,
     follower: Option<Follower>,
     /// Why a source in mode `binlog` is scanned at every refresh instead.
     pub(super) notice: String,
-    quiet: Option<Quiet>,
+    idle: Option<IdleTable>,
     page_rows: usize,
     scan_time: Duration,
     /// Whether a pass has ended since the task began.
     has_synced: bool,
-    /// Whether all keys were compared since then.
+    /// Whether all keys have been compared since the task began.
     pub(super) has_compared: bool,
 }
 
-/// Spares a table that nobody writes from having its overlap read for ever.
-struct Quiet {
+/// Notes that a table has not changed, so that its overlap is not read again at every refresh.
+struct IdleTable {
     window: Window,
     since: Instant,
     /// Whether the window was read after the overlap had passed.
     is_settled: bool,
 }
 
-impl Reading {
+impl ReadState {
     pub(super) fn is_following(&self, cursor: &Cursor) -> bool {
         cursor.position.is_some() && self.notice.is_empty()
     }
 
-    /// After a failure, nothing is taken for granted but the cursor.
+    /// Drops everything that was known about the table, as after a failure. Only the cursor stays.
     pub(super) fn interrupt(&mut self) {
-        (self.table, self.follower, self.quiet) = (None, None, None);
+        (self.table, self.follower, self.idle) = (None, None, None);
     }
 
     fn page_rows(&self) -> usize {
@@ -77,16 +78,16 @@ impl Reading {
 }
 
 impl Definition {
-    /// What gives keys their meaning. A change empties the index.
+    /// Identifies the table and its key columns. A change empties the index.
     pub(super) fn origin(&self) -> String {
         self.source.origin(self.reader.as_ref().ok())
     }
 
-    /// Stands for the settings that shape a document.
-    fn salt(&self, fit: Option<&Fit>) -> Hash {
+    /// A hash of the settings that shape a document.
+    fn salt(&self, fit: Option<&WindowFit>) -> Hash {
         let source = &self.source;
         let mut chunking = source.chunking.clone();
-        // The store applies it without any row being read.
+        // The store applies a new tokenizer by itself, so no row needs to be read again.
         chunking.tokenizer.clear();
         let column = self
             .model
@@ -105,7 +106,7 @@ impl Definition {
         digest(parts.iter().flatten().map(String::as_bytes))
     }
 
-    /// Whether every document behind `cursor` was read under this definition.
+    /// Whether every document up to `cursor` was read under this definition.
     pub(super) fn has_read_all(&self, cursor: &Cursor) -> bool {
         let is_scanning = cursor.pass.as_ref().is_some_and(|pass| pass.is_scan);
         let definition = cursor.definition.as_ref().unwrap_or(&cursor.shape);
@@ -113,7 +114,7 @@ impl Definition {
     }
 
     /// The cursor's `filter` and `shape`.
-    fn fingerprints(&self, fit: Option<&Fit>) -> (String, String) {
+    fn fingerprints(&self, fit: Option<&WindowFit>) -> (String, String) {
         let (source, watermark) = (&self.source, &self.source.watermark);
         let filter = json!([source.where_sql, watermark.tombstone_column]).to_string();
         let mode = json!(watermark.mode).to_string();
@@ -123,7 +124,7 @@ impl Definition {
 }
 
 impl Task {
-    /// Stages the changes since the cursor. Returns whether that has reached the table's end.
+    /// Stages the changes since the cursor. Returns whether the pass has reached the table's end.
     pub(super) async fn sync(&mut self, is_full: bool) -> Result<bool, IngestError> {
         self.index.catch_up().await?;
         if self.reading.follower.is_none() {
@@ -136,7 +137,8 @@ impl Task {
         self.embedding.plan_retry(is_full);
         let layout = &mut self.index.layout;
         layout.field_types = Some(table.mapper.field_types());
-        // An older index changes its words only on request: all nodes must index them again.
+        // An older index gets bigrams only in a full run, because every node must then index all
+        // words again.
         layout.has_bigrams |= layout.edition > 0 || is_full && self.definition.edition > 0;
         let (cursor, mode) = (&self.index.cursor, &self.definition.source.watermark.mode);
         let is_new = is_full || cursor.shape != self.definition.fingerprints(self.fit()).1;
@@ -147,7 +149,7 @@ impl Task {
             (None, Mode::Hash) => true,
             (None, Mode::Binlog) => {
                 !self.reading.is_following(cursor)
-                    || self.by_hand.is_some()
+                    || self.manual_run.is_some()
                     || self.is_reconcile_due()
                     || self.has_old_refusal()
             }
@@ -167,8 +169,9 @@ impl Task {
             && !self.reading.has_synced
             && let Some(sink) = self.sink.clone()
         {
-            // A former leader may have left the sink behind. Only a store with all rows can judge it.
-            if self.index.has_news() {
+            // A former leader may have left the sink out of date. Only a store with all rows can be
+            // compared with the sink.
+            if self.index.has_changes() {
                 self.commit().await?;
             }
             self.reading.has_synced = true;
@@ -177,7 +180,8 @@ impl Task {
         Ok(is_complete)
     }
 
-    /// The binary log tells of DDL. Without it, the table is described anew for each pass.
+    /// Describes the table. The description is reused only while the binary log is followed,
+    /// because the log shows DDL.
     async fn table(&mut self) -> Result<Arc<Table>, IngestError> {
         if let (Some(table), Some(_)) = (&self.reading.table, &self.reading.follower) {
             return Ok(table.clone());
@@ -198,16 +202,17 @@ impl Task {
 
     fn begin_counting(&self) {
         self.reporter.enter(State::Reading);
-        if self.by_hand.is_none() {
+        if self.manual_run.is_none() {
             self.reporter.count(|all| *all = Progress::default());
         }
     }
 
-    /// Notes where the table stands before its first row is read, to go on from there afterwards.
+    /// Notes the table's watermark and log position before the first row is read, to continue from
+    /// there after the scan.
     async fn begin_scan(&mut self, table: &Table) -> Result<(), IngestError> {
         self.begin_counting();
         let began_ms = now_ms();
-        (self.reading.follower, self.reading.quiet) = (None, None);
+        (self.reading.follower, self.reading.idle) = (None, None);
         let position = self.present_position().await?;
         let window = table.window(None).await?;
         let (filter, shape) = self.definition.fingerprints(self.fit());
@@ -224,7 +229,8 @@ impl Task {
         Ok(())
     }
 
-    /// `None` unless the binary log is wanted and can be followed.
+    /// The current end of the binary log; `None` unless the source is in mode `binlog` and the log
+    /// can be followed.
     async fn present_position(&mut self) -> Result<Option<Position>, IngestError> {
         let definition = self.definition.clone();
         let (Mode::Binlog, Ok(target)) = (&definition.source.watermark.mode, &definition.reader)
@@ -235,7 +241,8 @@ impl Task {
             Ok(position) => position,
             Err(error) => return self.fall_back(error).map(|()| None),
         };
-        // While the log was unfit, only an attempt shows whether it has been mended.
+        // If the log was unsuitable before, only an attempt to follow it shows whether that is
+        // fixed.
         if !self.reading.notice.is_empty() && !self.open_follower(position.clone()).await? {
             return Ok(None);
         }
@@ -244,7 +251,7 @@ impl Task {
     }
 
     fn fall_back(&mut self, error: binlog::BinlogError) -> Result<(), IngestError> {
-        if !error.is_lasting() {
+        if !error.is_permanent() {
             return Err(error.into());
         }
         self.reading.notice = format!("{error}; the whole table is read every refresh_sec instead");
@@ -256,7 +263,7 @@ impl Task {
         let (began, position) = (Instant::now(), self.index.cursor.position.clone());
         let mut pass = self.index.cursor.pass.clone().unwrap_or_default();
         loop {
-            let limit = self.reading.page_rows().min(self.allowance());
+            let limit = self.reading.page_rows().min(self.rows_allowed());
             if limit == 0 {
                 return Ok(false);
             }
@@ -269,7 +276,8 @@ impl Task {
                 let mark = String::new();
                 pass.after = Some(Place { mark, key });
             }
-            self.take_rows(table, rows.live, rows.buried, count).await?;
+            self.take_rows(table, rows.live, rows.tombstoned, count)
+                .await?;
             self.index.cursor.pass = Some(pass.clone());
             if count < limit && !is_cut {
                 break;
@@ -304,9 +312,9 @@ impl Task {
             self.begin_counting();
         }
         while has_more {
-            let limit = PAGE_ROWS.min(self.allowance());
+            let limit = PAGE_ROWS.min(self.rows_allowed());
             if limit == 0 {
-                self.reading.quiet = None;
+                self.reading.idle = None;
                 return Ok(false);
             }
             let places;
@@ -328,13 +336,13 @@ impl Task {
 
     fn may_have_changed(&mut self, table: &Table, window: Window) -> bool {
         let overlap = self.definition.source.watermark.overlap;
-        match &mut self.reading.quiet {
-            Some(quiet) if quiet.window == window && table.has_fine_marks() => {
-                let has_waited = quiet.since.elapsed() > overlap + SETTLING_MARGIN;
-                !std::mem::replace(&mut quiet.is_settled, has_waited) || self.by_hand.is_some()
+        match &mut self.reading.idle {
+            Some(idle) if idle.window == window && table.has_fine_marks() => {
+                let has_waited = idle.since.elapsed() > overlap + SETTLING_MARGIN;
+                !std::mem::replace(&mut idle.is_settled, has_waited) || self.manual_run.is_some()
             }
-            quiet => {
-                *quiet = Some(Quiet {
+            idle => {
+                *idle = Some(IdleTable {
                     window,
                     since: Instant::now(),
                     is_settled: false,
@@ -395,7 +403,8 @@ impl Task {
             Ok(Item::Pass(reason)) => {
                 let source = &self.definition.source.name;
                 tracing::info!(source, "reads the whole table again: {reason}");
-                // After these two the server may be an empty or a wrong one.
+                // After a gap or a change of server, the table may be empty or the wrong one, so
+                // mass deletions stay refused.
                 let is_doubtful = matches!(reason, PassReason::Gap(_) | PassReason::OtherServer);
                 self.index.cursor.expects_deletions |= !is_doubtful;
                 self.index.cursor.position = None;
@@ -406,7 +415,7 @@ impl Task {
         Ok(false)
     }
 
-    /// Reads the rows of `keys` again. A key whose row does not come is deleted.
+    /// Reads the rows of `keys` again. A key whose row is not found is deleted.
     async fn take_keys(
         &mut self,
         table: &Table,

@@ -1,9 +1,9 @@
-//! What a source's task tells about its work.
+//! The progress and status that a source's task reports.
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-/// The counts of one run, or of the latest pass that ran by itself.
+/// The counts of one manual run, or of the latest automatic pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Progress {
@@ -13,7 +13,7 @@ pub(crate) struct Progress {
     pub new: u64,
     /// Documents that were replaced.
     pub changed: u64,
-    /// Rows that are as the index has them.
+    /// Rows that equal their indexed version.
     pub unchanged: u64,
     /// Documents that were removed.
     pub deleted: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Progress {
     pub skipped_not_text: u64,
     /// Chunks of the new and changed documents.
     pub chunks: u64,
-    /// Texts that got a vector from the model; in a dry run, that would be sent to it.
+    /// Texts that got a vector from the model; in a dry run, texts that would be sent.
     pub embedded: u64,
     /// Chunks whose text had a vector already.
     pub reused: u64,
@@ -33,31 +33,31 @@ pub(crate) struct Progress {
     pub retries: u64,
     /// Requests to the model.
     pub embedding_calls: u64,
-    /// Their tokens, estimated.
+    /// The estimated tokens of those requests.
     pub tokens_est: u64,
     /// Whether the run has stopped at its limit.
     pub is_partial: bool,
 }
 
-/// What a source's task is doing.
+/// The activity of a source's task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum State {
-    /// It waits for changes.
+    /// The task waits for changes.
     #[default]
     Idle,
-    /// It reads the table.
+    /// The task reads the table.
     Reading,
-    /// It gets the vectors that the index lacks.
+    /// The task embeds the chunks that lack a vector.
     Embedding,
-    /// Its class is shed.
+    /// The data plane is shedding the workload class `rag_ingest`.
     Paused,
-    /// It waits to try again.
+    /// The task waits to retry after a failure.
     Failed,
 }
 
 impl State {
-    /// The word in the status.
+    /// The name of the state in the status.
     #[must_use]
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -70,18 +70,18 @@ impl State {
     }
 }
 
-/// A source as the leader sees it.
+/// The ingest status of a source, which only the leader has.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// What it is doing.
     pub state: State,
-    /// All that is broken now, apart from the sink; empty if nothing is.
+    /// All current errors, except the sink's; empty if there are none.
     pub last_error: String,
-    /// The index has the changes up to this time, in milliseconds since 1970; 0 if it never had.
+    /// The index has all changes up to this time, in milliseconds since 1970; 0 before the first
+    /// pass ends.
     pub last_ok_ms: u64,
-    /// Of the present or the latest pass.
+    /// The counts of the current or the latest pass.
     pub progress: Progress,
-    /// Why the sink is behind; empty if it is not, or if there is none.
+    /// Why the sink is behind; empty if it is up to date, or if the source has no sink.
     pub sink_error: String,
 }
 

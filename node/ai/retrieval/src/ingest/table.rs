@@ -1,5 +1,5 @@
-//! The statements that read a source's table. Each has a connection and a transaction of its own,
-//! so that no snapshot is held while a batch is embedded or committed.
+//! The statements that read a source's table. Each statement has a connection and a transaction of
+//! its own, so that no snapshot is held while a batch is embedded or committed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -26,32 +26,33 @@ const PAGE_TIME: Duration = Duration::from_secs(120);
 
 /// Rows in the order of their keys.
 pub(super) struct Rows {
-    /// Without those that have a tombstone.
+    /// The rows without a tombstone.
     pub(super) live: Vec<Row>,
-    /// The keys of the others.
-    pub(super) buried: Vec<String>,
+    /// The keys of the rows with a tombstone.
+    pub(super) tombstoned: Vec<String>,
     pub(super) last_key: Option<String>,
-    /// Whether the size of a page has ended it.
+    /// Whether the page ended at its limit on bytes.
     pub(super) is_cut: bool,
 }
 
 impl Rows {
     pub(super) fn len(&self) -> usize {
-        self.live.len() + self.buried.len()
+        self.live.len() + self.tombstoned.len()
     }
 }
 
-/// The rows from a watermark on. While all three stay the same, so do probably the rows.
+/// A summary of the rows from a watermark on. While the summary is unchanged, the rows probably are
+/// too.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Window {
     /// The greatest watermark that is a second old by the server's clock. A cursor never passes
-    /// that, so neither a second in progress nor a date in the future makes it skip rows.
+    /// this mark, so neither a second in progress nor a date in the future makes it skip rows.
     pub(super) settled_mark: Option<String>,
     greatest_mark: Option<String>,
     rows: Option<Cell>,
 }
 
-/// A table whose columns were found.
+/// A source's table, with the types of its columns as the server has described them.
 pub(super) struct Table {
     source: Arc<Source>,
     target: Target,
@@ -61,9 +62,9 @@ pub(super) struct Table {
     mark: Option<Column>,
     /// The mapper's columns.
     columns: Vec<Column>,
-    /// The key and the tombstone.
+    /// The select list of the key and the tombstone.
     key_list: String,
-    /// These, and the mapper's columns.
+    /// `key_list`, followed by the mapper's columns.
     row_list: String,
     pub(super) mapper: Arc<Mapper>,
 }
@@ -97,7 +98,8 @@ pub(super) fn description(source: &Source, target: &Target) -> Result<String, In
         .map(|name| qualified(source, syntax, name))
         .collect();
     let table = syntax.table(source.schema.as_deref(), &source.table);
-    // Here the condition has no parentheses, so that it cannot close those it gets later.
+    // The condition is checked without parentheses, so that it cannot close those that later
+    // statements put around it.
     let condition = source.where_sql.as_deref().unwrap_or("1 = 1");
     let sql = format!(
         "SELECT {} FROM {table} WHERE {condition}\nLIMIT 0",
@@ -110,7 +112,8 @@ pub(super) fn description(source: &Source, target: &Target) -> Result<String, In
     Ok(sql)
 }
 
-/// Refuses a column whose text does not find its row, or that has too few values to stand alone.
+/// Refuses a column as key or watermark if its text cannot find its row again, or if it stands
+/// alone and has too few distinct values.
 fn check_order(name: &str, column: Column, is_alone: bool) -> Result<Column, IngestError> {
     use ValueKind::{Bits, Boolean, Enumeration, Float, Json};
     match (column.kind, is_alone) {
@@ -203,7 +206,7 @@ impl Table {
         }
     }
 
-    /// Those of `keys` whose row is gone, has a tombstone or fails `where_sql`.
+    /// The keys among `keys` whose row is gone, has a tombstone or fails `where_sql`.
     pub(super) async fn missing(
         &self,
         mut keys: Vec<String>,
@@ -216,7 +219,7 @@ impl Table {
         Ok(keys)
     }
 
-    /// Those of the [`Self::missing`] keys whose row is not gone.
+    /// The keys among the [`Self::missing`] ones whose row still exists.
     pub(super) async fn excluded(
         &self,
         keys: &[String],
@@ -268,7 +271,7 @@ impl Table {
         position: Option<&Position>,
     ) -> Result<HashSet<String>, IngestError> {
         let mut found = HashSet::new();
-        // So many of the longest keys that an index can have still fit a page.
+        // 500 keys of the greatest length that an index allows still fit into a page.
         for keys in keys.chunks(500) {
             let rows = self.look_up(list, keys, condition, position).await?;
             if rows.is_cut {
@@ -282,7 +285,8 @@ impl Table {
         Ok(found)
     }
 
-    /// Whether every change of a row gives it a greater watermark. A date does not.
+    /// Whether every change of a row gives it a greater watermark. A DATE column, for example, does
+    /// not.
     pub(super) fn has_fine_marks(&self) -> bool {
         use ValueKind::{Datetime, Decimal, Integer, Timestamp, TimestampTz};
         let kind = self.mark.as_ref().map(|mark| mark.kind);
@@ -292,7 +296,7 @@ impl Table {
         )
     }
 
-    /// The rows from the watermark `from` on; `None` if the source has no watermark.
+    /// Summarises the rows from the watermark `from` on; `None` if the source has no watermark.
     pub(super) async fn window(&self, from: Option<&str>) -> Result<Option<Window>, IngestError> {
         let Some(mark) = &self.mark else {
             return Ok(None);
@@ -318,8 +322,8 @@ impl Table {
         }))
     }
 
-    /// The next rows from the watermark `from` on, and whether there may be more. `where_sql` does
-    /// not apply: a row that has ceased to meet it must be found, too.
+    /// The next rows from the watermark `from` on, and whether there may be more. `where_sql` is
+    /// not applied, because a row that no longer meets it must be found too.
     pub(super) async fn places_after(
         &self,
         from: Option<&str>,
@@ -404,7 +408,7 @@ impl Table {
     fn rows(&self, page: Page) -> Result<Rows, IngestError> {
         let mut rows = Rows {
             live: Vec::new(),
-            buried: Vec::new(),
+            tombstoned: Vec::new(),
             last_key: None,
             is_cut: page.is_cut,
         };
@@ -417,7 +421,7 @@ impl Table {
             }
             rows.last_key = Some(key.clone());
             if cells.next().is_some_and(|cell| is_tombstone(&cell)) {
-                rows.buried.push(key);
+                rows.tombstoned.push(key);
             } else {
                 let cells = cells
                     .zip(&self.columns)

@@ -1,4 +1,4 @@
-//! One source's task: when it reads, when it embeds, and what a failure leads to.
+//! One source's task: when it reads, when it embeds, and how it handles failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::access::Access;
 use super::index::Index;
-use super::passes::Reading;
+use super::passes::ReadState;
 use super::progress::Reporter;
 use super::vectors::Embedding;
 use super::{Definition, IngestError, Progress, Run, State, Status};
@@ -18,24 +18,25 @@ use crate::context::RagContext;
 use crate::embed::back_off;
 use crate::sink::Sink;
 
-/// Between two tries while the class is shed or the account is denied.
+/// The pause between two tries while the workload class is shed or the account is denied.
 const SHED_PAUSE: Duration = Duration::from_secs(1);
-/// After so many failures, a position that no server reaches counts as lost in a failover.
+/// After this many failures, a position that no server reaches counts as lost in a failover.
 const MAX_FAILURES_BEHIND: u32 = 3;
 /// The longest error that the status shows.
 const MAX_ERROR_CHARS: usize = 700;
 
-/// A run by hand.
+/// A request for a manual run.
 pub(super) struct Request {
     pub(super) run: Run,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) answer: oneshot::Sender<Result<Progress, IngestError>>,
 }
 
-/// One of the two kinds of work. Each fails and backs off by itself.
+/// The timer of one kind of work: reading or embedding. Each kind fails and backs off
+/// independently.
 #[derive(Default)]
 pub(super) struct Schedule {
-    /// `None` = not before something happens.
+    /// `None` while no work is planned.
     pub(super) due: Option<Instant>,
     pub(super) failures: u32,
     pub(super) error: String,
@@ -60,7 +61,8 @@ impl Schedule {
     }
 }
 
-/// Its methods are in the files of their jobs: `passes`, `deletions`, `layout` and `vectors`.
+/// The task that indexes one source. More of its methods are in `passes`, `deletions`, `layout` and
+/// `vectors`.
 pub(super) struct Task {
     pub(super) rag: Arc<RagContext>,
     pub(super) definition: Arc<Definition>,
@@ -68,10 +70,10 @@ pub(super) struct Task {
     pub(super) access: Arc<Access>,
     pub(super) index: Index,
     pub(super) reporter: Reporter,
-    pub(super) reading: Reading,
+    pub(super) reading: ReadState,
     pub(super) embedding: Embedding,
-    /// The run by hand that is being served.
-    pub(super) by_hand: Option<Run>,
+    /// The manual run in progress.
+    pub(super) manual_run: Option<Run>,
     syncing: Schedule,
     is_shed: bool,
     requests: Option<mpsc::Receiver<Request>>,
@@ -94,9 +96,9 @@ impl Task {
                 status,
                 caller: None,
             },
-            reading: Reading::default(),
+            reading: ReadState::default(),
             embedding: Embedding::default(),
-            by_hand: None,
+            manual_run: None,
             is_shed: false,
             requests: None,
             answer: None,
@@ -135,7 +137,7 @@ impl Task {
         }
     }
 
-    /// A source that runs only by hand shows what its last run has left.
+    /// Publishes the status of the last committed batch, for a source that only runs manually.
     async fn show_committed(&mut self) {
         if self.index.catch_up().await.is_ok() {
             let cursor = &self.index.cursor;
@@ -145,7 +147,7 @@ impl Task {
         }
     }
 
-    /// Does what is due.
+    /// Reads and embeds, as far as each is due.
     async fn work(&mut self) {
         if self.syncing.is_due() {
             match self.sync(false).await {
@@ -166,7 +168,7 @@ impl Task {
         if request.answer.is_closed() {
             return;
         }
-        (self.by_hand, self.answer) = (Some(request.run), Some(request.answer));
+        (self.manual_run, self.answer) = (Some(request.run), Some(request.answer));
         self.reporter.caller = Some(request.progress);
         self.reporter.count(|all| *all = Progress::default());
         self.access.check(Duration::ZERO).await;
@@ -186,7 +188,7 @@ impl Task {
             // The run may have removed the columns that are denied.
             self.access.check(Duration::ZERO).await;
         }
-        (self.by_hand, self.reporter.caller) = (None, None);
+        (self.manual_run, self.reporter.caller) = (None, None);
         self.publish();
         if let Some(answer) = self.answer.take() {
             let _caller_has_left = answer.send(outcome.map(|()| self.reporter.progress()));
@@ -194,7 +196,7 @@ impl Task {
     }
 
     async fn real_run(&mut self, run: Run) -> Result<(), IngestError> {
-        let is_complete = self.sync_by_hand(run).await?;
+        let is_complete = self.sync_manually(run).await?;
         self.note_sync(is_complete);
         self.commit().await?;
         if !run.no_embed {
@@ -210,23 +212,24 @@ impl Task {
         self.index.forget();
         self.index.is_dry = true;
         let outcome = async {
-            self.sync_by_hand(run).await?;
+            self.sync_manually(run).await?;
             self.commit().await?;
             self.estimate_fill().await
         };
         let outcome = outcome.await;
-        self.start_over();
+        self.restart_from_commit();
         outcome
     }
 
     /// Returns whether the run has reached the table's end.
-    async fn sync_by_hand(&mut self, run: Run) -> Result<bool, IngestError> {
+    async fn sync_manually(&mut self, run: Run) -> Result<bool, IngestError> {
         if let Err(IngestError::Moved) = self.index.catch_up().await {
-            self.start_over();
+            self.restart_from_commit();
             self.index.is_dry = run.dry_run;
         }
         self.index.catch_up().await?;
-        // Rows that a pass has read before this run may have changed since.
+        // A pass that began before this run is finished and then repeated, because its first rows
+        // may have changed since.
         let mut is_resumed = self.index.cursor.pass.is_some() && !run.full && run.limit.is_none();
         let mut is_full = run.full;
         loop {
@@ -246,10 +249,10 @@ impl Task {
         }
     }
 
-    /// How many more rows the pass may read. With none it stops, and is resumed later.
-    pub(super) fn allowance(&self) -> usize {
+    /// How many more rows the pass may read. At 0 the pass stops, and is resumed later.
+    pub(super) fn rows_allowed(&self) -> usize {
         let is_wanted = self.requests.as_ref().is_some_and(|it| !it.is_empty());
-        match self.by_hand {
+        match self.manual_run {
             None if is_wanted => 0,
             Some(_) if self.is_abandoned() => 0,
             Some(Run {
@@ -274,10 +277,10 @@ impl Task {
     fn note_failure(&mut self, error: &IngestError) {
         match error {
             IngestError::Embed(error) => return self.embedding.schedule.fail(error),
-            IngestError::Moved => self.start_over(),
+            IngestError::Moved => self.restart_from_commit(),
             IngestError::Shed(_) | IngestError::Denied(_) => self.syncing.succeed(Some(SHED_PAUSE)),
             IngestError::Index(_) => {
-                self.start_over();
+                self.restart_from_commit();
                 self.syncing.fail(error);
             }
             _ => self.syncing.fail(error),
@@ -291,20 +294,21 @@ impl Task {
         }
     }
 
-    /// Goes on from what is committed.
-    pub(super) fn start_over(&mut self) {
+    /// Drops everything that is not committed, and continues from the committed cursor.
+    pub(super) fn restart_from_commit(&mut self) {
         self.index.forget();
-        self.reading = Reading::default();
-        self.embedding.start_over();
+        self.reading = ReadState::default();
+        self.embedding.restart_from_commit();
         self.syncing.due = Some(Instant::now());
     }
 
-    /// Commits what is left, with the errors, and shows the state. Returns why it could not.
+    /// Commits the remaining changes and the current errors, and publishes the status. Returns the
+    /// error if the commit fails.
     async fn conclude(&mut self) -> Option<IngestError> {
         let mut failure = None;
         if self.index.is_loaded() {
             self.index.cursor.error = self.errors();
-            if self.index.has_news()
+            if self.index.has_changes()
                 && let Err(error) = self.commit().await
             {
                 self.note_failure(&error);
@@ -315,7 +319,7 @@ impl Task {
         failure
     }
 
-    /// Embeds what it can of the staged documents, and commits them.
+    /// Embeds as many staged documents as time allows, and commits the batch.
     pub(super) async fn commit(&mut self) -> Result<(), IngestError> {
         self.embed_staged().await?;
         self.index.cursor.error = self.errors();
@@ -324,10 +328,11 @@ impl Task {
         let keys: Vec<String> = keys.into_iter().flatten().collect();
         let has_vectors = self.index.has_staged_vectors();
         let outcome = self.index.commit().await;
-        // A batch may count although its commit has failed.
+        // The sink gets the keys in any case, because a commit that reports a failure may still
+        // have succeeded.
         sink.inspect(|sink| sink.add(keys));
         if outcome.is_ok() && has_vectors {
-            self.embedding.forget_spare();
+            self.embedding.forget_uncommitted();
         }
         outcome
     }

@@ -1,4 +1,4 @@
-//! The pure parts: chunks, documents, cursors and decisions.
+//! Tests of the pure parts: chunks, documents, cursors and decisions.
 
 use quorumsql_ai_sql::raw::{Cell, ValueKind, hex};
 use quorumsql_proto::ai;
@@ -88,7 +88,7 @@ fn chunks_fit_the_window_with_title_and_prefix_unless_they_are_kept() {
     for text in ["The replica lags behind. ", "数据库已满", "0x1F,"] {
         let body = text.repeat(100);
         let [kept, fitted] = [false, true].map(|cuts| {
-            let fit = chunks::Fit {
+            let fit = chunks::WindowFit {
                 window: window.clone(),
                 cuts,
             };
@@ -124,7 +124,7 @@ fn too_many_chunks_and_a_huge_one_are_refused() {
     assert_eq!(chunks::split(&lines(140_000), &whole), None);
 }
 
-/// For rows of `id`, `title`, `body` and `stars`, and a column of vectors if there is one.
+/// A mapper for rows of `id`, `title`, `body` and `stars`, and a column of vectors if there is one.
 fn mapper(body: ValueKind, vectors: Option<ValueKind>) -> Mapper {
     let doc_map = json!({
         "doc_id": {"format": "note/{id}"},
@@ -293,8 +293,10 @@ fn time_alone_is_not_worth_a_batch() {
         synced_ms: 1,
         ..older.clone()
     };
-    assert!(!newer.is_news(&older));
-    assert!(cursor("6", "k").is_news(&older) && cursor("5", "l").is_news(&older));
+    assert!(!newer.has_urgent_change(&older));
+    assert!(
+        cursor("6", "k").has_urgent_change(&older) && cursor("5", "l").has_urgent_change(&older)
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Gets the vectors of chunks: with their batch if the model is quick, or else afterwards.
+//! Embeds chunks: in their own batch if the model is fast enough, or else in later batches.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::Ordering;
@@ -17,65 +17,67 @@ use crate::config::Source;
 use crate::embed::{self, Call, Counters, EmbedError, Embedder, Vectors};
 use crate::store::Unembedded;
 
-/// How long requests are begun for one batch. It bounds what a kill wastes, and how long words
-/// wait for vectors.
+/// How long new requests are started for one batch. This bounds the work that a crash wastes, and
+/// how long words wait for vectors.
 const BATCH_TIME: Duration = Duration::from_secs(3);
-/// The vectors of one model in a batch, and the texts that are in memory for them.
+/// The most bytes of one model's vectors in a batch, and of the texts that are in memory for them.
 const BATCH_VECTOR_BYTES: usize = 4 << 20;
 const BATCH_TEXT_BYTES: usize = 16 << 20;
-/// How long retries may pause in all. Without a caller, changed rows are waiting meanwhile.
+/// How long retries may pause in all. An automatic pass gives up sooner, because changed rows are
+/// waiting.
 const PATIENCE: Duration = Duration::from_secs(5);
-const PATIENCE_BY_HAND: Duration = Duration::from_secs(150);
-/// How long the model that is being replaced is left alone after a failure.
-const FORMER_REST: Duration = Duration::from_secs(60);
-/// Hashes that are looked up at once.
+const MANUAL_PATIENCE: Duration = Duration::from_secs(150);
+/// How long the model that is being replaced gets no requests after a failure.
+const FORMER_MODEL_PAUSE: Duration = Duration::from_secs(60);
+/// The most hashes in one lookup.
 const LOOKUP_HASHES: usize = 256;
-/// So many texts that were set aside are tried again after each pause.
+/// This many refused texts are tried again after each pause.
 const RETRY_TEXTS: usize = 8;
 const RETRY_PAUSE: Duration = Duration::from_secs(600);
 
-/// What a task remembers of its work with the model.
+/// The state of embedding that a task keeps between passes.
 #[derive(Default)]
 pub(super) struct Embedding {
-    /// Of filling in the vectors that the store lacks.
+    /// The timer for filling in the vectors that the store lacks.
     pub(super) schedule: Schedule,
-    /// Whether the layout is that of the configuration.
+    /// Whether the index has taken over the layout of the configuration.
     pub(super) is_adopted: bool,
     pub(super) description: Description,
     retry: Retry,
-    /// The last text that the filling has passed.
+    /// The hash of the last text that filling has handled.
     after: Option<Hash>,
-    /// Whether the filling has added vectors of which the sink may not know.
+    /// Whether filling has added vectors that the sink may not know of.
     has_filled: bool,
     /// When the model that is being replaced has last failed.
     former_failed_at: Option<Instant>,
-    /// Vectors that are paid for and not committed. They outlive a failure of the feed.
-    spare: HashMap<(String, Hash), Vec<f32>>,
+    /// Vectors that the model has returned and no batch has committed. They are kept across a
+    /// failure of the feed, so that they are not paid for twice.
+    uncommitted: HashMap<(String, Hash), Vec<f32>>,
 }
 
-/// The round through the texts that were set aside. A service may have been mended, or may have
-/// failed for a good text by chance.
+/// A round of retries of the refused texts. The service may have been fixed, or may have failed for
+/// a good text by chance.
 #[derive(Default)]
 struct Retry {
     planned_at: Option<Instant>,
     is_due: bool,
-    /// Whether the round goes on although the model still refuses.
+    /// Whether the round continues even if the model refuses again.
     is_full: bool,
     /// The last text that was tried.
     after: Option<Hash>,
 }
 
 impl Embedding {
-    pub(super) fn start_over(&mut self) {
+    pub(super) fn restart_from_commit(&mut self) {
         (self.is_adopted, self.after, self.schedule.due) = (false, None, None);
         self.retry = Retry::default();
     }
 
-    pub(super) fn forget_spare(&mut self) {
-        self.spare = HashMap::new();
+    pub(super) fn forget_uncommitted(&mut self) {
+        self.uncommitted = HashMap::new();
     }
 
-    /// Has texts that were set aside tried again: some from time to time, or all in a full run.
+    /// Plans to retry refused texts: a few at intervals, or all in a full run.
     pub(super) fn plan_retry(&mut self, is_full: bool) {
         let last = *self.retry.planned_at.get_or_insert_with(Instant::now);
         if is_full {
@@ -83,11 +85,11 @@ impl Embedding {
         }
         if is_full || last.elapsed() >= RETRY_PAUSE {
             (self.retry.is_due, self.retry.planned_at) = (true, Some(Instant::now()));
-            self.ask_for_fill();
+            self.request_fill();
         }
     }
 
-    pub(super) fn ask_for_fill(&mut self) {
+    pub(super) fn request_fill(&mut self) {
         self.schedule.due.get_or_insert_with(Instant::now);
     }
 }
@@ -140,12 +142,12 @@ impl Task {
             self.estimate(&wanted, &texts.inputs);
             return Ok(());
         }
-        if self.by_hand.is_some_and(|run| run.no_embed) {
-            self.embedding.ask_for_fill();
+        if self.manual_run.is_some_and(|run| run.no_embed) {
+            self.embedding.request_fill();
             return Ok(());
         }
         if self.embedding.schedule.failures > 0 || self.embedding.description.failure.is_some() {
-            self.embedding.ask_for_fill();
+            self.embedding.request_fill();
         } else {
             let most = texts_of_batch(&self.definition.source, &wanted);
             let (texts, is_all) = self.lacking(&wanted, most, true).await?;
@@ -154,18 +156,19 @@ impl Task {
                 .await
             {
                 Ok(count) if is_all && count == texts.inputs.len() => {}
-                Ok(_) => self.embedding.ask_for_fill(),
+                Ok(_) => self.embedding.request_fill(),
                 Err(error) => self.embedding.schedule.fail(&error),
             }
         }
         self.embed_for_former(&wanted).await
     }
 
-    /// Searches use the former model until the switch, and should find new rows, too. That matters
-    /// most while `wanted` fails, and the switch is far.
+    /// Embeds the staged documents with the former model too. Searches use that model until the
+    /// switch, and should find new rows. This matters most while `wanted` fails, and the switch is
+    /// far off.
     async fn embed_for_former(&mut self, wanted: &Model) -> Result<(), IngestError> {
         let failed_at = self.embedding.former_failed_at;
-        let is_resting = failed_at.is_some_and(|at| at.elapsed() < FORMER_REST);
+        let is_resting = failed_at.is_some_and(|at| at.elapsed() < FORMER_MODEL_PAUSE);
         let former = self.index.layout.active.clone();
         let Some(former) = former.filter(|it| it.id != wanted.id && !is_resting) else {
             return Ok(());
@@ -219,11 +222,11 @@ impl Task {
     /// Commits one batch of the vectors that the store lacks. When it lacks none, the next model
     /// becomes the active one.
     pub(super) async fn fill(&mut self) -> Result<(), IngestError> {
-        if self.embedding.description.failure.is_some() && self.by_hand.is_none() {
+        if self.embedding.description.failure.is_some() && self.manual_run.is_none() {
             self.description().await.failure.map_or(Ok(()), Err)?;
             // The model can be read now, and its settings may change the layout and the chunks.
             self.embedding.schedule.succeed(None);
-            self.start_over();
+            self.restart_from_commit();
             return Ok(());
         }
         let model = self.wanted_model()?.filter(|_| self.embedding.is_adopted);
@@ -237,7 +240,8 @@ impl Task {
             return self.retry_refused(&model).await;
         }
         if texts.inputs.is_empty() {
-            // Texts may have been added behind it meanwhile.
+            // Start from the beginning once more: texts with a lower hash may have been added
+            // meanwhile.
             self.embedding.after = None;
             self.embedding
                 .schedule
@@ -263,7 +267,7 @@ impl Task {
         Ok(())
     }
 
-    /// Sends a page of the texts that were set aside. One success leads on to the next page.
+    /// Sends a page of the refused texts again. After any success, the next page follows.
     async fn retry_refused(&mut self, model: &Model) -> Result<(), IngestError> {
         let (id, after) = (model.id.clone(), self.embedding.retry.after.clone());
         let page = self
@@ -272,7 +276,8 @@ impl Task {
         let (texts, _) = texts_and_keys(page.await?);
         let (before, mut count) = (self.reporter.progress().embedded, 0);
         if !texts.inputs.is_empty() {
-            // Singly, so that texts for which the service hangs do not add up their timeouts.
+            // One text a request, so that the timeouts of texts on which the service hangs do not
+            // add up.
             count = self.embed(model, &texts, 1, self.patience()).await?;
             self.commit().await?;
         }
@@ -307,7 +312,7 @@ impl Task {
 
     async fn end_fill(&mut self) -> Result<(), IngestError> {
         if let Some(refusal) = self.switch_refusal().await? {
-            if self.by_hand.is_some() {
+            if self.manual_run.is_some() {
                 return Err(EmbedError::Configuration(refusal).into());
             }
             // Nothing is due until the refused texts are tried again.
@@ -321,7 +326,7 @@ impl Task {
             tracing::info!(source, model, "searches use another model now");
             self.embedding.has_filled = true;
         }
-        // Several documents may share a text, and only one was named to the sink.
+        // Several documents may share a text, and the sink was told the key of only one.
         if self.index.cursor.pass.is_none() && std::mem::take(&mut self.embedding.has_filled) {
             self.sink.as_ref().inspect(|sink| sink.compare_all());
         }
@@ -360,7 +365,7 @@ impl Task {
     }
 
     fn estimate(&self, model: &Model, mut inputs: &[String]) {
-        let is_wanted = !self.by_hand.is_some_and(|run| run.no_embed);
+        let is_wanted = !self.manual_run.is_some_and(|run| run.no_embed);
         while is_wanted && !inputs.is_empty() {
             let (request, rest) =
                 inputs.split_at(embed::request_length(inputs, self.batch_size(), model));
@@ -379,15 +384,15 @@ impl Task {
     }
 
     fn patience(&self) -> Duration {
-        match (self.by_hand, self.embedding.schedule.failures) {
-            (Some(_), _) => PATIENCE_BY_HAND,
+        match (self.manual_run, self.embedding.schedule.failures) {
+            (Some(_), _) => MANUAL_PATIENCE,
             (None, 0) => PATIENCE,
             (None, _) => Duration::ZERO,
         }
     }
 
-    /// Stages the vectors of the first of `texts`, and returns how many these are. A request that
-    /// has begun is always awaited, so that its texts are not sent again.
+    /// Stages the vectors of the first texts of `texts`, and returns how many texts that covers. A
+    /// request that has begun is always awaited, so that its texts are not sent again.
     async fn embed(
         &mut self,
         model: &Model,
@@ -407,7 +412,7 @@ impl Task {
             patience,
             counters: &Counters::default(),
         };
-        let open = self.stage_spare(model, texts);
+        let open = self.stage_uncommitted(model, texts);
         let deadline = Instant::now() + BATCH_TIME;
         let (mut begun, mut failure, mut requests) = (0, None, FuturesUnordered::new());
         loop {
@@ -436,11 +441,15 @@ impl Task {
         failure.map_or(Ok(count.unwrap_or(texts.hashes.len())), Err)
     }
 
-    /// Stages the vectors that are at hand, and returns the other texts.
-    fn stage_spare(&mut self, model: &Model, texts: &Texts) -> Texts {
+    /// Stages the uncommitted vectors that the task still has, and returns the other texts.
+    fn stage_uncommitted(&mut self, model: &Model, texts: &Texts) -> Texts {
         let mut open = Texts::default();
         for (hash, input) in texts.hashes.iter().zip(&texts.inputs) {
-            if let Some(values) = self.embedding.spare.get(&(model.id.clone(), hash.clone())) {
+            if let Some(values) = self
+                .embedding
+                .uncommitted
+                .get(&(model.id.clone(), hash.clone()))
+            {
                 self.index
                     .stage_vector(&model.id, hash.clone(), values.clone());
             } else {
@@ -460,7 +469,7 @@ impl Task {
         });
         for (hash, vector) in texts.hashes[start..].iter().zip(vectors) {
             let (name, values) = ((model.id.clone(), hash.clone()), vector.unwrap_or_default());
-            self.embedding.spare.insert(name, values.clone());
+            self.embedding.uncommitted.insert(name, values.clone());
             self.index.stage_vector(&model.id, hash.clone(), values);
         }
     }

@@ -5,7 +5,7 @@ use quorumsql_ai_sql::key::{Column, MAX_CLOCK_SHIFT};
 use quorumsql_ai_sql::raw::ValueKind;
 use quorumsql_ai_sql::time::parse_time;
 
-/// The condition for the values that no later write falls below.
+/// The condition for settled values: no later write gets a lower watermark.
 pub(super) fn settled(mark: &Column) -> String {
     let column = &mark.sql;
     match (mark.kind, local_clock(mark.syntax)) {
@@ -54,13 +54,14 @@ pub(super) fn overlapping(mark: &Column, from: Option<&str>, overlap: i64) -> St
     format!("{column} >= {start}")
 }
 
-/// The server's local time. Around a change of daylight saving it is winter time, so that neither
+/// The server's local time. Around a change of daylight saving this is winter time, so that neither
 /// the repeated hour nor a late commit from before the skipped hour falls behind a watermark.
 fn local_clock(syntax: Syntax) -> Option<String> {
     let mut clocks = Vec::new();
     for shift in [-MAX_CLOCK_SHIFT, MAX_CLOCK_SHIFT].map(seconds) {
         match syntax {
-            // A profile's zone does not change the clock by which applications write.
+            // The global zone counts too: a target's `time_zone` does not change the clock by which
+            // applications write.
             Syntax::Mysql => clocks.extend(["session", "global"].map(|scope| {
                 format!("CONVERT_TZ(UTC_TIMESTAMP(6) + {shift}, '+00:00', @@{scope}.time_zone) - {shift}")
             })),

@@ -1,4 +1,5 @@
-//! Who answers a request: this node once its stores have the heads that it knows, or else a peer.
+//! Decides which node answers a request: this node once its stores have the last batches that it
+//! knows, or else a peer.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -16,8 +17,9 @@ use crate::context::RagContext;
 use crate::peers;
 use crate::replica::Listing;
 
-/// How long a store may take to catch up before a peer is asked, if the call has four times that.
-const PATIENCE: Duration = Duration::from_millis(250);
+/// How long a store may take to catch up before a peer is asked, but at most a quarter of the
+/// call's time.
+const CATCH_UP_TIME: Duration = Duration::from_millis(250);
 
 #[derive(Serialize, Deserialize)]
 struct Question {
@@ -58,7 +60,7 @@ async fn answer_anywhere(
     deadline: Instant,
 ) -> Result<Value, ToolError> {
     let mut ready = pin!(wait_for_heads(rag, &request));
-    let outcome = match timeout(patience(deadline), &mut ready).await {
+    let outcome = match timeout(catch_up_time(deadline), &mut ready).await {
         Ok(outcome) => outcome,
         Err(_) => tokio::select! {
             outcome = ready => outcome,
@@ -77,8 +79,8 @@ async fn answer_anywhere(
     }
 }
 
-fn patience(deadline: Instant) -> Duration {
-    PATIENCE.min((deadline - Instant::now()) / 4)
+fn catch_up_time(deadline: Instant) -> Duration {
+    CATCH_UP_TIME.min((deadline - Instant::now()) / 4)
 }
 
 async fn wait_for_heads(rag: &RagContext, request: &Request) -> Result<(), ToolError> {
@@ -105,7 +107,7 @@ async fn ask_peer(
     Some(answer.map_err(|(code, message)| ToolError::new(code, message)))
 }
 
-/// Answers the request of a member that is behind. It is never passed on.
+/// Answers the request of a member whose store is behind. The request is never forwarded.
 pub(crate) async fn answer_peer(rag: &RagContext, body: &[u8]) -> Result<Vec<u8>, Status> {
     let unavailable = |error: serde_json::Error| Status::unavailable(error.to_string());
     let Question { mut request, time } = serde_json::from_slice(body).map_err(unavailable)?;
@@ -113,7 +115,7 @@ pub(crate) async fn answer_peer(rag: &RagContext, body: &[u8]) -> Result<Vec<u8>
     let listing = rag.replica.listing().await;
     let listing = listing.map_err(|error| Status::unavailable(error.to_string()))?;
     remove_hidden(&mut request, &listing);
-    let ready = timeout(patience(deadline), wait_for_heads(rag, &request)).await;
+    let ready = timeout(catch_up_time(deadline), wait_for_heads(rag, &request)).await;
     if !matches!(ready, Ok(Ok(()))) {
         return Err(Status::unavailable("its index is behind, too"));
     }

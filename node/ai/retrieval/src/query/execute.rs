@@ -8,14 +8,14 @@ use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use super::request::{Meaning, Request, Task, Wanted};
+use super::request::{Request, RequestedSource, Task, VectorQuery};
 use super::results;
 use crate::batch::Model;
 use crate::context::RagContext;
 use crate::search::{Method, Part};
 use crate::store::{self, Snapshots};
 
-/// The query under each model that is in use, or why there is none.
+/// The query's vector from each model in use, or why there is none.
 pub(super) type Embeddings = HashMap<Model, Result<Arc<[f32]>, String>>;
 
 pub(super) async fn execute(
@@ -26,7 +26,8 @@ pub(super) async fn execute(
     let started = Instant::now();
     let ids: Vec<_> = request.sources.iter().map(|source| source.id).collect();
     let mut embeddings = Embeddings::new();
-    // The first round only learns the models. A third is needed if one is switched meanwhile.
+    // The first round only finds out the models. A third round is needed if a model is switched
+    // meanwhile.
     loop {
         let (request_copy, known) = (request.clone(), embeddings.clone());
         let work = move |stores: &Snapshots<'_>| answer(stores, &request_copy, &known);
@@ -42,10 +43,10 @@ pub(super) async fn execute(
     }
 }
 
-/// What a look at the stores has led to.
+/// The result of one round on the stores.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// The query is needed under these models first.
+    /// The query must be embedded with these models first.
     Embed(Vec<Model>),
     Done(Result<Value, ToolError>),
 }
@@ -56,7 +57,7 @@ async fn embed(
     models: Vec<Model>,
     deadline: Instant,
 ) -> Embeddings {
-    let Task::Search(search, Some(Meaning::Text(text))) = &request.task else {
+    let Task::Search(search, Some(VectorQuery::Text(text))) = &request.task else {
         return Embeddings::new();
     };
     // A model that hangs must leave time for the words.
@@ -85,7 +86,7 @@ async fn embed(
 
 /// Why a source, or a part of it, is missing from the ranking by vectors.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Lack {
+enum VectorGap {
     /// The model has failed.
     Model(String),
     /// The source cannot take this kind of query.
@@ -99,7 +100,8 @@ pub(super) fn answer(
     request: &Request,
     embeddings: &Embeddings,
 ) -> Result<Step, store::Error> {
-    // After a change of a source's target, its store has the old target's rows for a while.
+    // After a change of a source's target, the store keeps the old target's rows for a while. They
+    // must not be shown.
     let mut models = Vec::new();
     for (at, source) in request.sources.iter().enumerate() {
         let layout = stores.on(at, |store| Ok(store.layout().clone()))?;
@@ -107,11 +109,11 @@ pub(super) fn answer(
             models.push((at, layout.active));
         }
     }
-    let Task::Search(search, meaning) = &request.task else {
+    let Task::Search(search, vector_query) = &request.task else {
         let visible: Vec<_> = models.iter().map(|(at, _)| *at).collect();
         return results::by_ids(stores, request, &visible).map(Step::Done);
     };
-    if let Some(Meaning::Text(_)) = meaning {
+    if let Some(VectorQuery::Text(_)) = vector_query {
         let active = models.iter().filter_map(|(_, model)| model.clone());
         let is_lacking = |it: &Model| !it.endpoint.is_empty() && !embeddings.contains_key(it);
         let lacking: HashSet<_> = active.filter(is_lacking).collect();
@@ -119,83 +121,86 @@ pub(super) fn answer(
             return Ok(Step::Embed(lacking.into_iter().collect()));
         }
     }
-    let (mut parts, mut lacks) = (Vec::new(), BTreeSet::new());
+    let (mut parts, mut gaps) = (Vec::new(), BTreeSet::new());
     for (store, model) in models {
         let source = &request.sources[store];
-        let vector = meaning.as_ref().and_then(|meaning| {
-            let vector = vector_for(source, model.as_ref(), meaning, embeddings);
-            vector.map_err(|lack| lacks.insert(lack)).ok()
+        let vector = vector_query.as_ref().and_then(|vector_query| {
+            let vector = vector_for(source, model.as_ref(), vector_query, embeddings);
+            vector.map_err(|gap| gaps.insert(gap)).ok()
         });
         if vector.is_some() {
             let (embedded, chunks) = stores.on(store, |store| store.coverage())?;
             if embedded < chunks {
                 let name = &source.name;
-                lacks.insert(Lack::Vectors(format!(
+                gaps.insert(VectorGap::Vectors(format!(
                     "{name} has vectors for {embedded} of {chunks} chunks"
                 )));
             }
         }
         parts.push(Part { store, vector });
     }
-    if let (Method::Vectors { .. }, Some(error)) = (search.method, refusal(&lacks, &parts)) {
+    if let (Method::Vectors { .. }, Some(error)) = (search.method, refusal(&gaps, &parts)) {
         return Ok(Step::Done(Err(error)));
     }
     let hits = search.run(stores, &parts)?;
     let mut result = results::hits(stores, request, search, &parts, &hits)?;
-    if let (Ok(result), Some(_)) = (&mut result, meaning) {
-        result["degraded"] = (!lacks.is_empty()).into();
-        if !lacks.is_empty() {
-            result["degraded_reasons"] = json!(lacks.iter().map(Lack::reason).collect::<Vec<_>>());
+    if let (Ok(result), Some(_)) = (&mut result, vector_query) {
+        result["degraded"] = (!gaps.is_empty()).into();
+        if !gaps.is_empty() {
+            result["degraded_reasons"] =
+                json!(gaps.iter().map(VectorGap::reason).collect::<Vec<_>>());
         }
     }
     Ok(Step::Done(result))
 }
 
 fn vector_for(
-    source: &Wanted,
+    source: &RequestedSource,
     model: Option<&Model>,
-    meaning: &Meaning,
+    vector_query: &VectorQuery,
     embeddings: &Embeddings,
-) -> Result<Arc<[f32]>, Lack> {
+) -> Result<Arc<[f32]>, VectorGap> {
     let name = &source.name;
-    match (model, meaning) {
+    match (model, vector_query) {
         (None, _) if source.has_embedding => {
-            Err(Lack::Vectors(format!("{name} has no vectors yet")))
+            Err(VectorGap::Vectors(format!("{name} has no vectors yet")))
         }
-        (None, _) => Err(Lack::Fit(format!("{name} is indexed by words only"))),
-        (Some(model), Meaning::Text(_)) => match embeddings.get(model) {
-            Some(vector) => vector.clone().map_err(Lack::Model),
-            None => Err(Lack::Fit(format!(
+        (None, _) => Err(VectorGap::Fit(format!("{name} is indexed by words only"))),
+        (Some(model), VectorQuery::Text(_)) => match embeddings.get(model) {
+            Some(vector) => vector.clone().map_err(VectorGap::Model),
+            None => Err(VectorGap::Fit(format!(
                 "{name} has its vectors from a column, and no model for a text"
             ))),
         },
-        (Some(Model { dim, .. }), Meaning::Vector(values)) if values.len() != *dim as usize => {
+        (Some(Model { dim, .. }), VectorQuery::Vector(values)) if values.len() != *dim as usize => {
             let given = values.len();
-            Err(Lack::Fit(format!(
+            Err(VectorGap::Fit(format!(
                 "{name} has dimension {dim}, and the query {given}"
             )))
         }
-        (Some(_), Meaning::Vector(values)) => Ok(values[..].into()),
+        (Some(_), VectorQuery::Vector(values)) => Ok(values[..].into()),
     }
 }
 
 /// A search by vectors alone fails only if no source can answer it.
-fn refusal(lacks: &BTreeSet<Lack>, parts: &[Part]) -> Option<ToolError> {
+fn refusal(gaps: &BTreeSet<VectorGap>, parts: &[Part]) -> Option<ToolError> {
     if parts.iter().any(|part| part.vector.is_some()) {
         return None;
     }
-    let fits_none = lacks.iter().all(|lack| matches!(lack, Lack::Fit(_)));
-    match lacks.first()? {
-        Lack::Model(reason) => Some(
+    let fits_none = gaps.iter().all(|gap| matches!(gap, VectorGap::Fit(_)));
+    match gaps.first()? {
+        VectorGap::Model(reason) => Some(
             ToolError::new(ErrorCode::UpstreamError, reason)
                 .hint("rag.search_fts and rag.search_hybrid work without the model"),
         ),
-        Lack::Fit(reason) if fits_none => Some(ToolError::new(ErrorCode::InvalidArgument, reason)),
+        VectorGap::Fit(reason) if fits_none => {
+            Some(ToolError::new(ErrorCode::InvalidArgument, reason))
+        }
         _ => None,
     }
 }
 
-impl Lack {
+impl VectorGap {
     fn reason(&self) -> &str {
         let (Self::Model(reason) | Self::Fit(reason) | Self::Vectors(reason)) = self;
         reason

@@ -1,7 +1,8 @@
-//! The tools of the group `rag`.
+//! Searches and fetches, from a caller's arguments to the JSON result.
 //!
-//! A call's arguments become a `Request`, which names the sources that its caller may use.
-//! `dispatch` decides whether this node or a peer answers it, and `execute` makes the result.
+//! The arguments of an [`Operation`] become a `Request`, which names the sources that the caller
+//! may use. `dispatch` decides whether this node or a peer answers the request, and `execute`
+//! builds the result. The MCP tools `rag.*` and `ctl rag` both come here.
 
 mod dispatch;
 mod execute;
@@ -18,15 +19,16 @@ use serde_json::{Map, Value};
 use tokio::time::{Instant, timeout_at};
 
 pub(crate) use self::dispatch::answer_peer;
-use self::request::{Caps, Request, Shown, Task, ids};
+use self::request::{Caps, Request, ResultFields, Task, ids};
 use crate::config::{RagConfig, Source};
 use crate::context::RagContext;
 
-/// Ids in one call of a tool that fetches.
+/// The most ids in one fetch.
 pub const MAX_IDS: usize = 50;
-/// The room for an admin's result, which no model has to take in.
+/// The size limit of an admin's result, which no model has to read.
 const ADMIN_BYTES: usize = 5_000_000;
-/// Caps that are variables give `LIMIT_EXCEEDED`, so the kinds here are wider.
+/// The kinds here are wide, because exceeding a cap that a variable sets must give
+/// `LIMIT_EXCEEDED`, not `INVALID_ARGUMENT`.
 const TEXT: Kind = Kind::Text(1 << 20);
 /// A count of one or more.
 pub const COUNT: Kind = Kind::Integer(1, i64::MAX);
@@ -108,14 +110,14 @@ pub const GET_DOCS: Operation = Operation {
     parameters: &[DOC_IDS, RETURN_WHOLE],
 };
 
-/// The configuration, if retrieval is switched on.
+/// The configuration in force. Fails with `FORBIDDEN` if retrieval is switched off.
 pub fn enabled(rag: &RagContext) -> Result<Arc<RagConfig>, ToolError> {
     let config = Some(rag.current()).filter(|config| config.is_enabled);
     let message = "retrieval is switched off: genai-rag_enabled is false";
     config.ok_or_else(|| ToolError::new(ErrorCode::Forbidden, message))
 }
 
-/// Runs `rag.search_fts`, `rag.search_vector` or `rag.search_hybrid` on all sources, for an admin.
+/// Runs a search on all active sources, for an admin.
 ///
 /// # Errors
 /// The tool's.
@@ -156,7 +158,7 @@ pub async fn run(
     Ok((result, rows))
 }
 
-/// Where a document has come from.
+/// The source row of a document.
 #[derive(Deserialize)]
 pub struct Origin {
     /// The id that callers see.
@@ -166,7 +168,7 @@ pub struct Origin {
     pub key: String,
 }
 
-/// The sources and keys of the documents that `arguments` name, as far as `sources` have them.
+/// The source and key of each document in the argument `doc_ids` that one of `sources` has.
 pub async fn origins<'a>(
     rag: &RagContext,
     sources: &[&'a Source],
@@ -174,7 +176,7 @@ pub async fn origins<'a>(
     deadline: Instant,
 ) -> Result<Vec<(&'a Source, Origin)>, ToolError> {
     let task = Task::Keys(ids(arguments, "doc_ids", MAX_IDS)?);
-    let request = Request::new(sources, task, Shown::default(), usize::MAX);
+    let request = Request::new(sources, task, ResultFields::default(), usize::MAX);
     let list = request.list_name();
     let found = dispatch::answer(rag, request, deadline).await?[list].take();
     let found: Vec<Origin> = serde_json::from_value(found).map_err(ToolError::internal)?;

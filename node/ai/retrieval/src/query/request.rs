@@ -1,4 +1,4 @@
-//! From a call's arguments to a request that any node can answer.
+//! Parses a call's arguments into a request that any node can answer.
 //!
 //! A request travels between members as JSON, so a new field needs a default.
 
@@ -60,25 +60,26 @@ const EMBEDDING: &[Parameter] = &[
     Parameter::required("values_b64", TEXT),
 ];
 
-/// A question to the stores. The caller's rights have been applied to it.
+/// A search or a fetch on the stores. The caller's rights have been applied already.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Request {
-    /// By id.
-    pub(super) sources: Vec<Wanted>,
+    /// The sources, in the order of their ids.
+    pub(super) sources: Vec<RequestedSource>,
     pub(super) task: Task,
-    pub(super) shown: Shown,
-    /// Of the result.
+    pub(super) shown: ResultFields,
+    /// The most bytes of the result.
     pub(super) max_bytes: usize,
 }
 
 /// A source of a request.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct RequestedSource {
     pub(super) id: i64,
     pub(super) name: String,
-    /// The target by which the caller may see it. Rows of any other must not be shown.
+    /// The target through which the caller may see the source. Rows of any other target must not be
+    /// shown.
     pub(super) target_id: String,
-    /// Whether it is configured to have vectors.
+    /// Whether the source is configured to have vectors.
     pub(super) has_embedding: bool,
     /// The log index of the batch that the answer must include; 0 for none.
     pub(super) head: u64,
@@ -86,23 +87,23 @@ pub(super) struct Wanted {
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Task {
-    Search(Box<Search>, Option<Meaning>),
+    Search(Box<Search>, Option<VectorQuery>),
     Chunks(Vec<String>),
     Documents(Vec<String>),
     /// The primary keys of the documents with these ids.
     Keys(Vec<String>),
 }
 
-/// What vectors are compared with.
+/// The query of a search by vectors: a text to embed, or a vector.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) enum Meaning {
+pub(super) enum VectorQuery {
     Text(String),
     Vector(Vec<f32>),
 }
 
 /// The optional parts of a result.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Shown {
+pub(super) struct ResultFields {
     pub(super) title: bool,
     pub(super) metadata: bool,
     pub(super) body: bool,
@@ -139,7 +140,7 @@ pub(super) fn within(what: &str, count: usize, cap: usize) -> Result<usize, Tool
     Err(ToolError::new(ErrorCode::LimitExceeded, message).detail("limit", cap))
 }
 
-/// A count that was given and is within `cap`, or the default as far as that is.
+/// The argument `name`, which must be within `cap`; or else `default`, lowered to `cap`.
 fn count(given: &Arguments, name: &str, default: usize, cap: usize) -> Result<usize, ToolError> {
     within(name, given.count(name).unwrap_or(default.min(cap)), cap)
 }
@@ -163,15 +164,20 @@ pub(super) fn ids(arguments: &Arguments, name: &str, cap: usize) -> Result<Vec<S
     }
 }
 
-/// One that the caller may not use is unknown.
+/// The error for a source that does not exist, or that the caller may not use.
 pub(super) fn unknown_source(name: &Value, known: &[&Source]) -> ToolError {
     let known: Vec<_> = known.iter().map(|source| source.name.as_str()).collect();
     ToolError::new(ErrorCode::NotFound, format!("there is no source {name}")).detail("known", known)
 }
 
 impl Request {
-    pub(super) fn new(sources: &[&Source], task: Task, shown: Shown, max_bytes: usize) -> Self {
-        let wanted = |source: &&Source| Wanted {
+    pub(super) fn new(
+        sources: &[&Source],
+        task: Task,
+        shown: ResultFields,
+        max_bytes: usize,
+    ) -> Self {
+        let wanted = |source: &&Source| RequestedSource {
             id: source.id,
             name: source.name.clone(),
             target_id: source.target_id.clone(),
@@ -188,7 +194,7 @@ impl Request {
         }
     }
 
-    /// The request of a call of `tool` by somebody who may search `sources`.
+    /// The request for `operation` by a caller who may search `sources`.
     pub(super) fn parse(
         operation: Operation,
         arguments: &Arguments,
@@ -204,7 +210,7 @@ impl Request {
             search(operation, arguments, &filters, caps)?
         };
         let parts = arguments.members("return", RETURN)?;
-        let shown = Shown {
+        let shown = ResultFields {
             title: parts.flag("include_title").unwrap_or(true),
             metadata: parts.flag("include_metadata").unwrap_or(true),
             body: parts
@@ -229,7 +235,8 @@ impl Request {
     }
 }
 
-/// The sources that both lists admit. An empty list counts as left out, as models send them.
+/// The sources that both `source_ids` and `source_names` admit. An empty list counts as omitted,
+/// because models send empty lists.
 fn select<'a>(sources: &[&'a Source], filters: &Arguments) -> Result<Vec<&'a Source>, ToolError> {
     let is_meant = |source: &Source, value: &Value| {
         *value == source.name || *value == source.id || *value == source.id as f64
@@ -284,14 +291,14 @@ fn search(
         return Err(ToolError::argument(name, "more than blanks"));
     }
     let mut k = count(arguments, "k", DEFAULT_K, caps.k)?;
-    let of_text = text.map(|text| Meaning::Text(text.into()));
-    let (method, meaning) = match arguments.text("mode") {
+    let of_text = text.map(|text| VectorQuery::Text(text.into()));
+    let (method, vector_query) = match arguments.text("mode") {
         _ if operation.name == SEARCH_FTS.name => (Method::Words, None),
         _ if is_vector_search => {
             let is_exact = arguments.flag("exact").unwrap_or(false);
             (
                 Method::Vectors { is_exact },
-                Some(meaning(arguments, of_text)?),
+                Some(vector_query(arguments, of_text)?),
             )
         }
         Some("fts_then_vec") => (rerank(arguments, &mut k, caps)?, of_text),
@@ -307,7 +314,7 @@ fn search(
         filter: filter(filters)?,
         min_score: filters.number("min_score"),
     };
-    Ok(Task::Search(Box::new(search), meaning))
+    Ok(Task::Search(Box::new(search), vector_query))
 }
 
 fn fusion(arguments: &Arguments, k: usize, caps: &Caps) -> Result<Fusion, ToolError> {
@@ -321,7 +328,7 @@ fn fusion(arguments: &Arguments, k: usize, caps: &Caps) -> Result<Fusion, ToolEr
     })
 }
 
-/// `rerank_k` is the length of the list that vectors make, so it lowers `k`.
+/// The method for `fts_then_vec`. `rerank_k` is the length of the reranked list, so it lowers `k`.
 fn rerank(arguments: &Arguments, k: &mut usize, caps: &Caps) -> Result<Method, ToolError> {
     let given = arguments.members("fts_then_vec", FTS_THEN_VEC)?;
     *k = count(&given, "rerank_k", *k, caps.candidates)?.min(*k);
@@ -334,7 +341,10 @@ fn rerank(arguments: &Arguments, k: &mut usize, caps: &Caps) -> Result<Method, T
     })
 }
 
-fn meaning(arguments: &Arguments, of_text: Option<Meaning>) -> Result<Meaning, ToolError> {
+fn vector_query(
+    arguments: &Arguments,
+    of_text: Option<VectorQuery>,
+) -> Result<VectorQuery, ToolError> {
     match (of_text, arguments.value("query_embedding")) {
         (Some(text), None) => return Ok(text),
         (None, Some(_)) => {}
@@ -354,7 +364,7 @@ fn meaning(arguments: &Arguments, of_text: Option<Meaning>) -> Result<Meaning, T
     });
     let expected = format!("{dim} finite 32-bit floats in base64, not all zero");
     let wrong = || ToolError::argument("query_embedding", expected);
-    values.map(Meaning::Vector).ok_or_else(wrong)
+    values.map(VectorQuery::Vector).ok_or_else(wrong)
 }
 
 fn filter(filters: &Arguments) -> Result<Filter, ToolError> {

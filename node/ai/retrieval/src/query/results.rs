@@ -3,11 +3,11 @@
 use quorumsql_ai_tool::{ErrorCode, ToolError, count_within, first_chars, now_ms};
 use serde_json::{Value, json};
 
-use super::request::{Request, Shown, Task, Wanted};
+use super::request::{Request, RequestedSource, ResultFields, Task};
 use crate::search::{Hit, Method, Part, Search};
 use crate::store::{Error, Passage, Snapshot, Snapshots};
 
-/// The words of a snippet, and its characters at most: a word can be long.
+/// The most words of a snippet, and the most characters, because a word can be long.
 const SNIPPET_WORDS: u8 = 32;
 const MAX_SNIPPET_CHARS: usize = 400;
 
@@ -25,7 +25,7 @@ struct Items {
     is_cut: bool,
 }
 
-/// Collects items while they fit into `max_bytes`, so that no more is ever in memory.
+/// Collects items while they fit into `max_bytes`, so that no more than that is ever in memory.
 fn collect(
     items: impl Iterator<Item = Result<Value, Error>>,
     max_bytes: usize,
@@ -49,7 +49,7 @@ fn collect(
     }))
 }
 
-/// An item that is too large by itself, with the beginning of its body.
+/// Cuts the body of an item that is too large by itself.
 fn shortened(mut item: Value, max_bytes: usize) -> Result<Value, ToolError> {
     let body = item["body"].take();
     item["body_truncated"] = true.into();
@@ -59,13 +59,13 @@ fn shortened(mut item: Value, max_bytes: usize) -> Result<Value, ToolError> {
         let error = ToolError::new(ErrorCode::LimitExceeded, message);
         return Err(error.hint("leave out the title or the metadata, with the argument return"));
     };
-    let escaped_size = |sign: char| json!(sign).to_string().len() - 2;
+    let escaped_size = |character: char| json!(character).to_string().len() - 2;
     let count = count_within(body.chars().map(escaped_size), room);
     item["body"] = body.chars().take(count).collect::<String>().into();
     Ok(item)
 }
 
-fn item(source: &Wanted, passage: Passage, shown: Shown) -> Value {
+fn item(source: &RequestedSource, passage: Passage, shown: ResultFields) -> Value {
     let mut item = json!({
         "doc_id": passage.doc_id,
         "source_id": source.id,
@@ -141,7 +141,8 @@ fn hit(
     Ok(item)
 }
 
-/// What has answered: the kind of scan, the newest batch, and the age of the oldest last batch.
+/// Describes the indexes that have answered: the kind of scan, the newest batch, and the age of the
+/// least recent store.
 fn index(stores: &Snapshots<'_>, parts: &[Part]) -> Result<Value, Error> {
     let now_ms = now_ms();
     let (mut kind, mut generation, mut age_ms) = ("fts", 0, 0);
@@ -159,7 +160,8 @@ fn index(stores: &Snapshots<'_>, parts: &[Part]) -> Result<Value, Error> {
 
 /// The chunks, documents or keys that a request names, from the stores at the positions `visible`.
 pub(super) fn by_ids(stores: &Snapshots<'_>, request: &Request, visible: &[usize]) -> Outcome {
-    type Find = fn(&Snapshot<'_>, &Wanted, &str, Shown) -> Result<Option<Value>, Error>;
+    type Find =
+        fn(&Snapshot<'_>, &RequestedSource, &str, ResultFields) -> Result<Option<Value>, Error>;
     let (ids, find): (&[String], Find) = match &request.task {
         Task::Chunks(ids) => (ids, chunk),
         Task::Documents(ids) => (ids, document),
@@ -195,9 +197,9 @@ pub(super) fn by_ids(stores: &Snapshots<'_>, request: &Request, visible: &[usize
 
 fn chunk(
     store: &Snapshot<'_>,
-    of: &Wanted,
+    of: &RequestedSource,
     id: &str,
-    shown: Shown,
+    shown: ResultFields,
 ) -> Result<Option<Value>, Error> {
     let Some(chunk) = store.find_chunk(id)? else {
         return Ok(None);
@@ -209,9 +211,9 @@ fn chunk(
 
 fn document(
     store: &Snapshot<'_>,
-    of: &Wanted,
+    of: &RequestedSource,
     id: &str,
-    shown: Shown,
+    shown: ResultFields,
 ) -> Result<Option<Value>, Error> {
     let found = store.key_of(id)?.map(|key| store.document(&key));
     Ok(found.transpose()?.flatten().map(|document| {
@@ -227,7 +229,12 @@ fn document(
     }))
 }
 
-fn key(store: &Snapshot<'_>, of: &Wanted, id: &str, _: Shown) -> Result<Option<Value>, Error> {
+fn key(
+    store: &Snapshot<'_>,
+    of: &RequestedSource,
+    id: &str,
+    _: ResultFields,
+) -> Result<Option<Value>, Error> {
     let item = |key| json!({"doc_id": id, "source_id": of.id, "key": key});
     Ok(store.key_of(id)?.map(item))
 }

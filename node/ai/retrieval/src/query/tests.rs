@@ -1,4 +1,5 @@
-//! From arguments to results, on stores in files. `node/tests/ai/rag` has a model and a cluster.
+//! Tests from arguments to results, on stores in files. `node/tests/ai/rag` adds a model and a
+//! cluster.
 
 use quorumsql_proto::ai;
 use serde_json::json;
@@ -14,7 +15,7 @@ use crate::store::tests::{Scratch, document, vector};
 struct Sources {
     all: Vec<(Source, Scratch)>,
     max_bytes: usize,
-    /// What the model makes of any text.
+    /// The vector that the model returns for any text.
     embedding: Result<Arc<[f32]>, String>,
 }
 
@@ -73,7 +74,7 @@ impl Sources {
         let sources: Vec<_> = self.all.iter().map(|(source, _)| source).collect();
         let caps = Caps::new(&limits, 99, usize::MAX);
         let request = Request::parse(tool, &arguments, &sources, &caps)?;
-        // As a peer gets it.
+        // The request goes through JSON, as on its way to a peer.
         let request: Request = serde_json::from_str(&json!(request).to_string()).unwrap();
         let store = |id: i64| &self.all[id as usize - 1].1.store;
         let stores: Vec<_> = request.sources.iter().map(|it| store(it.id)).collect();
@@ -173,8 +174,8 @@ fn rows_of_a_former_target_are_never_shown() {
 #[test]
 fn without_the_model_words_answer_and_say_so() {
     let mut sources = Sources::new();
-    let meaning = json!({"query_text": "full"});
-    let found = sources.call(SEARCH_VECTOR, meaning.clone()).unwrap();
+    let vector_query = json!({"query_text": "full"});
+    let found = sources.call(SEARCH_VECTOR, vector_query.clone()).unwrap();
     assert_eq!(chunk_ids(&found), ["t:2#0", "t:1#0"]);
     assert_eq!(
         found["degraded_reasons"],
@@ -194,7 +195,7 @@ fn without_the_model_words_answer_and_say_so() {
         assert_eq!(found["degraded_reasons"][0], "HTTP 503");
     }
     assert_eq!(
-        sources.call(SEARCH_VECTOR, meaning).unwrap_err(),
+        sources.call(SEARCH_VECTOR, vector_query).unwrap_err(),
         "UPSTREAM_ERROR: HTTP 503"
     );
     let north = json!({"query_embedding": {"dim": 2, "values_b64": "AAAAAAAAgD8="}});

@@ -1,5 +1,6 @@
 //! The feed `rag/ID/access`, whose only batch says whether a source is hidden. The denial is the
-//! batch's cursor, so a node knows it from the log alone. The content is a JSON list of statements.
+//! batch's cursor, so a node knows it from the Raft log alone. The batch's content is a JSON list
+//! of statements.
 
 use quorumsql_proto::feed::{self, AppendRequest};
 use tonic::Code;
@@ -13,8 +14,9 @@ pub(super) const SUFFIX: &str = "/access";
 pub(crate) struct AccessRecord {
     /// The server's refusal; empty unless the source is hidden.
     pub denial: String,
-    /// The account must be allowed all of these. After a change of the source, the index holds
-    /// columns of former definitions until all rows were read again.
+    /// The statements that the account must be allowed to run. There can be several: after a change
+    /// of the source, the index holds columns of former definitions until all rows have been read
+    /// again.
     pub statements: Vec<String>,
     /// The log index of the record's batch; 0 for none.
     index: u64,

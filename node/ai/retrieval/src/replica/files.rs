@@ -4,8 +4,8 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// The files of a store. The journal goes first: if it outlived its store, it would be applied to
-/// the next.
+/// The suffixes of a store's files, in the order of their removal. The journal goes first: if it
+/// outlived its store, SQLite would apply it to the next store.
 const SUFFIXES: [&str; 4] = ["db-wal", "db-shm", "db", "copy"];
 
 #[derive(Clone)]
@@ -20,13 +20,14 @@ impl Folder {
         self.0.join(format!("{source_id}.db"))
     }
 
-    /// Where a peer's store arrives.
+    /// The path to which a peer's store is fetched.
     pub(super) fn copy(&self, source_id: i64) -> PathBuf {
         self.store(source_id).with_extension("copy")
     }
 
-    /// Takes the folder for as long as the file is open, unless another process has it. While a
-    /// node restarts it has two workers, and each would keep a part of the stores in memory.
+    /// Locks the folder for as long as the returned file is open; `None` if another process has the
+    /// lock. While a node restarts it has two workers, and each would keep its own part of a store
+    /// in memory.
     pub(super) fn lock(&self) -> io::Result<Option<File>> {
         fs::create_dir_all(&self.0)?;
         let file = File::create(self.0.join("lock"))?;

@@ -13,14 +13,14 @@ use crate::batch::Batch;
 use crate::copy;
 use crate::store::{self, Store};
 
-/// Between two looks at whether the last search has left a store that is to be closed.
+/// The pause between two checks of whether searches still use a store that is being closed.
 const CLOSE_PAUSE: Duration = Duration::from_millis(10);
 
 pub(super) struct Follower {
     replica: Arc<Replica>,
     source_id: i64,
     store: Option<Arc<Store>>,
-    /// Whether the log has the present failure.
+    /// Whether the current failure has been logged.
     has_warned: bool,
 }
 
@@ -106,7 +106,8 @@ impl Follower {
             blocking(move || Ok(store.apply(&entry, &Batch::from_file(&file)?)?)).await?;
             self.change_state(|state| (state.index, state.failure) = (index, None));
         }
-        // Not before now: a store that is being filled would give a part of the answer.
+        // Searches get the store only now: a store that is still being filled would give partial
+        // answers.
         let index = store.position().index;
         self.change_state(|state| {
             (state.store, state.index, state.failure) = (Some(store), index, None);
@@ -118,7 +119,7 @@ impl Follower {
         Ok(plan::step(&self.open().await?.position(), batches))
     }
 
-    /// Gives up a store that does not fit the feed. Returns the batches with which to go on.
+    /// Replaces a store that does not fit the feed. Returns the batches to continue with.
     async fn replace_store(&mut self) -> Result<Vec<feed::Batch>, Error> {
         let batches = self.replica.confirmed_batches(self.source_id).await?;
         let step = self.step(&batches).await?;
@@ -136,7 +137,8 @@ impl Follower {
         self.replica.confirmed_batches(self.source_id).await
     }
 
-    /// Returns `false` if every member has said that it has no store that far.
+    /// Fetches a peer's store. Returns false if every member has said that its store lacks
+    /// `min_index`.
     async fn copy_store(&self, min_index: u64) -> Result<bool, Error> {
         let reason = "it is being copied from another node";
         self.change_state(|state| {

@@ -1,7 +1,7 @@
-//! This node's stores, and the way to the cluster's feeds.
+//! This node's stores, and its access to the cluster's feeds.
 //!
 //! Every node applies the committed batches of each active source to its own store. Nothing here
-//! has a time limit: callers set theirs, and work on a store ends when its caller stops waiting.
+//! has a time limit: callers set their own, and work on a store ends when its caller stops waiting.
 
 mod access;
 mod files;
@@ -31,13 +31,13 @@ use crate::peers;
 use crate::store::{self, Snapshot, Snapshots, Store};
 
 const FEED_PREFIX: &str = "rag/";
-/// The largest batch, and what a message adds to it.
+/// The largest batch, plus the overhead of its gRPC message.
 const MAX_MESSAGE_BYTES: usize = 33 << 20;
-/// Reads of stores at once.
+/// The most concurrent reads of stores.
 const MAX_READERS: usize = 4;
-/// Batches that are in memory at once, to be applied.
+/// The most batches that are in memory at once to be applied.
 const MAX_APPLYING: usize = 2;
-/// The pause after a failure. It doubles up to the second.
+/// The first and the longest pause after a failure. The pause doubles with each failure.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 
 /// The name of a source's feed.
@@ -58,16 +58,16 @@ pub enum Error {
     /// This node's store cannot follow its feed at present.
     #[error("{0}")]
     Behind(String),
-    /// The node's answer; `ABORTED` if another batch has become the head.
+    /// The node's error; `ABORTED` if another batch has become the head.
     #[error("{}", .0.message())]
     Node(#[from] Status),
-    /// Of a store.
+    /// A store has failed.
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// Of a batch.
+    /// A batch cannot be encoded or decoded.
     #[error(transparent)]
     Batch(#[from] batch::Error),
-    /// Of the stores' folder.
+    /// The stores' folder cannot be used.
     #[error("ai/rag in the data directory: {0}")]
     Files(#[from] std::io::Error),
     /// A thread has panicked.
@@ -112,16 +112,16 @@ impl Listing {
     }
 }
 
-/// How far a source's store is.
+/// The state of one source's store.
 #[derive(Clone, Default)]
 struct State {
-    /// Present from the moment at which it has first reached a head.
+    /// Set once the store has first reached the feed's head.
     store: Option<Arc<Store>>,
-    /// The log index of its last batch.
+    /// The log index of the store's last batch.
     index: u64,
-    /// Why it does not follow its feed.
+    /// Why the store does not follow its feed.
     failure: Option<String>,
-    /// Why it must be made again.
+    /// Why the store must be rebuilt.
     damage: Option<String>,
 }
 
@@ -162,8 +162,8 @@ impl Replica {
         replica
     }
 
-    /// Commits a batch, if the head of the feed is still the one with the index `after`, or 0 for
-    /// none. The store applies it a moment later.
+    /// Commits a batch, if the feed's head still has the log index `after`, which is 0 for an empty
+    /// feed. The store applies the batch a moment later.
     pub(crate) async fn append(
         &self,
         source_id: i64,
@@ -176,7 +176,8 @@ impl Replica {
         let config = self.config.borrow().clone();
         let (size, wanted) = (content.len() as u64, config.limits.keep_batches);
         let keep = plan::keep(&batches, size, wanted, config.sources.len());
-        // If this node's store fell out of the feed too, no member might have one to go on from.
+        // The feed keeps every batch that this node's store still needs. Otherwise no member might
+        // have a store to continue from.
         let stands_at = self.state(source_id).index;
         let needed = batches.iter().filter(|it| it.index >= stands_at).count() + 1;
         let request = AppendRequest {
@@ -194,7 +195,7 @@ impl Replica {
         self.list(FEED_PREFIX.into()).await
     }
 
-    /// A source's batch with this index of the log, while its feed has it.
+    /// A source's batch with this log index, if the feed still has it.
     pub(crate) async fn batch(
         &self,
         source_id: i64,
@@ -204,7 +205,8 @@ impl Replica {
         Ok(batches.into_iter().find(|batch| batch.index == index))
     }
 
-    /// Waits until the store has applied the head that this node knows, and returns that.
+    /// Waits until the store has applied the last batch that this node knows, and returns that
+    /// batch.
     pub(crate) async fn catch_up(&self, source_id: i64) -> Result<Option<feed::Batch>, Error> {
         let listing = self.list(feed_name(source_id)).await?;
         let head = listing.head(source_id).cloned();
@@ -258,7 +260,8 @@ impl Replica {
             (store::read_all(&borrowed, &abandoned, work), stores)
         })
         .await?;
-        // The follower makes no new store while the old one is held here.
+        // Damage is noted while the stores are still held here, so the follower cannot have
+        // replaced them yet.
         for (id, store) in source_ids.iter().zip(&stores) {
             if let Some(reason) = store.damage() {
                 self.change_state(*id, |state| state.damage = Some(reason));
@@ -267,7 +270,8 @@ impl Replica {
         Ok(outcome?)
     }
 
-    /// Waits for a store whose index `is_reached` accepts, unless it cannot get there at present.
+    /// Waits for a store whose log index `is_reached` accepts. Fails if the store cannot follow its
+    /// feed at present.
     async fn store(
         &self,
         source_id: i64,
@@ -319,15 +323,16 @@ impl Replica {
         })
     }
 
-    /// The batches, once a leader has confirmed that this node lacks none. A node that replays its
-    /// log knows less than its store, which must not be given up for that.
+    /// The batches, once a leader has confirmed that this node lacks none. A node that is replaying
+    /// its Raft log knows fewer batches than its store has, which is no reason to discard the
+    /// store.
     async fn confirmed_batches(&self, source_id: i64) -> Result<Vec<feed::Batch>, Error> {
         peers::others(&self.channel, true).await?;
         Ok(self.list(feed_name(source_id)).await?.of(source_id))
     }
 }
 
-/// Tells a thread when the future that waits for it is dropped.
+/// Sets a flag for a blocking thread when the future that waits for the thread is dropped.
 #[derive(Default)]
 struct Caller {
     abandoned: Arc<AtomicBool>,

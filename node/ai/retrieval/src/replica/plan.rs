@@ -1,4 +1,4 @@
-//! What a store must do to reach its feed's head, and how much of a feed is kept.
+//! Decides how a store reaches its feed's head, and how many batches a feed keeps. Pure.
 
 use quorumsql_proto::feed::Batch;
 
@@ -16,12 +16,12 @@ pub(super) enum Step {
     Apply(usize),
     /// Begin with an empty store.
     Restart,
-    /// The feed no longer has what the store lacks: take a peer's.
+    /// The feed no longer has the batches that the store lacks: copy a peer's store.
     Copy,
 }
 
-/// A store goes on only from a batch that is listed. Numbers alone would not do, because they
-/// start again in a feed that was cut whole.
+/// Decides the next step. A store continues only from a batch that is listed with the same index
+/// and hash. Batch numbers would not suffice, because they restart after a feed was cut completely.
 pub(super) fn step(position: &Position, batches: &[Batch]) -> Step {
     let is_applied = |it: &Batch| it.index == position.index && it.sha256 == position.sha256;
     match (batches.iter().position(is_applied), batches.first()) {

@@ -1,5 +1,5 @@
-//! Lists the feeds for the followers, starts one for each active source, and removes what belongs
-//! to no source.
+//! Lists the feeds for the followers, starts a follower for each active source, and removes the
+//! stores and feeds of deleted sources.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -60,7 +60,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns the index of the log up to which all is done.
+    /// Returns the log index up to which the listing is complete.
     async fn round(&mut self, config: &RagConfig) -> Result<u64, Error> {
         let listing = self.list().await.inspect_err(|error| {
             for source in config.active().filter(|it| !self.is_followed(it.id)) {
@@ -106,7 +106,8 @@ impl Supervisor {
     }
 
     async fn remove_leftovers(&self, listing: &Listing) -> Result<(), Error> {
-        // Read after the listing, so that it has every source for which this worker has appended.
+        // The configuration is read after the listing, so it has every source for which this worker
+        // has appended a batch.
         let config = self.replica.config.borrow().clone();
         let is_removed = |id: &i64| config.is_enabled && config.source(*id).is_none();
         let folder = self.replica.folder.clone();

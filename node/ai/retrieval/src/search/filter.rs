@@ -6,30 +6,30 @@ use serde_json::{Map, Value};
 
 use crate::batch::FieldTypes;
 
-/// The fields that hold tags, the type and the time of creation: ours, and those of ProxySQL's
-/// example.
+/// The metadata fields for tags, type and time of creation: this product's name, and the name in
+/// ProxySQL's example.
 const TAGS: [&str; 2] = ["tags", "Tags"];
 const POST_TYPE: [&str; 2] = ["post_type_id", "PostTypeId"];
 const CREATED: [&str; 2] = ["created_at", "CreationDate"];
-/// What separates tags in a text: `a,b`, `<a><b>`, `|a|b|`, `{a,b}` or `["a","b"]`.
+/// The separators of tags in a text: `a,b`, `<a><b>`, `|a|b|`, `{a,b}` or `["a","b"]`.
 const TAG_SEPARATORS: [char; 9] = [',', '<', '>', '|', '{', '}', '[', ']', '"'];
 
 /// The documents that a search may find. All conditions must hold.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Filter {
-    /// Its id is one of these.
+    /// The document's id is one of these.
     pub doc_ids: Option<Vec<String>>,
-    /// It has one of these tags.
+    /// The document has at least one of these tags.
     pub tags_any: Option<Vec<String>>,
-    /// It has all of these.
+    /// The document has all of these tags.
     pub tags_all: Option<Vec<String>>,
-    /// Its type is one of these.
+    /// The document's type is one of these.
     pub post_type_ids: Option<Vec<String>>,
-    /// It was created at this microsecond since 1970, or later.
+    /// The earliest time of creation, in microseconds since 1970.
     pub created_after: Option<i64>,
-    /// It was created at this microsecond, or earlier.
+    /// The latest time of creation, in microseconds since 1970.
     pub created_before: Option<i64>,
-    /// Its metadata has these values.
+    /// The document's metadata has these values.
     pub metadata: Map<String, Value>,
 }
 

@@ -16,18 +16,17 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::filter::Filter;
 use crate::store::{ChunkSet, Error, Metric, Ranked, Snapshot, Snapshots};
 
-/// What to look for.
+/// The parameters of a search.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Search {
     /// The FTS5 query; `None` if there are no words.
     pub words: Option<String>,
     /// How chunks are ranked.
     pub method: Method,
-    /// Hits to return.
+    /// The number of hits to return.
     pub k: usize,
-    /// Better hits to leave out.
+    /// The number of best hits to skip.
     pub offset: usize,
-    /// The documents in question.
     pub filter: Filter,
     /// The least score of a hit.
     pub min_score: Option<f64>,
@@ -36,11 +35,11 @@ pub(crate) struct Search {
 /// A way of ranking.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) enum Method {
-    /// BM25.
+    /// By words, with BM25.
     Words,
-    /// The cosine.
+    /// By the cosine of vectors.
     Vectors {
-        /// No 8-bit copy preselects.
+        /// Measures every vector exactly, without preselection by the 8-bit copy.
         is_exact: bool,
     },
     /// Reciprocal rank fusion of both.
@@ -54,14 +53,15 @@ pub(crate) enum Method {
     },
 }
 
-/// A hit gets `weight / (k0 + rank)` from each ranking that has it.
+/// The settings of reciprocal rank fusion: a hit scores `weight / (k0 + rank)` in each ranking that
+/// has it.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Fusion {
     /// The length of the ranking by words.
     pub words_k: usize,
     /// The length of the ranking by vectors.
     pub vectors_k: usize,
-    /// The higher, the less the first ranks stand out.
+    /// A higher value gives the first ranks less of a lead.
     pub k0: f64,
     /// The weight of words.
     pub words_weight: f64,
@@ -69,19 +69,19 @@ pub(crate) struct Fusion {
     pub vectors_weight: f64,
 }
 
-/// A source's part in a search.
+/// One source of a search.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
-    /// The position of its store among the snapshots.
+    /// The position of the source's store among the snapshots.
     pub store: usize,
-    /// The query under the store's active model, if that is to be had.
+    /// The query's vector from the store's active model, if there is one.
     pub vector: Option<Arc<[f32]>>,
 }
 
 /// A chunk's place in one ranking.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Place {
-    /// From 1.
+    /// The rank, from 1.
     pub rank: usize,
     /// Higher is better.
     pub score: f64,
@@ -90,15 +90,14 @@ pub(crate) struct Place {
 /// A chunk that was found.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Hit {
-    /// The position of its store among the snapshots.
+    /// The position of the chunk's store among the snapshots.
     pub store: usize,
-    /// The chunk.
     pub chunk: Ranked,
     /// Higher is better.
     pub score: f64,
-    /// Its place by words.
+    /// The chunk's place in the ranking by words.
     pub by_words: Option<Place>,
-    /// Its place by vectors.
+    /// The chunk's place in the ranking by vectors.
     pub by_vector: Option<Place>,
 }
 
@@ -171,7 +170,7 @@ fn join(by_words: Vec<Hit>, by_vectors: Vec<Hit>) -> Vec<Hit> {
     hits.into_values().collect()
 }
 
-/// The sources of a search, each with the chunks in question.
+/// The sources of a search, each with the chunks that the filter admits.
 struct Rankings<'a> {
     stores: &'a Snapshots<'a>,
     sources: Vec<(&'a Part, Option<ChunkSet>)>,
@@ -199,7 +198,8 @@ impl Rankings<'_> {
         self.merge(k, rank, score, |hit| &mut hit.by_vector)
     }
 
-    /// Candidates without a vector come last, in the order of their words.
+    /// Orders `candidates` by their vectors. Candidates without a vector come last, in their order
+    /// by words.
     fn rerank(mut self, candidates: Vec<Hit>, metric: Metric) -> Result<Vec<Hit>, Error> {
         const LEAST_COSINE: f64 = -1.0;
         if self.sources.iter().all(|(part, _)| part.vector.is_none()) {

@@ -15,7 +15,7 @@ const FUSION: Fusion = Fusion {
     vectors_weight: 3.0,
 };
 
-/// For "disk" the order is 1, 2, 3; towards the east it is 4, 2, 1, and 3 has no vector.
+/// The word "disk" ranks the documents 1, 2, 3, and a vector to the east 4, 2, 1; 3 has no vector.
 fn store() -> Scratch {
     let texts = [
         "disk disk disk",

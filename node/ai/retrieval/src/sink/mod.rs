@@ -1,9 +1,9 @@
 //! Writes a source's chunks and vectors to a table, so that the database can search them itself.
 //!
-//! Nothing remembers what was written. Each row of the table has the version of its document, and
-//! the task makes the rows of a key equal to the store's. Ingest names the keys that it changes;
-//! after a start or a failure all keys of both sides are compared. So the table converges whatever
-//! was lost, and its outage holds up nothing else.
+//! The sink keeps no record of what it has written. Each row of the table has the version of its
+//! document, and the task makes the rows of a key equal to the store's. Ingest names the keys that
+//! it changes; after a start or a failure, all keys of both sides are compared. So the table
+//! converges whatever was lost, and an outage of the table delays nothing else.
 
 mod statements;
 
@@ -24,10 +24,10 @@ use crate::embed::back_off;
 use crate::replica::{self, Replica};
 use crate::store::{self, Snapshot};
 
-/// Keys in one transaction, and the bytes of their documents.
+/// The most keys in one transaction, and the most bytes of their documents.
 const STEP_KEYS: usize = 200;
 const STEP_BYTES: usize = 4 << 20;
-/// Beyond so many waiting keys, all are compared instead.
+/// Beyond this many waiting keys, all keys are compared instead.
 const MAX_WAITING_KEYS: usize = 100_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -46,12 +46,12 @@ impl Error {
     }
 }
 
-/// Where a comparison of all keys stands.
+/// The position of a comparison of all keys.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Comparison {
-    /// Behind this key of the store.
+    /// Writing the store's documents, after this key.
     Store(Option<String>),
-    /// Behind this `row_id` of the table.
+    /// Deleting the table's stray rows, after this `row_id`.
     Table(String),
 }
 
@@ -59,8 +59,8 @@ enum Comparison {
 struct Backlog {
     keys: BTreeSet<String>,
     is_comparison_wanted: bool,
-    /// Whether the store has had the whole source. Before that, as after a restore, a row that it
-    /// lacks may be right.
+    /// Whether the store has had every row of the source. Until then, as after a restore, a row
+    /// that only the table has may be correct, and is not deleted.
     is_store_whole: bool,
     error: String,
 }
@@ -104,14 +104,14 @@ impl Sink {
         self.wake.notify_one();
     }
 
-    /// Has all keys compared. The store must have the whole source.
+    /// Requests a comparison of all keys. The store must have every row of the source.
     pub(crate) fn compare_all(&self) {
         let mut backlog = self.backlog.lock();
         (backlog.is_comparison_wanted, backlog.is_store_whole) = (true, true);
         self.wake.notify_one();
     }
 
-    /// Why it is behind; empty if nothing is wrong.
+    /// Why the sink is behind; empty if nothing is wrong.
     pub(crate) fn error(&self) -> String {
         self.backlog.lock().error.clone()
     }
@@ -132,7 +132,8 @@ impl Sink {
                 failures = 0;
                 continue;
             };
-            // The keys of the step are gone, and a failover may have lost earlier writes, too.
+            // All keys are compared: the failed step's keys have left the backlog, and a failover
+            // may have lost earlier writes too.
             self.backlog.lock().is_comparison_wanted = true;
             failures = failures.saturating_add(1);
             if error.is_missing_table() {
@@ -180,7 +181,7 @@ impl Sink {
         }
     }
 
-    /// Takes one page, and returns where the next begins.
+    /// Compares one page, and returns where the next page begins.
     async fn compare(
         &self,
         replica: &Replica,
@@ -226,7 +227,8 @@ impl Sink {
             let (source_id, asked) = (self.source_id, keys.clone());
             let has_vectors = self.dim.is_some();
             let entries = replica.read(source_id, move |store| {
-                // The table takes no row without a vector.
+                // The table's vector column is NOT NULL, so nothing can be written before the index
+                // has a model.
                 if has_vectors && store.layout().active.is_none() {
                     return Err(store::Error::NoVectors);
                 }
@@ -274,7 +276,8 @@ impl Sink {
     }
 }
 
-/// What the table should have for the first of `keys`: at least one, and as many as fit a step.
+/// The rows that the table should have for the first of `keys`: at least one key, and as many as
+/// fit into [`STEP_BYTES`].
 fn load(store: &Snapshot<'_>, source_id: i64, keys: &[String]) -> Result<Vec<Entry>, store::Error> {
     let (mut entries, mut bytes) = (Vec::new(), 0);
     for key in keys {

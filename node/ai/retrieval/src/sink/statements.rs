@@ -15,7 +15,7 @@ const INSERT_BYTES: usize = 512 << 10;
 const COLUMNS: &str = "row_id, chunk_index, row_version, source_id, source_key, doc_id, chunk_id, \
                        title, body, metadata";
 
-/// What the table should have for one key.
+/// The rows that the table should have for one key.
 pub(super) struct Entry {
     /// A hash of the source and the key. MariaDB's vector index allows only short primary keys.
     pub(super) row_id: String,
@@ -40,7 +40,7 @@ impl Entry {
         let is_ready =
             |at: &usize| model.is_none() || vectors.contains_key(&document.chunks[*at].text_hash);
         let mut written: Vec<_> = (0..document.chunks.len()).filter(is_ready).collect();
-        // PostgreSQL's text cannot hold it, and a row that is refused would hold up all others.
+        // PostgreSQL's text cannot hold a NUL, and one refused row would block all others.
         if key.contains('\0') {
             written.clear();
         }
@@ -54,7 +54,8 @@ impl Entry {
         }
     }
 
-    /// What [`Statements::versions`] gives for it when the table is right.
+    /// The version and count that [`Statements::versions`] returns for this key when the table is
+    /// correct.
     pub(super) fn summary(&self) -> Option<(String, String)> {
         let count = self.written.len();
         (count > 0).then(|| (self.version.clone(), count.to_string()))
@@ -113,7 +114,8 @@ impl Statements {
         )
     }
 
-    /// For each of `row_ids` that the table has: it, its version, and the number of its chunks.
+    /// Selects the id, the version and the number of chunks for each of `row_ids` that the table
+    /// has.
     pub(super) fn versions(&self, row_ids: &[String]) -> String {
         format!(
             "SELECT row_id, MIN(row_version), COUNT(*) FROM {} WHERE row_id IN ({}) \
@@ -196,7 +198,7 @@ impl Statements {
     }
 }
 
-/// The INSERT statements of some entries. Each is made when it is needed.
+/// The INSERT statements of some entries, built one at a time.
 pub(super) struct Inserts<'a> {
     statements: &'a Statements,
     chunks: std::vec::IntoIter<(&'a Entry, usize)>,

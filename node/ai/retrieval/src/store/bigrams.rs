@@ -1,8 +1,9 @@
-//! Words in scripts that do not separate them by blanks. Pure.
+//! Full-text search in scripts that do not separate words by blanks. Pure.
 //!
-//! FTS5 takes a whole sentence of such a script for one word. So each character is indexed with its
-//! successor, and a word is searched as the phrase of its pairs. Only queries are split by a
-//! dictionary, so a newer dictionary fits every stored index. Text in other scripts is not changed.
+//! FTS5 takes a whole sentence of such a script for one word. So each character is indexed together
+//! with its successor, and a word is searched as the phrase of its pairs. Only queries are split by
+//! a dictionary, so a newer dictionary fits every stored index. Text in other scripts is not
+//! changed.
 
 use std::borrow::Cow;
 use std::collections::HashSet;
@@ -16,10 +17,11 @@ const MAX_STEM_CHARS: usize = 8;
 /// The first character of a plane for private use.
 const PRIVATE_PLANE: u32 = 0xF_0000;
 
-/// Indexes are stored, so these ranges must never change.
-fn is_unspaced(sign: char) -> bool {
-    is_hangul(sign)
-        || matches!(sign,
+/// Whether the character belongs to a script without blanks. Stored indexes depend on these ranges,
+/// so they must never change.
+fn is_unspaced(character: char) -> bool {
+    is_hangul(character)
+        || matches!(character,
             // Thai and Lao, Myanmar, Khmer
             '\u{E01}'..='\u{EDF}' | '\u{1000}'..='\u{109F}' | '\u{1780}'..='\u{17D3}'
             // Kana
@@ -30,8 +32,8 @@ fn is_unspaced(sign: char) -> bool {
             | '\u{F900}'..='\u{FAFF}' | '\u{20000}'..='\u{3FFFD}')
 }
 
-fn is_hangul(sign: char) -> bool {
-    matches!(sign, '\u{1100}'..='\u{11FF}' | '\u{3131}'..='\u{318E}' | '\u{AC00}'..='\u{D7A3}')
+fn is_hangul(character: char) -> bool {
+    matches!(character, '\u{1100}'..='\u{11FF}' | '\u{3131}'..='\u{318E}' | '\u{AC00}'..='\u{D7A3}')
 }
 
 /// Whether [`indexed`] changes `text`.
@@ -44,22 +46,26 @@ fn runs(mut text: &str, class: fn(char) -> bool) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let first = class(text.chars().next()?);
         let run;
-        (run, text) = text.split_at(text.find(|sign| class(sign) != first).unwrap_or(text.len()));
+        (run, text) = text.split_at(
+            text.find(|character| class(character) != first)
+                .unwrap_or(text.len()),
+        );
         Some(run)
     })
 }
 
-/// FTS5 splits at vowel and tone marks, but takes characters for private use as letters.
-fn letter(sign: char) -> char {
-    match sign {
+/// Maps a character to the private-use plane if needed: FTS5 splits at vowel and tone marks, but
+/// takes private-use characters as letters.
+fn letter(character: char) -> char {
+    match character {
         ..='\u{17D3}' | '\u{3099}'..='\u{309C}' => {
-            char::from_u32(PRIVATE_PLANE + u32::from(sign)).unwrap_or(sign)
+            char::from_u32(PRIVATE_PLANE + u32::from(character)).unwrap_or(character)
         }
-        _ => sign,
+        _ => character,
     }
 }
 
-/// The pairs of neighbouring characters, each behind a blank.
+/// The pairs of neighbouring characters, each preceded by a blank.
 fn pairs(run: &str) -> impl Iterator<Item = char> {
     let letters = || run.chars().map(letter);
     letters()
@@ -67,7 +73,8 @@ fn pairs(run: &str) -> impl Iterator<Item = char> {
         .flat_map(|(first, second)| [' ', first, second])
 }
 
-/// The text that FTS5 gets. A run's last character also stands alone, so each begins a token.
+/// The text that FTS5 indexes. The last character of a run is also a token by itself, so that every
+/// character begins a token.
 pub(super) fn indexed(text: &str) -> Cow<'_, str> {
     if !applies_to(text) {
         return text.into();
@@ -103,8 +110,9 @@ fn words(query: &str) -> Vec<&str> {
     words
 }
 
-/// A single character is mostly a particle, or a part of a word that the dictionary lacks. Alone it
-/// would match almost any text, so it is searched with each of its neighbours.
+/// Splits `run` by the dictionary. A single character is mostly a particle, or part of a word that
+/// the dictionary lacks. Alone it would match almost any text, so it is searched with each of its
+/// neighbours.
 fn dictionary_words(run: &str) -> Vec<&str> {
     let segmenter = WordSegmenter::new_dictionary(Default::default());
     let breaks: Vec<usize> = segmenter.segment_str(run).collect();
@@ -115,8 +123,8 @@ fn dictionary_words(run: &str) -> Vec<&str> {
             continue;
         }
         let (before, after) = (run[..start].chars().next_back(), run[end..].chars().next());
-        words.extend(before.map(|sign| &run[start - sign.len_utf8()..end]));
-        words.extend(after.map(|sign| &run[start..end + sign.len_utf8()]));
+        words.extend(before.map(|character| &run[start - character.len_utf8()..end]));
+        words.extend(after.map(|character| &run[start..end + character.len_utf8()]));
     }
     words
 }
@@ -139,7 +147,8 @@ pub(super) fn query(query: &str) -> Cow<'_, str> {
     }
 }
 
-/// The longest word of `query` that `text` has, in brackets, with `context` characters on each side.
+/// The longest word of `query` that `text` has, in brackets, with `context` characters on each
+/// side.
 pub(super) fn snippet(query: &str, text: &str, context: usize) -> Option<String> {
     let folded = text.to_ascii_lowercase();
     let find = |word: &str| Some((word.len(), folded.find(&word.to_ascii_lowercase())?));
@@ -147,7 +156,7 @@ pub(super) fn snippet(query: &str, text: &str, context: usize) -> Option<String>
     let (before, rest) = text.split_at(start);
     let (word, after) = rest.split_at(length);
     let before = match before.char_indices().nth_back(context) {
-        Some((at, sign)) => format!("…{}", &before[at + sign.len_utf8()..]),
+        Some((at, character)) => format!("…{}", &before[at + character.len_utf8()..]),
         None => before.into(),
     };
     Some(match after.char_indices().nth(context) {

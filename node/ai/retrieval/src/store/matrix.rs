@@ -8,8 +8,8 @@ use super::{Error, all, blob, count};
 use crate::batch::Model;
 use crate::vector::floats;
 
-/// Sums that are kept apart, so that the compiler may use vector instructions without changing
-/// the order of additions. The result is then the same on every processor.
+/// The number of separate partial sums. They let the compiler use vector instructions without
+/// reordering additions, so the result is the same on every processor.
 const LANES: usize = 16;
 /// Chunks with their vectors of the model `?1`.
 const EMBEDDED: &str = "FROM chunks CROSS JOIN vectors
@@ -18,11 +18,11 @@ const EMBEDDED: &str = "FROM chunks CROSS JOIN vectors
 /// A distance between vectors. Less is nearer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Metric {
-    /// One less the cosine of the angle. A vector of length zero has none.
+    /// One minus the cosine of the angle. Undefined for a vector of length zero.
     Cosine,
     /// The length of the difference.
     Euclidean,
-    /// Its square.
+    /// The square of the Euclidean distance.
     EuclideanSquared,
     /// The negative inner product.
     Dot,
@@ -38,7 +38,7 @@ pub(super) struct Point {
 
 enum Values {
     Exact(Box<[f32]>),
-    /// Multiples of a step.
+    /// 8-bit values, each a multiple of the step in the second field.
     Rounded(Box<[i8]>, f32),
 }
 
@@ -56,18 +56,19 @@ pub(super) struct Row {
     pub(super) point: Point,
 }
 
-/// The vectors of all chunks that have one, in no particular order.
+/// The vectors of all chunks that have a vector, in no particular order.
 pub(super) struct Matrix {
     model: Option<Model>,
     flat_max_bytes: u64,
-    /// Depends on the number of rows alone, so that nodes agree.
+    /// Whether vectors are held with 8 bits a value. This depends only on the number of rows, so
+    /// that all nodes agree.
     is_rounded: bool,
     rows: Vec<Row>,
     /// The position of each chunk in `rows`.
     slots: HashMap<i64, usize>,
 }
 
-/// What a batch does to a matrix. It is prepared while searches go on.
+/// The change that a batch makes to a matrix. The change is prepared while searches continue.
 pub(super) enum Change {
     Whole(Matrix),
     Rows {
@@ -122,7 +123,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// The distance to `point`, if it has one.
+    /// The distance to `point`; `None` if it is undefined.
     pub(super) fn distance(&self, point: &Point) -> Option<f64> {
         let distance = match &point.values {
             Values::Exact(values) => self.measure(values, point.length, |value| value),
@@ -152,7 +153,7 @@ impl<'a> Probe<'a> {
     }
 }
 
-/// The cosine distance of two vectors, if they have one.
+/// The cosine distance of two vectors; `None` if their dimensions differ or one has length zero.
 pub fn cosine_distance(first: &[f32], second: Vec<f32>) -> Option<f64> {
     let is_comparable = first.len() == second.len();
     let distance = Probe::new(first, Metric::Cosine).distance(&Point::exact(second));
@@ -205,7 +206,8 @@ impl Matrix {
         if let Some(model) = model {
             let sql = format!("SELECT count(*) {EMBEDDED}");
             is_rounded = exceeds(count(connection, &sql, [&model.id])?, model, flat_max_bytes);
-            // In the order of the file, which is far quicker to read than that of the hashes.
+            // Reading in the order of chunk ids follows the file, and is far faster than the order
+            // of hashes.
             let sql = format!("SELECT chunks.id, document, vector {EMBEDDED} ORDER BY chunks.id");
             let read = |row: &rusqlite::Row<'_>| read_row(row, model, is_rounded);
             rows = all(connection, &sql, [&model.id], read)?;
@@ -220,7 +222,7 @@ impl Matrix {
         })
     }
 
-    /// Prepares to hold what the file has now.
+    /// Prepares to replace all vectors with those in the file.
     pub(super) fn reload(
         &self,
         connection: &Connection,

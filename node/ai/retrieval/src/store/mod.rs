@@ -1,7 +1,7 @@
 //! One source's index on this node: a SQLite file, and its vectors in memory.
 //!
 //! A store is a function of the batches applied to it. Answers depend only on the documents that
-//! it holds, never on the order in which they came and went. All methods block.
+//! the store holds, never on the order in which they were added and removed. All methods block.
 
 mod apply;
 mod bigrams;
@@ -23,23 +23,24 @@ use rusqlite::{Connection, OpenFlags, Row};
 use self::matrix::Matrix;
 pub(crate) use self::matrix::Metric;
 pub use self::matrix::cosine_distance;
-pub(crate) use self::rank::{ChunkSet, Neighbor, Ranked};
+pub(crate) use self::rank::{ChunkSet, Ranked};
 pub(crate) use self::read::{Counts, Passage, Unembedded};
 use crate::batch::Layout;
 use crate::words::create_words;
 
 /// The version of `layout.sql`. A file of another version is made again.
 const VERSION: u32 = 1;
-/// Steps of SQLite's machine between two looks at whether the caller still waits.
+/// The number of SQLite's virtual machine steps between two checks of whether the caller still
+/// waits.
 const STEPS_BETWEEN_CHECKS: i32 = 1000;
 
 /// Why work on a store failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file must be made again.
+    /// The file must be rebuilt.
     #[error("the store is damaged: {0}")]
     Damaged(String),
-    /// The disk is full, for example.
+    /// Any other error of SQLite, such as a full disk.
     #[error(transparent)]
     Sqlite(rusqlite::Error),
     /// The caller has stopped waiting.
@@ -51,9 +52,9 @@ pub enum Error {
     /// A query's vector does not fit the active model.
     #[error("the vector has dimension {given}, and the index has dimension {expected}")]
     Dimension {
-        /// Of the index.
+        /// The dimension of the index.
         expected: usize,
-        /// Of the query.
+        /// The dimension of the query.
         given: usize,
     },
 }
@@ -76,13 +77,13 @@ impl From<rusqlite::Error> for Error {
 /// The last batch that a store has applied; all zero for none.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Position {
-    /// Its number in the feed.
+    /// The batch's number in the feed.
     pub number: u64,
-    /// The index of its log entry.
+    /// The index of the batch's Raft log entry.
     pub index: u64,
-    /// The hash of its file.
+    /// The hash of the batch's file.
     pub sha256: Vec<u8>,
-    /// When the leader made it.
+    /// When the leader made the batch, in milliseconds since 1970.
     pub created_ms: u64,
 }
 
@@ -92,7 +93,8 @@ pub(crate) struct Store {
     /// Idle connections. The caller bounds how many read at once.
     readers: Mutex<Vec<Connection>>,
     writer: Mutex<Connection>,
-    /// Locked for writing while a batch commits, so that readers see file and memory agree.
+    /// Locked for writing while a batch commits, so that readers see the same state in the file and
+    /// in memory.
     memory: RwLock<Memory>,
     damage: OnceLock<String>,
 }
@@ -106,7 +108,7 @@ struct Memory {
     counts: OnceLock<Counts>,
 }
 
-/// A view of a store that no batch changes.
+/// A consistent view of a store. No batch commits while a snapshot exists.
 pub(crate) struct Snapshot<'a> {
     connection: Connection,
     memory: RwLockReadGuard<'a, Memory>,
@@ -128,8 +130,8 @@ impl Snapshots<'_> {
     }
 }
 
-/// Runs `work` on the present state of `stores`, which all callers list in the same order. It
-/// fails soon after `abandoned` is set.
+/// Runs `work` on snapshots of `stores`. All callers must list stores in the same order, because
+/// each snapshot holds a lock. The work fails soon after `abandoned` is set.
 pub(crate) fn read_all<T>(
     stores: &[&Store],
     abandoned: &Arc<AtomicBool>,
@@ -182,7 +184,7 @@ impl Store {
         })
     }
 
-    /// What a reader has found to be wrong with the file.
+    /// The damage that a reader has found in the file, if any.
     pub(crate) fn damage(&self) -> Option<String> {
         self.damage.get().cloned()
     }
@@ -229,13 +231,14 @@ impl Snapshot<'_> {
         &self.memory.position
     }
 
-    /// The layout that this batch stated.
+    /// The layout that the last batch has stated.
     pub(crate) fn layout(&self) -> &Layout {
         &self.memory.layout
     }
 }
 
-/// Builds that do not know these additions still read and write the file, so [`VERSION`] stays.
+/// Adds the column and the indexes that `layout.sql` lacks. Builds that do not know them can still
+/// read and write the file, so [`VERSION`] stays.
 fn extend_layout(connection: &Connection) -> rusqlite::Result<()> {
     let sql = "SELECT 1 FROM pragma_table_info('chunks') WHERE name = 'is_truncated'";
     if !connection.prepare(sql)?.exists([])? {

@@ -9,9 +9,9 @@ use super::matrix::{self, Metric, Probe, Row};
 use super::{Error, Snapshot, all, bigrams, document_ids};
 use crate::batch::Model;
 
-/// Rows between two looks at whether the caller still waits.
+/// The number of rows between two checks of whether the caller still waits.
 const SCAN_BLOCK: usize = 4096;
-/// For each result, so many candidates of an 8-bit scan are measured again exactly.
+/// For each wanted result, this many candidates of an 8-bit scan are measured again exactly.
 const OVERSAMPLING: usize = 4;
 
 /// Chunks of one snapshot.
@@ -20,11 +20,11 @@ pub(crate) type ChunkSet = HashSet<i64>;
 /// A chunk in a ranking.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Ranked {
-    /// Its id in this snapshot.
+    /// The chunk's id in this snapshot.
     pub id: i64,
     /// The id that callers see.
     pub chunk_id: String,
-    /// The primary key of its row.
+    /// The primary key of the chunk's row.
     pub key: String,
     /// The distance, or the negative BM25. Less is better.
     pub cost: f64,
@@ -33,9 +33,9 @@ pub(crate) struct Ranked {
 /// A row of the source near a vector.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Neighbor {
-    /// Its primary key.
+    /// The row's primary key.
     pub key: String,
-    /// The distance of its nearest chunk.
+    /// The distance of the row's nearest chunk.
     pub distance: f64,
 }
 
@@ -50,7 +50,8 @@ impl Ranked {
     }
 }
 
-/// Keeps the best `k`, and all that tie with the last of them: ids must not decide.
+/// Keeps the best `k` candidates, and all that tie with the last of them. Ids differ between nodes,
+/// so they must not break a tie.
 fn keep_best(candidates: &mut Vec<Candidate>, k: usize) {
     if k == 0 {
         candidates.clear();
@@ -85,7 +86,7 @@ impl Snapshot<'_> {
         tokens: u8,
     ) -> Result<Option<String>, Error> {
         if self.layout().uses_bigrams() {
-            // FTS5 would apply the positions of pairs to the text's own words.
+            // FTS5's `snippet` would apply the positions of bigrams to the original text's words.
             let text = self.passage(chunk)?.text;
             if bigrams::applies_to(&text) {
                 return Ok(bigrams::snippet(query, &text, tokens.into()));
@@ -117,7 +118,7 @@ impl Snapshot<'_> {
     }
 
     /// The `k` chunks nearest to `query`. With `is_exact`, the 8-bit copy preselects nothing, and
-    /// all vectors in question are read from the file instead.
+    /// all admitted vectors are read from the file instead.
     pub(crate) fn nearest_chunks(
         &self,
         query: &[f32],

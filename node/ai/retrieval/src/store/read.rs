@@ -13,7 +13,7 @@ use crate::vector::floats;
 pub(crate) struct Counts {
     /// Documents.
     pub docs: u64,
-    /// Their chunks.
+    /// Chunks of all documents.
     pub chunks: u64,
     /// Chunks with a vector of the active model.
     pub embedded: u64,
@@ -27,20 +27,20 @@ pub(crate) struct Counts {
     pub next_embedded: u64,
     /// Rows that are not indexed, by reason.
     pub skipped: BTreeMap<String, u64>,
-    /// The size of the file. It alone may differ between nodes.
+    /// The size of the file, the only count that may differ between nodes.
     pub file_bytes: u64,
 }
 
-/// A text that a model has not seen, and one of the chunks that have it.
+/// A text that has no vector of a model, with one of the chunks that have this text.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Unembedded {
-    /// The name of its vector.
+    /// The hash under which the text's vector is stored.
     pub text_hash: Hash,
     /// The primary key of the chunk's row.
     pub key: String,
     /// The document's title.
     pub title: String,
-    /// The chunk.
+    /// The chunk's text.
     pub text: String,
 }
 
@@ -49,11 +49,11 @@ pub(crate) struct Unembedded {
 pub(crate) struct Passage {
     /// The document's id.
     pub doc_id: String,
-    /// Its title.
+    /// The document's title.
     pub title: String,
-    /// Its metadata: a JSON object, or empty.
+    /// The document's metadata: a JSON object, or empty.
     pub metadata: String,
-    /// The chunk.
+    /// The chunk's text.
     pub text: String,
 }
 
@@ -124,7 +124,8 @@ impl Snapshot<'_> {
         })
     }
 
-    /// The key of the row with this `doc_id`; the least, if a format gives several rows one id.
+    /// The key of the row with this `doc_id`. If a format gives several rows one id, the lowest
+    /// key.
     pub(crate) fn key_of(&self, doc_id: &str) -> Result<Option<String>, Error> {
         let sql = "SELECT key FROM documents WHERE doc_id = ?1 ORDER BY key LIMIT 1";
         Ok(all(&self.connection, sql, [doc_id], |row| Ok(row.get(0)?))?.pop())
@@ -182,7 +183,8 @@ impl Snapshot<'_> {
         Ok(chunks)
     }
 
-    /// The vectors that a model has for these texts. An empty one stands for a refusal.
+    /// The vectors that a model has for these texts. An empty vector means that the model has
+    /// refused the text.
     pub(crate) fn vectors(
         &self,
         model_id: &str,

@@ -108,7 +108,7 @@ pub(crate) fn vector(model: &str, text: &str, values: &[f32]) -> Vector {
     }
 }
 
-/// Made-up vectors for all that the models lack. They refuse some texts.
+/// Adds made-up vectors for every text that a model lacks. Some texts are refused.
 fn embed_the_rest(scratch: &Scratch, layout: &Layout) {
     let mut vectors = Vec::new();
     for Model { id, dim, .. } in layout.models() {
@@ -129,7 +129,7 @@ fn embed_the_rest(scratch: &Scratch, layout: &Layout) {
     });
 }
 
-/// All that a caller can learn, with every bit of the scores.
+/// Everything that a caller can observe, with every bit of the scores.
 fn answers(scratch: &Scratch) -> String {
     scratch.read(|store| {
         let named = |ranking: Vec<Ranked>| -> Vec<_> {

@@ -1,4 +1,4 @@
-//! What a target's account may do besides reading.
+//! Finds privileges of a target's account that go beyond reading.
 
 use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::sql::Dialect;
@@ -14,9 +14,9 @@ const READING_PRIVILEGES: [&str; 13] = [
     "BINLOG MONITOR", "SLAVE MONITOR", "REPLICA MONITOR",
 ];
 
-/// The first attribute, role or privilege by which the session's user can write or signal. A
-/// privilege is of no use in a schema that is closed to the user, or on a view that cannot be
-/// written: `event` is the statement's bit in `pg_relation_is_updatable`.
+/// Finds the first attribute, role or privilege with which the session's user can write or signal.
+/// Privileges do not count in a schema that the user cannot use, or on a view that is not
+/// updatable: `event` is the statement's bit in `pg_relation_is_updatable`.
 const PGSQL: &str = "
 SELECT 1, CASE WHEN rolsuper THEN 'SUPERUSER' WHEN rolcreatedb THEN 'CREATEDB' ELSE 'CREATEROLE' END
 FROM pg_roles WHERE rolname = current_user AND (rolsuper OR rolcreatedb OR rolcreaterole)
@@ -39,7 +39,7 @@ ORDER BY 1 LIMIT 1";
 
 const SQLITE: &str = "SELECT 1, 'ALL PRIVILEGES' FROM pragma_query_only WHERE query_only = 0";
 
-/// One privilege by which the account of `connection` can write, if it has any.
+/// Returns a privilege with which the account of `connection` can write, if it has any.
 pub(super) async fn writing_privilege(
     connection: &mut Connection,
 ) -> Result<Option<String>, ToolError> {
@@ -47,7 +47,7 @@ pub(super) async fn writing_privilege(
         Family::Pgsql => PGSQL,
         Family::Sqlite => SQLITE,
         Family::Mysql | Family::Mariadb => {
-            // It includes the privileges of the roles that are active at login.
+            // SHOW GRANTS includes the privileges of the roles that are active at login.
             let grants = connection.texts("SHOW GRANTS", &[]).await?;
             return Ok(grants.iter().find_map(|row| beyond_reading(&row.text(0))));
         }
@@ -56,8 +56,8 @@ pub(super) async fn writing_privilege(
     Ok(rows.first().map(|row| row.text(1)))
 }
 
-/// The first privilege of a line of SHOW GRANTS that is not for reading, with its object. Nothing
-/// behind TO is repeated: MariaDB shows the password's hash there.
+/// The first privilege in a line of SHOW GRANTS that goes beyond reading, with its object. The text
+/// after TO is never returned, because MariaDB shows the password's hash there.
 fn beyond_reading(line: &str) -> Option<String> {
     let tokens = Tokens::new(Dialect::Mysql, line);
     let find = |from: usize, word| (from..tokens.count()).find(|at| tokens.is(*at, word));
@@ -65,7 +65,7 @@ fn beyond_reading(line: &str) -> Option<String> {
     let on = find(0, "ON").filter(|_| tokens.is(0, "GRANT"))?;
     let to = find(on, "TO")?;
     let object = line[tokens.offset(on + 1)..tokens.offset(to)].trim_end();
-    // A new MariaDB gives every account its scratch databases.
+    // A new MariaDB installation grants every account the scratch databases `test` and `test_*`.
     if tokens.is(to + 1, "PUBLIC") && ["`test`.*", "`test\\_%`.*"].contains(&object) {
         return None;
     }

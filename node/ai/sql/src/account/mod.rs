@@ -1,4 +1,5 @@
-//! The check of each target's account. No call reaches a target before its account has passed.
+//! Checks that each target's account can only read. No call reaches a target before its account has
+//! passed the check.
 
 mod grants;
 
@@ -23,29 +24,29 @@ const AFTER_PASS: Duration = Duration::from_secs(3600);
 /// First and longest pause after a check that did not pass.
 const RETRY: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(10)];
 
-/// The server on which an account has passed.
+/// Facts about the server on which an account has passed the check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Server {
-    /// What its `version()` says.
+    /// The result of the server's `version()`.
     pub version: String,
-    /// The zone of the account's sessions.
+    /// The time zone of the account's sessions.
     pub time_zone: String,
 }
 
-/// What a check has found.
+/// The result of a check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Verdict {
     Usable(Server),
-    /// With one of the privileges.
+    /// The text names one privilege that writes.
     CanWrite(String),
-    /// With the error.
+    /// The text is the connection's error.
     CannotConnect(String),
 }
 
-/// The latest verdict on one target; `None` before the first.
+/// The latest verdict on one target; `None` until the first check ends.
 type Verdicts = watch::Receiver<Option<Verdict>>;
 
-/// The verdicts on all targets, each kept current by a task.
+/// The verdicts on all targets' accounts. One task for each target repeats the check.
 #[derive(Default)]
 pub struct Accounts {
     entries: Mutex<BTreeMap<String, Entry>>,
@@ -78,8 +79,8 @@ impl Accounts {
         }
     }
 
-    /// Waits for the verdict on `target`. One that has not passed is checked again at once: an
-    /// admin may have mended the account.
+    /// Waits for the verdict on `target`. An account that has failed is checked again at once,
+    /// because an admin may have fixed it.
     ///
     /// # Errors
     /// Why the target cannot be used.
@@ -92,7 +93,7 @@ impl Accounts {
                 Some(_) => check_now.notify_one(),
                 None => {}
             }
-            // Without a sender, the target has changed meanwhile and has a new entry.
+            // A dropped sender means that the target has changed meanwhile and has a new entry.
             if verdicts.changed().await.is_ok()
                 && let Some(verdict) = &*verdicts.borrow()
             {
@@ -129,7 +130,7 @@ impl Accounts {
         }
     }
 
-    /// Returns when a verdict has changed since it last returned. It serves one waiter.
+    /// Waits until a verdict has changed since the previous call returned. Only one task may wait.
     pub async fn changed(&self) {
         self.changed.notified().await;
     }
@@ -195,7 +196,7 @@ async fn watch_account(
             retry
         };
         retry = (retry * 2).min(longest);
-        // An outage does not change what is known of the account.
+        // An outage says nothing about the account, so the earlier verdict stays.
         let known = verdicts.borrow().clone();
         let verdict = match (known, found) {
             (

@@ -1,21 +1,21 @@
-//! Why an exchange with the data plane has failed, and what the caller of a tool is told.
+//! The failures of an exchange with the data plane, and their conversion to a tool's error.
 
 use std::io;
 use std::time::Duration;
 
 use quorumsql_ai_tool::{ErrorCode, ToolError};
 
-/// Most characters of a server's message. It may quote a whole value.
+/// The most characters that are kept of a server's message, which may quote a whole value.
 const MAX_MESSAGE_CHARS: usize = 400;
 
-/// An error that the server, or the data plane in its place, has answered with.
+/// An error from the database server, or from the data plane itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ServerError {
     /// MySQL's error number.
     pub(super) errno: Option<u16>,
     pub(super) sqlstate: String,
     pub(super) message: String,
-    /// A workload limit or breaker of the data plane has refused the statement.
+    /// Whether a workload limit or circuit breaker of the data plane has refused the statement.
     pub(super) is_limited: bool,
 }
 
@@ -28,7 +28,7 @@ pub(super) enum Failure {
     Io(#[from] io::Error),
     #[error("the server's answer was not understood: {0}")]
     Protocol(String),
-    /// The session is not as a read leaves it, so the result is withheld.
+    /// The statement has changed the session in a way that no read does, so its result is withheld.
     #[error("the statement {0}")]
     Escaped(&'static str),
     #[error(transparent)]
@@ -40,7 +40,7 @@ impl Failure {
         Self::Protocol(cause.to_string())
     }
 
-    /// The error of a statement that had `limit` to run.
+    /// Converts the failure of a statement whose time limit was `limit`.
     pub(super) fn into_error(self, limit: Duration) -> ToolError {
         match self {
             Self::Server(error) => error.into_error(limit),
@@ -69,8 +69,8 @@ impl From<quorumsql_wire::pgsql::WireError> for Failure {
 }
 
 impl ServerError {
-    /// The pause that a workload refusal suggests, to pass on to the caller. MySQL's error packet
-    /// has no other place for a number than the message.
+    /// The pause that a workload refusal suggests. It is parsed from the message, because MySQL's
+    /// error packet has no other place for a number.
     fn retry_after_ms(&self) -> Option<u64> {
         let (_, rest) = self.message.rsplit_once("; retry after ")?;
         rest.split_once("ms")?.0.parse().ok()

@@ -1,5 +1,8 @@
-//! One call's connection to a target: a client of this node's data plane, in one read-only
-//! transaction. The data plane has the password, picks the server and keeps the pool.
+//! A connection to a target, in one read-only transaction.
+//!
+//! The connection goes to a private listener of this node's data plane, and logs in with the
+//! target's id as its user name. The data plane has the real password and the pool, picks the
+//! server, and keeps the session in the target's hostgroup.
 
 mod failure;
 mod mysql;
@@ -23,19 +26,20 @@ use self::mysql_session::{MysqlSession, Purpose};
 pub use self::pages::Writer;
 use crate::dialect::{dialect, is_schema_allowed};
 use crate::read_only::schema_forbidden;
-use crate::rows::{Collector, MAX_WARNINGS, Reading, RowSet};
+use crate::rows::{Collector, MAX_WARNINGS, ResultOptions, RowSet};
 
-/// Longest wait for a server. The data plane would wait longer than most calls may take.
+/// The longest wait for a server. The data plane's own wait is longer than most calls may take.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 
 /// Longest time for rolling back, or for ending a statement.
 const CLOSE_TIME: Duration = Duration::from_secs(2);
 
-/// How much later than ours the server's own timer fires. It matters if this process dies.
+/// How much later than the worker's timer the server's statement timeout fires. The server's
+/// timeout ends the statement if the worker dies.
 const SERVER_TIMER_DELAY: Duration = Duration::from_millis(200);
 
-/// The limits of our own statements, which read descriptions.
-const DESCRIPTION: Reading = Reading {
+/// The limits of the worker's own statements, which read metadata.
+const DESCRIPTION: ResultOptions = ResultOptions {
     max_rows: usize::MAX,
     max_bytes: 32 << 20,
     max_cell_bytes: 64 << 10,
@@ -45,7 +49,7 @@ const DESCRIPTION: Reading = Reading {
     parse_json: false,
 };
 
-/// The kind of server behind a target.
+/// The kind of database server that a target is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Family {
     /// MySQL.
@@ -54,7 +58,7 @@ pub enum Family {
     Mariadb,
     /// PostgreSQL.
     Pgsql,
-    /// The demo's embedded database, behind either protocol.
+    /// The demo's embedded SQLite database, which speaks either protocol.
     Sqlite,
 }
 
@@ -108,9 +112,10 @@ async fn within<T>(
     outcome.map_err(|failure| failure.into_error(limit))
 }
 
-/// An open read-only transaction. Dropping it rolls back, or ends the statement that still runs.
+/// An open read-only transaction. Dropping the connection rolls back, or ends the statement that
+/// still runs.
 pub struct Connection {
-    /// `None` only before the login and while it is dropped.
+    /// `None` only before the login and during `drop`.
     client: Option<Client>,
     target: Target,
     family: Family,
@@ -123,8 +128,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to `target`, with `schema` for unqualified names. All statements together have
-    /// the time `limit`.
+    /// Connects to `target`, with `schema` for unqualified names. `limit` bounds the time of all
+    /// statements together.
     ///
     /// # Errors
     /// `FORBIDDEN` for the schema, `BACKEND_UNAVAILABLE`, or the server's error.
@@ -165,7 +170,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// What the server's `version()` says.
+    /// The result of the server's `version()`.
     #[must_use]
     pub fn server_version(&self) -> &str {
         &self.version
@@ -181,7 +186,7 @@ impl Connection {
         &self.path
     }
 
-    /// The zone in which the session began, in words for a model.
+    /// The session's time zone at login, in words for a model.
     pub fn time_zone(&self) -> &str {
         &self.time_zone
     }
@@ -201,18 +206,18 @@ impl Connection {
         dialect(&self.target)
     }
 
-    /// Runs one statement, which is not checked here. If a limit leaves a part of its result
-    /// unread, it was the connection's last.
+    /// Runs one statement, without the read-only check. If a limit leaves part of the result
+    /// unread, the connection can run no further statement.
     pub async fn query(
         &mut self,
         sql: &str,
         parameters: &[Value],
-        reading: Reading,
+        result_options: ResultOptions,
     ) -> Result<RowSet, ToolError> {
         let (deadline, limit) = (self.deadline, self.limit);
         let run = async {
-            let (mut result, has_warnings) = self.exchange(sql, parameters, reading).await?;
-            if !reading.all_text && !self.is_busy() {
+            let (mut result, has_warnings) = self.exchange(sql, parameters, result_options).await?;
+            if !result_options.all_text && !self.is_busy() {
                 self.name_types(&mut result).await?;
                 if has_warnings {
                     result.warnings = self.mysql_warnings().await?;
@@ -227,7 +232,7 @@ impl Connection {
     pub async fn describe(&mut self, sql: &str) -> Result<RowSet, ToolError> {
         let (deadline, limit) = (self.deadline, self.limit);
         let run = async {
-            let mut collector = Collector::new(Reading {
+            let mut collector = Collector::new(ResultOptions {
                 all_text: false,
                 ..DESCRIPTION
             });
@@ -244,10 +249,11 @@ impl Connection {
         within(deadline, limit, run).await
     }
 
-    /// Runs a statement whose whole result is needed. The text does not pass the read-only check.
+    /// Runs a statement whose whole result is needed, and returns every value as text. The
+    /// read-only check is not applied.
     ///
     /// # Errors
-    /// The server's; `TIMEOUT`; `LIMIT_EXCEEDED` beyond 32 MiB.
+    /// The server's error, `TIMEOUT`, or `LIMIT_EXCEEDED` beyond 32 MiB.
     pub async fn texts(
         &mut self,
         sql: &str,
@@ -273,7 +279,8 @@ impl Connection {
         let client = self.client.insert(client);
         match client {
             Client::Mysql(client) => {
-                // DDL commits first and then runs under the session's mode, so both are needed.
+                // DDL commits the transaction and then runs under the session's mode, so the
+                // session must be read-only too.
                 client.execute("SET SESSION TRANSACTION READ ONLY").await?;
                 client.execute("START TRANSACTION READ ONLY").await?;
                 let sql = "SELECT VERSION(), DATABASE()";
@@ -295,7 +302,7 @@ impl Connection {
                 let session =
                     MysqlSession::read(client, self.family, &target.time_zone, timer).await?;
                 self.time_zone.clone_from(&session.time_zone);
-                // A timeout's error names the limit that has held.
+                // A timeout's error must name the limit that applied.
                 self.limit = self.limit.min(session.lower_limit.unwrap_or(Duration::MAX));
                 self.mysql_session = Some(session);
             }
@@ -312,17 +319,18 @@ impl Connection {
         &mut self,
         sql: &str,
         parameters: &[Value],
-        reading: Reading,
+        result_options: ResultOptions,
     ) -> Result<(RowSet, bool), Failure> {
-        // One row more than is wanted tells whether there were more.
-        let rows = reading.max_rows.saturating_add(1);
-        let mut collector = Collector::new(reading);
+        // Reading one extra row shows whether the result was cut.
+        let rows = result_options.max_rows.saturating_add(1);
+        let mut collector = Collector::new(result_options);
         let client = self.idle_client(Purpose::Tool(rows)).await?;
         let has_warnings = client.query(sql, parameters, rows, &mut collector).await?;
         Ok((collector.result, has_warnings))
     }
 
-    /// The client, ready for a statement.
+    /// Returns the client, with the session settings for `purpose`. Fails if an earlier result is
+    /// unread.
     async fn idle_client(&mut self, purpose: Purpose) -> Result<&mut Client, Failure> {
         let is_idle = !self.is_busy();
         let client = self.client.as_mut().filter(|_| is_idle);
@@ -341,7 +349,7 @@ impl Connection {
         }
     }
 
-    /// Replaces the numbers of PostgreSQL's rarer types with their names.
+    /// Replaces the OIDs of PostgreSQL's rarer types with their names.
     async fn name_types(&mut self, result: &mut RowSet) -> Result<(), Failure> {
         let names = result.fields.iter().map(|field| field.type_name.as_str());
         let oids: Vec<_> = names.filter(|name| name.parse::<u32>().is_ok()).collect();
@@ -360,7 +368,7 @@ impl Connection {
         Ok(())
     }
 
-    /// MySQL only warns where it cuts a `GROUP_CONCAT` or divides by zero.
+    /// Reads MySQL's warnings, the only sign that it has cut a `GROUP_CONCAT` or divided by zero.
     async fn mysql_warnings(&mut self) -> Result<Vec<String>, Failure> {
         let mut collector = Collector::new(DESCRIPTION);
         if let Some(Client::Mysql(client)) = &mut self.client {
@@ -379,7 +387,7 @@ impl Drop for Connection {
         else {
             return;
         };
-        // The caller has its answer or is gone, so a failure here concerns nobody.
+        // The caller has its answer or has gone, so a failure to close is ignored.
         runtime.spawn(timeout(CLOSE_TIME, async {
             match client {
                 Client::Mysql(client) => client.close().await,
@@ -394,7 +402,7 @@ impl Drop for Connection {
 pub struct Texts(Vec<Value>);
 
 impl Texts {
-    /// The value; empty for NULL.
+    /// The value at position `at`; empty for NULL.
     #[must_use]
     pub fn text(&self, at: usize) -> String {
         self.nullable(at).unwrap_or_default()

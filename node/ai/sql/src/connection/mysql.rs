@@ -1,6 +1,6 @@
 //! A MySQL client that reads rows value by value, and cannot send two statements at once.
 //!
-//! A driver would hold each row whole, and a row can have a gigabyte.
+//! An ordinary driver would hold each row whole in memory, and a row can have a gigabyte.
 
 use quorumsql_ai_tool::ToolError;
 use quorumsql_wire::mysql::command::byte;
@@ -18,7 +18,7 @@ use super::mysql_types::{ColumnType, decode_column, put_parameters};
 use super::socket::Socket;
 use crate::rows::Collector;
 
-/// Neither MULTI_STATEMENTS nor LOCAL_FILES is among them.
+/// The client's capabilities. MULTI_STATEMENTS and LOCAL_FILES are left out on purpose.
 const CAPABILITIES: Capabilities = Capabilities::LONG_PASSWORD
     .with(Capabilities::LONG_FLAG)
     .with(Capabilities::PROTOCOL_41)
@@ -30,17 +30,17 @@ const CAPABILITIES: Capabilities = Capabilities::LONG_PASSWORD
 pub(super) const LOGIN_COLLATION: &str = "utf8mb4_general_ci";
 const UTF8MB4: u8 = 45;
 
-/// How much of a packet that is no row is kept.
+/// The most bytes that are kept of a packet other than a row.
 const MAX_CONTROL_BYTES: usize = 64 * 1024;
 
 pub(super) struct Client {
     socket: Socket,
-    /// Unread bytes of the present part of a packet.
+    /// The unread bytes of the current part of a packet.
     unread: usize,
-    /// Whether another part follows it.
+    /// Whether another part of the same packet follows.
     continues: bool,
     sequence: u8,
-    /// Whether an answer is still on its way.
+    /// Whether part of an answer is still unread.
     pub(super) is_busy: bool,
 }
 
@@ -75,7 +75,8 @@ impl Client {
             .send(client.sequence, |out| response.encode(out))
             .await?;
         let mut answer = client.packet().await?;
-        // Whichever plugin is asked for, the empty password is an empty packet.
+        // The server asks to switch plugins. For every plugin, an empty password is an empty
+        // packet.
         if answer.first() == Some(&0xfe) {
             client.send(client.sequence, |_| {}).await?;
             answer = client.packet().await?;
@@ -84,7 +85,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Runs a statement of ours that has no result.
+    /// Runs an internal statement that has no result.
     pub(super) async fn execute(&mut self, sql: &str) -> Result<(), Failure> {
         self.command(byte::QUERY, sql.as_bytes()).await?;
         OkPacket::decode(&self.packet().await?, CAPABILITIES)?;
@@ -146,7 +147,8 @@ impl Client {
         Ok(prepared)
     }
 
-    /// Leaves. The data plane kills a statement whose client is gone.
+    /// Rolls back and disconnects. If a statement still runs, the data plane kills it when the
+    /// socket closes.
     pub(super) async fn close(mut self) -> Result<(), Failure> {
         if !self.is_busy {
             self.execute("ROLLBACK").await?;
@@ -201,7 +203,8 @@ impl Client {
             if collector.begin_row() {
                 self.read_row(is_binary, &columns, collector).await?;
             } else if std::mem::replace(&mut has_surplus_row, true) {
-                // `sql_select_limit` ends a result after one such row, unless it has a LIMIT.
+                // `sql_select_limit` allows one surplus row. A second means that the statement has
+                // a higher LIMIT of its own.
                 return Ok(None);
             }
             if collector.is_full() {
@@ -287,7 +290,7 @@ impl Client {
         Ok(self.socket.send(&out).await?)
     }
 
-    /// The next packet, unless it is an error.
+    /// Reads the next packet. An error packet becomes an `Err`.
     async fn packet(&mut self) -> Result<Vec<u8>, Failure> {
         self.begin_packet().await?;
         self.rest_or_error().await

@@ -1,5 +1,5 @@
-//! The settings of a MySQL session. They are the account's own, but for those that the read-only
-//! check and the decoding of values depend on.
+//! The settings of a MySQL session. The account's own settings apply, except for those that the
+//! read-only check and the decoding of values depend on.
 
 use std::time::Duration;
 
@@ -9,13 +9,15 @@ use super::{DESCRIPTION, Family, Texts};
 use crate::rows::Collector;
 
 /// The flags of `sql_mode` under which a server ends a quoted text elsewhere than the read-only
-/// check does, and those that stand for one of them. The server lists their other parts too.
+/// check does, and the combined modes that include such a flag. Removing a combined mode loses
+/// nothing else, because the server also lists its parts.
 #[rustfmt::skip]
 const LEXING_MODES: [&str; 8] = [
     "ANSI_QUOTES", "NO_BACKSLASH_ESCAPES", "ANSI", "DB2", "MAXDB", "MSSQL", "ORACLE", "POSTGRESQL",
 ];
 
-/// The flags under which a stored key or watermark is not read, or not found again, as it is.
+/// The flags of `sql_mode` under which a key or watermark is read differently, or a stored one no
+/// longer finds its row.
 const VALUE_MODES: [&str; 4] = [
     "EMPTY_STRING_IS_NULL",
     "PAD_CHAR_TO_FULL_LENGTH",
@@ -23,20 +25,20 @@ const VALUE_MODES: [&str; 4] = [
     "NO_ZERO_IN_DATE",
 ];
 
-/// What a statement needs of its session.
+/// The kind of statement that a session's settings are made for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// A tool's result of at most so many rows.
+    /// A tool's statement, with at most so many rows.
     Tool(usize),
-    /// A page of ingest.
+    /// A statement that reads a page of rows for retrieval's index.
     Ingest,
 }
 
-/// What the server has given a session at its login.
+/// The settings that the server has given a session at login, and those set since.
 #[derive(Debug)]
 pub(super) struct MysqlSession {
     pub(super) time_zone: String,
-    /// The account's limit for a statement, if it is below ours.
+    /// The account's own statement timeout, if it is below the connection's limit.
     pub(super) lower_limit: Option<Duration>,
     sql_mode: String,
     /// The assignments that do not depend on the statement.
@@ -45,7 +47,7 @@ pub(super) struct MysqlSession {
 }
 
 impl MysqlSession {
-    /// Sets the profile's `zone`, unless it is empty, and reads the session's settings.
+    /// Sets the target's time `zone`, unless it is empty, and reads the session's settings.
     pub(super) async fn read(
         client: &mut Client,
         family: Family,
@@ -53,13 +55,13 @@ impl MysqlSession {
         limit: Duration,
     ) -> Result<Self, Failure> {
         if !zone.is_empty() {
-            // A server knows names only if its time zone tables are loaded.
+            // A server knows zones by name only if its time zone tables are loaded.
             let zone = if zone.eq_ignore_ascii_case("UTC") {
                 "+00:00"
             } else {
                 zone
             };
-            // LOAD admits neither quotes nor backslashes.
+            // LOAD refuses a zone with quotes or backslashes, so pasting it is safe.
             client.execute(&format!("SET time_zone = '{zone}'")).await?;
         }
         let (timer, unit_ms) = match family {
@@ -91,7 +93,7 @@ impl MysqlSession {
         })
     }
 
-    /// Makes the settings for the next statement, unless it has those of the last.
+    /// Sends the settings for `purpose`, unless the previous statement had the same purpose.
     pub(super) async fn prepare(
         &mut self,
         client: &mut Client,
@@ -114,8 +116,9 @@ impl MysqlSession {
     }
 }
 
-/// Texts travel as UTF-8. A collation that the server has chosen, as by `init_connect`, stays. The
-/// one that our login had to name gives way to the default, which the server's own clients get.
+/// The `SET NAMES` assignment: always UTF-8. A collation that the server has chosen, as by
+/// `init_connect`, stays. The collation that the login had to name is replaced by the default,
+/// which the server's own clients get.
 fn names(collation: &str, of_server: &str) -> String {
     let is_chosen = collation != LOGIN_COLLATION || collation == of_server;
     match is_chosen && collation.starts_with("utf8mb4_") {
@@ -124,7 +127,8 @@ fn names(collation: &str, of_server: &str) -> String {
     }
 }
 
-/// The server knows its machine's zone only by an abbreviation, and CST is both Chicago and China.
+/// Names the zone `SYSTEM` with its current offset. The server knows only an abbreviation, and CST
+/// is both Chicago and China.
 fn system_zone(name: &str, offset_minutes: i32) -> String {
     let (sign, minutes) = (
         if offset_minutes < 0 { '-' } else { '+' },

@@ -17,7 +17,7 @@ const VECTOR: u8 = 242;
 const ENUM_FLAG: u16 = 0x100;
 const SET_FLAG: u16 = 0x800;
 
-/// What a row of the binary protocol cannot be read without.
+/// The part of a column definition that is needed to decode a row of the binary protocol.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ColumnType {
     kind: u8,
@@ -128,7 +128,7 @@ pub(super) fn put_parameters(parameters: &[Value], out: &mut Vec<u8>) {
     }
     let nulls = out.len();
     out.resize(nulls + parameters.len().div_ceil(8), 0);
-    // Types follow.
+    // This flag says that the parameters' types follow.
     out.u8(1);
     let mut values = Vec::new();
     for (at, parameter) in parameters.iter().enumerate() {

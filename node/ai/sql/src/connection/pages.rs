@@ -1,4 +1,5 @@
-//! What ingest needs beyond the tools: pages of raw rows, literals, and a connection that writes.
+//! The parts of a connection that only retrieval uses: pages of raw rows, and a connection that
+//! writes to a sink.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::rows::Collector;
 const WRITE_TIME: Duration = Duration::from_secs(60);
 
 impl Connection {
-    /// How its server reads names and literals.
+    /// How the connection's server reads identifiers and literals.
     #[must_use]
     pub fn syntax(&self) -> Syntax {
         match self.family {
@@ -27,10 +28,11 @@ impl Connection {
         }
     }
 
-    /// Runs a statement that limits its own rows. The text does not pass the read-only check.
+    /// Runs a statement that has a LIMIT of its own, and returns raw values. The read-only check is
+    /// not applied.
     ///
     /// # Errors
-    /// The server's, or `TIMEOUT`.
+    /// The server's error, or `TIMEOUT`.
     pub async fn page(&mut self, sql: &str) -> Result<Page, ToolError> {
         let (deadline, limit) = (self.deadline, self.limit);
         let mut collector = Collector::for_page();
@@ -43,15 +45,15 @@ impl Connection {
     }
 }
 
-/// An open transaction that may write. It is for sinks: no tool has such a connection, nor a
-/// sink's login. After an error it is of no more use; dropping it rolls back.
+/// An open transaction that may write, for retrieval's sinks. No tool has a `Writer` or a sink's
+/// login. After an error the writer cannot be used; dropping it rolls back.
 pub struct Writer(Client);
 
 impl Writer {
     /// Logs in and begins the transaction.
     ///
     /// # Errors
-    /// The server's, or `TIMEOUT`.
+    /// The server's error, or `TIMEOUT`.
     pub async fn begin(login: &Target) -> Result<Self, ToolError> {
         let connect = async {
             if dialect(login) == Dialect::Mysql {
@@ -81,7 +83,7 @@ impl Writer {
     /// Runs a statement without a result.
     ///
     /// # Errors
-    /// The server's, or `TIMEOUT`.
+    /// The server's error, or `TIMEOUT`.
     pub async fn execute(&mut self, sql: &str) -> Result<(), ToolError> {
         match &mut self.0 {
             Client::Mysql(client) => in_time(client.execute(sql)).await,
@@ -89,20 +91,20 @@ impl Writer {
         }
     }
 
-    /// Runs a statement that limits its own rows.
+    /// Runs a statement that has a LIMIT of its own, and returns every value as text.
     ///
     /// # Errors
-    /// The server's, or `TIMEOUT`.
+    /// The server's error, or `TIMEOUT`.
     pub async fn texts(&mut self, sql: &str) -> Result<Vec<Texts>, ToolError> {
         let mut collector = Collector::new(DESCRIPTION);
         in_time(self.0.query(sql, &[], usize::MAX, &mut collector)).await?;
         Ok(collector.result.rows.into_iter().map(Texts).collect())
     }
 
-    /// Commits and leaves.
+    /// Commits and disconnects.
     ///
     /// # Errors
-    /// The server's, or `TIMEOUT`. The transaction may have committed all the same.
+    /// The server's error, or `TIMEOUT`. The transaction may have committed despite the error.
     pub async fn commit(self) -> Result<(), ToolError> {
         in_time(async {
             match self.0 {

@@ -13,17 +13,19 @@ use super::failure::{Failure, ServerError, shortened};
 use super::socket::Socket;
 use crate::rows::{Collector, Encoding, Field, MAX_WARNINGS};
 
-/// How much of a message that is no row is kept. The description of 1664 columns fits.
+/// The most bytes that are kept of a message other than a row. The description of 1664 columns
+/// fits.
 const MAX_CONTROL_BYTES: usize = 256 * 1024;
 
-/// Time after which a cancel request is repeated. One that overtakes its statement is lost.
+/// The time after which a cancel request is repeated. A request that arrives before its statement
+/// has no effect.
 const CANCEL_AGAIN: Duration = Duration::from_millis(250);
 
 pub(super) struct Client {
     socket: Socket,
     path: String,
     cancel_request: Vec<u8>,
-    /// Whether an answer is still on its way.
+    /// Whether part of an answer is still unread.
     pub(super) is_busy: bool,
 }
 
@@ -54,8 +56,8 @@ impl Client {
         }
     }
 
-    /// Opens the read-only transaction and runs `sql` in it. That takes the snapshot, after which
-    /// the server refuses `SET TRANSACTION READ WRITE`.
+    /// Opens the read-only transaction and runs `sql` in it. The first statement takes the
+    /// snapshot, after which the server refuses `SET TRANSACTION READ WRITE`.
     pub(super) async fn begin(
         &mut self,
         sql: &str,
@@ -101,13 +103,13 @@ impl Client {
         self.exchange(&out, collector).await
     }
 
-    /// Commits a sink's transaction, and leaves.
+    /// Commits a sink's transaction, and disconnects.
     pub(super) async fn commit(mut self) -> Result<(), Failure> {
         let mut out = Vec::new();
         frontend::query(&mut out, b"COMMIT");
         self.socket.send(&out).await?;
         match self.read_answer(&mut Collector::for_page()).await {
-            // Here the transaction is meant to end.
+            // `read_answer` reports the end of the transaction as an escape, which COMMIT intends.
             Ok(()) | Err(Failure::Escaped(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -116,7 +118,8 @@ impl Client {
         Ok(self.socket.send(&out).await?)
     }
 
-    /// Leaves. A statement goes on when its client is gone, so a running one is cancelled first.
+    /// Rolls back and disconnects. PostgreSQL keeps running a statement whose client has gone, so a
+    /// running statement is cancelled first.
     pub(super) async fn close(mut self) -> Result<(), Failure> {
         let mut out = Vec::new();
         frontend::query(&mut out, b"ROLLBACK");
@@ -132,7 +135,7 @@ impl Client {
         };
         cancel().await?;
         self.socket.send(&out).await?;
-        // The server notices the request only while its rows are read.
+        // The server notices a cancel request only while the client reads its rows.
         while tokio::time::timeout(CANCEL_AGAIN, self.socket.drain())
             .await
             .is_err()
@@ -159,7 +162,7 @@ impl Client {
         while !collector.is_full() {
             let (tag, length) = match self.header().await {
                 Ok(header) => header,
-                // A fatal error says more than the end of the connection behind it.
+                // A fatal error explains more than the closed connection that follows it.
                 Err(lost) => return Err(error.map_or(lost, Failure::Server)),
             };
             if tag == tag::DATA_ROW && collector.begin_row() {
@@ -257,7 +260,8 @@ fn arguments(parameters: &[Value]) -> Vec<u8> {
 /// Reads an error or a notice.
 fn server_error(mut body: Vec<u8>) -> ServerError {
     if body.len() == MAX_CONTROL_BYTES {
-        // It quotes a long value and was cut. These end the field and the list.
+        // The message quotes a long value and was cut. Two NULs end the last field and the list of
+        // fields.
         body.extend([0, 0]);
     }
     let fields = ErrorFields::decode(&body)
@@ -276,7 +280,8 @@ fn add_fields(body: &[u8], collector: &mut Collector) -> Result<(), Failure> {
     let mut rest = body.get(2..).ok_or_else(malformed)?;
     while let Some(end) = rest.iter().position(|byte| *byte == 0) {
         let (name, after) = (&rest[..end], &rest[end + 1..]);
-        // Table and attribute stand before the type; length, modifier and format behind it.
+        // The table's OID and the attribute number precede the type; length, modifier and format
+        // follow it.
         let (fixed, after) = after.split_first_chunk::<18>().ok_or_else(malformed)?;
         let oid = u32::from_be_bytes([fixed[6], fixed[7], fixed[8], fixed[9]]);
         let (type_name, encoding) = describe_type(oid);
@@ -290,7 +295,7 @@ fn add_fields(body: &[u8], collector: &mut Collector) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The name and encoding of a common type. The others' names are in `pg_type`.
+/// The name and encoding of a common type. `name_types` looks up the other names on the server.
 fn describe_type(oid: u32) -> (Option<&'static str>, Encoding) {
     let (name, encoding) = match oid {
         16 => ("boolean", Encoding::Boolean),

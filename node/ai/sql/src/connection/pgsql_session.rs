@@ -1,5 +1,5 @@
-//! The settings of a PostgreSQL session. They are the account's own, but for those that the
-//! read-only check and the decoding of values depend on.
+//! The settings of a PostgreSQL session. The account's own settings apply, except for those that
+//! the read-only check and the decoding of values depend on.
 
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use super::{DESCRIPTION, Texts};
 use crate::dialect::{is_schema_allowed, quote};
 use crate::rows::Collector;
 
-/// These build on the role's values, which a start-up parameter would hide. `ISO` leaves the order
-/// in which days and months are read.
+/// Sets the transaction's zone, path, timeout and date style. Each builds on the role's own value,
+/// which a start-up parameter would hide. `ISO` does not change the order in which days and months
+/// are parsed.
 const SETTINGS: &str = "
 SELECT pg_catalog.set_config('TimeZone', coalesce($1, pg_catalog.current_setting('TimeZone')), true),
   pg_catalog.array_to_json(pg_catalog.current_schemas(false)),
@@ -24,8 +25,8 @@ SELECT pg_catalog.set_config('TimeZone', coalesce($1, pg_catalog.current_setting
     pg_catalog.current_setting('statement_timeout')::interval), 0)::int)::text, true),
   pg_catalog.set_config('DateStyle', 'ISO', true)";
 
-/// Each schema of the path, and whether the account can read a table or call a function there that
-/// is no extension's.
+/// Lists each schema of the search path, and whether the account can read a table or call a
+/// function there that belongs to no extension.
 const PATH: &str = "
 SELECT p.name, EXISTS (
   SELECT FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
@@ -45,7 +46,7 @@ pub(super) async fn connect(target: &Target) -> Result<Client, Failure> {
     let mut parameters = vec![
         ("user", target.id.as_str()),
         ("application_name", "quorumsql-mcp"),
-        // The read-only check reads texts in this mode.
+        // The read-only check assumes these settings when it finds the end of a string.
         ("client_encoding", "UTF8"),
         ("standard_conforming_strings", "on"),
         ("default_transaction_read_only", "on"),
@@ -58,8 +59,8 @@ pub(super) async fn connect(target: &Target) -> Result<Client, Failure> {
     Client::connect(&target.socket, &parameters).await
 }
 
-/// Makes the settings of the open transaction, with `schema` in front of the path. Returns the time
-/// zone, and the schemas of the path that the target opens.
+/// Applies the settings to the open transaction, with `schema` at the front of the search path.
+/// Returns the time zone, and the schemas of the path that the target allows.
 pub(super) async fn configure(
     client: &mut Client,
     target: &Target,
@@ -84,8 +85,9 @@ pub(super) async fn configure(
     Ok((zone, path))
 }
 
-/// The path without the schemas that the target's lists close, if it has any. A schema of extensions
-/// stays: without its operators, a `citext` would silently be compared as a `text`.
+/// The search path without the schemas that the target forbids; `None` if it forbids none of them.
+/// A schema of extensions stays: without its operators, a `citext` would silently be compared as a
+/// `text`.
 async fn narrowed_path(client: &mut Client, target: &Target) -> Result<Option<String>, Failure> {
     if target.schemas_allow.is_empty() && target.schemas_deny.is_empty() {
         return Ok(None);
@@ -99,7 +101,8 @@ async fn narrowed_path(client: &mut Client, target: &Target) -> Result<Option<St
     Ok((kept.len() < all.len()).then(|| kept.join(", ")))
 }
 
-/// PostgreSQL would take `+05:30` for west of Greenwich, as POSIX does.
+/// Spells an offset for PostgreSQL, which follows POSIX and would take `+05:30` for west of
+/// Greenwich.
 fn posix_zone(zone: &str) -> String {
     match zone.split_at_checked(1) {
         Some(("+", offset)) => format!("<{zone}>-{offset}"),

@@ -1,4 +1,4 @@
-//! A Unix socket from which the head of a long value can be read without the rest.
+//! A buffered Unix socket that can keep the beginning of a long value and discard the rest.
 
 use std::io;
 
@@ -31,7 +31,8 @@ impl Socket {
         Ok(bytes)
     }
 
-    /// Reads `length` bytes, and appends them to `head` until that has `keep`.
+    /// Reads `length` bytes. Appends them to `head` until `head` has `keep` bytes, and discards the
+    /// rest.
     pub(super) async fn read_head(
         &mut self,
         mut length: usize,
@@ -51,7 +52,7 @@ impl Socket {
         Ok(())
     }
 
-    /// Discards what comes until the other side closes.
+    /// Discards all input until the other side closes.
     pub(super) async fn drain(&mut self) -> io::Result<()> {
         tokio::io::copy_buf(&mut self.0, &mut tokio::io::sink()).await?;
         Ok(())

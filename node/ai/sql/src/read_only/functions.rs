@@ -25,7 +25,7 @@ const PGSQL: &[&str] = &[
     "pg_rotate_logfile*", "pg_log_*", "pg_promote", "pg_switch_wal", "pg_create_restore_point",
     "pg_wal_replay_*", "pg_backup_*", "pg_start_backup", "pg_stop_backup", "pg_read_file*",
     "pg_read_binary_file", "pg_ls_*", "pg_stat_file", "pg_file_*", "pg_logdir_ls",
-    // Not `lo_*`: columns have such names.
+    // The pattern `lo_*` would also refuse column names.
     "lo_close", "lo_creat", "lo_create", "lo_export", "lo_from_bytea", "lo_get", "lo_import",
     "lo_lseek*", "lo_open", "lo_put", "lo_tell*", "lo_truncate*", "lo_unlink", "loread", "lowrite",
     "dblink*", "postgres_fdw_*", "set_config", "nextval", "setval", "pg_advisory_*",

@@ -1,8 +1,9 @@
-//! The check that a text is one statement that only reads.
+//! Checks that a text is one statement that only reads.
 //!
-//! No data depends on it: the account, the read-only transaction and a connection that carries one
-//! statement at a time refuse every write. The check gives a model a clear error before anything
-//! runs, and refuses what those three let through: locks, sleeps, signals and files.
+//! The safety of data does not depend on this check: the account, the read-only transaction and a
+//! connection that carries one statement at a time refuse every write. The check gives a model a
+//! clear error before anything runs, and refuses what those three barriers let through: locks,
+//! sleeps, signals and access to files.
 
 mod functions;
 mod schemas;
@@ -28,7 +29,8 @@ const MAX_QUOTED_CHARS: usize = 64;
 
 const QUERY_VERBS: &[&str] = &["SELECT", "WITH", "TABLE", "VALUES"];
 
-/// What may stand between EXPLAIN and its query. ANALYZE would run the query.
+/// The options that may stand between EXPLAIN and its query. ANALYZE is missing because it runs the
+/// query.
 const EXPLAIN_OPTIONS: &[&str] = &[
     "FORMAT",
     "JSON",
@@ -47,7 +49,7 @@ const EXPLAIN_OPTIONS: &[&str] = &[
     "OFF",
 ];
 
-/// What MySQL's SHOW may list. The rest tells of other sessions, accounts or replication.
+/// The allowed forms of MySQL's SHOW. The other forms reveal sessions, accounts or replication.
 #[rustfmt::skip]
 const SHOW_SUBJECTS: &[&[&str]] = &[
     &["DATABASES"], &["SCHEMAS"], &["TABLES"], &["COLUMNS"], &["FIELDS"], &["INDEX"], &["INDEXES"],
@@ -70,7 +72,7 @@ const REFUSED_PHRASES: &[&[&str]] = &[
 /// Optimizer hints that would lift the limits of the session.
 const REFUSED_HINTS: [&str; 3] = ["SET_VAR", "MAX_EXECUTION_TIME", "RESOURCE_GROUP"];
 
-/// PostgreSQL's catalogues with passwords, files or others' connections.
+/// PostgreSQL's system catalogs that show passwords, files or other users' connections.
 #[rustfmt::skip]
 const REFUSED_CATALOGUES: [&str; 8] = [
     "pg_authid", "pg_shadow", "pg_user_mapping", "pg_user_mappings", "pg_largeobject",
@@ -93,7 +95,7 @@ pub enum StatementKind {
 pub struct Statement<'a> {
     /// The statement from its first token to its last, without the final semicolon.
     pub text: &'a str,
-    /// Its kind.
+    /// The kind of statement.
     pub kind: StatementKind,
 }
 
@@ -137,8 +139,8 @@ pub fn check_read_only<'a>(target: &Target, sql: &'a str) -> Result<Statement<'a
     })
 }
 
-/// Checks that `condition` stays within the parentheses that are put around it. The statement
-/// that it becomes a part of must still pass [`check_read_only`].
+/// Checks that `condition` cannot escape from parentheses that are put around it. The whole
+/// statement must still pass [`check_read_only`].
 pub fn check_condition(dialect: Dialect, condition: &str) -> Result<(), ToolError> {
     // An open quote or comment would swallow the final token.
     let text = format!("{condition}\n0");
@@ -150,7 +152,7 @@ pub fn check_condition(dialect: Dialect, condition: &str) -> Result<(), ToolErro
     check_structure(&tokens)
 }
 
-/// The error for a plan that the target does not show.
+/// The error for EXPLAIN on a target with `allow_explain = 0`.
 pub fn explain_forbidden() -> ToolError {
     ToolError::new(ErrorCode::Forbidden, "this target has allow_explain = 0")
 }
@@ -164,7 +166,8 @@ pub fn schema_forbidden(name: &str) -> ToolError {
     ToolError::new(ErrorCode::Forbidden, message).hint("list_schemas shows those that are")
 }
 
-/// MySQL runs what some comments hold, and servers of different versions differ in which.
+/// Refuses executable comments and hints that lift limits. MySQL runs the text of some comments,
+/// and versions differ in which.
 fn check_comments(tokens: &Tokens<'_>) -> Result<(), ToolError> {
     if let Some(offset) = tokens.sql.find('\0') {
         return Err(unreadable(tokens, offset, "the text has a NUL character"));
@@ -185,7 +188,8 @@ fn check_comments(tokens: &Tokens<'_>) -> Result<(), ToolError> {
     Ok(())
 }
 
-/// One statement, balanced parentheses, and no token whose meaning we do not know.
+/// Checks for a single statement, balanced parentheses, and no token that a server could read
+/// differently.
 fn check_structure(tokens: &Tokens<'_>) -> Result<(), ToolError> {
     let mut open = Vec::new();
     for (at, lexeme) in tokens.list.iter().enumerate() {
@@ -289,7 +293,7 @@ fn refused_kind(tokens: &Tokens<'_>, prefix: &str, at: usize) -> ToolError {
 /// The clause that begins at `at`, if it writes, locks or assigns.
 fn refused_clause(tokens: &Tokens<'_>, at: usize) -> Option<String> {
     if tokens.is_symbol(at, b':') && tokens.is_symbol(at + 1, b'=') {
-        // In PostgreSQL it names an argument.
+        // In PostgreSQL, `:=` names a function's argument.
         return (tokens.dialect == Dialect::Mysql).then(|| "assignment :=".into());
     }
     if tokens.kind(at) != Some(LexemeKind::Word) {
@@ -307,8 +311,8 @@ fn refused_clause(tokens: &Tokens<'_>, at: usize) -> Option<String> {
     Some(format!("clause {}", phrase.join(" ")))
 }
 
-/// Whether a write begins at `at`, inside a WITH clause or behind it. PostgreSQL does not reserve
-/// these verbs, and MySQL has functions `INSERT` and `REPLACE`, so the next words decide.
+/// Whether a write begins at `at`, inside a WITH clause or after it. PostgreSQL does not reserve
+/// these verbs, and MySQL has the functions `INSERT` and `REPLACE`, so the next words decide.
 fn is_nested_write(tokens: &Tokens<'_>, at: usize) -> bool {
     if tokens.is_any(at, &["INSERT", "REPLACE", "MERGE"]) {
         return tokens.is(at + 1, "INTO");

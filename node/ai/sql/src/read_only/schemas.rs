@@ -1,5 +1,5 @@
-//! The schemas that a statement names. This serves `schemas_allow` and `schemas_deny`, which keep
-//! a model on its subject; the account's grants are the boundary.
+//! Finds the schemas that a statement names, for `schemas_allow` and `schemas_deny`. Those lists
+//! keep a model on its subject; the security boundary is the account's grants.
 
 use super::tokens::Tokens;
 
@@ -19,13 +19,13 @@ const AFTER_FROM: &[&str] = &[
 /// The clause that one level of parentheses is in.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Clause {
-    /// No query has begun, so FROM is that of `extract(year FROM o.day)`.
+    /// No query has begun, so a FROM belongs to a function, as in `extract(year FROM o.day)`.
     Expression,
     Query,
     From,
 }
 
-/// The places of the tokens that name the schema of a table in a query.
+/// The positions of the tokens that name the schema of a table in a query.
 pub(super) fn of_query(tokens: &Tokens<'_>) -> Vec<usize> {
     let mut found = Vec::new();
     let (mut clause, mut outer) = (Clause::Expression, Vec::new());
@@ -61,12 +61,12 @@ pub(super) fn of_query(tokens: &Tokens<'_>) -> Vec<usize> {
     found
 }
 
-/// The places of the tokens that name a schema in MySQL's SHOW or DESCRIBE.
+/// The positions of the tokens that name a schema in MySQL's SHOW or DESCRIBE.
 pub(super) fn of_show(tokens: &Tokens<'_>) -> Vec<usize> {
     let end = (0..tokens.count()).find(|at| tokens.is(*at, "WHERE"));
     let places = 0..end.unwrap_or(tokens.count());
     let lists_tables = (1..=3).any(|at| tokens.is_any(at, &["TABLES", "STATUS"]));
-    // In `SHOW COLUMNS FROM t FROM s`, the first is a table.
+    // In `SHOW COLUMNS FROM t FROM s`, the first FROM names a table.
     let after_from = places
         .clone()
         .filter(|at| tokens.is_any(at.wrapping_sub(1), &["FROM", "IN"]))

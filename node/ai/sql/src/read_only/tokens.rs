@@ -1,10 +1,10 @@
-//! A text's tokens, and the questions that the checks ask about them.
+//! The tokens of a SQL text, with lookups by position.
 
 use std::borrow::Cow;
 
 use quorumsql_wire::sql::{Dialect, Lexeme, LexemeKind, lexemes};
 
-/// The tokens of a text. Every question about a place beyond the ends is answered with no.
+/// The tokens of a SQL text. A test of a position beyond either end returns false.
 pub struct Tokens<'a> {
     pub(crate) dialect: Dialect,
     pub(crate) sql: &'a str,
@@ -35,7 +35,7 @@ impl<'a> Tokens<'a> {
         span.and_then(|span| self.sql.get(span)).unwrap_or_default()
     }
 
-    /// The byte at which the token begins.
+    /// The byte offset at which the token begins.
     pub(crate) fn offset(&self, at: usize) -> usize {
         self.list
             .get(at)

@@ -1,4 +1,5 @@
-//! A table as one line of compact DDL: what a model needs to write a query, in few tokens.
+//! Prints a table as one line of compact DDL, which gives a model enough to write a query in few
+//! tokens.
 
 use quorumsql_ai_tool::first_chars;
 use quorumsql_wire::sql::Dialect;
@@ -12,14 +13,15 @@ const MAX_COMMENT_CHARS: usize = 200;
 /// Most labels of an enum.
 const MAX_LABELS: usize = 50;
 
-/// PostgreSQL's long names of types, and the short ones that it takes too.
+/// PostgreSQL's long names of types, and the short names that it also accepts.
 const SHORT_TYPES: [(&str, &str); 3] = [
     ("character varying", "varchar"),
     ("double precision", "float8"),
     (" without time zone", ""),
 ];
 
-/// Reserved words that are common as names. A model copies the quotes that it sees.
+/// Reserved words that are common as names. They are printed quoted, because a model copies the
+/// quotes that it sees.
 #[rustfmt::skip]
 const RESERVED: [&str; 22] = [
     "all", "case", "check", "column", "condition", "default", "desc", "end", "from", "group",
@@ -27,7 +29,8 @@ const RESERVED: [&str; 22] = [
     "to", "user",
 ];
 
-/// The line of `table`, which is in `schema`. No name or comment can end the line.
+/// The DDL of `table`, which is in `schema`. Line breaks in names and comments are replaced, so the
+/// DDL is always one line.
 pub fn table_ddl(dialect: Dialect, schema: &str, table: &Table) -> String {
     let writer = Writer {
         dialect,
@@ -96,7 +99,7 @@ impl Writer<'_> {
         }
     }
 
-    /// An index that no column's own words tell of.
+    /// The clause for an index; `None` if its column already says UNIQUE or PRIMARY KEY.
     fn index(&self, index: &Index) -> Option<String> {
         let is_unique = index.unique && index.predicate.is_none();
         let word = match index.columns.len() {
@@ -156,7 +159,7 @@ fn labels(all: &[String]) -> String {
     }
 }
 
-/// A comment as a JSON string, so that its end is certain.
+/// A comment, quoted as a JSON string so that its text cannot pass for DDL.
 fn comment(text: Option<&str>) -> String {
     text.map_or_else(String::new, |text| {
         let head = first_chars(text, MAX_COMMENT_CHARS);

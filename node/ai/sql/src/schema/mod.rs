@@ -25,7 +25,7 @@ use crate::dialect::{is_dictionary, is_schema_allowed};
 /// MySQL's error for a table of `information_schema` that an older server lacks.
 const UNKNOWN_TABLE: u64 = 1109;
 
-/// Everything that is known of tables.
+/// All parts of a table's description.
 pub const TABLE_PARTS: &[Part] = &[
     Part::Columns,
     Part::Indexes,
@@ -34,10 +34,10 @@ pub const TABLE_PARTS: &[Part] = &[
     Part::Definitions,
 ];
 
-/// The schemas that the target opens, by name and without their contents.
+/// The schemas that the target allows, sorted by name and without their contents.
 ///
 /// # Errors
-/// The connection's.
+/// The connection's error.
 pub async fn list_schemas(connection: &mut Connection) -> Result<Vec<Schema>, ToolError> {
     let sql = queries::schemas(connection.family());
     let rows = connection.texts(sql, &[]).await?;
@@ -57,10 +57,10 @@ pub async fn list_schemas(connection: &mut Connection) -> Result<Vec<Schema>, To
     Ok(schemas)
 }
 
-/// All that the account can see of the schemas whose names are `wanted`.
+/// Reads all that the account can see of the schemas whose names `wanted` accepts.
 ///
 /// # Errors
-/// The connection's; `LIMIT_EXCEEDED` beyond about 90,000 columns.
+/// The connection's error, or `LIMIT_EXCEEDED` beyond about 90,000 columns.
 pub async fn read_schemas(
     connection: &mut Connection,
     wanted: impl Fn(&str) -> bool,
@@ -233,7 +233,7 @@ fn add(table: &mut Table, part: Part, row: &Texts, family: Family) {
 }
 
 fn column(row: &Texts, family: Family) -> Column {
-    // MariaDB prints a default as an expression, also the absent one.
+    // MariaDB prints a default as an expression, and a missing default as `NULL`.
     let is_absent = |default: &String| family == Family::Mariadb && default == "NULL";
     Column {
         name: row.text(2),

@@ -2,7 +2,8 @@
 
 use crate::connection::Family;
 
-/// A part of a description. Its rows begin with the schema and the table, then:
+/// A part of a description. Each row of a part begins with the schema and the table; each variant
+/// lists the columns that follow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
     /// Kind, engine, rows, data bytes, index bytes, created, updated, comment.
@@ -20,13 +21,13 @@ pub enum Part {
     Checks,
     /// A view's definition.
     Definitions,
-    /// The schema and name of what a view reads.
+    /// The schema and name of each table that a view reads.
     Dependencies,
-    /// The routine stands in the table's place. Kind, signature, comment, definition.
+    /// Kind, signature, comment, definition. The routine's name stands in place of the table.
     Routines,
 }
 
-/// A statement in which `{filter}` stands for a condition on two expressions.
+/// A statement in which `{filter}` stands for a condition on the expressions `schema` and `table`.
 #[derive(Clone, Copy)]
 pub(super) struct Query {
     pub(super) text: &'static str,
@@ -49,7 +50,7 @@ pub(super) fn schemas(family: Family) -> &'static str {
     }
 }
 
-/// The statement for `part`, if such a server can tell.
+/// The statement for `part`; `None` if this kind of server does not expose the part.
 pub(super) fn query(family: Family, part: Part) -> Option<Query> {
     let (text, schema, table) = match (family, part) {
         (Family::Pgsql, Part::Routines) => (pgsql(part), "n.nspname", "c.name"),
@@ -157,7 +158,8 @@ fn mysql(part: Part) -> &'static str {
     }
 }
 
-/// `information_schema` would hide constraints from an account that only reads.
+/// Reads `pg_catalog`, because `information_schema` hides constraints from an account that only
+/// reads.
 fn pgsql(part: Part) -> &'static str {
     match part {
         Part::Tables => {
@@ -203,8 +205,9 @@ fn pgsql(part: Part) -> &'static str {
              LEFT JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = i.indkey[k]
              WHERE i.indisvalid AND NOT c.relispartition AND {filter} ORDER BY x.relname, k"
         }
-        // Partitions are not listed, so their keys count for their table, each kind once. Columns
-        // are compared by name, since a partition may have them in another order.
+        // Partitions are not listed, so their foreign keys count for the partitioned table, each
+        // distinct key once. Columns are compared by name, because a partition may have them in
+        // another order.
         Part::ForeignKeys => {
             "SELECT nspname, relname, name, k.child, parent_schema, parent_table, k.parent,
                confupdtype, confdeltype
@@ -284,7 +287,8 @@ fn sqlite(part: Part) -> Option<&'static str> {
              FROM sqlite_schema t, pragma_table_info(t.name) c
              WHERE t.type IN ('table', 'view') AND {filter} ORDER BY c.cid"
         }
-        // A primary key of one integer is no index to SQLite.
+        // SQLite has no index for a primary key of one integer, so the key is read from the
+        // columns.
         Part::Indexes => {
             "SELECT current_schema(), t.name, t.own, t.is_unique, t.own = 'PRIMARY', 'btree', NULL,
                NULL, t.part

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::{Column, Schema, Table};
 
-/// Most parents that are proposed for one column. Each tenant's schema may have one.
+/// The most parents that are proposed for one column. With a schema for each tenant, every schema
+/// may have a candidate.
 const MAX_CANDIDATES: usize = 5;
 
 /// Columns of a child that refer to columns of a parent.
@@ -14,24 +15,24 @@ const MAX_CANDIDATES: usize = 5;
 pub struct Relationship {
     /// The child's schema.
     pub child_schema: String,
-    /// The child.
+    /// The referencing table.
     pub child_table: String,
-    /// Its columns.
+    /// The referencing columns.
     pub child_columns: Vec<String>,
     /// The parent's schema.
     pub parent_schema: String,
-    /// The parent.
+    /// The referenced table.
     pub parent_table: String,
-    /// Its columns.
+    /// The referenced columns.
     pub parent_columns: Vec<String>,
     /// From 0 to 1; a declared key has 1.
     pub confidence: f64,
-    /// What has matched; empty for a declared key.
+    /// The signs from which the relationship was inferred; empty for a declared key.
     pub evidence: Vec<&'static str>,
 }
 
 impl Relationship {
-    /// The form in which tools return it.
+    /// The relationship as tools return it.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let end = |schema: &str, table: &str, columns: &[String]| json!({"schema": schema, "object": table, "columns": columns});
@@ -130,7 +131,7 @@ fn is_open(table: &Table, column: &Column) -> bool {
     column.is_id_like() && !keys.any(|key| key.columns.contains(&column.name))
 }
 
-/// The form in which `order_items` and `OrderItems` are equal.
+/// Folds a name so that `order_items` and `OrderItems` are equal.
 fn folded(name: &str) -> String {
     name.replace('_', "").to_lowercase()
 }

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 /// A MySQL database or a PostgreSQL schema, with what the target's account can see of it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Schema {
-    /// Name.
+    /// The schema's name.
     pub name: String,
     /// Default character set (MySQL).
     pub charset: Option<String>,
     /// Default collation (MySQL).
     pub collation: Option<String>,
-    /// Comment (PostgreSQL).
+    /// The schema's comment (PostgreSQL).
     pub comment: Option<String>,
     /// Tables and views, by name.
     pub tables: Vec<Table>,
@@ -53,23 +53,23 @@ impl TableKind {
 /// A table or a view.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Table {
-    /// Name.
+    /// The table's name, without its schema.
     pub name: String,
-    /// Kind.
+    /// Whether this is a table, a view or another kind.
     pub kind: TableKind,
     /// Storage engine (MySQL).
     pub engine: Option<String>,
     /// The server's estimate of the number of rows.
     pub rows_est: Option<u64>,
-    /// Size of the rows.
+    /// The size of the rows, in bytes.
     pub data_bytes: Option<u64>,
-    /// Size of the indexes.
+    /// The size of the indexes, in bytes.
     pub index_bytes: Option<u64>,
     /// Time of creation in the session's zone (MySQL).
     pub created: Option<String>,
     /// Time of the last change in the session's zone (MySQL).
     pub updated: Option<String>,
-    /// Comment.
+    /// The table's comment.
     pub comment: Option<String>,
     /// The query of a view, if the account may see it.
     pub definition: Option<String>,
@@ -81,7 +81,7 @@ pub struct Table {
     pub foreign_keys: Vec<ForeignKey>,
     /// CHECK constraints.
     pub checks: Vec<Check>,
-    /// Schema and name of the tables that a view reads. MariaDB does not tell.
+    /// The schema and name of each table that a view reads. MariaDB does not expose them.
     pub depends_on: Vec<(String, String)>,
 }
 
@@ -115,13 +115,13 @@ impl Table {
 /// A column of a table or view.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Column {
-    /// Name.
+    /// The column's name.
     pub name: String,
     /// The type as the server prints it: `varchar(40)`, `int unsigned`.
     pub column_type: String,
     /// The type without length or attributes, in lower case: `varchar`, `int`.
     pub base_type: String,
-    /// Whether it may be NULL.
+    /// Whether the column may be NULL.
     pub nullable: bool,
     /// Default, as the server prints it.
     pub default: Option<String>,
@@ -131,7 +131,7 @@ pub struct Column {
     pub charset: Option<String>,
     /// Collation (MySQL).
     pub collation: Option<String>,
-    /// Comment.
+    /// The column's comment.
     pub comment: Option<String>,
     /// The first 500 labels of a PostgreSQL enum. MySQL has them in `column_type`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -139,7 +139,7 @@ pub struct Column {
 }
 
 impl Column {
-    /// Whether it holds a date or a time.
+    /// Whether the column holds a date or a time.
     #[must_use]
     pub fn is_time(&self) -> bool {
         let first = self.base_type.split(' ').next().unwrap_or_default();
@@ -149,7 +149,7 @@ impl Column {
         )
     }
 
-    /// Whether it is named like a key: `id`, `customer_id`, `CustomerId`.
+    /// Whether the column is named like a key: `id`, `customer_id`, `CustomerId`.
     #[must_use]
     pub fn is_id_like(&self) -> bool {
         let lower = self.name.to_ascii_lowercase();
@@ -160,11 +160,11 @@ impl Column {
 /// An index.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Index {
-    /// Name.
+    /// The index's name.
     pub name: String,
-    /// Whether it is unique.
+    /// Whether the index is unique.
     pub unique: bool,
-    /// Whether it is the primary key.
+    /// Whether the index is the primary key.
     pub primary: bool,
     /// Access method in lower case: `btree`, `fulltext`, `gin`.
     pub method: String,
@@ -172,12 +172,12 @@ pub struct Index {
     pub cardinality: Option<u64>,
     /// The condition of a partial index.
     pub predicate: Option<String>,
-    /// Its key.
+    /// The parts of the index's key, in order.
     pub columns: Vec<IndexColumn>,
 }
 
 impl Index {
-    /// The names of its columns, in order.
+    /// The names of the index's columns, in order.
     #[must_use]
     pub fn column_names(&self) -> Vec<&str> {
         let names = self.columns.iter().map(|column| column.name.as_str());
@@ -192,7 +192,7 @@ pub struct IndexColumn {
     pub name: String,
     /// Length of the indexed prefix (MySQL).
     pub prefix: Option<u64>,
-    /// Whether it is in descending order.
+    /// Whether the part is in descending order.
     pub descending: bool,
 }
 
@@ -205,13 +205,14 @@ pub struct ForeignKey {
     pub columns: Vec<String>,
     /// The parent's schema.
     pub parent_schema: String,
-    /// The parent.
+    /// The referenced table.
     pub parent_table: String,
     /// The parent's columns, in the order of `columns`.
     pub parent_columns: Vec<String>,
-    /// `CASCADE`, `RESTRICT` and so on. MariaDB hides it from accounts that only read.
+    /// The action on update: `CASCADE`, `RESTRICT` and so on. MariaDB hides the action from
+    /// accounts that only read.
     pub on_update: Option<String>,
-    /// Like `on_update`.
+    /// The action on delete, in the same form as `on_update`.
     pub on_delete: Option<String>,
 }
 
@@ -220,20 +221,20 @@ pub struct ForeignKey {
 pub struct Check {
     /// Name of the constraint.
     pub name: String,
-    /// Its condition.
+    /// The condition, as the server prints it.
     pub condition: String,
 }
 
 /// A function, procedure or trigger.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Routine {
-    /// Name. PostgreSQL may have several routines of one name.
+    /// The routine's name. PostgreSQL may have several routines of one name.
     pub name: String,
     /// `function`, `procedure` or `trigger`.
     pub kind: String,
     /// Arguments and result; for a trigger, its event and table.
     pub signature: String,
-    /// Comment.
+    /// The routine's comment.
     pub comment: Option<String>,
     /// The body, if the account may see it; cut at 64 KiB.
     pub definition: Option<String>,

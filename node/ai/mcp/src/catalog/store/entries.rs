@@ -6,16 +6,16 @@ use quorumsql_proto::feed::{CuratedRow, RowChanges};
 use rusqlite::Row;
 
 use super::{Error, Hit, Store, TOKENIZER, document, number};
-use crate::catalog::entry::{Entry, KINDS, Stored};
+use crate::catalog::entry::{Entry, KINDS, StoredEntry};
 use crate::catalog::words::{searchable, strings};
 
-/// A question template with this score is good enough to stand before all else.
+/// A stored question with at least this score is ranked before all other entries.
 const REUSE_SCORE: f64 = 3.0;
-/// Entries of one kind that are shown with an object.
+/// The most entries of one kind that are shown with an object.
 const MAX_ABOUT_OBJECT: usize = 200;
 
 impl Store {
-    /// The index of the log up to which the copy is complete.
+    /// The Raft log index up to which the copy is complete.
     pub(crate) fn curated_index(&self) -> Result<u64, Error> {
         Ok(self.position()?.1)
     }
@@ -138,7 +138,7 @@ impl Store {
     }
 
     /// The row with this id, and its target.
-    pub(crate) fn entry(&self, id: u64) -> Result<Option<(String, Stored)>, Error> {
+    pub(crate) fn entry(&self, id: u64) -> Result<Option<(String, StoredEntry)>, Error> {
         let read = |row: &Row<'_>| Ok((row.get("target_id")?, stored(row)?));
         self.one(
             "SELECT * FROM curated WHERE id = ?1",
@@ -152,7 +152,7 @@ impl Store {
         target: &str,
         kind: &str,
         key: &str,
-    ) -> Result<Option<Stored>, Error> {
+    ) -> Result<Option<StoredEntry>, Error> {
         let sql = "SELECT * FROM curated WHERE target_id = ?1 AND kind = ?2 AND key = ?3";
         self.one(sql, [target, kind, key], stored)
     }
@@ -163,8 +163,8 @@ impl Store {
         target: &str,
         kinds: &[&str],
         limit: usize,
-        wanted: impl Fn(&Stored) -> bool,
-    ) -> Result<Vec<Stored>, Error> {
+        wanted: impl Fn(&StoredEntry) -> bool,
+    ) -> Result<Vec<StoredEntry>, Error> {
         let sql = "SELECT * FROM curated WHERE id IN (
                        SELECT id FROM curated WHERE target_id = ?1 AND kind IN (SELECT value FROM json_each(?2)))
                    ORDER BY id DESC";
@@ -179,7 +179,7 @@ impl Store {
         target: &str,
         kind: &str,
         key: &str,
-    ) -> Result<Vec<Stored>, Error> {
+    ) -> Result<Vec<StoredEntry>, Error> {
         let sql = "SELECT * FROM mentions CROSS JOIN curated USING (id)
                    WHERE object_key = ?3 AND target_id = ?1 AND kind = ?2 ORDER BY id DESC";
         self.first(MAX_ABOUT_OBJECT, sql, [target, kind, key], |row| {
@@ -187,7 +187,7 @@ impl Store {
         })
     }
 
-    /// How many entries an agent's run has written last.
+    /// The number of entries whose last writer is this agent run.
     pub(crate) fn entries_of_run(&self, agent_run_id: u64) -> Result<u64, Error> {
         let sql = "SELECT count(*) AS entries FROM curated WHERE agent_run_id = ?1";
         let count = self.one(sql, [agent_run_id.cast_signed()], |row| {
@@ -203,8 +203,8 @@ impl Store {
         kinds: &[&str],
         query: &str,
         limit: usize,
-        wanted: impl Fn(&Stored) -> bool,
-    ) -> Result<Vec<Hit<Stored>>, Error> {
+        wanted: impl Fn(&StoredEntry) -> bool,
+    ) -> Result<Vec<Hit<StoredEntry>>, Error> {
         let Some(fts) = self.fts_of(target)? else {
             return Ok(Vec::new());
         };
@@ -222,8 +222,8 @@ impl Store {
     }
 }
 
-pub(crate) fn stored(row: &Row<'_>) -> Result<Stored, Error> {
-    Ok(Stored {
+pub(crate) fn stored(row: &Row<'_>) -> Result<StoredEntry, Error> {
+    Ok(StoredEntry {
         id: number(row, "id")?,
         kind: row.get("kind")?,
         key: row.get("key")?,

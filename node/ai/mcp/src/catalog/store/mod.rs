@@ -1,8 +1,8 @@
-//! `mcp_catalog.db`. All of it is a copy, so a file that is damaged, of another layout or of another
-//! cluster is emptied and filled again.
+//! The SQLite file `mcp_catalog.db`. The file is only a copy, so it is emptied and filled again if
+//! it is damaged, has another layout, or comes from another cluster.
 //!
-//! Each run and each target has a full-text table of its own. In a shared one, scores would depend
-//! on what the caller may not see, and on which runs a node happens to have loaded.
+//! Each run and each target has a full-text table of its own. In a shared table, scores would
+//! depend on text that the caller may not see, and on which runs a node happens to have loaded.
 
 mod entries;
 mod runs;
@@ -23,7 +23,7 @@ pub(crate) use self::runs::{Listed, Order};
 /// The version of `layout.sql`, and of the way in which text is indexed.
 pub(crate) const LAYOUT: u32 = 2;
 const TOKENIZER: &str = "tokenize = 'porter unicode61 remove_diacritics 2'";
-/// Characters of a snippet. FTS5 counts words, and a word can be long.
+/// The most characters of a snippet. FTS5 limits only the words, and a word can be long.
 const MAX_SNIPPET_CHARS: usize = 240;
 
 /// Why work on the store failed.
@@ -33,7 +33,7 @@ pub(crate) enum Error {
     Sqlite(#[from] rusqlite::Error),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// Not the store's fault.
+    /// An error of the tool that is using the store.
     #[error(transparent)]
     Tool(#[from] ToolError),
 }
@@ -100,7 +100,7 @@ impl Store {
             .pragma_update(None, "synchronous", "NORMAL")?)
     }
 
-    /// Empties the file, even a damaged one, and lays it out.
+    /// Empties the file, even a damaged one, and creates the tables.
     fn clear(&self) -> Result<(), Error> {
         let reset = |on| {
             self.connection
@@ -161,7 +161,7 @@ impl Store {
     }
 }
 
-/// What a search has found. A higher score is better.
+/// An item that a search has found. A higher score is better.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Hit<T> {
     pub(crate) item: T,

@@ -32,7 +32,7 @@ const BY_KEY: &str = "SELECT * FROM objects WHERE run_id = ?1 AND object_key = ?
                       ORDER BY object_type IN ('routine', 'trigger'), object_id";
 
 impl Store {
-    /// Adds a harvest, which the entry at `log_index` has committed.
+    /// Adds a harvest. `log_index` is the Raft entry that has committed it.
     pub(crate) fn add_run(&self, harvest: Harvest, log_index: u64) -> Result<(), Error> {
         let run_id = harvest.run.run_id.cast_signed();
         let transaction = self.begin()?;

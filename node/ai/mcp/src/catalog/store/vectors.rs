@@ -7,9 +7,10 @@ use rusqlite::Row;
 
 use super::entries::stored;
 use super::{Error, Hit, MAX_SNIPPET_CHARS, Store, number};
-use crate::catalog::entry::{KINDS, Stored};
+use crate::catalog::entry::{KINDS, StoredEntry};
 
-/// Some entry is always the nearest. Below this cosine it has nothing to do with the query.
+/// Entries below this cosine are left out. Some entry is always the nearest, even if it is
+/// unrelated to the query.
 const LEAST_COSINE: f64 = 0.25;
 
 impl Store {
@@ -19,7 +20,7 @@ impl Store {
         target: &str,
         model: &str,
         limit: usize,
-    ) -> Result<Vec<Stored>, Error> {
+    ) -> Result<Vec<StoredEntry>, Error> {
         let sql = "SELECT * FROM curated
                    WHERE target_id = ?1 AND kind IN (SELECT value FROM json_each(?3))
                    AND NOT EXISTS (SELECT 1 FROM vectors WHERE id = curated.id AND model = ?2)";
@@ -27,10 +28,11 @@ impl Store {
         self.first(limit, sql, parameters, |row| stored(row).map(Some))
     }
 
-    /// Stores an entry's vector, or that the model has refused it, unless it has changed meanwhile.
+    /// Stores an entry's vector, unless the entry has changed meanwhile. `None` records that the
+    /// model has refused the text.
     pub(crate) fn add_vector(
         &self,
-        entry: &Stored,
+        entry: &StoredEntry,
         model: &str,
         vector: Option<&[f32]>,
     ) -> Result<(), Error> {
@@ -49,8 +51,8 @@ impl Store {
         kinds: &[&str],
         (model, query): (&str, &[f32]),
         limit: usize,
-        wanted: impl Fn(&Stored) -> bool,
-    ) -> Result<Vec<Hit<Stored>>, Error> {
+        wanted: impl Fn(&StoredEntry) -> bool,
+    ) -> Result<Vec<Hit<StoredEntry>>, Error> {
         let sql = "SELECT id, confidence, vector FROM curated JOIN vectors USING (id)
                    WHERE target_id = ?1 AND model = ?2 AND kind IN (SELECT value FROM json_each(?3))";
         let score = |row: &Row<'_>| {

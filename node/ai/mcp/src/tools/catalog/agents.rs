@@ -1,5 +1,6 @@
-//! `agent.*`: a client's round of enrichment, and the budget that it has given itself. A run is a
-//! curated row, so that every node knows it. Its events go to the audit only.
+//! The tools `agent.*`: an agent's round of describing a schema, and the budget that the agent has
+//! set for itself. A run is a curated row, so that every node knows it. A run's events go only to
+//! the audit.
 
 use quorumsql_ai_tool::{ErrorCode, ToolError, now_ms};
 use quorumsql_proto::feed::{WriteRequest, Written};
@@ -8,16 +9,16 @@ use serde_json::{Map, Value, json};
 use super::view::{id, read};
 use super::writes::RESERVE;
 use crate::call::Call;
-use crate::catalog::entry::Stored;
+use crate::catalog::entry::StoredEntry;
 use crate::output::Output;
 
-/// The kind of a run's row.
+/// The `kind` of an agent run's curated row.
 const KIND: &str = "agent_run";
-/// Runs that a target keeps. A new one removes the oldest, finished ones first.
+/// The most runs that a target keeps. A new run removes the oldest, finished runs first.
 const KEPT_RUNS: usize = 64;
 const BUDGETS: [&str; 3] = ["max_calls", "max_seconds", "max_objects"];
 
-/// A run, as its row has it.
+/// An agent run, as its curated row stores it.
 struct AgentRun {
     target: String,
     key: String,
@@ -26,7 +27,7 @@ struct AgentRun {
 }
 
 impl AgentRun {
-    fn of(target: String, row: Stored) -> Self {
+    fn of(target: String, row: StoredEntry) -> Self {
         Self {
             target,
             key: row.key,
@@ -39,7 +40,7 @@ impl AgentRun {
     async fn find(call: &Call, id: u64) -> Result<Self, ToolError> {
         let replica = &call.services.catalog.replica;
         replica.refresh().await?;
-        let is_own = |(target, row): &(String, Stored)| {
+        let is_own = |(target, row): &(String, StoredEntry)| {
             row.kind == KIND && row.author == call.user.name() && call.user.has_target(target)
         };
         let found = replica.with(move |store| store.entry(id)).await?;

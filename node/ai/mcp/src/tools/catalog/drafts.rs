@@ -1,4 +1,4 @@
-//! From the arguments of each `llm.*` tool that writes to the entry that it wants stored.
+//! Builds the entry that each writing `llm.*` tool stores, from the tool's arguments.
 
 use quorumsql_ai_retrieval::words::words;
 use quorumsql_ai_sql::raw::hex;
@@ -17,10 +17,10 @@ use crate::catalog::words::strings;
 
 /// The roles of a domain's members.
 const ROLES: &[&str] = &["core", "lookup", "event", "bridge", "other"];
-/// Objects that are looked up for one SQL text.
+/// The most objects that are looked up for one SQL text.
 const MAX_OBJECTS_IN_SQL: usize = 64;
 
-/// An entry that is not stored yet. Its status and its writer are added later.
+/// An entry that is not stored yet. `writes` adds its status and its writer.
 pub(super) struct Draft {
     pub(super) kind: &'static str,
     pub(super) key: String,
@@ -42,7 +42,7 @@ impl Draft {
         Self { kind, key, entry }
     }
 
-    /// Makes it the entry of one object.
+    /// Makes `object` the only object that the entry mentions.
     fn about(mut self, object: &Object, names: &Names) -> Self {
         self.entry.mentions = vec![Mention::of(object, names)];
         self.set("object_key", object.name.key().into());
@@ -108,7 +108,7 @@ pub(super) fn relationship(view: &View<'_>) -> Result<Draft, Error> {
     Ok(draft)
 }
 
-/// `llm.domain_upsert`. The members stay.
+/// `llm.domain_upsert`. An existing domain keeps its members.
 pub(super) fn domain(view: &View<'_>) -> Result<Draft, Error> {
     let mut draft = Draft::new(
         view,
@@ -129,7 +129,7 @@ pub(super) fn domain(view: &View<'_>) -> Result<Draft, Error> {
     Ok(draft)
 }
 
-/// `llm.domain_set_members`. All but the members stays.
+/// `llm.domain_set_members`. The rest of the domain's entry is unchanged.
 pub(super) fn members(view: &View<'_>) -> Result<Draft, Error> {
     let mut draft = existing_domain(view)?;
     draft.entry.mentions.clear();
@@ -220,8 +220,8 @@ pub(super) fn question(view: &View<'_>) -> Result<Draft, Error> {
     Ok(draft)
 }
 
-/// The objects of the list `parameter` and those that `sql` names, each with the columns in `sql`.
-/// By them a later harvest shows that the entry is stale.
+/// The objects in the list `parameter` and those that `sql` names, each with the columns that `sql`
+/// names. The entry counts as stale once a later harvest lacks any of them.
 fn objects_of(view: &View<'_>, parameter: &str, sql: &str) -> Result<Vec<Mention>, Error> {
     let names = Names::of(sql);
     let listed = view

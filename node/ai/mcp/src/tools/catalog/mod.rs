@@ -83,7 +83,8 @@ const fn writer(
     }
 }
 
-/// The parameters of a tool that stores an entry: its own, then those that all have.
+/// The parameters of a tool that stores an entry: its own, followed by those that all such tools
+/// share.
 macro_rules! storing {
     ($($own:expr),* $(,)?) => {
         &[$($own,)* RUN_ID, STATUS, AGENT_RUN_ID, EXPECTED_REVISION]

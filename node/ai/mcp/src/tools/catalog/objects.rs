@@ -7,13 +7,13 @@ use quorumsql_ai_tool::ToolError;
 use serde_json::{Value, json};
 
 use super::view::{View, compact};
-use crate::catalog::entry::{DOMAIN, NOTE, RELATIONSHIP, SUMMARY, Status, Stored};
+use crate::catalog::entry::{DOMAIN, NOTE, RELATIONSHIP, SUMMARY, Status, StoredEntry};
 use crate::catalog::harvest::{Details, Name, Object};
 use crate::catalog::relationship::{Relationship, Side, Source};
 use crate::catalog::store::{Error, Listed, Order};
 use crate::output::Output;
 
-/// Relationships that one call follows.
+/// The most relationships that one call follows.
 const MAX_RELATIONSHIPS: usize = 2000;
 
 impl View<'_> {
@@ -25,12 +25,12 @@ impl View<'_> {
             && passes("object_type", &object.kind)
     }
 
-    pub(super) fn summary_of(&self, name: &Name) -> Result<Option<Stored>, Error> {
+    pub(super) fn summary_of(&self, name: &Name) -> Result<Option<StoredEntry>, Error> {
         self.store
             .entry_by_key(&self.target.id, SUMMARY, &name.key())
     }
 
-    fn entries_about(&self, kind: &str, name: &Name) -> Result<Vec<Stored>, Error> {
+    fn entries_about(&self, kind: &str, name: &Name) -> Result<Vec<StoredEntry>, Error> {
         let mut entries = self
             .store
             .entries_about(&self.target.id, kind, &name.key())?;
@@ -65,7 +65,7 @@ impl View<'_> {
     }
 }
 
-fn curated_relationship(mut stored: Stored) -> Option<Relationship> {
+fn curated_relationship(mut stored: StoredEntry) -> Option<Relationship> {
     let [child, parent] = <[_; 2]>::try_from(stored.entry.mentions)
         .ok()?
         .map(|it| Side {
@@ -119,9 +119,9 @@ pub(super) fn list(view: &View<'_>) -> Result<Output, Error> {
         })))
     });
     // A page has at least one object, or paging would not end.
-    let mut room = view.room();
-    let mut objects = Vec::from_iter(page.next().map(|first| room.whole(first?)).transpose()?);
-    objects.extend(room.fill(page)?);
+    let mut budget = view.budget();
+    let mut objects = Vec::from_iter(page.next().map(|first| budget.whole(first?)).transpose()?);
+    objects.extend(budget.fill(page)?);
     let (count, next) = (objects.len(), skipped.saturating_add(objects.len()));
     let token = (next < all.len()).then(|| format!("{prefix}{next}"));
     let result = json!({
@@ -146,8 +146,8 @@ pub(super) fn get_by_name(view: &View<'_>) -> Result<Output, Error> {
 }
 
 fn describe(view: &View<'_>, object: &Object) -> Result<Output, Error> {
-    let (table, name, mut room) = (object.table(), &object.name, view.room());
-    let mut result = room.whole(compact(json!({
+    let (table, name, mut budget) = (object.table(), &object.name, view.budget());
+    let mut result = budget.whole(compact(json!({
         "run_id": view.run_id()?,
         "object_id": object.id,
         "object_key": name.key(),
@@ -188,17 +188,17 @@ fn describe(view: &View<'_>, object: &Object) -> Result<Output, Error> {
         ("notes", whole(NOTE)?),
     ];
     for (field, items) in lists {
-        result[field] = room.fill(items)?.into();
+        result[field] = budget.fill(items)?.into();
     }
     for (field, value) in optional_parts(view, object)? {
-        if !value.is_null() && room.admits(&value) {
+        if !value.is_null() && budget.admits(&value) {
             result[field] = value;
         }
     }
-    if room.truncated {
+    if budget.truncated {
         result["truncated"] = true.into();
     }
-    Ok(Output::data(result).rows(1, room.truncated))
+    Ok(Output::data(result).rows(1, budget.truncated))
 }
 
 /// The parts of a description that are left out if they do not fit.
@@ -274,8 +274,8 @@ pub(super) fn relationships(view: &View<'_>) -> Result<Output, Error> {
         Some(object) => around(view, object.name)?,
         None => view.relationships(None)?,
     };
-    let mut room = view.room();
-    let shown = room.fill(found.iter().take(MAX_RELATIONSHIPS).map(|it| Ok(json!(it))))?;
+    let mut budget = view.budget();
+    let shown = budget.fill(found.iter().take(MAX_RELATIONSHIPS).map(|it| Ok(json!(it))))?;
     let (count, truncated) = (shown.len(), shown.len() < found.len());
     Ok(
         Output::data(json!({"relationships": shown, "truncated": truncated}))

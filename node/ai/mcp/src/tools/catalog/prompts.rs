@@ -1,5 +1,5 @@
-//! The prompts that lead a client's model through discovery and NL2SQL. They are constant but for
-//! the caller's own arguments. Tools are named as `/mcp` lists them.
+//! The prompts that lead a client's model through discovery and NL2SQL. Their texts are constant,
+//! except for the caller's own arguments. They spell tools' names as `/mcp` lists them.
 
 use quorumsql_ai_tool::{Arguments, Kind, Parameter};
 use serde_json::Value;
@@ -44,7 +44,8 @@ pub(crate) const PROMPTS: &[Prompt] = &[
     },
 ];
 
-/// The arguments come last and as JSON, so that none can pass for a step of the plan.
+/// Appends the arguments to a prompt's plan. They come last and as JSON, so that no argument can
+/// pass for a step of the plan.
 fn compose(plan: &str, arguments: &Arguments) -> String {
     let input = Value::Object(arguments.all().clone());
     format!("{plan}\n\n{GROUND_RULES}\n\nInput: {input}")

@@ -1,4 +1,4 @@
-//! `discovery.run_static` and `catalog.init`.
+//! The tools `discovery.run_static` and `catalog.init`.
 
 use std::time::Duration;
 
@@ -13,14 +13,18 @@ use crate::catalog::store::LAYOUT;
 use crate::config::target_unavailable;
 use crate::output::Output;
 
-/// How long a call waits for its run, unless it says otherwise.
-const USUAL_WAIT: f64 = 30.0;
-/// How often a call looks after a run that it has not started.
+/// How many seconds a call waits for its run, unless it gives `wait_sec`.
+const DEFAULT_WAIT_SECONDS: f64 = 30.0;
+/// How often a call polls the status of a run.
 const POLL: Duration = Duration::from_millis(250);
 
-/// Starts a run, or asks after one, and waits for its end.
+/// Starts a run, or takes the run with the given `run_id`, and waits for its end.
 pub(super) async fn run_static(call: &Call) -> Result<Output, ToolError> {
-    let wait = Duration::from_secs_f64(call.arguments.number("wait_sec").unwrap_or(USUAL_WAIT));
+    let wait = Duration::from_secs_f64(
+        call.arguments
+            .number("wait_sec")
+            .unwrap_or(DEFAULT_WAIT_SECONDS),
+    );
     // The caller must get the id before the call's time is over.
     let until = (Instant::now() + wait).min(call.deadline - call.limits.time / 5);
     let run_id = match id(&call.arguments, "run_id") {
@@ -78,7 +82,8 @@ async fn start(call: &Call, until: Instant) -> Result<u64, ToolError> {
 
 async fn status(call: &Call, run_id: u64) -> Result<Value, ToolError> {
     let (replica, target) = (&call.services.catalog.replica, &call.target()?.id);
-    // The row first: it is removed only after the harvest is committed.
+    // The run's row is read before the harvests, because the row is removed only after the harvest
+    // is committed.
     replica.refresh().await?;
     let row = replica.with(move |store| store.entry(run_id)).await?;
     let harvests = replica.refresh().await?;
@@ -113,7 +118,7 @@ async fn status(call: &Call, run_id: u64) -> Result<Value, ToolError> {
     }
 }
 
-/// Older clients call this first. The catalog needs no such call.
+/// `catalog.init`, which older clients call first. The catalog needs no initialisation.
 pub(super) async fn init(call: &Call) -> Result<Output, ToolError> {
     call.services.catalog.replica.refresh().await?;
     Ok(Output::own(

@@ -5,20 +5,20 @@ use serde_json::{Value, json};
 
 use super::view::{View, compact, id, read};
 use crate::call::Call;
-use crate::catalog::entry::{DOMAIN, KINDS, NOTE, QUESTION, RELATIONSHIP, SUMMARY, Stored};
+use crate::catalog::entry::{DOMAIN, KINDS, NOTE, QUESTION, RELATIONSHIP, SUMMARY, StoredEntry};
 use crate::catalog::harvest::Name;
 use crate::catalog::semantic::{self, Query};
 use crate::catalog::store::{Error, Hit, Listed};
 use crate::catalog::words;
 use crate::output::Output;
 
-/// Objects, and entries, that one search of objects ranks.
+/// The most objects, and the most entries, that one search of objects ranks.
 const CANDIDATES: usize = 200;
-/// Objects that are named, or found, for one entry.
+/// The most mentioned objects that are shown or followed for one entry.
 const MAX_MENTIONS: usize = 20;
-/// The confidence from which a template is in the resource of templates.
+/// The least confidence of a question in the resource `templates`.
 const TEMPLATE_CONFIDENCE: f64 = 0.6;
-/// Templates in that resource.
+/// The most questions in the resource `templates`.
 const MAX_TEMPLATES: usize = 200;
 /// Characters of a summary that a list of objects shows.
 const MAX_SUMMARY_CHARS: usize = 200;
@@ -31,7 +31,8 @@ pub(super) fn objects(view: &View<'_>) -> Result<Output, Error> {
         hits = (view.store).search_objects(run_id, &query, CANDIDATES, |it| view.lists(it))?;
         add_described_objects(view, &query, &mut hits)?;
     }
-    // Scores favour short documents, but who types a table's name wants that table.
+    // An exact name comes first: scores favour short documents, but a caller who types a table's
+    // name wants that table.
     let text = text.trim().to_lowercase();
     let is_named =
         |name: &Name| [name.object.to_lowercase(), name.key().to_lowercase()].contains(&text);
@@ -48,7 +49,7 @@ pub(super) fn objects(view: &View<'_>) -> Result<Output, Error> {
             "type": hit.item.kind,
             "score": rounded(hit.score),
             "snippet": hit.snippet,
-            "summary": summary.as_ref().and_then(gist),
+            "summary": summary.as_ref().and_then(summary_preview),
         })))
     });
     results(view, shown)
@@ -60,7 +61,7 @@ fn add_described_objects(
     hits: &mut Vec<Hit<Listed>>,
 ) -> Result<(), Error> {
     let kinds = [SUMMARY, DOMAIN, RELATIONSHIP, NOTE];
-    let shows = |entry: &Stored| view.shows(entry);
+    let shows = |entry: &StoredEntry| view.shows(entry);
     for found in (view.store).search_entries(&view.target.id, &kinds, query, CANDIDATES, shows)? {
         for mention in found.item.entry.mentions.iter().take(MAX_MENTIONS) {
             if let Some(hit) = hits.iter_mut().find(|hit| hit.item.name == mention.name) {
@@ -79,13 +80,14 @@ fn add_described_objects(
 }
 
 /// The beginning of what a summary says.
-fn gist(stored: &Stored) -> Option<String> {
+fn summary_preview(stored: &StoredEntry) -> Option<String> {
     let summary = stored.entry.content.get("summary")?;
     let text = *words::strings(summary.get("hypothesis").unwrap_or(summary)).first()?;
     Some(first_chars(text, MAX_SUMMARY_CHARS))
 }
 
-/// Four digits. The scores of a small catalog are tiny, so decimal places would not do.
+/// Rounds to four significant digits. The scores of a small catalog are tiny, so a fixed number of
+/// decimal places would lose them.
 fn rounded(score: f64) -> f64 {
     format!("{score:.3e}").parse().unwrap_or(score)
 }
@@ -94,19 +96,20 @@ fn results(
     view: &View<'_>,
     items: impl Iterator<Item = Result<Value, Error>>,
 ) -> Result<Output, Error> {
-    let mut room = view.room();
-    let results = room.fill(items)?;
+    let mut budget = view.budget();
+    let results = budget.fill(items)?;
     let count = results.len();
     let result = compact(json!({
         "run_id": view.run.as_ref().map(|run| run.run_id),
         "schema_filter": view.schema_filter(),
         "results": results,
-        "truncated": room.truncated.then_some(true),
+        "truncated": budget.truncated.then_some(true),
     }));
-    Ok(Output::data(result).rows(count, room.truncated))
+    Ok(Output::data(result).rows(count, budget.truncated))
 }
 
-/// `llm.search`. If the model fails, words answer, and the result says so.
+/// `llm.search`. If the embedding model fails, the search uses words alone and marks the result as
+/// `degraded`.
 pub(super) async fn llm_search(call: &Call) -> Result<Output, ToolError> {
     let query = match call.arguments.required_text("query")?.trim() {
         "" => None,
@@ -133,9 +136,10 @@ pub(super) fn entries(view: &View<'_>, meaning: Option<&Query>) -> Result<Output
     if kinds.is_empty() {
         kinds = KINDS.to_vec();
     }
-    let (text, shows) = (view.arguments.required_text("query")?, |it: &Stored| {
-        view.shows(it)
-    });
+    let (text, shows) = (
+        view.arguments.required_text("query")?,
+        |it: &StoredEntry| view.shows(it),
+    );
     if text.trim().is_empty() {
         let newest = view.store.entries(target, &kinds, limit, shows)?;
         return results(view, newest.iter().map(|entry| brief(view, entry)));
@@ -160,7 +164,7 @@ pub(super) fn entries(view: &View<'_>, meaning: Option<&Query>) -> Result<Output
 }
 
 /// An entry in a list: enough to reuse a question or a metric without another call.
-fn brief(view: &View<'_>, stored: &Stored) -> Result<Value, Error> {
+fn brief(view: &View<'_>, stored: &StoredEntry) -> Result<Value, Error> {
     let mut shown = view.provenance(stored)?;
     shown["kind"] = stored.kind.as_str().into();
     shown["key"] = stored.key.as_str().into();
@@ -187,15 +191,15 @@ fn brief(view: &View<'_>, stored: &Stored) -> Result<Value, Error> {
 
 /// The resource of templates.
 pub(super) fn templates(view: &View<'_>) -> Result<Output, Error> {
-    let wanted = |it: &Stored| view.shows(it) && it.entry.confidence >= TEMPLATE_CONFIDENCE;
+    let wanted = |it: &StoredEntry| view.shows(it) && it.entry.confidence >= TEMPLATE_CONFIDENCE;
     let templates = view
         .store
         .entries(&view.target.id, &[QUESTION], MAX_TEMPLATES, wanted)?;
     results(view, templates.iter().map(|entry| brief(view, entry)))
 }
 
-/// The entry of the argument `id`, whatever schemas it mentions.
-pub(super) fn named_entry(view: &View<'_>) -> Result<Stored, Error> {
+/// The entry with the argument `id`, even if it mentions schemas that the target forbids.
+pub(super) fn named_entry(view: &View<'_>) -> Result<StoredEntry, Error> {
     let found = view
         .store
         .entry(id(view.arguments, "id").unwrap_or_default())?;
@@ -232,6 +236,6 @@ pub(super) fn summary(view: &View<'_>) -> Result<Output, Error> {
     show(view, &summary.ok_or_else(missing)?)
 }
 
-fn show(view: &View<'_>, stored: &Stored) -> Result<Output, Error> {
-    Ok(Output::data(view.room().whole(view.whole(stored)?)?).rows(1, false))
+fn show(view: &View<'_>, stored: &StoredEntry) -> Result<Output, Error> {
+    Ok(Output::data(view.budget().whole(view.whole(stored)?)?).rows(1, false))
 }

@@ -1,4 +1,5 @@
-//! The tools' work on a store in memory. `node/tests/ai/catalog.rs` has servers and a cluster.
+//! Tests of the tools on a store in memory. `node/tests/ai/catalog` tests them with servers and a
+//! cluster.
 
 use std::path::Path;
 

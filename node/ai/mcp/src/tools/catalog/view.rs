@@ -1,4 +1,4 @@
-//! The catalog as one call sees it: one target, one run, and only the schemas that are allowed.
+//! The catalog as one call sees it: one target, one harvest, and only the allowed schemas.
 
 use quorumsql_ai_sql::dialect::is_schema_allowed;
 use quorumsql_ai_tool::{Arguments, ErrorCode, ToolError};
@@ -6,7 +6,7 @@ use quorumsql_proto::ai::Target;
 use serde_json::{Value, json};
 
 use crate::call::Call;
-use crate::catalog::entry::{Mention, Status, Stored};
+use crate::catalog::entry::{Mention, Status, StoredEntry};
 use crate::catalog::harvest::{Name, Object, Run};
 use crate::catalog::replica::{Committed, Replica};
 use crate::catalog::store::{Error, Store};
@@ -14,14 +14,16 @@ use crate::catalog::store::{Error, Store};
 pub(super) struct View<'a> {
     pub(super) store: &'a Store,
     pub(super) target: &'a Target,
-    /// `None` if the target has no harvest. Its entries can still be read, as after a restore.
+    /// `None` if the target has no harvest, as after a restore. The target's entries can still be
+    /// read.
     pub(super) run: Option<Run>,
     pub(super) arguments: &'a Arguments,
-    /// The size that the result may have.
+    /// The most bytes of the result.
     pub(super) max_bytes: usize,
 }
 
-/// Waits until this node has what the call must see, then runs `work`.
+/// Waits until this node's copy has every acknowledged write and the call's harvest, then runs
+/// `work`.
 pub(super) async fn read<T: Send + 'static>(
     call: &Call,
     work: impl FnOnce(&View<'_>) -> Result<T, Error> + Send + 'static,
@@ -45,15 +47,15 @@ pub(super) async fn read<T: Send + 'static>(
     replica.with(work).await
 }
 
-/// The run that a call means.
+/// How a call selects its harvest.
 #[derive(Clone, Copy)]
 enum RunRef<'a> {
     Latest,
     Id(u64),
-    /// The newest run that has looked for this schema, which must have found it.
+    /// The newest run whose filter includes this schema. That run must have found the schema.
     Schema(&'a str),
-    /// The call names no run, but is about this schema. A later harvest of other schemas does not
-    /// hide it.
+    /// The call names no run, but is about this schema. A later harvest of other schemas must not
+    /// hide the schema.
     About(&'a str),
 }
 
@@ -72,7 +74,7 @@ impl<'a> RunRef<'a> {
     }
 }
 
-/// Finds the run among `harvests`, the newest first, and has it loaded.
+/// Finds the wanted run among `harvests`, which are newest first, and loads it.
 async fn choose_run(
     replica: &Replica,
     harvests: &[Committed],
@@ -126,18 +128,20 @@ impl View<'_> {
         Ok(run.run_id)
     }
 
-    /// The globs of a run that has looked at some schemas only. A model must know that there are more.
+    /// The run's schema filter, if it has one. Results show the filter, so that a model knows that
+    /// there are more schemas.
     pub(super) fn schema_filter(&self) -> Option<&[String]> {
         let run = self.run.as_ref()?;
         Some(&run.schema_filter[..]).filter(|globs| !globs.is_empty())
     }
 
-    /// The lists of schemas may have changed since the harvest, so every read applies them.
+    /// Whether the target allows the object's schema. `schemas_allow` and `schemas_deny` may have
+    /// changed since the harvest, so every read applies them.
     pub(super) fn allows(&self, name: &Name) -> bool {
         is_schema_allowed(self.target, &name.schema)
     }
 
-    pub(super) fn shows(&self, stored: &Stored) -> bool {
+    pub(super) fn shows(&self, stored: &StoredEntry) -> bool {
         let mentions = &stored.entry.mentions;
         mentions.iter().all(|mention| self.allows(&mention.name))
     }
@@ -182,8 +186,9 @@ impl View<'_> {
         self.named_object()?.ok_or_else(missing)
     }
 
-    /// Names the first thing that the entry mentions and that the run has looked for in vain.
-    pub(super) fn missing(&self, stored: &Stored) -> Result<Option<String>, Error> {
+    /// The first object or column that the entry mentions and that the run lacks, although its
+    /// filter includes the schema.
+    pub(super) fn missing(&self, stored: &StoredEntry) -> Result<Option<String>, Error> {
         let Some(run) = &self.run else {
             return Ok(None);
         };
@@ -204,8 +209,9 @@ impl View<'_> {
         Ok(None)
     }
 
-    /// What a reader needs to judge an entry: who wrote it, how sure they were, whether it still fits.
-    pub(super) fn provenance(&self, stored: &Stored) -> Result<Value, Error> {
+    /// The fields by which a reader judges an entry: its author, their confidence, and whether the
+    /// entry is stale.
+    pub(super) fn provenance(&self, stored: &StoredEntry) -> Result<Value, Error> {
         let mut shown = json!({
             "id": stored.id,
             "version": stored.version,
@@ -220,8 +226,8 @@ impl View<'_> {
         Ok(shown)
     }
 
-    /// All of an entry.
-    pub(super) fn whole(&self, stored: &Stored) -> Result<Value, Error> {
+    /// An entry with all its content.
+    pub(super) fn whole(&self, stored: &StoredEntry) -> Result<Value, Error> {
         let mut shown = self.provenance(stored)?;
         shown["kind"] = stored.kind.as_str().into();
         shown["title"] = stored.entry.title.as_str().into();
@@ -232,8 +238,8 @@ impl View<'_> {
         Ok(shown)
     }
 
-    pub(super) fn room(&self) -> Room {
-        Room {
+    pub(super) fn budget(&self) -> ByteBudget {
+        ByteBudget {
             left: self.max_bytes,
             truncated: false,
         }
@@ -241,13 +247,13 @@ impl View<'_> {
 }
 
 /// The bytes that a result may still take.
-pub(super) struct Room {
+pub(super) struct ByteBudget {
     left: usize,
     pub(super) truncated: bool,
 }
 
-impl Room {
-    /// Takes the room for `value`, if there is enough.
+impl ByteBudget {
+    /// Charges `value` to the budget. Returns false if the value does not fit.
     pub(super) fn admits(&mut self, value: &Value) -> bool {
         let left = self.left.checked_sub(value.to_string().len() + 1);
         self.left = left.unwrap_or(self.left);
@@ -264,7 +270,8 @@ impl Room {
         items.into_iter().take_while(fits).collect()
     }
 
-    /// A value that is of no use in part.
+    /// Charges `value` to the budget, and fails if it does not fit. For values that cannot be
+    /// truncated.
     pub(super) fn whole(&mut self, value: Value) -> Result<Value, Error> {
         if self.admits(&value) {
             return Ok(value);

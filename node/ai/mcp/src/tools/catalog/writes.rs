@@ -9,17 +9,18 @@ use super::drafts::Draft;
 use super::search::{named_entry, no_such_entry};
 use super::view::{View, id, read};
 use crate::call::Call;
-use crate::catalog::entry::{Status, Stored};
+use crate::catalog::entry::{Status, StoredEntry};
 use crate::catalog::store::Error;
 use crate::output::Output;
 use crate::scope::Scope;
 
-/// Room among the curated rows that agents leave free, so that a full catalog can be harvested.
+/// The bytes of curated rows that agents must leave free, so that a harvest can still start when
+/// the catalog is full.
 pub(super) const RESERVE: u64 = 256 << 10;
-/// How often a write is tried while others change the same entry.
+/// How often a write is tried while other writers change the same entry.
 const ATTEMPTS: usize = 3;
 
-/// What makes a tool's entry.
+/// A function that builds a tool's entry.
 type Drafter = fn(&View<'_>) -> Result<Draft, Error>;
 
 /// Stores the entry that `drafter` makes of the call.
@@ -36,7 +37,8 @@ pub(super) async fn store(call: &Call, drafter: Drafter) -> Result<Output, ToolE
     Ok(Output::own(json!({"id": id, "version": version})))
 }
 
-/// Returns the id and the version. The write holds only if the entry is still as it was read.
+/// Returns the entry's id and version. The write succeeds only if the entry is unchanged since it
+/// was read.
 async fn try_to_store(call: &Call, drafter: Drafter) -> Result<(u64, u64), ToolError> {
     let (mut draft, old) = read(call, move |view| {
         let draft = drafter(view)?;
@@ -83,7 +85,7 @@ async fn try_to_store(call: &Call, drafter: Drafter) -> Result<(u64, u64), ToolE
 }
 
 /// Checks that the caller may replace or remove `old`, and returns its version.
-fn check_change(call: &Call, old: Option<&Stored>) -> Result<u64, ToolError> {
+fn check_change(call: &Call, old: Option<&StoredEntry>) -> Result<u64, ToolError> {
     let is_reviewed = old.is_some_and(|old| old.entry.status == Status::Reviewed);
     if is_reviewed && !call.user.has(Scope::CatalogReview) {
         let message = "the entry is reviewed; changing it takes the scope catalog:review";

@@ -1,4 +1,4 @@
-//! The caches of query results and of prepared statements. No tool shows a cached result.
+//! Tools on the query cache and on prepared statements. No tool shows a cached result.
 
 use quorumsql_ai_tool::ToolError;
 

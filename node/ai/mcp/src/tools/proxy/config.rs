@@ -1,4 +1,5 @@
-//! The configuration: to read, and to try a change on a private copy. Only an admin applies one.
+//! Tools that read the configuration, or try a change on a private copy. Only an admin can apply a
+//! change.
 
 use quorumsql_ai_tool::{Kind, Parameter, ToolError};
 use quorumsql_proto::ai;
@@ -75,7 +76,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     ),
 ];
 
-/// The argument `name`, which may be pasted into a statement because it is a plain word.
+/// The argument `name`, checked to be a plain word so that it can be pasted into a statement.
+/// `signs` are allowed beside letters and digits.
 fn word<'a>(call: &'a Call, name: &str, signs: &str) -> Result<Option<&'a str>, ToolError> {
     let is_plain = |character: char| character.is_ascii_alphanumeric() || signs.contains(character);
     match call.arguments.text(name) {

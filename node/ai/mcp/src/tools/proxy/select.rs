@@ -1,4 +1,5 @@
-//! A read of the node's admin tables, and its rows as a result. Arguments are bound, never pasted.
+//! Reads the node's admin tables, and turns their rows into a result. Arguments are bound as
+//! parameters, never pasted into SQL.
 
 use quorumsql_ai_tool::{Kind, Parameter, ToolError, cut};
 use quorumsql_proto::ai;
@@ -12,10 +13,10 @@ pub(super) const DB_TYPE: Parameter =
     Parameter::optional("db_type", Kind::Choice(&["mysql", "pgsql"])).about("default mysql");
 pub(super) const LIMIT: Parameter = Parameter::optional("limit", Kind::Integer(1, 1_000));
 
-/// Rows of a result whose caller names no limit.
+/// The rows of a result if the caller gives no `limit`.
 const DEFAULT_LIMIT: usize = 100;
 
-/// The protocol that a call asks about, as the tables' names have it.
+/// The call's `db_type`: `mysql` or `pgsql`, as in the names of the admin tables.
 pub(super) fn db_type(call: &Call) -> &str {
     call.arguments.text(DB_TYPE.name).unwrap_or("mysql")
 }
@@ -29,7 +30,7 @@ pub(super) fn schema_column(call: &Call) -> &'static str {
     }
 }
 
-/// A SELECT that arguments narrow.
+/// Builds a SELECT whose conditions come from the call's arguments.
 pub(super) struct Select<'a> {
     call: &'a Call,
     sql: String,
@@ -113,12 +114,12 @@ async fn read_bound(
     Ok(rows.into_inner().into())
 }
 
-/// A string of the admin interface, for the statements that take no parameters.
+/// Quotes a string literal, for admin statements that take no parameters.
 pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-/// Rows as objects.
+/// The rows of an admin statement, each as a JSON object.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     pub(super) rows: Vec<Map<String, Value>>,
@@ -162,8 +163,8 @@ impl Table {
     }
 }
 
-/// A result of several tables, within the call's limits. It names the node: a balancer may have
-/// chosen it, and most statistics are each node's own.
+/// Builds a result from several tables, within the call's limits. The result names the node,
+/// because a load balancer may have chosen the node and most statistics are per node.
 pub(super) fn output<const N: usize>(call: &Call, tables: [(&str, Table); N]) -> Output {
     let mut result = json!({ "node": call.config.node.node_name });
     let (mut room, mut count, mut truncated) = (call.limits.bytes, 0, false);
@@ -198,6 +199,6 @@ pub(super) fn output<const N: usize>(call: &Call, tables: [(&str, Table); N]) ->
     if !warnings.is_empty() {
         result["warnings"] = warnings.into();
     }
-    // Applications choose their statements, user names and schemas.
+    // The result is untrusted: applications choose their statements, user names and schemas.
     Output::data(result).rows(count, truncated)
 }

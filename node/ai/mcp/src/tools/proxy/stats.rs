@@ -1,4 +1,4 @@
-//! Statistics, the cluster, failovers and EXPLAIN RULES.
+//! Tools on statistics, the cluster, failovers and `EXPLAIN RULES`.
 //!
 //! The node keeps other clients' statements only as digests, so no tool here can show their values.
 
@@ -368,7 +368,7 @@ async fn gtids(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn cluster(call: &Call) -> Result<Output, ToolError> {
-    // An id has more digits than JSON's numbers keep.
+    // A node id has more digits than JSON numbers keep exactly.
     let columns = "CAST(node_id AS TEXT) AS node_id, name, role, voter, term, applied_index, lag_entries, contact_ms, build";
     let table = Select::new(call, columns, "stats_cluster_nodes")
         .read("ORDER BY slot")

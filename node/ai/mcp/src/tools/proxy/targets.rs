@@ -1,4 +1,4 @@
-//! The databases that a caller may read.
+//! `list_targets`: the databases that a caller may read.
 
 use quorumsql_ai_tool::ToolError;
 use quorumsql_proto::ai;

@@ -1,4 +1,4 @@
-//! `rag.admin.stats` and `rag.admin.sync`.
+//! The tools `rag.admin.stats` and `rag.admin.sync`.
 
 use std::time::Duration;
 

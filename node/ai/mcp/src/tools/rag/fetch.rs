@@ -1,4 +1,4 @@
-//! `rag.fetch_from_source`: the present rows behind documents.
+//! `rag.fetch_from_source`: reads the current rows of indexed documents from the database.
 
 use quorumsql_ai_retrieval::RagContext;
 use quorumsql_ai_retrieval::config::Source;
@@ -20,7 +20,8 @@ const LIMITS: &[Parameter] = &[
 const DEFAULT_ROWS: usize = 10;
 const DEFAULT_BYTES: usize = 200_000;
 
-/// The target of a call that names none. It must be known before rules and limits are applied.
+/// The target of the documents in a call that names no target. The pipeline needs the target before
+/// it applies rules and limits.
 pub(crate) async fn target_of_documents(
     rag: &RagContext,
     user: &User,

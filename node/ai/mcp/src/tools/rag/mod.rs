@@ -30,7 +30,6 @@ const fn tool(
     Tool::reader(Scope::Rag, name, description, parameters, run)
 }
 
-/// The tools of the group `rag`.
 pub(crate) const TOOLS: &[Tool] = &[
     tool(
         SEARCH_HYBRID.name,
@@ -79,8 +78,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     admin::SYNC,
 ];
 
-/// Whether `user` may know of a source. An index outlasts its target's servers, but not the
-/// admin's `active = 0`.
+/// Whether `user` may see a source. An index stays searchable while its target has no server, but
+/// not after an admin sets `active = 0`.
 fn is_visible(config: &RagConfig, user: &User, source: &Source) -> bool {
     let target = config.target(&source.target_id);
     user.has_target(&source.target_id) && target.is_ok_and(|it| it.skip_reason != "inactive")

@@ -1,33 +1,32 @@
-//! Single rows by their keys, under the limits of a call.
+//! Reads single rows by their keys, under the limits of a call.
 
 use quorumsql_ai_sql::connection::Connection;
 use quorumsql_ai_sql::key::{Column, Key};
 use quorumsql_ai_sql::raw::ValueKind;
 use quorumsql_ai_sql::read_only::check_read_only;
-use quorumsql_ai_sql::rows::{Field, Reading, json_bytes};
+use quorumsql_ai_sql::rows::{Field, ResultOptions, json_bytes};
 use quorumsql_ai_tool::ToolError;
 use serde_json::{Map, Value, json};
 
 use super::connect;
 use super::result::compact;
-use super::run::{execute, reading};
+use super::run::{execute, result_options};
 use crate::call::Call;
 
 /// Some columns of a table that has a unique key. The names are unquoted.
 pub(crate) struct KeyedTable<'a> {
-    /// Absent for the target's default.
+    /// `None` for the target's default schema.
     pub schema: Option<&'a str>,
     /// The table or view.
     pub name: &'a str,
-    /// The key.
     pub key_columns: &'a [String],
-    /// What a row must also meet, in SQL.
+    /// A further SQL condition that a row must meet.
     pub condition: Option<&'a str>,
     /// The columns to read.
     pub columns: Vec<&'a str>,
 }
 
-/// A connection to a call's target, and the room that is left in its result.
+/// A connection to a call's target, with the rows and bytes that the call's result may still take.
 pub(crate) struct RowReader<'a> {
     call: &'a Call,
     connection: Connection,
@@ -37,10 +36,11 @@ pub(crate) struct RowReader<'a> {
 }
 
 impl<'a> RowReader<'a> {
-    /// Connects, for at most so many rows and bytes within the call's own limits.
+    /// Connects. The reader returns at most `rows` and `bytes`, or less if the call's own limits
+    /// are lower.
     ///
     /// # Errors
-    /// Those of [`Connection::open`].
+    /// The errors of [`Connection::open`].
     pub(crate) async fn open(call: &'a Call, rows: usize, bytes: usize) -> Result<Self, ToolError> {
         Ok(Self {
             call,
@@ -57,11 +57,11 @@ impl<'a> RowReader<'a> {
         self.is_full
     }
 
-    /// `{row, truncated_columns}`, unless there is no such row or no room. The key is given
-    /// as the index stores it.
+    /// Reads the row with `key`, in the form that the index stores, as `{row, truncated_columns}`.
+    /// Returns `None` if there is no such row or a limit is reached.
     ///
     /// # Errors
-    /// The server's, or those of the read-only check.
+    /// The server's error, or that of the read-only check.
     pub(crate) async fn read(
         &mut self,
         table: &KeyedTable<'_>,
@@ -73,9 +73,9 @@ impl<'a> RowReader<'a> {
         }
         let sql = self.statement(table, key).await?;
         let statement = check_read_only(self.call.target()?, &sql)?;
-        let limits = Reading {
+        let limits = ResultOptions {
             max_bytes: self.bytes_left,
-            ..reading(self.call, 1)
+            ..result_options(self.call, 1)
         };
         let mut result = execute(self.call, &mut self.connection, statement, &[], limits).await?;
         self.is_full = result.truncation.is_some();

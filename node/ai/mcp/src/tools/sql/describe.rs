@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 use super::connect;
 use super::result::{compact, page};
-use super::subject::{Subject, find_table, open_schema};
+use super::subject::{NamedTable, find_table, open_schema};
 use crate::call::Call;
 use crate::output::Output;
 
-/// What DDL and relationships are made of.
+/// The parts of a description that DDL and relationships need.
 const KEY_PARTS: &[Part] = &[Part::Columns, Part::Indexes, Part::ForeignKeys];
 
-/// With this, one item always fits into a page.
+/// Comments in lists are cut to this size, so that one item always fits into a page.
 const MAX_LISTED_COMMENT_BYTES: usize = 120;
 
 pub(super) async fn list_schemas(call: &Call) -> Result<Output, ToolError> {
@@ -61,7 +61,7 @@ pub(super) async fn list_tables(call: &Call) -> Result<Output, ToolError> {
 }
 
 pub(super) async fn list_columns(call: &Call) -> Result<Output, ToolError> {
-    let subject = Subject::open(call, &[Part::Columns, Part::Indexes]).await?;
+    let subject = NamedTable::open(call, &[Part::Columns, Part::Indexes]).await?;
     Ok(Output::list(call, "columns", columns(&subject.table)))
 }
 
@@ -69,11 +69,11 @@ pub(super) async fn describe_table(call: &Call) -> Result<Output, ToolError> {
     if call.arguments.text("table").is_none_or(str::is_empty) {
         return describe_schema(call).await;
     }
-    let Subject {
+    let NamedTable {
         mut connection,
         schema,
         table,
-    } = Subject::open(call, TABLE_PARTS).await?;
+    } = NamedTable::open(call, TABLE_PARTS).await?;
     let referrers = read_referrers(&mut connection, &schema, &table.name).await?;
     let related = |all: &[Relationship]| all.iter().map(Relationship::to_json).collect::<Value>();
     let checks = table.checks.iter().map(|check| &*check.condition);
@@ -132,7 +132,7 @@ pub(super) async fn get_constraints(call: &Call) -> Result<Output, ToolError> {
     let parts = [Part::Indexes, Part::ForeignKeys, Part::Checks];
     let tables = match call.arguments.text("table") {
         None | Some("") => open_schema(call, &parts).await?.1.tables,
-        Some(_) => vec![Subject::open(call, &parts).await?.table],
+        Some(_) => vec![NamedTable::open(call, &parts).await?.table],
     };
     let all = tables.iter().flat_map(constraints).collect();
     Ok(Output::list(call, "constraints", all))

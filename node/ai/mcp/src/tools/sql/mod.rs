@@ -1,5 +1,5 @@
-//! The tools of the query group. Their descriptions are short, since a model pays for them in
-//! every conversation.
+//! The tools that read a target's schemas and rows. Their descriptions are short, because they cost
+//! a model tokens in every conversation.
 
 mod by_key;
 mod describe;
@@ -47,7 +47,6 @@ const fn tool(
     }
 }
 
-/// The tools that read a target's schemas and rows.
 pub(crate) const TOOLS: &[Tool] = &[
     tool(
         "list_schemas",

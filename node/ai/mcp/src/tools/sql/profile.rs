@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::result::compact;
 use super::run::select;
 use super::sample::{MAX_SCANNED_ROWS, frequent_values};
-use super::subject::Subject;
+use super::subject::NamedTable;
 use crate::call::Call;
 use crate::output::Output;
 
@@ -17,8 +17,7 @@ const MAX_PROFILED_COLUMNS: usize = 120;
 
 const DEFAULT_TOP_VALUES: usize = 20;
 
-/// Numbers and short texts. With times, they are the types that have a least and a greatest value
-/// on every server.
+/// Numeric and short text types. These and the time types have MIN and MAX on every server.
 #[rustfmt::skip]
 const ORDERED_TYPES: [&str; 17] = [
     "tinyint", "smallint", "mediumint", "int", "integer", "bigint", "decimal", "numeric", "float",
@@ -31,7 +30,7 @@ SELECT attname, null_frac, n_distinct, avg_width FROM pg_stats
 WHERE schemaname = $1 AND tablename = $2 ORDER BY inherited DESC";
 
 pub(super) async fn table_profile(call: &Call) -> Result<Output, ToolError> {
-    let mut subject = Subject::open(call, &[Part::Columns, Part::Indexes]).await?;
+    let mut subject = NamedTable::open(call, &[Part::Columns, Part::Indexes]).await?;
     let mut profiles = statistics(&mut subject).await?;
     let mut rows_exact = None;
     if call.arguments.text("mode") == Some("full") {
@@ -54,7 +53,7 @@ pub(super) async fn table_profile(call: &Call) -> Result<Output, ToolError> {
 }
 
 pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
-    let mut subject = Subject::open(call, &[Part::Columns]).await?;
+    let mut subject = NamedTable::open(call, &[Part::Columns]).await?;
     let column = subject
         .column(call.arguments.required_text("column")?)?
         .clone();
@@ -76,8 +75,8 @@ pub(super) async fn column_profile(call: &Call) -> Result<Output, ToolError> {
     Ok(Output::data(profile).rows(count, false))
 }
 
-/// A profile for each column, with what the server knows without reading the table.
-async fn statistics(subject: &mut Subject) -> Result<Vec<Value>, ToolError> {
+/// A profile for each column from the server's statistics, without reading the table.
+async fn statistics(subject: &mut NamedTable) -> Result<Vec<Value>, ToolError> {
     let table = &subject.table;
     let mut known = Vec::new();
     if subject.connection.family() == Family::Pgsql {
@@ -87,7 +86,7 @@ async fn statistics(subject: &mut Subject) -> Result<Vec<Value>, ToolError> {
     let profile = |column: &Column| {
         let row = known.iter().find(|row| row.text(0) == column.name);
         let number = |at| row?.number::<f64>(at);
-        // A negative number is the share of distinct values.
+        // PostgreSQL gives a negative `n_distinct` as a fraction of the rows.
         let distinct = number(2).and_then(|distinct| match distinct {
             ..0.0 => Some((-distinct * table.rows_est? as f64).round() as u64),
             _ => Some(distinct as u64),
@@ -107,7 +106,7 @@ async fn statistics(subject: &mut Subject) -> Result<Vec<Value>, ToolError> {
 /// Reads all rows of `source` into the `profiles` of `columns`, and returns their number.
 async fn scan(
     call: &Call,
-    subject: &mut Subject,
+    subject: &mut NamedTable,
     source: &str,
     columns: &[Column],
     profiles: &mut [Value],

@@ -10,10 +10,11 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::output::Output;
 
-/// Items of a page, unless the caller says otherwise.
+/// The items of a page, unless the caller gives `page_size`.
 const PAGE_SIZE: usize = 50;
 
-/// What a value counts at least against `max_bytes`: a digit and its comma are two tokens.
+/// The least that a value counts against `max_bytes`: even a digit and its comma cost a model two
+/// tokens.
 const MIN_VALUE_BYTES: usize = 4;
 
 /// A result's rows in `format`: `rows`, `objects` or `csv`.
@@ -46,7 +47,7 @@ pub(super) fn row_set(
     };
     let counted = |value: &Value| (json_bytes(value) + 1).max(MIN_VALUE_BYTES);
     let size = |row: &Vec<Value>| keys + row.iter().map(counted).sum::<usize>();
-    // The description of a wide table is itself a good part of the result.
+    // The column list of a wide table takes a good part of the limit.
     let room = call
         .limits
         .bytes
@@ -91,7 +92,7 @@ pub(super) fn columns(result: &RowSet) -> Value {
         .collect()
 }
 
-/// The bytes that each row takes for the names, as an object.
+/// The bytes that the column names add to each row in the format `objects`.
 fn key_bytes(names: &[&str]) -> Result<usize, ToolError> {
     if names.iter().collect::<HashSet<_>>().len() < names.len() {
         let expected = "rows or csv, since two columns have one name";
@@ -100,7 +101,7 @@ fn key_bytes(names: &[&str]) -> Result<usize, ToolError> {
     Ok(json_bytes(&json!(names)))
 }
 
-/// How to get what a result of `count` rows lacks.
+/// Tells the caller how to get the rows or values that a result of `count` rows lacks.
 fn hint(
     call: &Call,
     count: usize,
@@ -148,8 +149,8 @@ fn csv(names: &[&str], rows: &[Vec<Value>]) -> String {
     std::iter::once(&header).chain(rows).map(line).collect()
 }
 
-/// The page that the call asks for, of `items` that are sorted by their `name`. The token is the
-/// last name, so any node can go on, and a new table shifts nothing.
+/// The page that the call asks for, of `items` that are sorted by their `name`. The page token is
+/// the last name, so any node can continue the list, and a new table shifts no page.
 pub(super) fn page(call: &Call, key: &str, items: Vec<Value>) -> Output {
     let total = items.len();
     let after = call.arguments.text("page_token");

@@ -4,7 +4,7 @@ use quorumsql_ai_sql::connection::{Connection, Family};
 use quorumsql_ai_sql::dialect::scan;
 use quorumsql_ai_sql::plan::{self, PlanOptions};
 use quorumsql_ai_sql::read_only::{Statement, StatementKind, check_read_only, explain_forbidden};
-use quorumsql_ai_sql::rows::{Reading, RowSet, json_bytes};
+use quorumsql_ai_sql::rows::{ResultOptions, RowSet, json_bytes};
 use quorumsql_ai_tool::{ErrorCode, ToolError};
 use serde_json::{Value, json};
 
@@ -13,21 +13,21 @@ use super::result::{columns, compact, row_set};
 use crate::call::Call;
 use crate::output::Output;
 
-/// Rows of a result, unless the caller asks for more or fewer.
+/// The rows of a result, unless the caller gives `max_rows`.
 const DEFAULT_ROWS: usize = 200;
 
 pub(super) async fn run_sql_readonly(call: &Call) -> Result<Output, ToolError> {
     let arguments = &call.arguments;
     let statement = check_read_only(call.target()?, arguments.required_text("sql")?)?;
-    let reading = Reading {
+    let result_options = ResultOptions {
         base64: arguments.text("binary") == Some("base64"),
         full_vectors: arguments.text("vectors") == Some("full"),
         parse_json: arguments.text("json") == Some("parsed"),
-        ..reading(call, arguments.count("max_rows").unwrap_or(DEFAULT_ROWS))
+        ..result_options(call, arguments.count("max_rows").unwrap_or(DEFAULT_ROWS))
     };
     let mut connection = connect(call).await?;
     let parameters = arguments.list("params");
-    let result = execute(call, &mut connection, statement, parameters, reading).await?;
+    let result = execute(call, &mut connection, statement, parameters, result_options).await?;
     let mut output = row_set(
         call,
         &connection,
@@ -76,7 +76,8 @@ pub(super) async fn explain_sql(call: &Call) -> Result<Output, ToolError> {
     })))
 }
 
-/// A statement that is refused, by us or by the server, is an answer here and no error.
+/// A statement that the read-only check or the server refuses gives a normal result with
+/// `ok: false`, not an error.
 pub(super) async fn prepare_query(call: &Call) -> Result<Output, ToolError> {
     let refused =
         |error: ToolError| Output::data(json!({"ok": false, "reason": error.to_string()}));
@@ -98,17 +99,17 @@ pub(super) async fn prepare_query(call: &Call) -> Result<Output, ToolError> {
     })))
 }
 
-/// The call's limits, for at most `rows`.
-pub(super) fn reading(call: &Call, rows: usize) -> Reading {
-    Reading {
+/// The result options for the call's limits, with at most `rows` rows.
+pub(super) fn result_options(call: &Call, rows: usize) -> ResultOptions {
+    ResultOptions {
         max_rows: rows.min(call.limits.rows),
         max_bytes: call.limits.bytes,
         max_cell_bytes: call.limits.cell_bytes,
-        ..Reading::default()
+        ..ResultOptions::default()
     }
 }
 
-/// Runs a statement that a tool has put together, with the checks that a caller's own gets.
+/// Runs a statement that a tool has built, with the same checks as a caller's statement.
 pub(super) async fn select(
     call: &Call,
     connection: &mut Connection,
@@ -116,7 +117,7 @@ pub(super) async fn select(
     rows: usize,
 ) -> Result<RowSet, ToolError> {
     let statement = check_read_only(call.target()?, sql)?;
-    execute(call, connection, statement, &[], reading(call, rows)).await
+    execute(call, connection, statement, &[], result_options(call, rows)).await
 }
 
 pub(super) async fn execute(
@@ -124,12 +125,12 @@ pub(super) async fn execute(
     connection: &mut Connection,
     statement: Statement<'_>,
     parameters: &[Value],
-    reading: Reading,
+    result_options: ResultOptions,
 ) -> Result<RowSet, ToolError> {
     check_cost(call, connection, statement, parameters).await?;
     // The id leads a DBA from the server's process list to the audit.
     let sql = format!("{} /* quorumsql:mcp:{} */", statement.text, call.id);
-    let result = connection.query(&sql, parameters, reading).await;
+    let result = connection.query(&sql, parameters, result_options).await;
     if let Err(error) = &result
         && error.details.contains_key("security")
     {

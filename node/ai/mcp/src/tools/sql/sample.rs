@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 use super::result::row_set;
 use super::run::select;
-use super::subject::Subject;
+use super::subject::NamedTable;
 use crate::call::Call;
 use crate::output::Output;
 
 /// Most rows that are counted or shuffled.
 pub(super) const MAX_SCANNED_ROWS: u64 = 100_000;
 
-/// The rows from which a larger table's random sample is drawn.
+/// The number of rows from which the random sample of a larger table is drawn.
 const LARGE_TABLE_DRAW: u64 = 10_000;
 
 const DEFAULT_ROWS: usize = 20;
@@ -34,7 +34,7 @@ pub(super) struct Frequent {
 
 pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
     let arguments = &call.arguments;
-    let mut subject = Subject::open(call, &[Part::Columns, Part::Indexes]).await?;
+    let mut subject = NamedTable::open(call, &[Part::Columns, Part::Indexes]).await?;
     let named = arguments.texts("columns").into_iter();
     let mut columns = named
         .map(|name| subject.column(name))
@@ -67,7 +67,7 @@ pub(super) async fn sample_rows(call: &Call) -> Result<Output, ToolError> {
 }
 
 pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {
-    let mut subject = Subject::open(call, &[Part::Columns]).await?;
+    let mut subject = NamedTable::open(call, &[Part::Columns]).await?;
     let limit = call.arguments.count("limit").unwrap_or(DEFAULT_VALUES);
     let frequent = frequent_values(call, &mut subject, limit).await?;
     let count = frequent.values.len();
@@ -82,11 +82,11 @@ pub(super) async fn sample_distinct(call: &Call) -> Result<Output, ToolError> {
 /// The `limit` most frequent values of the call's column.
 pub(super) async fn frequent_values(
     call: &Call,
-    subject: &mut Subject,
+    subject: &mut NamedTable,
     limit: usize,
 ) -> Result<Frequent, ToolError> {
     let column = subject.column(call.arguments.required_text("column")?)?;
-    // PostgreSQL cannot compare these.
+    // PostgreSQL has no equality for these types, so they are grouped as text.
     let is_opaque = subject.connection.family() == Family::Pgsql
         && ["json", "xml", "point", "polygon"].contains(&column.base_type.as_str());
     let cast = if is_opaque { "::text" } else { "" };
@@ -99,7 +99,7 @@ pub(super) async fn frequent_values(
         condition(call, subject)?,
     );
     let result = select(call, &mut subject.connection, &sql, limit).await?;
-    // A sum is a decimal.
+    // SUM returns a decimal, which arrives as a string.
     let scanned_rows = match result.rows.first().and_then(|row| row.last()) {
         Some(Value::String(digits)) => integer(digits),
         Some(number) => number.clone(),
@@ -114,7 +114,7 @@ pub(super) async fn frequent_values(
 }
 
 /// The call's `where`, in parentheses.
-fn condition(call: &Call, subject: &Subject) -> Result<String, ToolError> {
+fn condition(call: &Call, subject: &NamedTable) -> Result<String, ToolError> {
     let text = call.arguments.text("where").unwrap_or_default();
     if text.trim().is_empty() {
         return Ok("1 = 1".into());
@@ -125,7 +125,7 @@ fn condition(call: &Call, subject: &Subject) -> Result<String, ToolError> {
 }
 
 /// The ORDER BY clause for a list such as `a DESC, b`.
-fn order_by(subject: &Subject, text: &str) -> Result<String, ToolError> {
+fn order_by(subject: &NamedTable, text: &str) -> Result<String, ToolError> {
     let wrong = || ToolError::argument("order_by", "a list of columns, such as `a DESC, b`");
     let tokens = Tokens::new(subject.connection.dialect(), text);
     let (mut keys, mut at) = (Vec::new(), 0);
@@ -149,11 +149,12 @@ fn order_by(subject: &Subject, text: &str) -> Result<String, ToolError> {
 }
 
 /// A query for rows in random order, which never sorts a large table.
-fn random(subject: &Subject, columns: &str, condition: &str) -> String {
+fn random(subject: &NamedTable, columns: &str, condition: &str) -> String {
     let (table, family) = (subject.quoted_table(), subject.connection.family());
     let rows = subject.table.rows_est.unwrap_or(0);
     let share = LARGE_TABLE_DRAW as f64 / rows as f64;
-    // With a condition, a part of the table might have no row that meets it.
+    // A query with a condition samples from the filtered rows: a random part of the table might
+    // have no row that meets it.
     let is_large = rows > MAX_SCANNED_ROWS && condition == "1 = 1";
     let source = match (family, integer_key(subject)) {
         (Family::Pgsql, _) if is_large && subject.table.kind != TableKind::Foreign => {
@@ -179,7 +180,7 @@ fn random(subject: &Subject, columns: &str, condition: &str) -> String {
 }
 
 /// The first column of the primary key, if it is an integer.
-fn integer_key(subject: &Subject) -> Option<String> {
+fn integer_key(subject: &NamedTable) -> Option<String> {
     let column = subject.column(subject.table.primary_key().first()?).ok()?;
     let types = ["smallint", "mediumint", "int", "bigint"];
     let is_integer = types.contains(&column.base_type.as_str());

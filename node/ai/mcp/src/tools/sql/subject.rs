@@ -1,5 +1,5 @@
-//! The schema or table that a call is about. Callers' names are looked up in the server's own
-//! lists, and only what is found there goes into a statement, quoted.
+//! Finds the schema or table that a call names. A caller's names are looked up in the server's own
+//! lists, and only names from those lists go into a statement, quoted.
 
 use std::sync::LazyLock;
 
@@ -19,7 +19,8 @@ const MAX_SIMILAR: usize = 10;
 /// MySQL's errors for a database that does not exist, or that the account may not use.
 const UNKNOWN_DATABASE: [u64; 2] = [1044, 1049];
 
-/// The table is not in the default schema, there is no default, or that schema is closed.
+/// The errors after which a name is tried again as `schema.table`: the table is not in the default
+/// schema, there is no default, or the target forbids that schema.
 const NO_SUCH_TABLE: [ErrorCode; 3] = [
     ErrorCode::NotFound,
     ErrorCode::InvalidArgument,
@@ -27,7 +28,7 @@ const NO_SUCH_TABLE: [ErrorCode; 3] = [
 ];
 
 /// A table that a call has named, with the connection on which it was found.
-pub(super) struct Subject {
+pub(super) struct NamedTable {
     pub(super) connection: Connection,
     pub(super) schema: String,
     pub(super) table: Table,
@@ -46,8 +47,9 @@ pub(super) async fn open_schema(
     Ok((connection, schema))
 }
 
-impl Subject {
-    /// Reads the call's table, with `parts`. A table that is called `a.b` goes before `b` in `a`.
+impl NamedTable {
+    /// Reads the call's table, with `parts`. A table that is named `a.b` takes precedence over the
+    /// table `b` in the schema `a`.
     pub(super) async fn open(call: &Call, parts: &[Part]) -> Result<Self, ToolError> {
         let (named, wanted) = (named_schema(call), call.arguments.required_text("table")?);
         match (
@@ -97,12 +99,12 @@ impl Subject {
         find("column", name, &self.table.columns, |column| &column.name)
     }
 
-    /// The column's name for a statement.
+    /// The column's quoted name.
     pub(super) fn quoted(&self, column: &Column) -> String {
         quote(self.connection.dialect(), &column.name)
     }
 
-    /// The table's name for a statement.
+    /// The table's quoted name, with its schema.
     pub(super) fn quoted_table(&self) -> String {
         let [schema, table] = [&self.schema, &self.table.name];
         let dialect = self.connection.dialect();
@@ -137,7 +139,7 @@ fn parse_name(text: &str) -> Option<(Option<String>, String)> {
     (table != text).then_some((schema, table))
 }
 
-/// The item called `wanted`, or the only one whose name differs from that just in case.
+/// The item named `wanted`, or else the only item whose name differs from `wanted` in case alone.
 fn find<'a, T>(
     what: &str,
     wanted: &str,
@@ -179,7 +181,8 @@ async fn connect_to_schema(
     Ok((connection, name))
 }
 
-/// Tells a schema that does not exist from one that has no such tables.
+/// Fails with `NOT_FOUND` if the schema does not exist, to tell that apart from a schema without
+/// the wanted tables.
 async fn check_schema(connection: &mut Connection, name: &str) -> Result<(), ToolError> {
     let schemas = list_schemas(connection).await?;
     let names = || schemas.iter().map(|schema| schema.name.as_str());

@@ -15,14 +15,14 @@ const POOLED_OUTPUT: &str = "sentence_embedding";
 const OTHER_POOLING: &str = "1_Pooling/config.json asks for a pooling other than mean or CLS: \
     export the model with the output sentence_embedding, or set genai_endpoints.pooling";
 
-/// All models share it. It leaves half of the processors to the node.
+/// The thread pool of all models. The pool leaves half of the processors to the node.
 static THREADS: LazyLock<Arc<ThreadPool>> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = (processors / 2).clamp(1, MAX_THREADS);
     Arc::new(ThreadPool::with_num_threads(threads))
 });
 
-/// What an input has for each token.
+/// The value that an input of the network gets for each token.
 #[derive(Clone, Copy)]
 enum Input {
     Id,

@@ -7,7 +7,7 @@ use std::path::Path;
 use quorumsql_host::user_file::{self, FileError};
 use serde_json::Value;
 
-use super::Defect;
+use super::ModelError;
 use crate::batch::{Pooling, Recipe};
 use crate::config::{Endpoint, MAX_PREFIX_BYTES};
 
@@ -19,7 +19,7 @@ const MIN_TOKENS: u32 = 16;
 const MAX_TOKENS: u32 = 1024;
 
 /// The recipe of the model in `folder`. The endpoint's row wins over the files.
-pub(super) fn recipe(folder: &Path, endpoint: &Endpoint) -> Result<Recipe, Defect> {
+pub(super) fn recipe(folder: &Path, endpoint: &Endpoint) -> Result<Recipe, ModelError> {
     let prompts = read(folder, PROMPTS_FILE)?;
     let prefix = |stated: &Option<String>, names: &[&str]| {
         stated.clone().map_or_else(|| prompt(&prompts, names), Ok)
@@ -37,19 +37,20 @@ pub(super) fn recipe(folder: &Path, endpoint: &Endpoint) -> Result<Recipe, Defec
 }
 
 /// The object in a file; null if the file does not exist.
-fn read(folder: &Path, name: &'static str) -> Result<Value, Defect> {
+fn read(folder: &Path, name: &'static str) -> Result<Value, ModelError> {
     let text = match user_file::read(&folder.join(name), MAX_FILE_BYTES)
         .and_then(user_file::require_utf8)
     {
         Err(FileError::Io(error)) if error.kind() == ErrorKind::NotFound => return Ok(Value::Null),
-        text => text.map_err(|error| Defect::Unreadable(name, error))?,
+        text => text.map_err(|error| ModelError::Unreadable(name, error))?,
     };
     let object = serde_json::from_str(&text).map(Value::Object);
-    object.map_err(|error| Defect::Damaged(name, error.to_string()))
+    object.map_err(|error| ModelError::Damaged(name, error.to_string()))
 }
 
-/// `truncation` in `tokenizer.json` is no source: it is left over from the last use before saving.
-fn window(folder: &Path, stated: Option<u32>) -> Result<u32, Defect> {
+/// The model's window. `truncation` in `tokenizer.json` is ignored: it is left over from the last
+/// use before saving.
+fn window(folder: &Path, stated: Option<u32>) -> Result<u32, ModelError> {
     let trained = length(folder, "sentence_bert_config.json", "max_seq_length")?;
     let accepted = length(folder, "tokenizer_config.json", "model_max_length")?;
     // RoBERTa and its relatives state 514 positions for 512 tokens: two are for padding.
@@ -60,14 +61,14 @@ fn window(folder: &Path, stated: Option<u32>) -> Result<u32, Defect> {
     Ok(window.unwrap_or(Recipe::FOLDER_TOKENS).min(limit))
 }
 
-fn length(folder: &Path, name: &'static str, key: &str) -> Result<Option<u32>, Defect> {
+fn length(folder: &Path, name: &'static str, key: &str) -> Result<Option<u32>, ModelError> {
     let file = read(folder, name)?;
     match file[key].as_f64() {
         None if file[key].is_null() => Ok(None),
         // Transformers writes 1e30 for "unknown".
         Some(length) if length > f64::from(u32::MAX) => Ok(None),
         Some(length) if length >= f64::from(MIN_TOKENS) => Ok(Some(length as u32)),
-        _ => Err(Defect::Damaged(
+        _ => Err(ModelError::Damaged(
             name,
             format!("{key} must be a number of at least {MIN_TOKENS}"),
         )),
@@ -86,14 +87,14 @@ fn pooling(file: &Value) -> Pooling {
         _ if file.is_null() => Pooling::Mean,
         ["cls" | "cls_token"] => Pooling::Cls,
         _ if file["include_prompt"] == false => Pooling::Other,
-        // They differ only in a vector's length, which becomes 1 anyway.
+        // These modes differ only in the vector's length, which is normalised anyway.
         ["mean" | "mean_tokens" | "mean_sqrt_len_tokens"] => Pooling::Mean,
         _ => Pooling::Other,
     }
 }
 
 /// The first prompt with one of `names` that is not empty, or else the default prompt.
-fn prompt(file: &Value, names: &[&str]) -> Result<String, Defect> {
+fn prompt(file: &Value, names: &[&str]) -> Result<String, ModelError> {
     let named = |name: &str| file["prompts"][name].as_str();
     let own = names
         .iter()
@@ -105,7 +106,7 @@ fn prompt(file: &Value, names: &[&str]) -> Result<String, Defect> {
         .unwrap_or_default();
     if prompt.len() > MAX_PREFIX_BYTES {
         let why = format!("a prompt is above {MAX_PREFIX_BYTES} bytes");
-        return Err(Defect::Damaged(PROMPTS_FILE, why));
+        return Err(ModelError::Damaged(PROMPTS_FILE, why));
     }
     Ok(prompt.into())
 }
@@ -128,7 +129,7 @@ mod tests {
         let mut endpoint = Endpoint::parse(&row).unwrap();
         let with = |name: &str, text: &str| {
             std::fs::write(folder.path().join(name), text).unwrap();
-            recipe(folder.path(), &endpoint).map_err(|defect| defect.to_string())
+            recipe(folder.path(), &endpoint).map_err(|error| error.to_string())
         };
         let windows = [
             (

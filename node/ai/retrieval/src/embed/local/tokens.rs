@@ -1,7 +1,8 @@
 //! Cuts a text into tokens as `tokenizer.json` says. Pure.
 //!
-//! `rten_text` has the vocabularies of WordPiece and BPE. Its tokenizer lacks Unigram, the tokens
-//! around a text and some of BERT's rules, and cannot be shared by threads, so those steps are here.
+//! `rten_text` supplies the vocabularies of WordPiece and BPE. Its tokenizer lacks Unigram, the
+//! special tokens around a text and some of BERT's rules, and cannot be shared by threads, so this
+//! module implements those steps.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -17,7 +18,7 @@ use serde_json::Value;
 use super::normalizer::Normalizer;
 use super::unigram::Unigram;
 
-/// The characters of a text in which tokens are looked for.
+/// Only this many characters of a text are tokenized.
 const MAX_CHARS: usize = 16_384;
 /// The most tokens around a text: half of the smallest window.
 const MAX_FRAME: usize = 8;
@@ -80,7 +81,8 @@ impl Tokens {
         })
     }
 
-    /// The first tokens of `text` in their frame, `max_tokens` in all; `None` if it has none.
+    /// The first tokens of `text` with the special tokens around them, `max_tokens` in all; `None`
+    /// if the text has no tokens.
     pub(super) fn encode(&self, text: &str, max_tokens: usize) -> Option<Vec<TokenId>> {
         let [before, after] = &self.frame;
         let mut ids = self.ids(text)?;
@@ -135,14 +137,16 @@ impl AddedTokens {
         };
         let token = &self.by_content[found.as_str()];
         let (plain, rest) = (&text[..found.start()], &text[found.end()..]);
-        let plain = plain.trim_end_matches(|sign: char| token.lstrip && sign.is_whitespace());
-        let rest = rest.trim_start_matches(|sign: char| token.rstrip && sign.is_whitespace());
+        let plain =
+            plain.trim_end_matches(|character: char| token.lstrip && character.is_whitespace());
+        let rest =
+            rest.trim_start_matches(|character: char| token.rstrip && character.is_whitespace());
         (plain, Some(token.id), rest)
     }
 }
 
 impl Vocabulary {
-    /// Older files do not name the model's type, so its fields tell.
+    /// Older files do not name the model's type, so the type is inferred from the fields.
     fn parse(model: Value, words: &Value) -> Result<Self, String> {
         let is_word_piece =
             model["type"] == "WordPiece" || model["max_input_chars_per_word"].is_number();
@@ -230,7 +234,7 @@ fn encode_words(
     Some(ids)
 }
 
-/// The part of a text that can matter.
+/// The beginning of a text that is tokenized.
 pub(super) fn head(text: &str) -> &str {
     let end = text.char_indices().nth(MAX_CHARS);
     &text[..end.map_or(text.len(), |(at, _)| at)]
@@ -269,7 +273,7 @@ mod tests {
 
     #[test]
     fn byte_pairs_are_merged_framed_and_cut() {
-        // The signs by which BPE writes the 256 bytes.
+        // The characters by which BPE writes the 256 bytes.
         let signs = ('!'..='~').chain('¡'..='¬').chain('®'..='\u{143}');
         let signs = signs.map(String::from).chain(["ab".into()]);
         let vocabulary: serde_json::Map<_, _> = signs.zip((0..).map(Value::from)).collect();

@@ -75,7 +75,8 @@ impl Metaspace {
 
     fn words(&self, text: &str, is_first: bool) -> Vec<String> {
         let mut words = Vec::new();
-        let parts = text.split(|sign: char| self.splits_at_whitespace && sign.is_whitespace());
+        let parts =
+            text.split(|character: char| self.splits_at_whitespace && character.is_whitespace());
         for (at, part) in parts.enumerate().filter(|(_, part)| !part.is_empty()) {
             let mut part = part.replace(' ', &self.marker);
             let needs_marker = match self.prepend {
