@@ -132,7 +132,7 @@ impl Audit {
         admission: &Admission,
         mut queue: mpsc::Receiver<ai::Record>,
     ) {
-        let (mut node, mut reported, mut first) = (services.node(), Vec::new(), None);
+        let (mut node, mut reported, mut first) = (services.node.clone(), Vec::new(), None);
         loop {
             let mut records = Vec::from_iter(first.take());
             while records.len() < BATCH

@@ -183,14 +183,10 @@ impl ServerHandler for Handler {
         _: Context,
     ) -> Result<ListResourcesResult, ErrorData> {
         first_page(&page)?;
-        let describe = |Resource {
-                            uri,
-                            mime_type,
-                            tool,
-                        }: &Resource| {
-            model::Resource::new(*uri, plain_name(tool.name))
-                .with_description(tool.description)
-                .with_mime_type(*mime_type)
+        let describe = |it: &Resource| {
+            model::Resource::new(it.uri, plain_name(it.tool.name))
+                .with_description(it.tool.description)
+                .with_mime_type(it.mime_type)
         };
         let resources = self
             .resources()
@@ -208,14 +204,10 @@ impl ServerHandler for Handler {
         _: Context,
     ) -> Result<ListResourceTemplatesResult, ErrorData> {
         first_page(&page)?;
-        let describe = |Resource {
-                            uri,
-                            mime_type,
-                            tool,
-                        }: &Resource| {
-            ResourceTemplate::new(*uri, plain_name(tool.name))
-                .with_description(tool.description)
-                .with_mime_type(*mime_type)
+        let describe = |it: &Resource| {
+            ResourceTemplate::new(it.uri, plain_name(it.tool.name))
+                .with_description(it.tool.description)
+                .with_mime_type(it.mime_type)
         };
         let templates = self
             .resources()

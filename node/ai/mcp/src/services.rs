@@ -11,6 +11,7 @@ use crate::catalog::Catalog;
 
 /// The parts of the worker that all calls share.
 pub(crate) struct Services {
+    /// A client of the node's own service.
     pub(crate) node: NodeClient<Channel>,
     /// The checks of the targets' accounts.
     pub(crate) accounts: Arc<Accounts>,
@@ -18,11 +19,4 @@ pub(crate) struct Services {
     pub(crate) catalog: Arc<Catalog>,
     /// Retrieval's stores and models.
     pub(crate) rag: Arc<RagContext>,
-}
-
-impl Services {
-    /// A client of the node's own service.
-    pub(crate) fn node(&self) -> NodeClient<Channel> {
-        self.node.clone()
-    }
 }

@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::peers;
+use crate::peers::{self, unavailable};
 
 const PIECE_BYTES: u64 = 512 << 10;
 /// The largest store that is copied.
@@ -120,8 +120,7 @@ impl Copies {
             }
             Step::Piece { offset } => {
                 let made = self.made(ticket).await?;
-                let (offer, file) =
-                    made.ok_or_else(|| Status::unavailable("it is not made yet"))?;
+                let (offer, file) = made.ok_or_else(|| unavailable("it is not made yet"))?;
                 let mut piece =
                     vec![0; offer.size.saturating_sub(offset).min(PIECE_BYTES) as usize];
                 blocking(move || file.read_exact_at(&mut piece, offset).map(|()| piece)).await
@@ -139,7 +138,7 @@ impl Copies {
             return Ok(());
         }
         if open.len() >= MAX_COPIES {
-            return Err(Status::unavailable("it is giving other copies"));
+            return Err(unavailable("it is giving other copies"));
         }
         let store = self.directory.join(format!("{source_id}.db"));
         let path = self.directory.join(format!("{ticket:x}.given"));
@@ -160,7 +159,7 @@ impl Copies {
             *used_at = Instant::now();
             made.clone()
         });
-        let mut made = used.ok_or_else(|| Status::unavailable("the copy is gone"))?;
+        let mut made = used.ok_or_else(|| unavailable("the copy is gone"))?;
         let _late = timeout(MAKING_TIME, made.wait_for(Option::is_some))
             .await
             .map(drop);
@@ -233,16 +232,14 @@ pub(crate) async fn fetch(
     }
     if !failures.is_empty() {
         let why = failures.join("; ");
-        return Err(Status::unavailable(format!(
-            "the store cannot be copied ({why})"
-        )));
+        return Err(unavailable(format!("the store cannot be copied ({why})")));
     }
     // A node that is catching up may not know all members yet.
     let members = peers::others(channel, true).await?;
     if members.iter().all(|member| asked.contains(member)) {
         return Err(Status::not_found("no member has the store"));
     }
-    Err(Status::unavailable("the members have changed"))
+    Err(unavailable("the members have changed"))
 }
 
 /// Fetches a copy from the member that `ask` reaches, and returns its size.
@@ -263,7 +260,7 @@ async fn take<F: Future<Output = Result<Vec<u8>, Status>>>(
         match peers::decode(&answer.await?)? {
             Some(offer) => break offer,
             None if begun.elapsed() < LONGEST_MAKING => {}
-            None => return Err(Status::unavailable("it has not made its copy in time")),
+            None => return Err(unavailable("it has not made its copy in time")),
         }
     };
     let taken = receive(&ask, offer, path).await;
@@ -277,9 +274,7 @@ async fn receive<F: Future<Output = Result<Vec<u8>, Status>>>(
     path: &Path,
 ) -> Result<u64, Status> {
     if offer.size > MAX_STORE_BYTES {
-        return Err(Status::unavailable(format!(
-            "it exceeds {MAX_STORE_BYTES} bytes"
-        )));
+        return Err(unavailable(format!("it exceeds {MAX_STORE_BYTES} bytes")));
     }
     let file = Arc::new(File::create(path).map_err(unavailable)?);
     let mut hash = Sha256::new();
@@ -289,9 +284,7 @@ async fn receive<F: Future<Output = Result<Vec<u8>, Status>>>(
         blocking(move || file.write_all_at(&piece, offset)).await?;
     }
     if hash.finalize()[..] != offer.sha256 {
-        return Err(Status::unavailable(
-            "the pieces do not have the copy's hash",
-        ));
+        return Err(unavailable("the pieces do not have the copy's hash"));
     }
     blocking(move || file.sync_all()).await?;
     Ok(offer.size)
@@ -306,10 +299,6 @@ async fn blocking<T: Send + 'static>(
 
 fn internal(error: impl ToString) -> Status {
     Status::internal(error.to_string())
-}
-
-fn unavailable(error: impl ToString) -> Status {
-    Status::unavailable(error.to_string())
 }
 
 #[cfg(test)]

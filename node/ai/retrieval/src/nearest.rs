@@ -14,8 +14,9 @@ use tonic::Status;
 
 use crate::config::{RagConfig, Source};
 use crate::context::RagContext;
+use crate::peers::{self, encode, unavailable};
+use crate::replica;
 use crate::store::{self, Metric, Snapshot};
-use crate::{peers, replica};
 
 /// How long a store may take to catch up before a peer is asked.
 const CATCH_UP_TIME: Duration = Duration::from_millis(250);
@@ -108,14 +109,6 @@ pub(crate) async fn answer(rag: &RagContext, body: &[u8]) -> Result<Vec<u8>, Sta
     }
 }
 
-fn unavailable(why: impl ToString) -> Status {
-    Status::unavailable(why.to_string())
-}
-
-fn encode(value: &impl Serialize) -> Result<Vec<u8>, Status> {
-    serde_json::to_vec(value).map_err(unavailable)
-}
-
 fn active_source(config: &RagConfig, id: i64) -> Result<&Source, Status> {
     let source = config.active().find(|source| source.id == id);
     let disabled = || unavailable(format!("the source {id} is not enabled"));
@@ -140,18 +133,14 @@ fn describe(
     };
     let source = active_source(config, found.source_id)?;
     let target = config.reader(source).map_err(unavailable)?;
-    let vectors = source
-        .embedding
-        .iter()
-        .filter_map(|it| it.column.as_deref());
-    let columns = source.doc_map.columns().into_iter().chain(vectors);
+
     Ok(Some(Indexed {
         source_id: source.id,
         origin: origin(&source.target_id, &source.origin(Some(&target))),
         schema: source.schema.clone().unwrap_or(target.default_schema),
         table: source.table.clone(),
         key: source.key_columns[0].clone(),
-        columns: columns.map(str::to_owned).collect(),
+        columns: source.document_columns(),
         metric: found.metric.clone(),
     }))
 }

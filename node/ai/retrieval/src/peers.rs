@@ -81,3 +81,8 @@ pub fn encode(message: &impl Serialize) -> Result<Vec<u8>, Status> {
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     serde_json::from_slice(body).map_err(|error| Status::internal(error.to_string()))
 }
+
+/// The status for a failure after which the asking side may try again, or ask another member.
+pub(crate) fn unavailable(why: impl ToString) -> Status {
+    Status::unavailable(why.to_string())
+}

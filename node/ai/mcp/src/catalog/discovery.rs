@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::entry::{Entry, StoredEntry};
 use super::harvest::{Harvest, Run};
+use super::replica::row_request;
 use super::{Catalog, relationship};
 use crate::config::Config;
 
@@ -90,13 +91,7 @@ pub(crate) async fn start(
     notes: String,
 ) -> Result<(u64, JoinHandle<()>), ToolError> {
     let slot = Slot::take(catalog, &target.id)?;
-    let row = WriteRequest {
-        scope: target.id.clone(),
-        kind: KIND.into(),
-        key: call_id.into(),
-        author: author.into(),
-        ..WriteRequest::default()
-    };
+    let row = row_request(&target.id, KIND, call_id, author);
     let run_id = catalog.replica.write(with_body(&row, None)).await?.id;
     catalog
         .harvesting

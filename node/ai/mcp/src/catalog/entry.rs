@@ -61,7 +61,8 @@ impl Entry {
     }
 }
 
-/// An object that an entry depends on. A whole schema has an empty object name.
+/// An object with some of its columns: what an entry depends on, or one side of a relationship.
+/// A whole schema has an empty object name.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mention {
     #[serde(flatten)]

@@ -4,15 +4,8 @@ use quorumsql_ai_sql::schema::{self, Schema, Table};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::entry::Mention;
 use super::harvest::Name;
-
-/// One side of a relationship.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) struct Side {
-    #[serde(flatten)]
-    pub(crate) name: Name,
-    pub(crate) columns: Vec<String>,
-}
 
 /// Where the knowledge of a relationship comes from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -26,8 +19,8 @@ pub(crate) enum Source {
 /// A reference from a child table to a parent table. Tools show the serialised form as it is.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Relationship {
-    pub(crate) child: Side,
-    pub(crate) parent: Side,
+    pub(crate) child: Mention,
+    pub(crate) parent: Mention,
     /// `fk`, `fk_like`, `view`, or an agent's word.
     pub(crate) kind: String,
     pub(crate) confidence: f64,
@@ -36,8 +29,8 @@ pub(crate) struct Relationship {
     pub(crate) evidence: Value,
 }
 
-fn side(schema: &str, object: &str, columns: &[String]) -> Side {
-    Side {
+fn side(schema: &str, object: &str, columns: &[String]) -> Mention {
+    Mention {
         name: Name::new(schema, object),
         columns: columns.to_vec(),
     }

@@ -219,3 +219,15 @@ fn failed_write(status: Status) -> ToolError {
         _ => status.into(),
     }
 }
+
+/// A request that removes the curated row with this target, kind and key. With a `body` added, the
+/// request stores the row instead.
+pub(crate) fn row_request(target: &str, kind: &str, key: &str, author: &str) -> WriteRequest {
+    WriteRequest {
+        scope: target.into(),
+        kind: kind.into(),
+        key: key.into(),
+        author: author.into(),
+        ..WriteRequest::default()
+    }
+}

@@ -5,7 +5,7 @@ mod columns;
 mod endpoint;
 mod source;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -48,6 +48,13 @@ pub struct Source {
 }
 
 impl Source {
+    /// The columns that documents and vectors are made of. A column of vectors comes last.
+    pub(crate) fn document_columns(&self) -> Vec<String> {
+        let vectors = self.embedding.as_ref().and_then(|it| it.column.as_deref());
+        let names = self.doc_map.columns().into_iter().chain(vectors);
+        names.map(str::to_owned).collect()
+    }
+
     /// Parses a row. `endpoints` are all rows of `genai_endpoints`.
     ///
     /// # Errors

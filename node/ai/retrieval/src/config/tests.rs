@@ -1,16 +1,24 @@
 use super::*;
 
+/// A source on the table `name` of the target `docs`, with the key `id` and the text `body`.
+pub(crate) fn source_row(name: &str) -> ai::RagSource {
+    ai::RagSource {
+        name: name.into(),
+        target_id: "docs".into(),
+        table_name: name.into(),
+        pk_column: "id".into(),
+        doc_map_json: r#"{"body": {"concat": [{"col": "body"}]}}"#.into(),
+        ..ai::RagSource::default()
+    }
+}
+
 fn rag() -> ai::Rag {
     let source = ai::RagSource {
         id: 7,
-        name: "papers".into(),
         enabled: true,
-        target_id: "docs".into(),
         table_name: "demo.papers".into(),
-        pk_column: "id".into(),
-        doc_map_json: r#"{"body": {"concat": [{"col": "body"}]}}"#.into(),
         embedding_json: r#"{"endpoint": "mini", "dim": 384}"#.into(),
-        ..ai::RagSource::default()
+        ..source_row("papers")
     };
     let endpoint = ai::Endpoint {
         id: "mini".into(),

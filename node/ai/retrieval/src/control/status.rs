@@ -14,7 +14,7 @@ use crate::batch::{Layout, Model};
 use crate::config::{Mode, Source};
 use crate::context::RagContext;
 use crate::ingest::{self, Cursor, Ingest};
-use crate::peers::{self, LEADER, decode};
+use crate::peers::{self, LEADER, decode, unavailable};
 use crate::replica::{Listing, Replica};
 use crate::store::{Counts, Position, Snapshot};
 
@@ -59,8 +59,7 @@ pub(crate) async fn indexing(
 }
 
 async fn listing(rag: &RagContext) -> Result<Listing, Status> {
-    let listing = rag.replica.listing().await;
-    listing.map_err(|error| Status::unavailable(error.to_string()))
+    rag.replica.listing().await.map_err(unavailable)
 }
 
 /// The status of each source that `is_shown` accepts, in the order of their ids.
@@ -140,7 +139,7 @@ async fn source_status(
     let head = indexing.as_ref().map_or(0, |it| it.head);
     let mut index = read_index(&rag.replica, source.id, head).await;
     let batch = rag.replica.batch(source.id, index.position.index).await;
-    let batch = batch.map_err(|error| Status::unavailable(error.to_string()))?;
+    let batch = batch.map_err(unavailable)?;
     index.cursor = batch.map_or_else(Cursor::default, |it| Cursor::decode(&it.cursor));
     if !index.counts.refused_chunks.is_empty() && listing(rag).await?.is_hidden(source.id) {
         index.counts.refused_chunks.clear();

@@ -42,7 +42,7 @@ pub(super) enum Change {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Row {
     pub(super) key: String,
-    /// The values of [`Mapper::columns`].
+    /// The values of [`Source::document_columns`].
     pub(super) cells: Vec<Cell>,
 }
 
@@ -56,19 +56,9 @@ pub(super) struct Mapper {
 }
 
 impl Mapper {
-    /// The columns that the mapping needs. A column of vectors comes last.
-    pub(super) fn columns(source: &Source) -> Vec<String> {
-        let vectors = source
-            .embedding
-            .as_ref()
-            .and_then(|it| it.column.as_deref());
-        let names = source.doc_map.columns().into_iter().chain(vectors);
-        names.map(str::to_owned).collect()
-    }
-
     pub(super) fn new(source: Arc<Source>, kinds: Vec<ValueKind>, salt: Hash) -> Self {
         Self {
-            columns: Self::columns(&source),
+            columns: source.document_columns(),
             source,
             kinds,
             salt,

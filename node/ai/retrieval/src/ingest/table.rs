@@ -84,7 +84,7 @@ fn mark_name(source: &Source) -> Option<&String> {
 
 /// All columns that a source reads.
 fn column_names(source: &Source) -> Vec<String> {
-    let mut names = [source.key_columns.clone(), Mapper::columns(source)].concat();
+    let mut names = [source.key_columns.clone(), source.document_columns()].concat();
     names.extend(source.watermark.tombstone_column.clone());
     names.extend(mark_name(source).cloned());
     names
@@ -157,7 +157,7 @@ impl Table {
             key.selection(),
             tombstone.map_or("0".into(), |it| it.sql)
         );
-        let columns: Vec<_> = Mapper::columns(source).iter().map(column).collect();
+        let columns: Vec<_> = source.document_columns().iter().map(column).collect();
         let selections: Vec<_> = columns.iter().map(Column::selection).collect();
         let row_list = format!("{key_list}, {}", selections.join(", "));
         let kinds = columns.iter().map(|column| column.kind).collect();

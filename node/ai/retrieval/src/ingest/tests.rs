@@ -8,9 +8,11 @@ use super::cursor::{Pass, Place};
 use super::document::{Change, Mapper, Row, Skip, is_tombstone};
 use super::*;
 use crate::batch::{Document, Model, Recipe};
+use crate::config::tests::source_row;
 use crate::config::{Chunking, Unit};
 use crate::embed::Window;
 use crate::hash::digest;
+use crate::store::tests::model;
 
 fn chunking(chunk_size: usize, overlap: usize, min_chunk_size: usize) -> Chunking {
     Chunking {
@@ -134,13 +136,9 @@ fn mapper(body: ValueKind, vectors: Option<ValueKind>) -> Mapper {
     });
     let embedding = vectors.map(|_| json!({"column": "v", "dim": 2}).to_string());
     let row = ai::RagSource {
-        name: "notes".into(),
-        target_id: "docs".into(),
-        table_name: "notes".into(),
-        pk_column: "id".into(),
         doc_map_json: doc_map.to_string(),
         embedding_json: embedding.unwrap_or_default(),
-        ..ai::RagSource::default()
+        ..source_row("notes")
     };
     let kinds = [
         ValueKind::Integer,
@@ -308,12 +306,7 @@ fn only_many_deletions_that_are_a_large_share_are_refused() {
 
 #[test]
 fn a_model_with_vectors_stays_until_its_successor_has_all() {
-    let model = |id: &str| {
-        Some(Model {
-            id: id.into(),
-            ..Model::default()
-        })
-    };
+    let model = |id| model(id, 0);
     let plan = |wanted, has_vectors| layout::plan_models(model("old"), wanted, has_vectors);
     assert_eq!(plan(model("new"), true), (model("old"), model("new")));
     assert_eq!(plan(model("new"), false), (model("new"), None));

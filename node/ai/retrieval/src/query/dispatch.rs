@@ -14,7 +14,7 @@ use tonic::Status;
 use super::execute::execute;
 use super::request::Request;
 use crate::context::RagContext;
-use crate::peers;
+use crate::peers::{self, unavailable};
 use crate::replica::Listing;
 
 /// How long a store may take to catch up before a peer is asked, but at most a quarter of the
@@ -109,11 +109,9 @@ async fn ask_peer(
 
 /// Answers the request of a member whose store is behind. The request is never forwarded.
 pub(crate) async fn answer_peer(rag: &RagContext, body: &[u8]) -> Result<Vec<u8>, Status> {
-    let unavailable = |error: serde_json::Error| Status::unavailable(error.to_string());
     let Question { mut request, time } = serde_json::from_slice(body).map_err(unavailable)?;
     let deadline = Instant::now() + time;
-    let listing = rag.replica.listing().await;
-    let listing = listing.map_err(|error| Status::unavailable(error.to_string()))?;
+    let listing = rag.replica.listing().await.map_err(unavailable)?;
     remove_hidden(&mut request, &listing);
     let ready = timeout(catch_up_time(deadline), wait_for_heads(rag, &request)).await;
     if !matches!(ready, Ok(Ok(()))) {

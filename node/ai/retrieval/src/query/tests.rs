@@ -8,6 +8,7 @@ use super::execute::{Embeddings, Step, answer};
 use super::*;
 use crate::batch::{Batch, Document, Layout, Model};
 use crate::config::Limits;
+use crate::config::tests::source_row;
 use crate::store::read_all;
 use crate::store::tests::{Scratch, document, vector};
 
@@ -106,21 +107,15 @@ fn source(
 ) -> (Source, Scratch) {
     let row = ai::RagSource {
         id,
-        name: name.into(),
         target_id: "t".into(),
-        table_name: name.into(),
-        pk_column: "id".into(),
-        doc_map_json: r#"{"body": {"concat": [{"col": "body"}]}}"#.into(),
-        ..ai::RagSource::default()
+        ..source_row(name)
     };
     batch.layout = Layout {
         target_id: stored_target.into(),
         active,
         ..Layout::default()
     };
-    let scratch = Scratch::new(u64::MAX);
-    scratch.apply(&batch);
-    (Source::parse(&row, &[]).unwrap(), scratch)
+    (Source::parse(&row, &[]).unwrap(), Scratch::with(&batch))
 }
 
 fn chunk_ids(result: &Value) -> Vec<&str> {

@@ -28,8 +28,7 @@ fn store() -> Scratch {
         metadata: json!({"odd": key % 2}).to_string(),
         ..document(&key.to_string(), "", text)
     });
-    let scratch = Scratch::new(u64::MAX);
-    scratch.apply(&Batch {
+    Scratch::with(&Batch {
         layout: Layout {
             active: model("m", 2),
             ..Layout::default()
@@ -41,8 +40,7 @@ fn store() -> Scratch {
             vector("m", texts[3], &[1.0, 0.0]),
         ],
         ..Batch::default()
-    });
-    scratch
+    })
 }
 
 fn search(method: Method, text: &str) -> Search {

@@ -32,6 +32,13 @@ impl Scratch {
         Self { store, folder }
     }
 
+    /// A store with exact vectors that has applied `batch`.
+    pub(crate) fn with(batch: &Batch) -> Self {
+        let scratch = Self::new(u64::MAX);
+        scratch.apply(batch);
+        scratch
+    }
+
     pub(crate) fn apply(&self, batch: &Batch) {
         let number = self.store.position().number + 1;
         let entry = feed::Batch {
@@ -273,8 +280,7 @@ fn plane() -> Batch {
 
 #[test]
 fn a_row_is_as_near_as_its_nearest_chunk_also_in_an_8_bit_copy() {
-    let scratch = Scratch::new(u64::MAX);
-    scratch.apply(&plane());
+    let scratch = Scratch::with(&plane());
     let nearest = |metric, among: Option<&[String]>| {
         let found = scratch.read(|store| store.nearest_documents(&[0.0, 2.0], metric, 3, among));
         let found = found
@@ -310,9 +316,8 @@ fn a_row_is_as_near_as_its_nearest_chunk_also_in_an_8_bit_copy() {
 
 #[test]
 fn a_vector_follows_its_text_and_the_old_model_answers_until_the_switch() {
-    let scratch = Scratch::new(u64::MAX);
     let mut batch = plane();
-    scratch.apply(&batch);
+    let scratch = Scratch::with(&batch);
     batch.layout.next = model("b", 1);
     batch.deleted = vec!["2".into()];
     batch.documents = vec![document("4", "", "far")];
@@ -348,9 +353,8 @@ fn a_vector_follows_its_text_and_the_old_model_answers_until_the_switch() {
 
 #[test]
 fn a_failed_batch_and_an_abandoned_search_leave_no_trace() {
-    let scratch = Scratch::new(u64::MAX);
     let mut batch = plane();
-    scratch.apply(&batch);
+    let scratch = Scratch::with(&batch);
     let before = answers(&scratch);
     let limit = "PRAGMA max_page_count = 1";
     scratch.store.writer.lock().execute_batch(limit).unwrap();

@@ -10,6 +10,7 @@ use super::view::{id, read};
 use super::writes::RESERVE;
 use crate::call::Call;
 use crate::catalog::entry::StoredEntry;
+use crate::catalog::replica::row_request;
 use crate::output::Output;
 
 /// The `kind` of an agent run's curated row.
@@ -67,13 +68,7 @@ impl AgentRun {
     }
 
     fn request(&self, call: &Call) -> WriteRequest {
-        WriteRequest {
-            scope: self.target.clone(),
-            kind: KIND.into(),
-            key: self.key.clone(),
-            author: call.user.name().into(),
-            ..WriteRequest::default()
-        }
+        row_request(&self.target, KIND, &self.key, call.user.name())
     }
 
     async fn save(&self, call: &Call) -> Result<Written, ToolError> {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::view::{View, compact};
 use crate::catalog::entry::{DOMAIN, NOTE, RELATIONSHIP, SUMMARY, Status, StoredEntry};
 use crate::catalog::harvest::{Details, Name, Object};
-use crate::catalog::relationship::{Relationship, Side, Source};
+use crate::catalog::relationship::{Relationship, Source};
 use crate::catalog::store::{Error, Listed, Order};
 use crate::output::Output;
 
@@ -66,12 +66,7 @@ impl View<'_> {
 }
 
 fn curated_relationship(mut stored: StoredEntry) -> Option<Relationship> {
-    let [child, parent] = <[_; 2]>::try_from(stored.entry.mentions)
-        .ok()?
-        .map(|it| Side {
-            name: it.name,
-            columns: it.columns,
-        });
+    let [child, parent] = <[_; 2]>::try_from(stored.entry.mentions).ok()?;
     let content = &mut stored.entry.content;
     let evidence = content.remove("evidence");
     Some(Relationship {

@@ -10,6 +10,7 @@ use super::search::{named_entry, no_such_entry};
 use super::view::{View, id, read};
 use crate::call::Call;
 use crate::catalog::entry::{Status, StoredEntry};
+use crate::catalog::replica::row_request;
 use crate::catalog::store::Error;
 use crate::output::Output;
 use crate::scope::Scope;
@@ -67,13 +68,10 @@ async fn try_to_store(call: &Call, drafter: Drafter) -> Result<(u64, u64), ToolE
         agents::charge(call, run, is_new).await?;
     }
     let request = WriteRequest {
-        scope: call.target()?.id.clone(),
-        kind: draft.kind.into(),
-        key: draft.key,
         body: Some(serde_json::to_string(&draft.entry).map_err(ToolError::internal)?),
-        author: call.user.name().into(),
         expected_version: Some(version),
         reserve: RESERVE,
+        ..row_request(&call.target()?.id, draft.kind, &draft.key, call.user.name())
     };
     match call.services.catalog.replica.write(request).await {
         Ok(written) => Ok((written.id, written.version)),
@@ -116,11 +114,7 @@ pub(super) async fn delete(call: &Call) -> Result<Output, ToolError> {
     .await?;
     let request = WriteRequest {
         expected_version: Some(check_change(call, Some(&old))?),
-        scope: call.target()?.id.clone(),
-        kind: old.kind,
-        key: old.key,
-        author: call.user.name().into(),
-        ..WriteRequest::default()
+        ..row_request(&call.target()?.id, &old.kind, &old.key, call.user.name())
     };
     call.services.catalog.replica.write(request).await?;
     Ok(Output::own(json!({"id": old.id, "deleted": true})))

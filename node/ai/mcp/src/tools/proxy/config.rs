@@ -167,10 +167,8 @@ async fn set_variable(call: &Call) -> Result<Output, ToolError> {
 }
 
 async fn propose(call: &Call, sql: String) -> Result<Output, ToolError> {
-    let user = call.user.name().into();
-    let proposal = call
-        .services
-        .node()
+    let (user, mut node) = (call.user.name().into(), call.services.node.clone());
+    let proposal = node
         .propose(ai::ProposeRequest { user, sql })
         .await?
         .into_inner();

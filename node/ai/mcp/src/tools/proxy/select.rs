@@ -101,16 +101,13 @@ async fn read_bound(
     sql: String,
     parameters: Vec<ai::Value>,
 ) -> Result<Table, ToolError> {
-    let user = call.user.name().into();
-    let rows = call
-        .services
-        .node()
-        .read(ai::ReadRequest {
-            user,
-            sql,
-            parameters,
-        })
-        .await?;
+    let (user, mut node) = (call.user.name().into(), call.services.node.clone());
+    let request = ai::ReadRequest {
+        user,
+        sql,
+        parameters,
+    };
+    let rows = node.read(request).await?;
     Ok(rows.into_inner().into())
 }
 
