@@ -13,8 +13,8 @@ use quorumsql_host::config::NodeConfig;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_host::own_file;
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 use quorumsql_runtime::Runtime;
+use quorumsql_store::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 
 use crate::handover::Sockets;
 

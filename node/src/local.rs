@@ -10,10 +10,10 @@ use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_host::programs::Programs;
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_proto::ai::{RuleQuestion, RuleStep};
-use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_runtime::LocalOverride;
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_stats::Statistics;
+use quorumsql_store::command::{TableRows, Value};
 use rusqlite::types::Value as SqlValue;
 
 use crate::{ai, logs, scheduler};

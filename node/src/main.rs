@@ -30,9 +30,9 @@ use quorumsql_ctl::output::Format;
 use quorumsql_host::config::{NodeConfig, TlsSection};
 use quorumsql_host::telemetry::Telemetry;
 use quorumsql_host::{admin_password, process, programs};
-use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
+use quorumsql_store::command::Value;
 use serde_json::json;
 
 use crate::cli::{

@@ -321,7 +321,7 @@ pub(crate) fn raft_options(config: &NodeConfig) -> RaftOptions {
 /// Variables that the bootstrap file decides.
 fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
     let threads = config.node.threads.to_string();
-    let version = quorumsql_raft::tables::ADMIN_VERSION.to_owned();
+    let version = quorumsql_store::tables::ADMIN_VERSION.to_owned();
     let own = [
         ("admin-version", &version),
         ("mysql-threads", &threads),

@@ -25,38 +25,26 @@
 #![forbid(unsafe_code)]
 
 mod blocking;
-mod busy;
-pub mod command;
 mod core;
 mod divergence;
 pub mod error;
-pub mod failover;
-pub mod feeds;
 pub mod handle;
 mod identity;
 mod log_store;
 mod machine;
-pub mod mcp_tokens;
 pub mod membership;
 mod network;
 mod own_file;
-pub mod pauses;
 mod proposer;
 pub mod recovery;
-mod rejection;
-pub mod revisions;
-mod sha256_crypt;
 mod snapshots;
-pub mod sqlfn;
-pub mod sqlite_message;
-pub mod sqlname;
-mod state_machine;
-pub mod tables;
 #[cfg(test)]
 mod tests;
 mod type_config;
 
-pub use self::core::{FailoverHandler, KillHandler, Leadership, StatsHandler, VacateHandler};
+pub use self::core::{
+    BatchHandler, FailoverHandler, KillHandler, Leadership, StatsHandler, VacateHandler,
+};
 pub use divergence::Leave;
 pub use handle::{
     ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings,
@@ -66,7 +54,3 @@ pub use network::limited_stream::{LimitLifter, LimitedStream, StreamLimiter, Str
 pub use network::pending_logins::{PendingLogin, PendingLogins};
 pub use network::validity::expired_on;
 pub use proposer::{Draft, DraftReader, TableRead};
-pub use rejection::invalid_row_text;
-pub use state_machine::{
-    AdminPort, ModuleLayer, NodeConfig, admin_ports, module_hash, module_layers, root_hash,
-};

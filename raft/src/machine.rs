@@ -7,6 +7,9 @@ use openraft::{
     EntryPayload, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
+use quorumsql_store::state_machine::{
+    ApplyEntry, ApplyResult, Payload, StateMachine, StorageError,
+};
 use tokio::sync::watch;
 use tracing::Instrument;
 
@@ -16,7 +19,6 @@ use crate::{
     log_store::Progress,
     network::convert,
     snapshots::Snapshots,
-    state_machine::{ApplyEntry, ApplyResult, Payload, StateMachine, StorageError},
     type_config::{
         ApplyAnswer, Entry, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership,
         TypeConfig, log_id, or_zero, term_of,

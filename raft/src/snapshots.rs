@@ -14,13 +14,13 @@ use std::{
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::state_machine::SnapshotFile;
 use sha2::{Digest, Sha256};
 
 use crate::own_file;
 use crate::{
     identity::new_uuid,
     network::convert,
-    state_machine::SnapshotFile,
     type_config::{Snapshot, SnapshotData, SnapshotMeta, log_id, or_zero, term_of},
 };
 

@@ -4,9 +4,10 @@ use std::{fmt, fs::File, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use openraft::type_config::alias;
+use quorumsql_store::state_machine::ApplyResult;
 use serde::{Deserialize, Serialize};
 
-use crate::{machine::Machine, state_machine::ApplyResult};
+use crate::machine::Machine;
 
 openraft::declare_raft_types!(
     /// Node ids and terms are `u64`; one leader a term.

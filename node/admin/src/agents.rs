@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_raft::command::Value as RaftValue;
-use quorumsql_raft::tables::{Schema, is_secret_variable};
 use quorumsql_sql::lexer::{Kind, Token, statements, tokens};
 use quorumsql_sql::{Rows, Session as _, SqlError, StatementResult, Value};
+use quorumsql_store::command::Value as RaftValue;
+use quorumsql_store::tables::{Schema, is_secret_variable};
 
 use crate::AdminServer;
 use crate::error::handler_error;

@@ -4,9 +4,9 @@
 //! the node where they happened, so the table asks all members for them.
 
 use quorumsql_raft::Draft;
-use quorumsql_raft::tables::Schema;
 use quorumsql_stats::Statistics;
 use quorumsql_stats::audit::AuditRecord;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
 /// The columns of `admin_audit`.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_raft::command::{Channel, Origin};
 use quorumsql_raft::{Consensus, DraftReader};
 use quorumsql_sql::engine::{EngineError, limit};
 use quorumsql_sql::{Face, Login, SqlError};
 use quorumsql_stats::audit::Audit;
+use quorumsql_store::command::{Channel, Origin};
 use rusqlite::Connection;
 
 use super::drafts::Drafts;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use quorumsql_dataplane::config::FALLBACK_VERSION;
 use quorumsql_dataplane::config::Protocol;
-use quorumsql_raft::command::random_id;
 use quorumsql_runtime::validate_variables::credentials;
 use quorumsql_sql::{Account, Database, Face, Login, Parameters, SqlError};
 use quorumsql_stats::audit::AuditEvent;
+use quorumsql_store::command::random_id;
 
 use super::context::Context;
 use super::error::handler_error;

@@ -4,9 +4,9 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorumsql_raft::command::Rejection;
 use quorumsql_raft::{Consensus, Draft};
 use quorumsql_sql::SqlError;
+use quorumsql_store::command::Rejection;
 
 use super::error::{handler_error, rejection};
 

@@ -1,9 +1,9 @@
 //! Errors of the admin interface in both dialects.
 
-use quorumsql_raft::command::{Rejection, RejectionKind};
-use quorumsql_raft::sqlite_message::SqliteMessage;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::engine::EngineError;
+use quorumsql_store::command::{Rejection, RejectionKind};
+use quorumsql_store::sqlite_message::SqliteMessage;
 
 /// What every text of an admin error begins with.
 const PREFIX: &str = Rejection::ADMIN_PREFIX;

@@ -5,8 +5,8 @@ use quorumsql_failover::command::CommandError;
 use quorumsql_failover::operator::Operator;
 use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerVerdict};
 use quorumsql_proto::rows::{DisplayRow, PlanRow};
-use quorumsql_raft::command::{Channel, Origin};
 use quorumsql_sql::{Rows, SqlError, Value};
+use quorumsql_store::command::{Channel, Origin};
 
 use super::error::handler_error;
 use super::parse::{FailoverCommand, Subject};

@@ -1,7 +1,7 @@
 //! How fresh the tables must be that a statement reads.
 
-use quorumsql_raft::command::ReadLevel;
 use quorumsql_sql::lexer::{Kind, Token, tokens};
+use quorumsql_store::command::ReadLevel;
 
 /// Prefix that makes one statement linearizable.
 const LINEARIZABLE: &str = "/* linearizable */";

@@ -1,8 +1,8 @@
 //! Secrets do not enter history or logs.
 
-use quorumsql_raft::sqlite_message::SqliteMessage;
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::lexer::{Kind, tokens};
+use quorumsql_store::sqlite_message::SqliteMessage;
+use quorumsql_store::tables::Schema;
 
 use crate::error::{sql_error, sqlite_message};
 

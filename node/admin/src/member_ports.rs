@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use quorumsql_raft::{AdminPort, admin_ports};
+use quorumsql_store::state_machine::{AdminPort, admin_ports};
 
 use super::context::Context;
 

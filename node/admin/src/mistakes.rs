@@ -1,9 +1,9 @@
 //! Helps with a wrong statement: SQL gets its position, anything else the nearest command.
 
-use quorumsql_raft::sqlite_message::SqliteMessage;
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::tokens;
+use quorumsql_store::sqlite_message::SqliteMessage;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 

@@ -1,6 +1,6 @@
 //! Revision and hash of each module's RUNTIME layer, as gRPC shows them; the same values as in `stats_cluster_config`.
 
-use quorumsql_raft::module_layers;
+use quorumsql_store::state_machine::module_layers;
 use rusqlite::Connection;
 
 /// One module.

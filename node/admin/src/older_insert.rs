@@ -1,7 +1,7 @@
 //! Keeps `INSERT INTO t VALUES (…)` working after a feature level has added columns to `t`.
 
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::lexer::{Token, tokens};
+use quorumsql_store::tables::Schema;
 
 /// `sql` with a column list, if it has none and its rows fit the table as an earlier level had it.
 pub(crate) fn with_column_list(schema: &Schema, table: &str, sql: &str) -> Option<String> {

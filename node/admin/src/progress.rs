@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use quorumsql_raft::Draft;
-use quorumsql_raft::command::{Origin, RequestId};
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::command::{Origin, RequestId};
+use quorumsql_store::tables::Schema;
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension};
 

@@ -1,10 +1,10 @@
 //! What SQLite cannot say: `@@name`, `main.runtime_t`, and PostgreSQL's casts and operators in catalog queries.
 
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::Face;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::functions::{ClientFacts, register};
 use quorumsql_sql::lexer::{Kind, Token, tokens};
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
 use super::tables::{TableSchema, virtual_tables};

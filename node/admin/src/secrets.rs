@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorumsql_raft::command::Channel;
-use quorumsql_raft::revisions::MASK;
-use quorumsql_raft::sqlname::{self, replicated_name, rewrite_qualified};
-use quorumsql_raft::tables::{Schema, is_secret_variable};
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::lexer::tokens;
+use quorumsql_store::command::Channel;
+use quorumsql_store::revisions::MASK;
+use quorumsql_store::sqlname::{self, replicated_name, rewrite_qualified};
+use quorumsql_store::tables::{Schema, is_secret_variable};
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
@@ -115,7 +115,7 @@ pub(super) fn check_write(connection: &mut Connection, sql: &str) -> Result<(), 
     {
         return Err(refusal("join by USING or NATURAL"));
     }
-    quorumsql_raft::sqlfn::register(connection)?;
+    quorumsql_store::sqlfn::register(connection)?;
     for table in &Schema::of(connection)?.tables {
         connection.execute_batch(&format!(
             "CREATE TEMP TABLE {} ({})",

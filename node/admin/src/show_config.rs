@@ -1,10 +1,10 @@
 //! The answers to `SHOW CONFIG …`.
 
-use quorumsql_raft::command::Value as RaftValue;
-use quorumsql_raft::revisions::{self, Baseline, Revision, RowDiff};
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::Rows;
 use quorumsql_sql::engine::EngineError;
+use quorumsql_store::command::Value as RaftValue;
+use quorumsql_store::revisions::{self, Baseline, Revision, RowDiff};
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 

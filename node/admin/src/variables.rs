@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_raft::tables::{ADMIN_VERSION, Schema};
 use quorumsql_sql::engine::EngineError;
+use quorumsql_store::tables::{ADMIN_VERSION, Schema};
 use rusqlite::Connection;
 
 use super::context::Context;

@@ -24,7 +24,7 @@ pub mod yaml;
 
 use std::collections::BTreeMap;
 
-use quorumsql_raft::tables::{ModuleDescription, Schema};
+use quorumsql_store::tables::{ModuleDescription, Schema};
 
 pub use self::error::DocumentError;
 pub use self::lines::Lines;

@@ -1,7 +1,7 @@
 //! Names and words in a file may have any letter case; the tables know one spelling.
 
-use quorumsql_raft::command::Value;
-use quorumsql_raft::tables::{ColumnDescription, Schema, TableDescription, VariableKind};
+use quorumsql_store::command::Value;
+use quorumsql_store::tables::{ColumnDescription, Schema, TableDescription, VariableKind};
 
 use crate::{Row, VARIABLES, stored};
 

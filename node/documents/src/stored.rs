@@ -1,8 +1,8 @@
 //! Between documents and rows as the tables store them.
 
-use quorumsql_raft::command::{Layer, Value};
-use quorumsql_raft::revisions::MASK;
-use quorumsql_raft::tables::{
+use quorumsql_store::command::{Layer, Value};
+use quorumsql_store::revisions::MASK;
+use quorumsql_store::tables::{
     ColumnDescription, ModuleDescription, Schema, TableDescription, is_secret_variable,
 };
 use rusqlite::ffi::{SQLITE_CONSTRAINT_PRIMARYKEY, SQLITE_CONSTRAINT_UNIQUE};

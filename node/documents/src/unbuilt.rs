@@ -1,7 +1,7 @@
 //! Variables that are stored and have no effect. A warning is due for a value that asks for
 //! something that will not happen, and for no other.
 
-use quorumsql_raft::tables::{Schema, VariableDescription, VariableKind};
+use quorumsql_store::tables::{Schema, VariableDescription, VariableKind};
 
 use crate::{Document, spelling};
 

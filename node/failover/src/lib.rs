@@ -35,8 +35,8 @@ use std::time::{Duration, Instant};
 use quorumsql_dataplane::DataPlane;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::Rejection;
 use quorumsql_runtime::Runtime;
+use quorumsql_store::command::Rejection;
 use tokio::task::JoinSet;
 
 use self::exchange::Exchange;

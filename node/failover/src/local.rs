@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorumsql_monitor::Monitor;
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::ReadLevel;
 use quorumsql_runtime::{LocalOverride, Runtime};
+use quorumsql_store::command::ReadLevel;
 use quorumsql_topology::FailoverVariables;
 
 use super::lease::Renewal;

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::config::ServerAddress;
-use quorumsql_raft::failover::{DomainRecord, Pause};
+use quorumsql_store::failover::{DomainRecord, Pause};
 
 use super::entry::DomainChange;
 

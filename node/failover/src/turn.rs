@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorumsql_proto::log as pb;
-use quorumsql_raft::failover::{DecisionResult, ProposalError, Receipt};
+use quorumsql_store::failover::{DecisionResult, ProposalError, Receipt};
 use quorumsql_topology::decide::{Decision, RoleRequest};
 use quorumsql_topology::{DomainId, Phase};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! One domain as the holder sees it at one moment.
 
-use quorumsql_raft::failover::DomainRecord;
+use quorumsql_store::failover::DomainRecord;
 use quorumsql_topology::decide::{self, Alert, Plan, Refusal, RoleRequest, RoundMemory};
 use quorumsql_topology::verdict::Survey;
 use quorumsql_topology::{Domain, DomainState};

@@ -1,7 +1,7 @@
 //! The user attributes `allowed_networks` and `spiffe_id`.
 
 use quorumsql_dataplane::config::Access;
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use crate::rows;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{
     ANY_NAME, Accounts, AuthMethod, Database, HostgroupId, LoginSettings, Protocol,
 };
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use quorumsql_wire::{mysql, pgsql};
 
 use super::rows::{self, Row};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{
     ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol,
 };
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use quorumsql_wire::sql::{
     Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts,
     optional_setting, scan_mysql, scan_pgsql,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use quorumsql_topology::{
     Domain, DomainId, DomainKind, DomainMember, Group, Policy, PromotionRule,
 };

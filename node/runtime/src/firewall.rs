@@ -2,7 +2,7 @@
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::firewall::{Entry, UserMode, Whitelist};
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use super::rows::{self, Row};
 use super::source::Committed;

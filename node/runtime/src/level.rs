@@ -1,7 +1,7 @@
 //! Rows in old tables that protect only on builds of level 5. An older member would serve them
 //! without that protection, and would take a user without a password for one who needs none.
 
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use super::rows;
 

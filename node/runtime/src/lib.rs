@@ -53,7 +53,7 @@ use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::{Placement, Protocol, RuntimeConfig, RuntimeState};
 use quorumsql_dataplane::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::Applied;
+use quorumsql_store::command::Applied;
 use quorumsql_topology::Observations;
 use tokio::sync::watch;
 

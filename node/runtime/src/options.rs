@@ -1,7 +1,7 @@
 //! `fast_forward`, `schema_locked` and the isolation level of users, and the variables that go with them.
 
 use quorumsql_dataplane::config::{Isolation, OptionVariables, UserOptions, VersionSource};
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use serde_json::Value;
 
 use super::rows::{Row, each};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use super::rows::{Row, each};
 

@@ -7,7 +7,7 @@ use quorumsql_dataplane::config::{
     Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus,
 };
 use quorumsql_dataplane::tls::ServerTls;
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 use quorumsql_topology::{Domain, Observations};
 
 use super::attributes::{self, AttributeRows};

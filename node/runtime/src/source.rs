@@ -7,8 +7,8 @@ use quorumsql_dataplane::config::{Accounts, Protocol, User};
 use quorumsql_dataplane::firewall::Whitelist;
 use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
 use quorumsql_dataplane::workload::WorkloadConfig;
-use quorumsql_raft::command::{TableRows, Value};
-use quorumsql_raft::tables::{MCP_PROFILES, WORKLOAD};
+use quorumsql_store::command::{TableRows, Value};
+use quorumsql_store::tables::{MCP_PROFILES, WORKLOAD};
 use quorumsql_topology::Domain;
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
@@ -275,7 +275,7 @@ fn node_overrides(
     let mut statement = connection.prepare(
         "SELECT name, value FROM node_overrides WHERE node_id IN (?1, ?2) ORDER BY name",
     )?;
-    let ids = [node_id, quorumsql_raft::pauses::ALL_NODES];
+    let ids = [node_id, quorumsql_store::pauses::ALL_NODES];
     let rows = statement.query_map(ids.map(|id| i64::try_from(id).unwrap_or(i64::MAX)), |row| {
         Ok((row.get(0)?, row.get(1)?))
     })?;

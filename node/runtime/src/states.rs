@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use quorumsql_dataplane::config::ServerAddress;
-use quorumsql_raft::failover::{self, DomainRecord, Records};
+use quorumsql_store::failover::{self, DomainRecord, Records};
 use quorumsql_topology::{Assignment, Domain, DomainId, DomainState};
 use rusqlite::Connection;
 

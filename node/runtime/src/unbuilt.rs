@@ -1,6 +1,6 @@
 //! Tables and columns of features that are not built. Their rows are stored and replicated, and LOAD says that they do nothing.
 
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 
 /// The one such table that has nothing to act on.
 pub const MEANINGLESS: &str = "coredump_filters";

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use quorumsql_dataplane::config::Protocol;
-use quorumsql_raft::command::{TableRows, Validator};
+use quorumsql_store::command::{TableRows, Validator};
 use quorumsql_topology::{Domain, DomainKind};
 
 use super::attributes;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use quorumsql_documents::unbuilt::is_unmet;
-use quorumsql_raft::command::{TableRows, Value};
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::command::{TableRows, Value};
+use quorumsql_store::tables::Schema;
 use quorumsql_wire::mysql::charset;
 
 /// `name:password;name:password`, with text or a stored hash as the password.

@@ -7,8 +7,8 @@ use quorumsql_dataplane::config::{
     CacheSettings, GuardMode, HintOrder, MysqlProtocol, Paused, Protocol, TlsMode, Variables,
 };
 use quorumsql_dataplane::tls::TlsVersions;
-use quorumsql_raft::pauses;
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::pauses;
+use quorumsql_store::tables::Schema;
 use quorumsql_topology::{FailoverVariables, Policy};
 use quorumsql_wire::sql::ScanOptions;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use quorumsql_raft::revisions::RevisionError;
-pub use quorumsql_raft::sqlite_message::SqliteMessage;
+use quorumsql_store::revisions::RevisionError;
+pub use quorumsql_store::sqlite_message::SqliteMessage;
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, Statement};
 

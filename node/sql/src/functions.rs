@@ -1,6 +1,6 @@
 //! SQL functions that clients expect and SQLite lacks.
 
-use quorumsql_raft::sqlfn;
+use quorumsql_store::sqlfn;
 use regex::Regex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::ValueRef;

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 use quorumsql_ai::rag::peers::{LEADER, MAX_BYTES};
 use quorumsql_proto::ai::{Question, worker_client::WorkerClient};
 use quorumsql_proto::peer::BatchCall;
-use quorumsql_raft::command::ReadLevel;
-use quorumsql_raft::{Consensus, feeds};
+use quorumsql_raft::Consensus;
+use quorumsql_store::command::ReadLevel;
+use quorumsql_store::feeds;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 

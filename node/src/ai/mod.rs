@@ -27,11 +27,11 @@ mod targets;
 use quorumsql_ai::mcp::rules;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::ai;
-use quorumsql_raft::command::{TableRows, Validator};
-use quorumsql_raft::tables::MCP_PROFILES;
 use quorumsql_runtime::RowValidator;
 use quorumsql_runtime::mcp::{self, Mcp};
 use quorumsql_stats::mcp::McpStats;
+use quorumsql_store::command::{TableRows, Validator};
+use quorumsql_store::tables::MCP_PROFILES;
 
 pub(crate) use self::feeds::Feeds;
 pub(crate) use self::link::Link;

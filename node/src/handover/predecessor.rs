@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_failover::operator::Operator;
-use quorumsql_raft::command::{Applied, ReadLevel};
-use quorumsql_raft::tables::newest_level;
+use quorumsql_store::command::{Applied, ReadLevel};
+use quorumsql_store::tables::newest_level;
 use rustix::process::{Pid, Signal, getppid, kill_process};
 use tokio::time::error::Elapsed;
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorumsql_raft::command::{Origin, now_ms};
+use quorumsql_store::command::{Origin, now_ms};
 use serde::{Deserialize, Serialize};
 
 use super::members::Excerpt;
@@ -110,7 +110,7 @@ impl Audit {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_raft::command::Channel;
+    use quorumsql_store::command::Channel;
 
     use super::*;
 

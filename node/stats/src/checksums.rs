@@ -1,8 +1,8 @@
 //! A node's RUNTIME in short: its own `runtime_checksums_values`, and its rows of `stats_proxysql_servers_checksums` on all members.
 
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::module_hash;
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::command::Layer;
+use quorumsql_store::state_machine::module_hash;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
 

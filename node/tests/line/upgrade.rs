@@ -10,7 +10,7 @@ use quorumsql_harness::cluster::{Demo, binary};
 use super::support::{admin, eventually, fingerprint, one, run, text};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// A build with one more level: `raft/src/tables/next_level.rs`.
+/// A build with one more level: `raft/store/src/tables/next_level.rs`.
 pub(crate) const NEXT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "1");
 
 pub(crate) fn ctl(host: &str, arguments: &[&str]) -> Output {

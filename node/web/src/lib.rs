@@ -32,8 +32,8 @@ use quorumsql_api::web_listener::{WebClient, WebListener};
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::config::is_loopback;
 use quorumsql_host::lifecycle::Lifecycle;
-use quorumsql_raft::command::Channel;
 use quorumsql_stats::Statistics;
+use quorumsql_store::command::Channel;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 

@@ -7,16 +7,13 @@ use openraft::{
     errors::{ForwardReason, LinearizableReadError, RaftError},
 };
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::{ReadLevel, ReadMark, Rejection};
 
 use super::{
     Core, left,
     submit::{FIRST_BACK_OFF, LONGEST_BACK_OFF},
 };
-use crate::{
-    command::{ReadLevel, ReadMark, Rejection},
-    network::convert,
-    type_config::LogId,
-};
+use crate::{network::convert, type_config::LogId};
 
 impl Core {
     /// Makes the following read as fresh as `level` demands; see [`crate::Consensus::barrier`].

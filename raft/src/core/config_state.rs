@@ -3,10 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use quorumsql_proto::peer as pb;
+use quorumsql_store::state_machine::{ModuleLayer, NodeConfig, config_state};
 use tokio::task::JoinSet;
 
 use super::Core;
-use crate::state_machine::{ModuleLayer, NodeConfig, config_state};
 
 /// Modules in layers of one answer; there are less than a hundred.
 const MAX_LAYERS: usize = 1024;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorumsql_proto::{log::log_entry::Op, peer as pb};
+use quorumsql_store::command::{Channel, Origin, RequestId, random_id};
+use quorumsql_store::failover::ProposalError;
 
 use super::Core;
-use crate::command::{Channel, Origin, RequestId, random_id};
-use crate::failover::ProposalError;
 use crate::proposer::CommandAnswer;
 
 /// For one entry.

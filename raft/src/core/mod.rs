@@ -10,6 +10,7 @@
 //! All of it lives on a tokio runtime of its own: a data plane that uses every core must not cost a leader its heartbeat.
 
 mod barrier;
+mod batches;
 mod config_state;
 mod failover;
 mod kill;
@@ -34,14 +35,15 @@ use std::{
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use quorumsql_store::state_machine::StateMachine;
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinHandle,
 };
 
 pub use self::{
-    failover::FailoverHandler, kill::KillHandler, leadership::Leadership, stats::StatsHandler,
-    vacate::VacateHandler,
+    batches::BatchHandler, failover::FailoverHandler, kill::KillHandler, leadership::Leadership,
+    stats::StatsHandler, vacate::VacateHandler,
 };
 pub(crate) use self::{
     raft_log::RaftLog,
@@ -60,7 +62,6 @@ use crate::{
     network::{client::Peers, credentials::PeerTls, refusals::Refusals, tls::KeyHash},
     proposer::Proposer,
     snapshots::Snapshots,
-    state_machine::StateMachine,
     type_config::{Metrics, Raft},
 };
 
@@ -113,7 +114,7 @@ pub(crate) struct Core {
     pub(crate) vacate_handler: OnceLock<VacateHandler>,
     pub(crate) stats_handler: OnceLock<StatsHandler>,
     /// Stores and hands out the batch files of feeds.
-    pub(crate) batch_handler: OnceLock<crate::feeds::BatchHandler>,
+    pub(crate) batch_handler: OnceLock<BatchHandler>,
 }
 
 impl Core {

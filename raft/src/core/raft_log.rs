@@ -5,11 +5,11 @@ use openraft::{
     errors::{ClientWriteError, ForwardReason, ForwardToLeader},
     impls::ProgressResponder,
 };
+use quorumsql_store::state_machine::ApplyResult;
 use tracing::Instrument;
 
 use crate::{
     proposer::{Log, ProposeError},
-    state_machine::ApplyResult,
     type_config::{Payload, Raft, TypeConfig},
 };
 

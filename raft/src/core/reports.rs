@@ -15,9 +15,10 @@ use std::{
 use openraft::ServerState;
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::tables::newest_level;
 
 use super::Core;
-use crate::{network::client::explain, tables::newest_level, type_config::Metrics};
+use crate::{network::client::explain, type_config::Metrics};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A peer that takes longer to answer does not count as reachable.

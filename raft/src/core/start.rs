@@ -11,13 +11,13 @@ use std::{
 
 use openraft::{Config, SnapshotPolicy};
 use parking_lot::Mutex;
+use quorumsql_store::command::Validator;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, mpsc, watch},
 };
 
 use crate::{
-    command::Validator,
     divergence::{self, Divergence},
     error::StartError,
     handle::{RaftOptions, Timings},

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use openraft::{Instant, ServerState};
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::Applied;
+use quorumsql_store::tables::newest_level;
 
 use super::Core;
 use crate::{
-    command::Applied,
     handle::{ClusterStatus, MemberStatus},
     membership::upgrade,
-    tables::newest_level,
     type_config::Metrics,
 };
 

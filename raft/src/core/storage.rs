@@ -3,8 +3,10 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use quorumsql_store::state_machine::{StateMachine, StorageError};
+
 use crate::{
-    divergence::{self},
+    divergence,
     error::StartError,
     handle::{LogStoreKind, RaftOptions},
     identity::{Identity, Layout},
@@ -12,7 +14,6 @@ use crate::{
     machine::Machine,
     membership::roster,
     snapshots::Snapshots,
-    state_machine::{StateMachine, StorageError},
 };
 
 /// A connection that cannot change `state.db`; its TEMP tables can be written.

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 
 use openraft::async_runtime::WatchReceiver;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::{Committed, Op, Outcome, Rejection, Request, RequestId, Value};
+use quorumsql_store::state_machine::known_result;
 
 use super::{Core, left};
 use crate::{
-    command::{Committed, Op, Outcome, Rejection, Request, RequestId, Value},
     membership,
     network::{MAX_STATEMENT_BYTES, client::never_sent, request},
     proposer::ProposerAnswer,
-    state_machine::known_result,
 };
 
 pub(super) const FIRST_BACK_OFF: Duration = Duration::from_millis(5);

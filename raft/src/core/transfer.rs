@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_proto::peer::{self as pb, transfer_response::Result as Pb};
+use quorumsql_store::command::{Rejection, Transferred};
 
 use super::{Core, left, submit::LONGEST_BACK_OFF};
 use crate::{
-    command::{Rejection, Transferred},
     membership::transfer,
     network::{client::never_sent, request},
 };

@@ -8,16 +8,14 @@ use std::{
 };
 
 use quorumsql_proto::peer as pb;
+use quorumsql_store::state_machine::{StorageError, TableHash, Tables, differences, root_of};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use super::{
     Doubt, EXIT_DIVERGED, copy_name,
     verdict::{Verdict, decide},
 };
-use crate::{
-    core::Core,
-    state_machine::{StorageError, TableHash, Tables, differences, root_of},
-};
+use crate::core::Core;
 
 /// One round of questions; who has not answered by then is asked again in the next.
 const ROUND: Duration = Duration::from_secs(1);

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use quorumsql_store::command::{Op, Rejection, Value};
+
 use super::Consensus;
 use crate::Draft;
-use crate::command::{Op, Rejection, Value};
 use crate::network::request::MAX_TIMEOUT;
 
 /// The slowest pace that is expected of a change, about a tenth of what one core does.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumsql_proto::log::{self as pb, log_entry::Op};
+use quorumsql_store::failover::{self, ProposalError, Receipt};
 use tokio::sync::watch;
 
 use super::Consensus;
 use crate::core::{FailoverHandler, Leadership};
-use crate::failover::{self, ProposalError, Receipt};
 
 impl Consensus {
     /// Fires when the term, the leader or the members change.

@@ -13,6 +13,11 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorumsql_store::command::{
+    Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId, Transferred,
+    Validator, random_id,
+};
+use quorumsql_store::tables::Schema;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::watch,
@@ -23,16 +28,11 @@ pub use self::{
     status::{ClusterStatus, LogStatus, MemberStatus},
 };
 use crate::{
-    command::{
-        Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId,
-        Transferred, Validator, random_id,
-    },
     core::{self, Core, Peering},
     divergence::Leave,
     error::StartError,
     identity::{Identity, Layout},
     membership::JoinToken,
-    tables::Schema,
 };
 
 /// Consensus of this node. Cheap to clone; all clones are one. When the last is dropped without [`Consensus::shutdown`], this node

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use quorumsql_proto::peer::{BatchAnswer, BatchCall, KillAnswer, KillOutcome, KillRequest};
+use quorumsql_store::state_machine::NodeConfig;
 
-use crate::{
-    core::{self, KillHandler, VacateHandler},
-    state_machine::NodeConfig,
-};
+use crate::core::{self, KillHandler, VacateHandler};
 
 use super::Consensus;
 
@@ -78,7 +76,7 @@ impl Consensus {
     }
 
     /// Says who answers such calls here. The first call counts.
-    pub fn batches_by(&self, handler: crate::feeds::BatchHandler) {
+    pub fn batches_by(&self, handler: core::BatchHandler) {
         let _ = self.inner.core.batch_handler.set(handler);
     }
 

@@ -2,15 +2,11 @@
 
 use std::fs::File;
 
+use quorumsql_store::command::{Origin, Rejection};
 use rustls::pki_types::CertificateDer;
 
 use super::Consensus;
-use crate::{
-    command::{Origin, Rejection},
-    error::StartError,
-    membership::rotation,
-    recovery::backup,
-};
+use crate::{error::StartError, membership::rotation, recovery::backup};
 
 impl Consensus {
     /// A backup of what is applied here, as a file without a name. Blocks its caller, but no write.

@@ -6,11 +6,12 @@ use std::{
 };
 
 use quorumsql_proto::{log as log_pb, peer as pb};
+use quorumsql_store::command::{Channel, Origin, RequestId, now_ms};
+use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult};
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use crate::{
-    command::{Channel, Origin, RequestId, now_ms},
     core::{Core, left},
     error::StartError,
     network::{
@@ -19,7 +20,6 @@ use crate::{
         tls::KeyHash,
     },
     proposer::CommandAnswer,
-    state_machine::{ApplyOutcome, ApplyResult},
     type_config::Member,
 };
 

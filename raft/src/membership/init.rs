@@ -7,13 +7,16 @@ use std::{
 };
 
 use quorumsql_proto::log as log_pb;
+use quorumsql_store::command::{
+    Channel, Origin, RequestId, TableRows, Validator, now_ms, random_id,
+};
+use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult};
 
 use super::{
     JoinToken,
     seed::{SeedRow, bootstrap},
 };
 use crate::{
-    command::{Channel, Origin, RequestId, TableRows, Validator, now_ms, random_id},
     core::{Core, Peering, create_log, left},
     error::StartError,
     handle::{RaftOptions, on_own_runtime},
@@ -23,7 +26,6 @@ use crate::{
         certificates::{AuthorityFiles, Bundle, ServerFiles},
     },
     proposer::CommandAnswer,
-    state_machine::{ApplyOutcome, ApplyResult},
     type_config::Member,
 };
 

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_proto::peer::{self as pb, internal_client::InternalClient};
+use quorumsql_store::command::random_id;
+use quorumsql_store::tables;
 use tonic::{Code, transport::ClientTlsConfig};
 
 use super::{JoinToken, introductions::Introductions};
 use crate::{
-    command::random_id,
     core::{create_log, left},
     error::StartError,
     handle::{RaftOptions, on_own_runtime},
@@ -18,7 +19,6 @@ use crate::{
         client::{endpoint, explain},
         tls,
     },
-    tables,
 };
 
 use super::init::{certificate, refuse_formed};

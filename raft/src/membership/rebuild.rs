@@ -6,6 +6,7 @@
 use std::{fs, path::PathBuf};
 
 use openraft::storage::RaftLogStorage;
+use quorumsql_store::state_machine::StateMachine;
 
 use crate::{
     core::owner,
@@ -14,7 +15,6 @@ use crate::{
     identity::{Identity, Layout},
     log_store::LogStore,
     network::convert,
-    state_machine::StateMachine,
     type_config::Vote,
 };
 
@@ -111,10 +111,11 @@ fn storage(e: std::io::Error) -> StartError {
 mod tests {
     use std::time::Instant;
 
+    use quorumsql_store::command::Outcome;
+
     use super::*;
     use crate::{
         LogStoreKind,
-        command::Outcome,
         tests::cluster::{Node, PATIENCE, cluster},
     };
 

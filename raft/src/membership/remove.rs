@@ -7,13 +7,14 @@
 
 use std::{collections::BTreeSet, time::Instant};
 
+use quorumsql_store::command::{Committed, Outcome, Rejection, Request};
+
 use super::{
     change::{exclude, reachable_of},
     roster::{MemberRow, Rows},
     transfer,
 };
 use crate::{
-    command::{Committed, Outcome, Rejection, Request},
     core::{Core, left},
     proposer::ProposerAnswer,
 };

@@ -3,18 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use quorumsql_proto::{
-    log::NodeUpsert,
-    peer::{Blank, change_node::Change},
-};
+use quorumsql_store::command::{NodeChange, Op, Outcome, Rejection, Request};
 
 use super::roster::MemberRow;
-use crate::{
-    command::{NodeChange, Op, Outcome, Rejection, Request},
-    core::Core,
-    handle::MemberStatus,
-    proposer::ProposerAnswer,
-};
+use crate::{core::Core, handle::MemberStatus, proposer::ProposerAnswer};
 
 /// A leader of an earlier level neither understands these requests nor carries them out.
 const LEVEL: u32 = 4;
@@ -107,61 +99,10 @@ fn refusal(
     })
 }
 
-impl NodeChange {
-    /// The operation of the log.
-    pub(crate) fn entry(self, node_id: u64) -> NodeUpsert {
-        let unchanged = NodeUpsert {
-            node_id,
-            ..Default::default()
-        };
-        match self {
-            Self::Promote => NodeUpsert {
-                voter: Some(true),
-                ..unchanged
-            },
-            // It no longer waits for another node's place either: 0 is nobody.
-            Self::Demote => NodeUpsert {
-                voter: Some(false),
-                replaces: Some(0),
-                ..unchanged
-            },
-            Self::Replace(old) => NodeUpsert {
-                voter: Some(true),
-                replaces: Some(old),
-                ..unchanged
-            },
-            Self::Keys(hashes) => NodeUpsert {
-                cert_sha256: Some(hashes.into()),
-                ..unchanged
-            },
-        }
-    }
-}
-
-impl From<&NodeChange> for Change {
-    fn from(change: &NodeChange) -> Self {
-        match change {
-            NodeChange::Promote => Self::Promote(Blank {}),
-            NodeChange::Demote => Self::Demote(Blank {}),
-            NodeChange::Replace(old) => Self::Replace(*old),
-            NodeChange::Keys(hashes) => Self::Keys(hashes.clone().into()),
-        }
-    }
-}
-
-impl From<Change> for NodeChange {
-    fn from(change: Change) -> Self {
-        match change {
-            Change::Promote(_) => Self::Promote,
-            Change::Demote(_) => Self::Demote,
-            Change::Replace(old) => Self::Replace(old),
-            Change::Keys(hashes) => Self::Keys(hashes.into()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use quorumsql_proto::peer::change_node::Change;
+
     use super::{NodeChange::*, *};
 
     #[test]

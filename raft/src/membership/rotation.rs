@@ -10,13 +10,15 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::{
+    NodeChange, Op, Origin, Outcome, Rejection, Request, RequestId, random_id,
+};
 use tonic::Status;
 
 use super::{authorities, roles};
 use crate::own_file;
 use crate::{
     blocking,
-    command::{NodeChange, Op, Origin, Outcome, Rejection, Request, RequestId, random_id},
     core::{Core, left},
     network::{
         authority::{KeyRequest, key_of_request},

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use quorumsql_proto::log as log_pb;
+use quorumsql_store::command::Value;
+use quorumsql_store::tables;
 
-use crate::{command::Value, core::Core, error::StartError, tables};
+use crate::{core::Core, error::StartError};
 
 const OVERRIDES: &str = "node_overrides";
 

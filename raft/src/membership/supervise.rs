@@ -10,6 +10,8 @@ use std::{
 
 use openraft::ServerState;
 use quorumsql_proto::log as log_pb;
+use quorumsql_store::command::{Channel, Origin, RequestId, random_id};
+use quorumsql_store::state_machine::ApplyOutcome;
 
 use super::{
     change::{
@@ -19,13 +21,7 @@ use super::{
     roster::{MemberRow, Rows},
     transfer,
 };
-use crate::{
-    command::{Channel, Origin, RequestId, random_id},
-    core::Core,
-    proposer::CommandAnswer,
-    state_machine::ApplyOutcome,
-    type_config::Metrics,
-};
+use crate::{core::Core, proposer::CommandAnswer, type_config::Metrics};
 
 const TICK: Duration = Duration::from_millis(250);
 /// Between two looks while there is nothing to do and nothing is applied.

@@ -4,11 +4,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use openraft::{ServerState, async_runtime::WatchReceiver};
+use quorumsql_store::command::{Rejection, Transferred};
 
-use crate::{
-    command::{Rejection, Transferred},
-    core::Core,
-};
+use crate::core::Core;
 
 /// A planned transfer takes some tens of milliseconds.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{Outcome, Rejection, Request, RequestId, random_id};
+use quorumsql_store::state_machine::ApplyOutcome;
 
 use crate::{
-    command::{Outcome, Rejection, Request, RequestId, random_id},
     core::{Core, left},
     handle::MemberStatus,
     proposer::{CommandAnswer, ProposerAnswer},
-    state_machine::ApplyOutcome,
 };
 
 /// Why the cluster cannot go on to `level` yet: who does not know it, or may not.

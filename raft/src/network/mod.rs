@@ -22,7 +22,7 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// Largest text of a statement with its parameters; each node refuses more itself, so that all refuse alike.
 pub(crate) const MAX_STATEMENT_BYTES: usize = 16 << 20;
 /// Larger messages of `Internal` are refused: a forwarded transaction and what goes with it.
-pub(crate) const MAX_INTERNAL_BYTES: usize = crate::command::MAX_CHANGE_BYTES + (2 << 20);
+pub(crate) const MAX_INTERNAL_BYTES: usize = quorumsql_store::command::MAX_CHANGE_BYTES + (2 << 20);
 /// A join request is never larger.
 pub(crate) const MAX_JOIN_BYTES: usize = 16 << 10;
 /// Pieces of a snapshot.

@@ -7,13 +7,14 @@ use quorumsql_proto::peer::{
     self as pb, forward_request::Op as PbOp, forward_response::Result as PbResult,
     outcome_response::Result as PbKnown,
 };
-
-use super::convert::Malformed;
-use crate::command::{
+use quorumsql_store::command::{
     Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection,
     RejectionKind, Request, RequestId, Value,
 };
-use crate::{proposer, state_machine::cut};
+use quorumsql_store::state_machine::cut;
+
+use super::convert::Malformed;
+use crate::proposer;
 
 /// The longest that a forwarded request may wait.
 pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(300);

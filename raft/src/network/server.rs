@@ -8,6 +8,8 @@ use quorumsql_proto::peer::{
     raft_transport_server::{RaftTransport, RaftTransportServer},
     snapshot_chunk::Part,
 };
+use quorumsql_store::command::{NodeChange, Op, RequestId};
+use quorumsql_store::state_machine::StateMachine;
 use tokio::{net::TcpListener, task::JoinHandle};
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
@@ -17,13 +19,11 @@ use super::{
     limited_stream::{StreamLimiter, StreamLimits},
 };
 use crate::{
-    command::{NodeChange, Op, RequestId},
     core::Core,
     divergence,
     identity::Identity,
     membership::{admit, authorities, rotation},
     snapshots,
-    state_machine::StateMachine,
     type_config::{LogId, Snapshot, or_zero, term_of},
 };
 

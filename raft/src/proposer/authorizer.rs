@@ -1,9 +1,9 @@
 //! What a statement of a user may touch on the proposer's connection.
 
+use quorumsql_store::tables::Schema;
 use rusqlite::hooks::{AuthAction, AuthContext};
 
 use super::capture::CAPTURE;
-use crate::tables::Schema;
 
 /// The answer, with the reason that the client sees.
 #[derive(Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ fn write(name: &str, accessor: Option<&str>) -> Access {
     if is_mirror(name) {
         return Access::Denied(mirror_is_read_only(name));
     }
-    if crate::failover::TABLES.contains(&name) {
+    if quorumsql_store::failover::TABLES.contains(&name) {
         return Access::Denied(format!(
             "{name} is written by decisions only: use the FAILOVER commands"
         ));
@@ -110,7 +110,7 @@ fn read(name: &str, accessor: Option<&str>) -> Access {
         || function
         || writable(name)
         || is_mirror(name)
-        || crate::failover::TABLES.contains(&name)
+        || quorumsql_store::failover::TABLES.contains(&name)
     {
         return Access::Allowed;
     }

@@ -7,6 +7,13 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::log as pb;
 use quorumsql_proto::log::log_entry::Op;
+use quorumsql_store::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value, now_ms};
+use quorumsql_store::meta::Meta;
+use quorumsql_store::state_machine::apply::{apply_entry, level_of};
+use quorumsql_store::state_machine::{
+    ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction,
+};
+use quorumsql_store::tables::needs_upgrade;
 use tokio::time::Instant;
 
 use super::capture::drop_unchanged;
@@ -16,13 +23,6 @@ use super::replaced::blanked_columns;
 use super::speculation::Speculation;
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
 use super::{commit, secrets};
-use crate::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value, now_ms};
-use crate::state_machine::apply::{apply_entry, level_of};
-use crate::state_machine::schema::Meta;
-use crate::state_machine::{
-    ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction,
-};
-use crate::tables::needs_upgrade;
 
 /// A batch ends at this size. An entry that cannot travel in parts is never larger.
 const MAX_BATCH_BYTES: usize = 1 << 20;
@@ -249,7 +249,7 @@ impl Batch<'_> {
 
     fn check(&self, op: &pb::log_entry::Op) -> Result<(), String> {
         match op {
-            pb::log_entry::Op::NodeOverride(op) if crate::pauses::is_pause(op) => Ok(()),
+            pb::log_entry::Op::NodeOverride(op) if quorumsql_store::pauses::is_pause(op) => Ok(()),
             pb::log_entry::Op::NodeOverride(pb::NodeOverride {
                 name,
                 value: Some(value),

@@ -4,12 +4,11 @@
 //! `recursive_triggers` makes REPLACE show the rows that it deletes.
 
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{Layer, Value};
+use quorumsql_store::state_machine::change;
+use quorumsql_store::state_machine::row::{self, Row};
+use quorumsql_store::tables::{Schema, TableDescription};
 use rusqlite::Connection;
-
-use crate::command::{Layer, Value};
-use crate::state_machine::change;
-use crate::state_machine::row::{self, Row};
-use crate::tables::{Schema, TableDescription};
 
 /// Rows that one statement may touch: bounds the memory of the captured rows.
 const MAX_CAPTURED_ROWS: u32 = if cfg!(test) { 5_000 } else { 500_000 };

@@ -1,14 +1,15 @@
 //! What the leader checks at COMMIT: that nobody else has changed what the transaction relies on.
 
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{ClientId, Layer, Rejection};
+use quorumsql_store::integer::unsigned;
+use quorumsql_store::meta::Meta;
+use quorumsql_store::state_machine::row_versions::{self, RowVersion};
+use quorumsql_store::state_machine::{StorageError, change, revision_conflict, row, transaction};
+use quorumsql_store::tables::Schema;
 use rusqlite::{Connection, ErrorCode};
 
 use super::capture::drop_unchanged;
-use crate::command::{ClientId, Layer, Rejection};
-use crate::state_machine::row_versions::{self, RowVersion};
-use crate::state_machine::schema::{Meta, unsigned};
-use crate::state_machine::{StorageError, change, revision_conflict, row, transaction};
-use crate::tables::Schema;
 
 /// A runtime table does not show a row that is staged and not loaded yet. For this long its author is expected to load it, and it is a
 /// conflict for readers of the runtime table. After that it is not: a tool that died between COMMIT and LOAD must not block the others.

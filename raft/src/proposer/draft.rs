@@ -9,6 +9,13 @@ use std::time::Duration;
 
 use prost::Message;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{
+    Committed, LayerCopy, MAX_CHANGE_BYTES, Op, Rejection, Validator, Value,
+};
+use quorumsql_store::meta::Meta;
+use quorumsql_store::revisions;
+use quorumsql_store::state_machine::{StorageError, cut, savepoint, transaction};
+use quorumsql_store::tables::needs_upgrade;
 use rusqlite::Connection;
 use tokio::time::Instant;
 
@@ -18,11 +25,6 @@ use super::publication::Publication;
 use super::replaced::blanked_columns;
 use super::secrets;
 use super::speculation::Speculation;
-use crate::command::{Committed, LayerCopy, MAX_CHANGE_BYTES, Op, Rejection, Validator, Value};
-use crate::revisions;
-use crate::state_machine::schema::Meta;
-use crate::state_machine::{StorageError, cut, savepoint, transaction};
-use crate::tables::needs_upgrade;
 
 /// Longest run of one statement.
 const STATEMENT_TIME: Duration = Duration::from_secs(60);

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{EditConflicts, Layer, LayerCopy, Rejection, now_ms};
+use quorumsql_store::state_machine::apply::level_of;
+use quorumsql_store::state_machine::change::layer_to_proto;
+use quorumsql_store::state_machine::cut;
+use quorumsql_store::tables::{Schema, needs_upgrade};
 
 use super::work::QueuedRequest;
-use crate::command::{EditConflicts, Layer, LayerCopy, Rejection, now_ms};
-use crate::state_machine::apply::level_of;
-use crate::state_machine::change::layer_to_proto;
-use crate::state_machine::cut;
-use crate::tables::{Schema, needs_upgrade};
 
 /// Text kept for history.
 pub(crate) const MAX_HISTORY_BYTES: usize = 4096;

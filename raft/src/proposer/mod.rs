@@ -23,10 +23,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{Origin, Outcome, Rejection, Request, RequestId, Validator};
+use quorumsql_store::state_machine::{ApplyResult, StateMachine};
 use tokio::sync::{mpsc, watch};
 
-use crate::command::{Origin, Outcome, Rejection, Request, RequestId, Validator};
-use crate::state_machine::{ApplyResult, StateMachine};
 pub use commit::TableRead;
 pub use draft::{Draft, DraftReader};
 pub(crate) use entry::MAX_HISTORY_BYTES;

@@ -2,10 +2,9 @@
 //! waits for it but other changes of the configuration.
 
 use quorumsql_proto::log as pb;
-
-use crate::command::{Layer, Rejection, TableRows, Validator, Value};
-use crate::state_machine::row::{self, Row};
-use crate::tables::{ModuleDescription, Schema};
+use quorumsql_store::command::{Layer, Rejection, TableRows, Validator, Value};
+use quorumsql_store::state_machine::row::{self, Row};
+use quorumsql_store::tables::{ModuleDescription, Schema};
 
 /// The rows that would be in RUNTIME, module by module.
 #[derive(Debug)]
@@ -114,39 +113,4 @@ fn module_rows(
         });
     }
     Ok(found)
-}
-
-impl Schema {
-    /// Names, types and ranges of variables; the texts do not repeat secrets.
-    ///
-    /// # Errors
-    /// The first row that is wrong.
-    pub fn check_variables(
-        &self,
-        module: &ModuleDescription,
-        tables: &[TableRows],
-    ) -> Result<(), String> {
-        if module.variable_prefix.is_none() {
-            return Ok(());
-        }
-        for row in tables.iter().flat_map(|table| &table.rows) {
-            let (Some(Value::Text(name)), Some(value)) = (row.first(), row.get(1)) else {
-                return Err("global_variables: variable_name is not text".into());
-            };
-            let text = match value {
-                Value::Text(text) => text.clone(),
-                Value::Integer(number) => number.to_string(),
-                Value::Real(number) => number.to_string(),
-                Value::Null | Value::Blob(_) => {
-                    return Err(format!(
-                        "global_variables ('{name}'): variable_value is not text"
-                    ));
-                }
-            };
-            self.check_variable(name, &text).map_err(|reason| {
-                format!("global_variables ('{name}'), column variable_value: {reason}")
-            })?;
-        }
-        Ok(())
-    }
 }

@@ -2,10 +2,9 @@
 //! silently takes back the one before.
 
 use quorumsql_proto::log as pb;
-
-use crate::command::Value;
-use crate::state_machine::row;
-use crate::tables::Schema;
+use quorumsql_store::command::Value;
+use quorumsql_store::state_machine::row;
+use quorumsql_store::tables::Schema;
 
 /// Most warnings of one statement.
 const MAX_WARNINGS: usize = 16;

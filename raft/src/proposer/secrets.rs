@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 
 use quorumsql_proto::log as pb;
-
-use crate::command::Validator;
-use crate::tables::Schema;
+use quorumsql_store::command::Validator;
+use quorumsql_store::tables::Schema;
 
 /// What a statement has left in a row, and what is stored of it.
 type Stored = HashMap<String, (Vec<pb::Value>, Vec<pb::Value>)>;
@@ -75,8 +74,9 @@ fn text(row: &[pb::Value], at: usize) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use quorumsql_store::command::TableRows;
+
     use super::*;
-    use crate::command::TableRows;
 
     struct Reverse;
 

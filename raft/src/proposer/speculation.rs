@@ -8,6 +8,11 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{Rejection, Value};
+use quorumsql_store::sqlite_message::SqliteMessage;
+use quorumsql_store::sqlname;
+use quorumsql_store::state_machine::{StorageError, copy_to_memory, open_connection};
+use quorumsql_store::tables::Schema;
 use rusqlite::config::DbConfig;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::hooks::{AuthContext, Authorization};
@@ -17,11 +22,6 @@ use tokio::time::Instant;
 
 use super::authorizer::{self, Access};
 use super::capture::{self, capture_ddl};
-use crate::command::{Rejection, Value};
-use crate::sqlite_message::SqliteMessage;
-use crate::sqlname;
-use crate::state_machine::{StorageError, copy_to_memory, open_connection};
-use crate::tables::Schema;
 
 /// The progress handler looks at the clock once in so many instructions of SQLite's machine (about 20 µs).
 const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
@@ -90,7 +90,7 @@ impl Speculation {
         connection.pragma_update(None, "recursive_triggers", true)?;
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
         connection.set_limit(Limit::SQLITE_LIMIT_SQL_LENGTH, MAX_VALUE_BYTES)?;
-        crate::sqlfn::register(&connection)?;
+        quorumsql_store::sqlfn::register(&connection)?;
         let schema = Schema::of(&connection)?;
         connection.execute_batch(&capture_ddl(schema))?;
         let guard = Arc::new(Mutex::new(Guard::default()));

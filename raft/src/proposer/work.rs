@@ -7,12 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{Committed, LayerCopy, Op, Origin, Rejection, RequestId, Value};
+use quorumsql_store::state_machine::ApplyResult;
+use quorumsql_store::tables::Schema;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-
-use crate::command::{Committed, LayerCopy, Op, Origin, Rejection, RequestId, Value};
-use crate::state_machine::ApplyResult;
-use crate::tables::Schema;
 
 /// What is to be done.
 #[derive(Debug)]

@@ -18,6 +18,8 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{Applied, Rejection, Validator};
+use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult, StateMachine, StorageError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout_at;
 
@@ -25,8 +27,6 @@ use super::speculation::Speculation;
 use super::work::{Computed, Lane, QueuedRequest, RequestResult};
 use super::{Log, ProposeError, batch};
 use crate::blocking;
-use crate::command::{Applied, Rejection, Validator};
-use crate::state_machine::{ApplyOutcome, ApplyResult, StateMachine, StorageError};
 
 /// Requests in a batch.
 const BATCH_TASKS: usize = 64;

@@ -14,15 +14,14 @@ use std::{
     path::Path,
 };
 
+use quorumsql_store::command::now_ms;
+use quorumsql_store::meta::Meta;
+use quorumsql_store::state_machine::{StateMachine, StorageError};
 use rusqlite::{Connection, OpenFlags};
 use sha2::{Digest, Sha256};
 
+use crate::error::StartError;
 use crate::own_file;
-use crate::{
-    command::now_ms,
-    error::StartError,
-    state_machine::{StateMachine, StorageError, schema::Meta},
-};
 
 const MAGIC: &[u8; 16] = b"quorumsql-backup";
 const HASH_BYTES: u64 = 32;

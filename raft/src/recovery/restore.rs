@@ -7,10 +7,12 @@ use std::{
 
 use openraft::storage::RaftLogStorage;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::now_ms;
+use quorumsql_store::state_machine::StateMachine;
+use quorumsql_store::state_machine::refound::{self, ClusterSeed};
 
 use super::backup::{self, BackupManifest};
 use crate::{
-    command::now_ms,
     core::owner,
     error::StartError,
     handle::RaftOptions,
@@ -19,10 +21,6 @@ use crate::{
     membership::init::{certify, refuse_formed},
     network::{convert, credentials::PeerTls},
     snapshots::Snapshots,
-    state_machine::{
-        StateMachine,
-        refound::{self, ClusterSeed},
-    },
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
 };
 

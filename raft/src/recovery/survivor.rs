@@ -7,6 +7,8 @@ use std::{
 };
 
 use openraft::{RaftLogReader, storage::RaftLogStorage};
+use quorumsql_store::command::now_ms;
+use quorumsql_store::state_machine::{ApplyEntry, StateMachine};
 
 use super::{
     backup,
@@ -14,7 +16,6 @@ use super::{
 };
 use crate::own_file;
 use crate::{
-    command::now_ms,
     core::owner,
     divergence,
     error::StartError,
@@ -23,7 +24,6 @@ use crate::{
     log_store::LogStore,
     machine::to_apply,
     network::convert,
-    state_machine::{ApplyEntry, StateMachine},
     type_config::log_id,
 };
 

@@ -7,6 +7,7 @@ use openraft::{
     storage::RaftStateMachine,
     testing::log::{StoreBuilder, Suite},
 };
+use quorumsql_store::state_machine::StateMachine;
 use tempfile::TempDir;
 
 use crate::{
@@ -15,7 +16,6 @@ use crate::{
     log_store::{LogStore, Progress},
     machine::Machine,
     snapshots::Snapshots,
-    state_machine::StateMachine,
     type_config::{Entry, TypeConfig, log_id},
 };
 

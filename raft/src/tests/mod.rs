@@ -3,6 +3,7 @@
 pub(crate) mod cluster;
 mod crash;
 mod machine;
+mod rejections;
 pub(crate) mod sim;
 mod storage;
 mod wire;

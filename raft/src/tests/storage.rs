@@ -10,9 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorumsql_store::command::{Outcome, ReadLevel};
+
 use crate::{
     LogStoreKind,
-    command::{Outcome, ReadLevel},
     tests::cluster::{Node, PATIENCE, cluster},
 };
 

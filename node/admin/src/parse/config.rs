@@ -1,7 +1,7 @@
 //! `SHOW CONFIG …` and `ROLLBACK CONFIG`.
 
-use quorumsql_raft::revisions::Baseline;
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::revisions::Baseline;
+use quorumsql_store::tables::Schema;
 
 use super::{Command, CopyCommand, Cursor, layers, refused};
 

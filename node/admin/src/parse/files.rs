@@ -1,7 +1,7 @@
 //! Commands about configuration files.
 
-use quorumsql_raft::tables::{ModuleDescription, Schema};
 use quorumsql_sql::lexer::{Kind, Token};
+use quorumsql_store::tables::{ModuleDescription, Schema};
 
 use super::{Command, Cursor, refused};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::lexer::Kind;
+use quorumsql_store::command::Layer;
+use quorumsql_store::tables::Schema;
 
 use super::{Command, Cursor, refused};
 

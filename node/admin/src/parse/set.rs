@@ -197,7 +197,7 @@ fn plain_name(name: &str) -> String {
         .find_map(|scope| name.strip_prefix(scope))
         .unwrap_or(&name);
     let name: String = name.split_whitespace().collect();
-    let known = quorumsql_raft::tables::Schema::newest()
+    let known = quorumsql_store::tables::Schema::newest()
         .variables
         .iter()
         .find(|variable| variable.name.eq_ignore_ascii_case(&name));

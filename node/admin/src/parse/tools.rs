@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorumsql_host::dumps::CoreName;
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::tables::Schema;
 
 use super::{Command, Cursor, refused};
 

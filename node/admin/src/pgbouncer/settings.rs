@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{HostgroupId, Paused, Placement, Protocol, ProtocolConfig};
 use quorumsql_dataplane::pool::STATS_PERIOD;
 use quorumsql_documents::import::pgbouncer::{TIMES, VALUES};
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::SqlError;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
 use super::{Row, row};

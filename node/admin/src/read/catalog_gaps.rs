@@ -8,10 +8,10 @@
 //!
 //! A statement that reads any admin table keeps its error, so a DBA's typo is still reported.
 
-use quorumsql_raft::sqlite_message::SqliteMessage;
 use quorumsql_sql::Face;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::lexer::{Token, tokens};
+use quorumsql_store::sqlite_message::SqliteMessage;
 use rusqlite::Connection;
 
 use super::guard::ReadGuard;

@@ -15,12 +15,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorumsql_raft::TableRead;
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::engine::{ColumnTypes, EngineError, describe, query_rows};
 use quorumsql_sql::functions::{ClientFacts, register};
 use quorumsql_sql::lexer::{Kind, tokens};
 use quorumsql_sql::{Description, Face, Rows};
+use quorumsql_store::command::Layer;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 

@@ -16,10 +16,10 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use quorumsql_host::process;
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::engine::{ColumnTypes, EngineError, check_interrupt, describe, query_rows};
 use quorumsql_sql::functions::ClientFacts;
 use quorumsql_sql::{Column, Description, Face, Rows};
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 //! `docs/tables.md`.
 
-use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
 use quorumsql_runtime::unbuilt;
+use quorumsql_store::tables::{ModuleDescription, Schema, TableDescription};
 use rusqlite::Connection;
 
 use super::{code, level_note};

@@ -1,6 +1,6 @@
 //! `docs/variables.md`.
 
-use quorumsql_raft::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
+use quorumsql_store::tables::{Schema, VariableDescription, VariableEffect, VariableKind};
 
 use super::{code, level_note};
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use quorumsql_raft::command::RequestId;
 use quorumsql_sql::{SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
+use quorumsql_store::command::RequestId;
 use rusqlite::types::Value;
 
 use super::AdminSession;

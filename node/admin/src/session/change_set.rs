@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_raft::command::{Committed, Op, Value};
-use quorumsql_raft::revisions::{self, Baseline, RowDiff};
 use quorumsql_sql::{Done, Rows, SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
+use quorumsql_store::command::{Committed, Op, Value};
+use quorumsql_store::revisions::{self, Baseline, RowDiff};
 
 use super::transaction::Transaction;
 use super::{AdminSession, done};

@@ -2,10 +2,10 @@
 
 use quorumsql_documents::plan::{DocumentPlan, Goal};
 use quorumsql_documents::{Document, DocumentError, stored};
-use quorumsql_raft::command::ReadLevel;
-use quorumsql_raft::revisions::{self, RevisionError, RowDiff};
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::SqlError;
+use quorumsql_store::command::ReadLevel;
+use quorumsql_store::revisions::{self, RevisionError, RowDiff};
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
 use super::{AdminSession, ChangeSet};

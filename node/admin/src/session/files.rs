@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use quorumsql_documents::import::{FileScope, Import, pgbouncer, proxysql};
 use quorumsql_documents::plan::Goal;
 use quorumsql_documents::{Document, stored};
-use quorumsql_raft::command::{Layer, ReadLevel};
-use quorumsql_raft::tables::{ModuleDescription, Schema};
 use quorumsql_sql::{Done, Rows, SqlError, StatementResult, Value};
+use quorumsql_store::command::{Layer, ReadLevel};
+use quorumsql_store::tables::{ModuleDescription, Schema};
 
 use super::{AdminSession, ChangeSet, ConfigError, StagedEdits};
 use crate::error::handler_error;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeSet, HashSet};
 
 use quorumsql_dataplane::config::Protocol;
-use quorumsql_raft::command::Value;
 use quorumsql_sql::{Done, SqlError};
 use quorumsql_stats::firewall::LearnedRule;
 use quorumsql_stats::spelling::spell;
+use quorumsql_store::command::Value;
 
 use super::{AdminSession, ChangeSet};
 

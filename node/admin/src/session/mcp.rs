@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorumsql_proto::ai::RuleQuestion;
-use quorumsql_raft::command::now_ms;
-use quorumsql_raft::mcp_tokens::{self, NewToken};
-use quorumsql_raft::tables::needs_upgrade;
 use quorumsql_sql::{Done, Rows, SqlError, StatementResult, Value};
+use quorumsql_store::command::now_ms;
+use quorumsql_store::mcp_tokens::{self, NewToken};
+use quorumsql_store::tables::needs_upgrade;
 
 use super::transaction::{AfterCommit, Transaction};
 use super::{AdminSession, done};
@@ -55,7 +55,7 @@ impl AdminSession {
     }
 
     /// Commits `op` and waits for all members. Returns the info text, which names those that lag.
-    async fn change_token(&mut self, op: quorumsql_raft::command::Op) -> Result<String, SqlError> {
+    async fn change_token(&mut self, op: quorumsql_store::command::Op) -> Result<String, SqlError> {
         if matches!(self.transaction, Transaction::Writing(..)) {
             return Err(handler_error(
                 "MCP TOKEN acts at once and cannot be part of a transaction: COMMIT or ROLLBACK first",

@@ -23,13 +23,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorumsql_raft::TableRead;
-use quorumsql_raft::command::{Channel, ClientId, Origin, ReadLevel};
 use quorumsql_sql::database::MAX_MESSAGE_BYTES;
 use quorumsql_sql::lexer::tokens;
 use quorumsql_sql::{
     Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value,
 };
 use quorumsql_stats::tables::{MONITOR, STATS};
+use quorumsql_store::command::{Channel, ClientId, Origin, ReadLevel};
 use rusqlite::types::Value;
 
 use super::context::Context;
@@ -361,7 +361,7 @@ fn module_key(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_raft::revisions::MASK;
+    use quorumsql_store::revisions::MASK;
 
     use super::*;
     use crate::tests::script::single_node;

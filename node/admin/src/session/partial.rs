@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use quorumsql_documents::plan::{Key, RowsByKey, by_key};
 use quorumsql_documents::stored::{self, StoredRow};
-use quorumsql_raft::command::{Committed, Layer, Op, TableRows, Validator as _, Value};
-use quorumsql_raft::invalid_row_text;
-use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
 use quorumsql_runtime::RowValidator;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::engine::EngineError;
+use quorumsql_store::command::{Committed, Layer, Op, TableRows, Validator as _, Value};
+use quorumsql_store::rejection::invalid_row_text;
+use quorumsql_store::tables::{ModuleDescription, Schema, TableDescription};
 use rusqlite::Connection;
 
 use super::AdminSession;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use quorumsql_raft::pauses;
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
 use quorumsql_stats::members::Excerpt;
+use quorumsql_store::pauses;
 
 use super::transaction::AfterCommit;
 use super::{AdminSession, done};

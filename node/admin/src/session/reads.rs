@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorumsql_raft::TableRead;
-use quorumsql_raft::command::{Channel, ReadLevel};
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::functions::ClientFacts;
 use quorumsql_sql::lexer::tokens;
 use quorumsql_sql::{Rows, SqlError};
+use quorumsql_store::command::{Channel, ReadLevel};
 use rusqlite::Connection;
 use rusqlite::types::Value;
 
@@ -31,7 +31,7 @@ impl AdminSession {
             database: database.into(),
             user: self.login.user.clone(),
             host: self.login.peer.to_string(),
-            version: quorumsql_raft::tables::ADMIN_VERSION.into(),
+            version: quorumsql_store::tables::ADMIN_VERSION.into(),
             connection_id: self.login.connection_id,
             last_insert_id: self.last_insert_id,
         };

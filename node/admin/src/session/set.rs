@@ -1,9 +1,9 @@
 //! SET: variables of the cluster, of one node, and of this connection.
 
-use quorumsql_raft::command::{Op, ReadLevel, TableRows, Value as RaftValue};
-use quorumsql_raft::tables::{Schema, is_secret_variable, needs_upgrade};
 use quorumsql_runtime::validate_variables;
 use quorumsql_sql::{Done, SqlError, StatementResult};
+use quorumsql_store::command::{Op, ReadLevel, TableRows, Value as RaftValue};
+use quorumsql_store::tables::{Schema, is_secret_variable, needs_upgrade};
 
 use super::{AdminSession, done};
 use crate::error::handler_error;
@@ -37,7 +37,7 @@ impl AdminSession {
                 value,
             } => return self.set_override(node_id, name, value).await,
             SetCommand::Variable { name, value }
-                if name == "admin-version" && value != quorumsql_raft::tables::ADMIN_VERSION =>
+                if name == "admin-version" && value != quorumsql_store::tables::ADMIN_VERSION =>
             {
                 return Err(handler_error(
                     "admin-version is the version of the binary and cannot be set",

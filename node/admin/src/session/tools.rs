@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorumsql_host::allocator;
 use quorumsql_host::dumps::Dumps;
-use quorumsql_raft::command::{LayerCopy, Op};
-use quorumsql_raft::tables::needs_upgrade;
 use quorumsql_sql::{Done, Face, Rows, SqlError, StatementResult};
+use quorumsql_store::command::{LayerCopy, Op};
+use quorumsql_store::tables::needs_upgrade;
 use rusqlite::OptionalExtension;
 use rusqlite::types::Value;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_raft::command::{Committed, Op, ReadLevel};
-use quorumsql_raft::tables::needs_upgrade;
 use quorumsql_raft::{Draft, DraftReader, TableRead};
 use quorumsql_sql::{Done, Face, SqlError, StatementResult};
 use quorumsql_stats::audit::AuditEvent;
+use quorumsql_store::command::{Committed, Op, ReadLevel};
+use quorumsql_store::tables::needs_upgrade;
 
 use super::{AdminSession, done};
 use crate::drafts::OpenDraft;

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_raft::command::{
+use quorumsql_sql::{Done, Rows, SqlError, StatementResult};
+use quorumsql_store::command::{
     Committed, EditConflicts, Layer, LayerCopy, Op, Outcome, RejectionKind, Request, RequestId,
     Value as RaftValue,
 };
-use quorumsql_raft::revisions::{self, Baseline};
-use quorumsql_sql::{Done, Rows, SqlError, StatementResult};
+use quorumsql_store::revisions::{self, Baseline};
 use rusqlite::types::Value;
 
 use super::transaction::{AfterCommit, Transaction};

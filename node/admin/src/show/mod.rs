@@ -4,9 +4,9 @@ mod tables;
 
 use std::collections::BTreeMap;
 
-use quorumsql_raft::tables::is_secret_variable;
 use quorumsql_sql::engine::EngineError;
 use quorumsql_sql::{Face, Rows};
+use quorumsql_store::tables::is_secret_variable;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 

@@ -1,8 +1,8 @@
 //! SHOW of schemas, tables and columns.
 
-use quorumsql_raft::tables::Schema;
 use quorumsql_sql::Rows;
 use quorumsql_sql::engine::EngineError;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use rusqlite::types::Value;
 

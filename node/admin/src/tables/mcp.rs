@@ -1,7 +1,7 @@
 //! The tables of the MCP server that show more, or less, than is stored.
 
-use quorumsql_raft::mcp_tokens::LEVEL;
-use quorumsql_raft::tables::{Schema, TableDescription};
+use quorumsql_store::mcp_tokens::LEVEL;
+use quorumsql_store::tables::{Schema, TableDescription};
 use rusqlite::types::Value;
 
 use super::derived::DerivedTable;

@@ -7,10 +7,10 @@ mod derived;
 mod mcp;
 mod runtime;
 
-use quorumsql_raft::tables::{Schema, TableDescription};
 use quorumsql_sql::engine::EngineError;
 use quorumsql_stats::history::HistoryTable;
 use quorumsql_stats::tables::{MONITOR, STATS, StatsTable, history_tables};
+use quorumsql_store::tables::{Schema, TableDescription};
 use rusqlite::Connection;
 use rusqlite::types::Value;
 

@@ -2,8 +2,8 @@
 
 use quorumsql_dataplane::config::{Protocol, ServerStatus};
 use quorumsql_dataplane::stats::PoolRow;
-use quorumsql_raft::tables::{Schema, TableDescription};
 use quorumsql_sql::engine::EngineError;
+use quorumsql_store::tables::{Schema, TableDescription};
 use rusqlite::Connection;
 use rusqlite::types::Value;
 

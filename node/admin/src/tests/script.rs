@@ -17,13 +17,13 @@ use quorumsql_harness::process::free_port;
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_host::own_file;
 use quorumsql_monitor::Monitor;
-use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 use quorumsql_raft::membership::init;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::RowValidator;
 use quorumsql_sql::value::text;
 use quorumsql_sql::{Database as _, Face, Login, Session as _, SqlError, StatementResult};
 use quorumsql_stats::Statistics;
+use quorumsql_store::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 
 use crate::context::Context;
 use crate::database::AdminDatabase;

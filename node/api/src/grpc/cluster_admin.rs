@@ -11,13 +11,13 @@ use quorumsql_proto::admin::{
     RemoveRequest, RemoveResponse, ReplaceRequest, RotatePeerKeyRequest, StatusRequest,
     StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
-use quorumsql_raft::command::{
+use quorumsql_raft::membership::exposure;
+use quorumsql_raft::{ClusterStatus, Consensus};
+use quorumsql_store::command::{
     Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write, RequestId,
     random_id,
 };
-use quorumsql_raft::membership::exposure;
-use quorumsql_raft::tables::newest_level;
-use quorumsql_raft::{ClusterStatus, Consensus};
+use quorumsql_store::tables::newest_level;
 use tonic::{Request, Response, Status};
 
 use super::backup::{BackupChunks, Backups};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorumsql_raft::command::{Channel, Origin};
 use quorumsql_stats::audit::{Audit, AuditEvent};
+use quorumsql_store::command::{Channel, Origin};
 use sha1::{Digest as _, Sha1};
 use tonic::{Request, Status};
 

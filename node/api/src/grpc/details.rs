@@ -1,7 +1,7 @@
 //! `google.rpc.ErrorInfo`: the reason word of a refusal, for programs.
 
 use prost::Message;
-use quorumsql_raft::command::Rejection;
+use quorumsql_store::command::Rejection;
 use tonic::{Code, Status};
 
 /// `google.rpc.Status`, which travels in `grpc-status-details-bin`.

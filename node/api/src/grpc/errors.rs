@@ -2,9 +2,9 @@
 
 use quorumsql_admin::ConfigError;
 use quorumsql_failover::command::CommandError;
-use quorumsql_raft::command::{Rejection, RejectionKind};
-use quorumsql_raft::revisions::RevisionError;
 use quorumsql_sql::SqlError;
+use quorumsql_store::command::{Rejection, RejectionKind};
+use quorumsql_store::revisions::RevisionError;
 use tonic::{Code, Status};
 
 use super::details::{refused, with_reason};

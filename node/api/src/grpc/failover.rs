@@ -12,7 +12,7 @@ use quorumsql_proto::admin::{
     ListDecisionsRequest, PlanList, ServerVerdictList, WatchDecisionsRequest,
 };
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Origin, ReadLevel};
+use quorumsql_store::command::{Origin, ReadLevel};
 use tonic::{Request, Response, Status};
 
 use super::channel_of;

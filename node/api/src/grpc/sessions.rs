@@ -1,7 +1,7 @@
 //! Each call of Config and Sql is an admin session, so that rights, guards and audit are those of the admin ports.
 
 use quorumsql_admin::{AdminServer, AdminSession, Audience};
-use quorumsql_raft::command::Channel;
+use quorumsql_store::command::Channel;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 

@@ -11,7 +11,7 @@ use quorumsql_documents::import::{FileScope, Finding, Import, pgbouncer, proxysq
 use quorumsql_documents::{unbuilt, yaml};
 use quorumsql_host::admin_password;
 use quorumsql_proto::admin::{ApplyRequest, CommitOptions, CommitResponse};
-use quorumsql_raft::command::Layer;
+use quorumsql_store::command::Layer;
 use serde::Serialize;
 use tonic::Status;
 

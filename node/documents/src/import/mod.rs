@@ -11,7 +11,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use quorumsql_host::user_file::FileError;
-use quorumsql_raft::tables::{ModuleDescription, Schema};
+use quorumsql_store::tables::{ModuleDescription, Schema};
 use serde::Serialize;
 
 pub use crate::limits::Excess;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorumsql_raft::command::{Layer, Value};
-use quorumsql_raft::revisions::{MASK, RowDiff};
-use quorumsql_raft::tables::{
+use quorumsql_store::command::{Layer, Value};
+use quorumsql_store::revisions::{MASK, RowDiff};
+use quorumsql_store::tables::{
     ModuleDescription, Schema, TableDescription, is_secret_variable, needs_upgrade,
 };
 

@@ -1,6 +1,6 @@
-use quorumsql_raft::command::{Layer, Value};
-use quorumsql_raft::revisions::RowDiff;
-use quorumsql_raft::tables::{Schema, TableDescription};
+use quorumsql_store::command::{Layer, Value};
+use quorumsql_store::revisions::RowDiff;
+use quorumsql_store::tables::{Schema, TableDescription};
 
 use crate::plan::{DocumentPlan, Goal};
 use crate::{stored, yaml};

@@ -19,9 +19,9 @@ use std::time::Duration;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::admin::{Plan, ServerVerdict};
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Origin, Rejection, random_id};
-use quorumsql_raft::tables::needs_upgrade;
 use quorumsql_runtime::{Effective, Runtime};
+use quorumsql_store::command::{Origin, Rejection, random_id};
+use quorumsql_store::tables::needs_upgrade;
 use quorumsql_topology::Domain;
 use rusqlite::Connection;
 
@@ -202,7 +202,7 @@ impl Operator {
 
     /// What is in force, once that is all that this node has applied.
     async fn current(&self) -> Result<Arc<Effective>, CommandError> {
-        if self.consensus.schema().version < quorumsql_raft::failover::LEVEL {
+        if self.consensus.schema().version < quorumsql_store::failover::LEVEL {
             return Err(CommandError::Refused {
                 reason: "not_upgraded".into(),
                 text: needs_upgrade("FAILOVER"),

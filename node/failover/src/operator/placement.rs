@@ -1,10 +1,10 @@
 //! `FAILOVER SAVE PLACEMENT`: the hostgroups that roles give become rows of the servers table in MEMORY.
 
 use quorumsql_proto::admin::Plan;
-use quorumsql_raft::command::{
+use quorumsql_runtime::Effective;
+use quorumsql_store::command::{
     Op, Origin, Outcome, Request, RequestId, TableRows, Value, random_id,
 };
-use quorumsql_runtime::Effective;
 use quorumsql_topology::{Domain, DomainState};
 
 use super::{CHANGE_TIME, Operator, rejected};

@@ -3,7 +3,7 @@
 use quorumsql_dataplane::config::ServerAddress;
 use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerVerdict};
 use quorumsql_raft::ClusterStatus;
-use quorumsql_raft::failover::Pause;
+use quorumsql_store::failover::Pause;
 use quorumsql_topology::decide::{self, AlertKind, WriterCandidate};
 use quorumsql_topology::{Assignment, DomainId, Reason, Role};
 

@@ -9,7 +9,7 @@ mod tests;
 
 use quorumsql_dataplane::config::TlsMode;
 use quorumsql_proto::ai;
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use rusqlite::Connection;
 
 pub use self::rag::rag;

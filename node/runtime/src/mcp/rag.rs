@@ -1,7 +1,7 @@
 //! Rows of the module RAG. Their JSON stays text here: only the worker's code knows it.
 
 use quorumsql_proto::ai;
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use super::rows::parse;
 

@@ -3,7 +3,7 @@
 
 use quorumsql_dataplane::config::TlsMode;
 use quorumsql_proto::ai;
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use super::attributes::{self, RuleAttributes, TargetAttributes};
 use super::{McpTarget, list, networks};

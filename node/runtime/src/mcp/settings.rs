@@ -4,8 +4,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorumsql_proto::ai;
-use quorumsql_raft::mcp_tokens;
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::mcp_tokens;
+use quorumsql_store::tables::Schema;
 
 use super::{list, networks};
 use crate::variables::VariableMap;

@@ -1,5 +1,5 @@
-use quorumsql_raft::command::{Layer, Validator as _};
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::command::{Layer, Validator as _};
+use quorumsql_store::tables::Schema;
 
 use super::*;
 use crate::RowValidator;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
-use quorumsql_raft::tables::{Schema, is_secret_variable};
+use quorumsql_store::tables::{Schema, is_secret_variable};
 use quorumsql_topology::Domain;
 use serde::{Deserialize, Serialize};
 

@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use quorumsql_host::own_file;
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::ReadLevel;
+use quorumsql_store::command::ReadLevel;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 

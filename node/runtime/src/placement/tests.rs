@@ -1,7 +1,7 @@
 //! From rows, roles and observations to `runtime_mysql_servers`, and to LOAD's refusals and warnings.
 
 use quorumsql_dataplane::config::{Protocol, ServerAddress};
-use quorumsql_raft::command::{TableRows, Validator as _};
+use quorumsql_store::command::{TableRows, Validator as _};
 use quorumsql_topology::{
     Assignment, DomainState, GaleraFacts, MysqlFacts, Observation, Observations, ServerFacts, Vote,
 };

@@ -12,7 +12,7 @@ use quorumsql_dataplane::config::{
 use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
 use quorumsql_dataplane::workload::Class;
 use quorumsql_documents::password_hashes;
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 
 pub(super) use self::row::{Row, each};
 use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY, WORKLOAD_CLASS};

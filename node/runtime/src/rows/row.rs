@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use quorumsql_dataplane::config::ServerAddress;
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 
 pub(crate) fn each<T>(
     table: &TableRows,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorumsql_dataplane::config::{ServerAddress, TlsMode};
 use quorumsql_dataplane::tls::{ServerTls, TlsVersions};
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use rustls::KeyLog;
 
 use super::ServerFiles;

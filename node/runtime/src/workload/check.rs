@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_dataplane::config::{HostgroupId, Protocol};
 use quorumsql_dataplane::workload::{Class, Limit, OverAction, Route, Tenant, WorkloadConfig};
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 
 use super::rows::{self, BREAKERS, LIMITS, ROUTES, TENANTS, active};
 use crate::rows::Row;

@@ -7,7 +7,7 @@ use quorumsql_dataplane::config::{HostgroupId, Protocol};
 use quorumsql_dataplane::workload::{
     Allowance, Breaker, Class, Fallback, Limit, OverAction, Route, Scope, Tenant, WorkloadConfig,
 };
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 
 use crate::rows::{Row, each, parse_digest};
 use crate::variables::prefix;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use quorumsql_host::own_file;
 use quorumsql_proto::feed::Batch;
 use quorumsql_proto::peer::BatchCall;
-use quorumsql_raft::feeds::{MAX_BATCH_BYTES, MAX_FEED_BYTES};
+use quorumsql_store::feeds::{MAX_BATCH_BYTES, MAX_FEED_BYTES};
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 use tonic::Status;

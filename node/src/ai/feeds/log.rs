@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_proto::feed::{Batch, RowChanges};
-use quorumsql_raft::command::{
+use quorumsql_raft::Consensus;
+use quorumsql_store::command::{
     Channel, Committed, Op, Origin, Outcome, ReadLevel, Rejection, Request, RequestId, random_id,
 };
-use quorumsql_raft::{Consensus, feeds};
+use quorumsql_store::feeds;
 use rusqlite::Connection;
 use tokio::sync::Mutex;
 use tokio::time::Instant;

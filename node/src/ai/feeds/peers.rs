@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use quorumsql_proto::ai::Question;
 use quorumsql_proto::feed::Batch;
 use quorumsql_proto::peer::{BatchAnswer, BatchCall};
-use quorumsql_raft::feeds::BatchHandler;
+use quorumsql_raft::BatchHandler;
 use quorumsql_raft::{Consensus, MemberStatus};
 use tokio::task::JoinSet;
 use tonic::{Code, Status};

@@ -9,8 +9,8 @@ use quorumsql_proto::feed::{
     Written,
 };
 use quorumsql_proto::log as pb;
-use quorumsql_raft::command::Op;
-use quorumsql_raft::feeds::MAX_BATCH_BYTES;
+use quorumsql_store::command::Op;
+use quorumsql_store::feeds::MAX_BATCH_BYTES;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 

@@ -11,7 +11,7 @@ use quorumsql_dataplane::stats::PoolRow;
 use quorumsql_host::allocator;
 use quorumsql_host::lifecycle::Stage;
 use quorumsql_host::process::memory_bytes;
-use quorumsql_raft::{AdminPort, admin_ports};
+use quorumsql_store::state_machine::{AdminPort, admin_ports};
 
 use self::global::{GLOBAL, ProtocolCounters};
 use super::checksums::ModuleChecksum;

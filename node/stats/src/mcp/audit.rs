@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorumsql_proto::ai::{Phase, Record};
-use quorumsql_raft::mcp_tokens;
+use quorumsql_store::mcp_tokens;
 use serde_json::{Value, json};
 
 /// Bytes of a name or another short text.

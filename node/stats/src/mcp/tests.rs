@@ -1,7 +1,7 @@
 use std::fs;
 
 use quorumsql_host::own_file;
-use quorumsql_raft::mcp_tokens::NewToken;
+use quorumsql_store::mcp_tokens::NewToken;
 
 use super::*;
 

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
-use quorumsql_raft::{MemberStatus, NodeConfig, admin_ports, module_layers};
+use quorumsql_raft::MemberStatus;
+use quorumsql_store::state_machine::{NodeConfig, admin_ports, module_layers};
 use rusqlite::OptionalExtension as _;
 
 use super::{RowsResult, TableReading, TableTemplate};

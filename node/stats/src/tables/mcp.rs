@@ -1,6 +1,6 @@
 //! The MCP server of this node.
 
-use quorumsql_raft::mcp_tokens::LEVEL;
+use quorumsql_store::mcp_tokens::LEVEL;
 
 use super::{RowsResult, TableReading, TableTemplate};
 use crate::mcp::{phase_name, time};

@@ -10,7 +10,7 @@ use std::process::Command;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::own_net;
 use quorumsql_harness::process::wait_for;
-use quorumsql_raft::tables::newest_level;
+use quorumsql_store::tables::newest_level;
 use serde_json::{Value, json};
 
 use super::{assert_contents, layout, start, unpack};

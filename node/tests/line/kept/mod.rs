@@ -9,8 +9,8 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::cluster::{binary, own_net};
 use quorumsql_harness::ports::Ports;
 use quorumsql_harness::process::Process;
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::tables::{Schema, newest_level};
+use quorumsql_store::command::Layer;
+use quorumsql_store::tables::{Schema, newest_level};
 use rusqlite::Connection;
 use tempfile::TempDir;
 

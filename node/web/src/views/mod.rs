@@ -5,9 +5,9 @@ pub(crate) mod own;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_raft::command::now_ms;
 use quorumsql_stats::Statistics;
 use quorumsql_stats::views::View;
+use quorumsql_store::command::now_ms;
 use serde_json::json;
 use tonic::Code;
 

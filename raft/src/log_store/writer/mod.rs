@@ -4,10 +4,11 @@ use std::{io, sync::Arc, thread, time::Duration};
 
 use bytes::Bytes;
 use openraft::storage::IOFlushed;
+use quorumsql_store::busy::Busy;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use super::backend::{Backend, MetaKey};
-use crate::{busy::Busy, type_config::TypeConfig};
+use crate::type_config::TypeConfig;
 
 /// Commands that may wait; a full queue makes openraft wait.
 const QUEUE: usize = 1024;

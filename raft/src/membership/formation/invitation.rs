@@ -2,12 +2,14 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use quorumsql_store::command::{
+    Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, now_ms, random_id,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::exchange::{self, Answer, Invitation, Question, SeedState};
 use crate::{
-    command::{Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, now_ms, random_id},
     core::Core,
     membership::{JoinToken, roster::Rows},
 };

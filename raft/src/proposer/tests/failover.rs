@@ -2,10 +2,11 @@
 
 use pb::decision::Effect;
 use pb::log_entry::Op as LogOp;
+use quorumsql_store::failover::DecisionResult::*;
+use quorumsql_store::failover::{self, DecisionResult, DomainRecord};
+use quorumsql_store::state_machine::ApplyOutcome;
 
 use super::*;
-use crate::failover::{self, DecisionResult, DecisionResult::*, DomainRecord};
-use crate::state_machine::ApplyOutcome;
 
 impl Lab {
     /// Two pairs that were loaded before the upgrade, locked by node 1. Decisions are about MySQL's.

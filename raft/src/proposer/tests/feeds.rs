@@ -1,7 +1,8 @@
 //! The heads of feeds, and curated rows.
 
+use quorumsql_store::feeds::{self, MAX_BATCH_BYTES, MAX_CURATED_BYTES, MAX_FEEDS, MAX_ROW_BYTES};
+
 use super::*;
-use crate::feeds::{self, MAX_BATCH_BYTES, MAX_CURATED_BYTES, MAX_FEEDS, MAX_ROW_BYTES};
 
 async fn upgraded() -> Lab {
     let lab = Lab::new().await;

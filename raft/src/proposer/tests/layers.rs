@@ -1,7 +1,8 @@
 //! LOAD and SAVE: directions, revisions, guard, editors, validation, history.
 
+use quorumsql_store::state_machine::module_hash;
+
 use super::*;
-use crate::state_machine::module_hash;
 
 async fn with_servers() -> Lab {
     let lab = Lab::new().await;
@@ -341,14 +342,14 @@ async fn history_keeps_who_what_and_masks_secrets() {
         history[1],
         "2|2|admin|10.0.0.7|mysql|LOAD MYSQL USERS TO RUNTIME|MYSQL USERS|first user|revision 2, 1 row changed in mysql_users"
     );
-    let changes = crate::revisions::between(&lab.reader(), &[], 1, 2).expect("reads");
+    let changes = quorumsql_store::revisions::between(&lab.reader(), &[], 1, 2).expect("reads");
     assert_eq!(
         (changes.len(), changes[0].op, changes[0].key.as_str()),
         (1, '+', "('app', 1)")
     );
     assert_eq!(
         changes[0].columns,
-        [crate::revisions::ColumnDiff {
+        [quorumsql_store::revisions::ColumnDiff {
             name: "password",
             old: None,
             new: Some(Value::Text("********".into()))

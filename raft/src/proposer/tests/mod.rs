@@ -22,17 +22,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::log as pb;
+use quorumsql_store::command::{
+    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request,
+    RequestId, TableRows, Validator, Value,
+};
+use quorumsql_store::state_machine::{ApplyEntry, ApplyResult, Payload, StateMachine};
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::{CommandAnswer, Log, ProposeError, Proposer, ProposerAnswer};
-use crate::command::{
-    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request,
-    RequestId, TableRows, Validator, Value,
-};
-use crate::state_machine::{ApplyEntry, ApplyResult, Payload, StateMachine};
-use crate::tables::Schema;
 
 const TERM: u64 = 3;
 

@@ -1,7 +1,8 @@
 //! Members, slots, tokens, overrides.
 
+use quorumsql_store::state_machine::ApplyOutcome;
+
 use super::*;
-use crate::state_machine::ApplyOutcome;
 
 pub(super) async fn command(lab: &Lab, op: pb::log_entry::Op) -> ApplyResult {
     match lab

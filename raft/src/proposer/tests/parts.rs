@@ -1,7 +1,8 @@
 //! Changes that are larger than one entry.
 
+use quorumsql_store::state_machine::ApplyOutcome;
+
 use super::*;
-use crate::state_machine::ApplyOutcome;
 
 /// Servers, and parts that wait.
 const COUNTS: &str =

@@ -1,9 +1,9 @@
 //! The same log gives the same state: applied entry by entry, in batches, and through a snapshot.
 
 use quorumsql_harness::random::SeededRandom;
+use quorumsql_store::state_machine::{StorageError, root_hash};
 
 use super::*;
-use crate::state_machine::{StorageError, root_hash};
 
 fn fresh(directory: &Path, name: &str) -> StateMachine {
     StateMachine::open(&directory.join(name)).expect("opens")

@@ -1,7 +1,8 @@
 //! Retries, races between leaders, and what the caller is told when the log fails.
 
+use quorumsql_store::state_machine::known_result;
+
 use super::*;
-use crate::state_machine::known_result;
 
 #[tokio::test]
 async fn a_retried_request_takes_effect_once() {
@@ -66,7 +67,7 @@ fn intruder(lab: &Lab, hostgroup: i64) -> Bytes {
         .collect();
     let rows = vec![pb::RowChange {
         old: vec![],
-        new: crate::state_machine::row::to_proto(&row),
+        new: quorumsql_store::state_machine::row::to_proto(&row),
     }];
     let table = pb::TableChange {
         table: "mysql_servers".into(),

@@ -1,7 +1,9 @@
 //! How far history and audit reach back.
 
+use quorumsql_store::revisions;
+
 use super::*;
-use crate::{Draft, revisions};
+use crate::Draft;
 
 fn draft(lab: &Lab) -> Result<Draft, Rejection> {
     Draft::open(lab.state.path(), lab.validator.clone())

@@ -1,8 +1,9 @@
 //! A cluster of the first layout goes on to what this build knows; `tables::next_level` says what that is in tests.
 
+use quorumsql_store::state_machine::ApplyOutcome;
+use quorumsql_store::tables::newest_level;
+
 use super::*;
-use crate::state_machine::ApplyOutcome;
-use crate::tables::newest_level;
 
 const LATER: &str = "is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize`";
 
@@ -131,8 +132,9 @@ async fn rows_keys_and_counters_outlive_an_upgrade_and_new_columns_have_their_de
     lab.ok("INSERT INTO global_variables VALUES ('mysql-test_next', '5')")
         .await;
     let before = lab.reader();
-    let hash =
-        |connection: &Connection| crate::state_machine::root_hash(connection).expect("a hash");
+    let hash = |connection: &Connection| {
+        quorumsql_store::state_machine::root_hash(connection).expect("a hash")
+    };
     let root = hash(&before);
 
     let upgraded = finalize(&lab).await;

@@ -1,7 +1,9 @@
 //! A node whose tables differ is found, judged by the majority and stopped; the others go on and are equal.
 
+use quorumsql_store::state_machine::root_hash;
+
 use super::*;
-use crate::{Leave, root_hash};
+use crate::Leave;
 
 async fn leader_of(nodes: &[Node]) -> usize {
     let status = nodes[0]

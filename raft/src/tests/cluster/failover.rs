@@ -1,7 +1,8 @@
 //! When a node may act as the holder of the failover locks.
 
+use quorumsql_store::failover::ProposalError;
+
 use super::*;
-use crate::failover::ProposalError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_leader_is_not_confirmed_once_it_begins_to_hand_over() {

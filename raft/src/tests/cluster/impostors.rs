@@ -3,6 +3,7 @@
 use quorumsql_proto::peer::{
     internal_client::InternalClient, raft_transport_client::RaftTransportClient,
 };
+use quorumsql_store::tables::newest_level;
 use tonic::{
     Status,
     transport::{Channel, ClientTlsConfig, Identity},
@@ -13,7 +14,6 @@ use crate::network::{
     authority::{Authority, KeyRequest},
     tls::peer_name,
 };
-use crate::tables::newest_level;
 
 /// What the removed voter took along.
 struct Thief {

@@ -8,15 +8,14 @@ use std::{
 
 use quorumsql_harness::process::free_port;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::{
+    Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator,
+};
 use tempfile::TempDir;
 use tonic::{Code, Request as Call, transport::ClientTlsConfig};
 
 use crate::{
     ClusterStatus, Consensus, LogStoreKind, RaftOptions, Timings,
-    command::{
-        Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows,
-        Validator,
-    },
     error::StartError,
     membership::{JoinToken, init, join},
     network::{client::endpoint, metadata, tls::joining},

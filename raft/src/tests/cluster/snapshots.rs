@@ -2,8 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorumsql_store::state_machine::root_hash;
+
 use super::*;
-use crate::{network::CHUNK_BYTES, root_hash};
+use crate::network::CHUNK_BYTES;
 
 const USERS: usize = 20_000;
 const USERS_A_STATEMENT: usize = 2_000;

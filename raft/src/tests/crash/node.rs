@@ -2,18 +2,17 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use quorumsql_store::command::{
+    Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator,
+};
+use quorumsql_store::state_machine::StateMachine;
+
 use super::{
     Acks, Orders, SeededRandom,
     disk::{Loss, Recording},
     power::record,
 };
-use crate::{
-    Consensus, LogStoreKind, RaftOptions, Timings,
-    command::{Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator},
-    identity::Layout,
-    membership::init,
-    state_machine::StateMachine,
-};
+use crate::{Consensus, LogStoreKind, RaftOptions, Timings, identity::Layout, membership::init};
 
 /// Points tried for each kind of loss.
 const POINTS: usize = 10;

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use quorumsql_store::command::{
+    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Request, RequestId,
+};
 use tokio::time::Instant;
 
 use super::{
@@ -9,9 +12,6 @@ use super::{
     cluster::{Cluster, NODES, ms},
     dice::SeededRandom,
     node::{ATTEMPT, unknown},
-};
-use crate::command::{
-    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Request, RequestId,
 };
 use crate::core::submit::RequestHistory;
 
@@ -177,8 +177,9 @@ impl Client {
                 return decided;
             }
             if Instant::now() + back_off >= deadline {
-                let refused =
-                    crate::command::Rejection::read_only("configuration is read-only: no leader");
+                let refused = quorumsql_store::command::Rejection::read_only(
+                    "configuration is read-only: no leader",
+                );
                 return if known.maybe_done {
                     unknown()
                 } else {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use quorumsql_store::command::Outcome;
+
 use super::{
     checker::{Violation, check},
     client::{Client, Ids},
@@ -9,7 +11,7 @@ use super::{
     disk::Tail,
     node::{Mutation, Node},
 };
-use crate::{command::Outcome, network::install::install_snapshot};
+use crate::network::install::install_snapshot;
 
 /// All messages and flushes take the same, short time: what a schedule says is what happens.
 fn plan() -> Plan {

@@ -10,6 +10,8 @@ use std::{
 use openraft::{Config, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::{Outcome, Request, TableRows, Validator};
+use quorumsql_store::state_machine::StateMachine;
 
 use super::{
     disk::Disk,
@@ -17,14 +19,12 @@ use super::{
     runtime::Host,
 };
 use crate::{
-    command::{Outcome, Request, TableRows, Validator},
     core::{RaftLog, leadership, snapshot_if_ahead},
     log_store::LogStore,
     machine::Machine,
     network::request,
     proposer::{Proposer, ProposerAnswer},
     snapshots::Snapshots,
-    state_machine::StateMachine,
     type_config::{Metrics, Raft},
 };
 
@@ -167,7 +167,7 @@ impl Node {
 
 /// The answer when none came.
 pub(crate) fn unknown() -> Outcome {
-    Outcome::Unknown(crate::command::Rejection::read_only("no answer"))
+    Outcome::Unknown(quorumsql_store::command::Rejection::read_only("no answer"))
 }
 
 fn decided(answer: ProposerAnswer) -> Option<Outcome> {

@@ -5,10 +5,10 @@ use quorumsql_documents::stored::text;
 use quorumsql_proto::admin::{
     Changes, ColumnChange, CommitOptions, CommitResponse, Revision, RowChange, TableChanges,
 };
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::revisions::{self, ColumnDiff, RowDiff};
-use quorumsql_raft::sqlfn::utc_text;
-use quorumsql_raft::tables::{ModuleDescription, Schema};
+use quorumsql_store::command::Layer;
+use quorumsql_store::revisions::{self, ColumnDiff, RowDiff};
+use quorumsql_store::sqlfn::utc_text;
+use quorumsql_store::tables::{ModuleDescription, Schema};
 use tonic::Status;
 
 /// Rows of each kind that are listed of a table. Clients take 4 MiB unless they are told otherwise.

@@ -13,9 +13,9 @@ use quorumsql_proto::admin::{
     HistoryRequest, HistoryResponse, Revision, RollbackRequest, WatchRequest,
 };
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Layer, ReadLevel};
-use quorumsql_raft::revisions::{self, Baseline};
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::command::{Layer, ReadLevel};
+use quorumsql_store::revisions::{self, Baseline};
+use quorumsql_store::tables::Schema;
 use tonic::{Request, Response, Status};
 
 use self::messages::Version;

@@ -4,8 +4,8 @@ use futures::StreamExt as _;
 use futures::stream::{BoxStream, try_unfold};
 use quorumsql_admin::AdminSession;
 use quorumsql_proto::admin::{Revision, WatchRequest};
-use quorumsql_raft::command::{Applied, ReadLevel};
-use quorumsql_raft::revisions;
+use quorumsql_store::command::{Applied, ReadLevel};
+use quorumsql_store::revisions;
 use tokio::sync::watch::Receiver;
 use tonic::{Request, Status};
 

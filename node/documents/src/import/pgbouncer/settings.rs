@@ -1,6 +1,6 @@
 //! `[pgbouncer]`: the settings that neither databases nor users have used.
 
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::tables::Schema;
 
 use super::ini::Settings;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorumsql_raft::tables::{Schema, TableDescription};
+use quorumsql_store::tables::{Schema, TableDescription};
 
 use super::rename;
 use crate::import::FindingClass::{Changed, Ignored, NeedsDecision};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, Value};
-use quorumsql_raft::command::Layer;
+use quorumsql_store::command::Layer;
 
 use super::{from_tables, is_configuration, text};
 use crate::Row;

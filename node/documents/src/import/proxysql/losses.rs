@@ -1,7 +1,7 @@
 //! Settings that the cluster stores without honouring them, and whose loss changes what clients
 //! get or how they are protected. They stop an import; LOAD warns of the harmless ones.
 
-use quorumsql_raft::tables::Schema;
+use quorumsql_store::tables::Schema;
 
 use super::text;
 use crate::import::FindingClass::{NeedsDecision, NotSupported};

@@ -11,7 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use quorumsql_raft::tables::{Schema, TableDescription};
+use quorumsql_store::tables::{Schema, TableDescription};
 
 use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
 use super::{Import, ImportError};

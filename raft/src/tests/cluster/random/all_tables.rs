@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use quorumsql_store::revisions;
+use quorumsql_store::tables::{ColumnDescription, TableDescription};
+
 use super::*;
-use crate::tables::{ColumnDescription, TableDescription};
-use crate::{Draft, revisions};
+use crate::Draft;
 
 impl Generator {
     fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {

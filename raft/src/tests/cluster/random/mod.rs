@@ -6,14 +6,12 @@ mod all_tables;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorumsql_harness::random::SeededRandom;
+use quorumsql_store::command::{EditConflicts, Layer, LayerCopy, Value};
+use quorumsql_store::state_machine::root_hash;
+use quorumsql_store::tables::Schema;
 use rusqlite::Connection;
 
 use super::*;
-use crate::{
-    command::{EditConflicts, Layer, LayerCopy, Value},
-    root_hash,
-    tables::Schema,
-};
 
 /// A failing seed is run again with this environment variable.
 const SEED: &str = "QUORUMSQL_SEED";

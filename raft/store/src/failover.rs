@@ -1,0 +1,313 @@
+//! The replicated state of failover as rows. Only log entries write it; what the words in it mean is
+//! `node`'s business.
+
+use std::collections::BTreeMap;
+
+use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ValueRef};
+use rusqlite::{Connection, OptionalExtension, Row, ToSql};
+
+use crate::integer::unsigned;
+
+/// The feature level that brought failover.
+pub const LEVEL: u32 = 3;
+
+/// The tables of this state. Admin sessions may read them.
+pub const TABLES: [&str; 5] = [
+    "failover_decisions",
+    "failover_downtimes",
+    "failover_locks",
+    "failover_roles",
+    "failover_state",
+];
+
+/// All domains at one index.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Records {
+    /// Index of the last entry that changed any of them.
+    pub index: u64,
+    /// By protocol and writer hostgroup. Every row of a table of hostgroups in RUNTIME has one, from the entry that loaded it on.
+    pub domains: BTreeMap<(String, u32), DomainRecord>,
+}
+
+/// A row of `failover_state`, with the rows of the other tables that belong to it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DomainRecord {
+    /// `replication`, `galera` or `group_replication`.
+    pub kind: String,
+    /// Counts the role changes; 0 = nothing is decided yet.
+    pub role_version: u64,
+    /// As the last role change gave it; `closed` before the first.
+    pub phase: String,
+    /// As the last role change gave it.
+    pub cluster_identity: Option<String>,
+    /// As the last role change gave it.
+    pub highest_timeline: u32,
+    /// Index of the last entry that took the role from a writer; 0 = none did.
+    pub closed_index: u64,
+    /// How far a lost writer had come, if that was noted since the last opening.
+    pub last_position: Option<String>,
+    /// Automatic openings of another writer since the count was reset.
+    pub openings_in_window: u32,
+    /// An opening was refused for the budget, and no operator has acknowledged that.
+    pub blocked: bool,
+    /// Set = no automatic role change is accepted.
+    pub freeze: Option<Pause>,
+    /// `None` until a leader has taken it.
+    pub lock: Option<Lock>,
+    /// By hostname and port.
+    pub roles: BTreeMap<(String, u16), RoleRecord>,
+    /// By hostname and port.
+    pub downtimes: BTreeMap<(String, u16), Pause>,
+}
+
+/// A row of `failover_roles`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RoleRecord {
+    /// `writer`, `reader`, ….
+    pub role: String,
+    /// Why the server has it.
+    pub reason: String,
+    /// The role version that gave the role.
+    pub since_version: u64,
+    /// Whether a quarantine outlasts its cause.
+    pub latched: bool,
+}
+
+/// A freeze or a downtime.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Pause {
+    /// Who asked for it.
+    pub author: String,
+    /// The author's words.
+    pub reason: String,
+    /// `None` = until an operator ends it.
+    pub duration_s: Option<u32>,
+    /// Index of the entry that began it.
+    pub started_index: u64,
+}
+
+/// A row of `failover_locks`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lock {
+    /// Node id.
+    pub holder: u64,
+    /// Fencing token: higher than that of any earlier lock.
+    pub token: u64,
+    /// The term in which the holder leads; the lock ends with it.
+    pub term: u64,
+}
+
+/// What became of a decision that reached the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Receipt {
+    /// Whether it took effect.
+    pub result: DecisionResult,
+    /// Index of its entry.
+    pub index: u64,
+    /// The domain's role version after it.
+    pub role_version: u64,
+}
+
+/// The column `result` of `failover_decisions`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DecisionResult {
+    /// It took effect.
+    Committed,
+    /// Its token is not that of the domain's lock, or the lock's term is over.
+    Fenced,
+    /// The roles had changed since it was made.
+    VersionConflict,
+    /// An automatic role change in a frozen domain.
+    Frozen,
+    /// An automatic opening beyond the budget.
+    Blocked,
+}
+
+impl DecisionResult {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Committed => "committed",
+            Self::Fenced => "fenced",
+            Self::VersionConflict => "version_conflict",
+            Self::Frozen => "frozen",
+            Self::Blocked => "blocked",
+        }
+    }
+}
+
+impl FromSql for DecisionResult {
+    fn column_result(value: ValueRef<'_>) -> FromSqlResult<Self> {
+        let word = value.as_str()?;
+        let all = [
+            Self::Committed,
+            Self::Fenced,
+            Self::VersionConflict,
+            Self::Frozen,
+            Self::Blocked,
+        ];
+        all.into_iter()
+            .find(|result| result.as_str() == word)
+            .ok_or(FromSqlError::InvalidType)
+    }
+}
+
+/// Why an entry of failover is not known to be in the log.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ProposalError {
+    /// Nothing was proposed.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// It has no effect.
+    #[error("{0}")]
+    Refused(String),
+    /// It may still be applied.
+    #[error("no quorum answered in time")]
+    Unknown,
+}
+
+/// Reads all domains; `None` = the cluster has not been upgraded to [`LEVEL`]. The caller holds a transaction.
+///
+/// # Errors
+/// Of SQLite.
+pub fn read(connection: &Connection) -> rusqlite::Result<Option<Records>> {
+    let version = connection
+        .prepare_cached("SELECT schema_version FROM main.raft_meta WHERE id = 1")?
+        .query_row([], |row| row.get(0))?;
+    if version < LEVEL {
+        return Ok(None);
+    }
+    Ok(Some(Records {
+        index: index(connection, version)?,
+        domains: select(connection, "", &[])?,
+    }))
+}
+
+/// One domain; the default, which has no lock, if there is none.
+pub fn read_domain(
+    connection: &Connection,
+    protocol: &str,
+    writer_hostgroup: u32,
+) -> rusqlite::Result<DomainRecord> {
+    let found = select(
+        connection,
+        "WHERE protocol = ?1 AND writer_hostgroup = ?2",
+        &[&protocol, &writer_hostgroup],
+    )?;
+    Ok(found.into_values().next().unwrap_or_default())
+}
+
+fn select(
+    connection: &Connection,
+    filter: &str,
+    values: &[&dyn ToSql],
+) -> rusqlite::Result<BTreeMap<(String, u32), DomainRecord>> {
+    let mut domains = BTreeMap::new();
+    let parts: [(&str, ReadRow); 4] = [
+        ("failover_state", state),
+        ("failover_roles", role),
+        ("failover_locks", lock),
+        ("failover_downtimes", downtime),
+    ];
+    for (table, read_row) in parts {
+        let mut statement =
+            connection.prepare_cached(&format!("SELECT * FROM main.{table} {filter}"))?;
+        let mut rows = statement.query(values)?;
+        while let Some(row) = rows.next()? {
+            read_row(
+                row,
+                domains
+                    .entry((row.get("protocol")?, row.get("writer_hostgroup")?))
+                    .or_default(),
+            )?;
+        }
+    }
+    Ok(domains)
+}
+
+/// What the audit says of the decision with this id.
+pub fn receipt(connection: &Connection, id: &str) -> rusqlite::Result<Option<Receipt>> {
+    let sql = r#"SELECT result, "index", role_version_after FROM main.failover_decisions WHERE decision_id = ?1"#;
+    let read = |row: &Row<'_>| {
+        Ok(Receipt {
+            result: row.get(0)?,
+            index: unsigned(row.get(1)?),
+            role_version: unsigned(row.get(2)?),
+        })
+    };
+    connection
+        .prepare_cached(sql)?
+        .query_row([id], read)
+        .optional()
+}
+
+/// [`Records::index`] in a file of this schema version.
+pub(crate) fn index(connection: &Connection, version: u32) -> rusqlite::Result<u64> {
+    if version < LEVEL {
+        return Ok(0);
+    }
+    connection
+        .prepare_cached("SELECT failover_index FROM main.raft_meta WHERE id = 1")?
+        .query_row([], |row| row.get(0))
+        .map(unsigned)
+}
+
+type ReadRow = fn(&Row<'_>, &mut DomainRecord) -> rusqlite::Result<()>;
+
+fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
+    domain.role_version = unsigned(row.get("role_version")?);
+    domain.kind = row.get("kind")?;
+    domain.phase = row.get("phase")?;
+    domain.cluster_identity = row.get("cluster_identity")?;
+    domain.highest_timeline = row.get("highest_timeline")?;
+    domain.closed_index = unsigned(row.get("closed_index")?);
+    domain.last_position = row.get("last_position")?;
+    domain.openings_in_window = row.get("openings_in_window")?;
+    domain.blocked = row.get("blocked")?;
+    if row.get("frozen")? {
+        domain.freeze = Some(pause(
+            row,
+            ["frozen_by", "frozen_reason", "frozen_for_s", "frozen_index"],
+        )?);
+    }
+    Ok(())
+}
+
+fn role(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
+    let since_version = unsigned(row.get("since_version")?);
+    let role = RoleRecord {
+        role: row.get("role")?,
+        reason: row.get("reason")?,
+        since_version,
+        latched: row.get("latched")?,
+    };
+    domain
+        .roles
+        .insert((row.get("hostname")?, row.get("port")?), role);
+    Ok(())
+}
+
+fn lock(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
+    domain.lock = Some(Lock {
+        holder: unsigned(row.get("holder")?),
+        token: unsigned(row.get("token")?),
+        term: unsigned(row.get("term")?),
+    });
+    Ok(())
+}
+
+fn downtime(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
+    domain.downtimes.insert(
+        (row.get("hostname")?, row.get("port")?),
+        pause(row, ["author", "reason", "duration_s", "started_index"])?,
+    );
+    Ok(())
+}
+
+fn pause(row: &Row<'_>, [author, reason, duration_s, index]: [&str; 4]) -> rusqlite::Result<Pause> {
+    Ok(Pause {
+        author: row.get(author)?,
+        reason: row.get(reason)?,
+        duration_s: row.get(duration_s)?,
+        started_index: unsigned(row.get(index)?),
+    })
+}

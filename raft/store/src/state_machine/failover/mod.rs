@@ -1,0 +1,74 @@
+//! Which failover domains have a state, and who holds their locks. Decisions are in [`decision`].
+
+pub(super) mod decision;
+
+use quorumsql_proto::log as pb;
+
+use super::apply::Context;
+use super::result::ApplyResult;
+use super::{ApplyOutcome, StorageError};
+use crate::failover::LEVEL;
+use crate::integer::{signed, unsigned};
+
+/// Protocol, writer hostgroup and kind of every domain in RUNTIME.
+const CONFIGURED: &str = "
+    SELECT 'mysql', writer_hostgroup, 'replication' FROM base_runtime_mysql_replication_hostgroups
+    UNION ALL SELECT 'pgsql', writer_hostgroup, 'replication' FROM base_runtime_pgsql_replication_hostgroups
+    UNION ALL SELECT 'mysql', writer_hostgroup, 'galera' FROM base_runtime_mysql_galera_hostgroups WHERE active
+    UNION ALL SELECT 'mysql', writer_hostgroup, 'group_replication' FROM base_runtime_mysql_group_replication_hostgroups WHERE active";
+
+/// After a change of RUNTIME: a deleted domain loses its state, a new one gets an empty state, and one whose kind changed does both.
+/// The lock goes with the state, so that a decision about the former domain is fenced.
+pub(super) fn follow_configuration(context: &mut Context<'_>) -> Result<(), StorageError> {
+    if context.meta.schema_version < LEVEL {
+        return Ok(());
+    }
+    let execute = |sql: String| context.connection.prepare_cached(&sql)?.execute([]);
+    let deleted = execute(format!(
+        "DELETE FROM failover_state WHERE (protocol, writer_hostgroup, kind) NOT IN ({CONFIGURED})"
+    ))?;
+    if deleted > 0 {
+        let remaining = "SELECT protocol, writer_hostgroup FROM failover_state";
+        for table in ["failover_roles", "failover_locks", "failover_downtimes"] {
+            execute(format!(
+                "DELETE FROM {table} WHERE (protocol, writer_hostgroup) NOT IN ({remaining})"
+            ))?;
+        }
+    }
+    let added = execute(format!(
+        "INSERT OR IGNORE INTO failover_state (protocol, writer_hostgroup, kind) {CONFIGURED}"
+    ))?;
+    // The entry that brings the tables counts as their first change.
+    if deleted + added > 0 || context.meta.failover_index == 0 {
+        context.meta.failover_index = context.index;
+    }
+    Ok(())
+}
+
+/// `LockAcquire`. A lock of an earlier term needs no expiry: its holder can no longer commit.
+pub(super) fn acquire_locks(
+    context: &mut Context<'_>,
+    op: &pb::LockAcquire,
+) -> Result<ApplyResult, StorageError> {
+    let sql = "SELECT coalesce(max(token), 0) FROM failover_locks";
+    let highest = unsigned(
+        context
+            .connection
+            .prepare_cached(sql)?
+            .query_row([], |row| row.get(0))?,
+    );
+    if highest > op.expected_token {
+        return Ok(context.refused(
+            ApplyOutcome::Conflict,
+            format!("locks were taken meanwhile, with token {highest}"),
+        ));
+    }
+    let sql = "INSERT OR REPLACE INTO failover_locks SELECT protocol, writer_hostgroup, ?1, ?2, ?2, ?3, 'held' FROM failover_state
+               WHERE (protocol, writer_hostgroup) NOT IN (SELECT protocol, writer_hostgroup FROM failover_locks WHERE holder = ?1 AND term = ?3)";
+    context
+        .connection
+        .prepare_cached(sql)?
+        .execute([op.node_id, context.index, context.term].map(signed))?;
+    context.meta.failover_index = context.index;
+    Ok(ApplyResult::ok(context.index))
+}

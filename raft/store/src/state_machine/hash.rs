@@ -1,0 +1,311 @@
+//! Running hashes of the tables: equal applied index, equal hashes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::Hasher;
+
+use rusqlite::{Connection, OptionalExtension};
+use siphasher::sip128::{Hasher128, SipHasher24};
+
+use super::schema::{LAYERS, autoincrement};
+use super::{StorageError, row};
+use crate::command::{Layer, Value};
+use crate::tables::{Schema, TableDescription};
+
+/// Fixed for ever: hashes of different builds are compared.
+const KEY: &[u8; 16] = b"quorumsql tables";
+
+/// Word for a layer in `table_hash`.
+pub(crate) const fn layer_name(layer: Layer) -> &'static str {
+    match layer {
+        Layer::Memory => "memory",
+        Layer::Runtime => "runtime",
+        Layer::Disk => "disk",
+    }
+}
+
+/// Hash of one row of one table; a table's hash is the sum modulo 2^128, so the order of changes does not matter.
+pub(crate) fn row_hash(table: &str, row: &[Value]) -> u128 {
+    let mut hasher = SipHasher24::new_with_key(KEY);
+    hasher.write(table.as_bytes());
+    hasher.write(&[0]);
+    hasher.write(&row::encode(row));
+    u128::from(hasher.finish128())
+}
+
+/// The name under which a row counts in `table_hash`: its module, or nothing for variables that no module has.
+pub(crate) fn scope_of(schema: &Schema, table: &TableDescription, row: &[Value]) -> &'static str {
+    let first_key = table
+        .key_positions()
+        .first()
+        .and_then(|position| row.get(*position))
+        .unwrap_or(&Value::Null);
+    schema
+        .module_of(table, first_key)
+        .map_or("", |module| module.name)
+}
+
+/// A part of `table_hash`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct TableHash {
+    /// Rows.
+    pub rows: i64,
+    /// Sum of the rows' hashes.
+    pub hash: u128,
+    /// Counter of AUTOINCREMENT.
+    pub autoincrement: i64,
+}
+
+/// Layer, module, table.
+pub type HashKey = (String, String, String);
+
+/// Everything that `table_hash` holds, without the parts that are empty: an emptied table and a new one are equal.
+pub type Tables = BTreeMap<HashKey, TableHash>;
+
+pub(crate) fn key(layer: Layer, module: &str, table: &str) -> HashKey {
+    (
+        layer_name(layer).to_owned(),
+        module.to_owned(),
+        table.to_owned(),
+    )
+}
+
+pub(crate) fn read(
+    connection: &Connection,
+    layer: Layer,
+    module: &str,
+    table: &str,
+) -> rusqlite::Result<TableHash> {
+    let sql = r#"SELECT rows, hash, counter FROM table_hash WHERE layer = ?1 AND module = ?2 AND "table" = ?3"#;
+    let found = connection
+        .prepare_cached(sql)?
+        .query_row((layer_name(layer), module, table), table_hash)
+        .optional()?;
+    Ok(found.unwrap_or_default())
+}
+
+fn table_hash(row: &rusqlite::Row<'_>) -> rusqlite::Result<TableHash> {
+    Ok(TableHash {
+        rows: row.get(0)?,
+        hash: u128::from_be_bytes(row.get(1)?),
+        autoincrement: row.get(2)?,
+    })
+}
+
+pub(crate) fn write(
+    connection: &Connection,
+    (layer, module, table): &HashKey,
+    value: TableHash,
+) -> rusqlite::Result<()> {
+    let sql = "INSERT OR REPLACE INTO table_hash VALUES (?1, ?2, ?3, ?4, ?5, ?6)";
+    let parameters = (
+        layer,
+        module,
+        table,
+        value.rows,
+        value.hash.to_be_bytes(),
+        value.autoincrement,
+    );
+    connection.prepare_cached(sql)?.execute(parameters)?;
+    Ok(())
+}
+
+/// What `table_hash` holds.
+pub(crate) fn stored(connection: &Connection) -> rusqlite::Result<Tables> {
+    let mut statement = connection
+        .prepare_cached(r#"SELECT rows, hash, counter, layer, module, "table" FROM table_hash"#)?;
+    let rows = statement.query_map([], |row| {
+        Ok(((row.get(3)?, row.get(4)?, row.get(5)?), table_hash(row)?))
+    })?;
+    rows.filter(|row| !matches!(row, Ok((_, hash)) if *hash == TableHash::default()))
+        .collect()
+}
+
+/// What [`stored`] must be, from the rows themselves. Reads every row.
+pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::Result<Tables> {
+    let mut found = Tables::new();
+    for table in &schema.tables {
+        for layer in LAYERS {
+            let mut scopes: BTreeMap<&'static str, TableHash> = BTreeMap::new();
+            row::for_each(connection, table, layer, |row| {
+                let hash = scopes.entry(scope_of(schema, table, row)).or_default();
+                hash.rows += 1;
+                hash.hash = hash.hash.wrapping_add(row_hash(table.name, row));
+            })?;
+            let counter = if table.autoincrement {
+                autoincrement(connection, &table.physical(layer))?
+            } else {
+                0
+            };
+            if counter != 0 {
+                scopes
+                    .entry(scope_of(schema, table, &[]))
+                    .or_default()
+                    .autoincrement = counter;
+            }
+            found.extend(
+                scopes
+                    .into_iter()
+                    .map(|(module, hash)| (key(layer, module, table.name), hash)),
+            );
+        }
+    }
+    if schema.version >= crate::failover::LEVEL {
+        found.extend(
+            of_failover(connection)?
+                .into_iter()
+                .filter(|(_, hash)| hash.rows > 0),
+        );
+    }
+    Ok(found)
+}
+
+/// The hashes of the tables by which nodes route, from their rows. The audit is left out: it is large, and routes nothing.
+fn of_failover(connection: &Connection) -> rusqlite::Result<Tables> {
+    let mut found = Tables::new();
+    for table in [
+        "failover_downtimes",
+        "failover_locks",
+        "failover_roles",
+        "failover_state",
+    ] {
+        let hash = found
+            .entry(("decided".to_owned(), String::new(), table.to_owned()))
+            .or_default();
+        let mut statement = connection.prepare_cached(&format!("SELECT * FROM main.{table}"))?;
+        for values in statement.query_map([], |row| {
+            row::values_of(row, 0, row.as_ref().column_count())
+        })? {
+            hash.rows += 1;
+            hash.hash = hash.hash.wrapping_add(row_hash(table, &values?));
+        }
+    }
+    Ok(found)
+}
+
+/// Writes the hashes of failover's tables anew, and returns them. These tables are small and change seldom.
+pub(crate) fn renew_failover(connection: &Connection) -> rusqlite::Result<Tables> {
+    let now = of_failover(connection)?;
+    now.iter()
+        .try_for_each(|(key, hash)| write(connection, key, *hash))?;
+    Ok(now)
+}
+
+/// Writes the hashes anew for rows that have got another layout, and returns what has changed.
+pub(crate) fn renew(
+    connection: &Connection,
+    schema: &Schema,
+) -> rusqlite::Result<Vec<(HashKey, TableHash)>> {
+    let (before, now) = (stored(connection)?, recompute(connection, schema)?);
+    connection.execute("DELETE FROM table_hash", [])?;
+    now.iter()
+        .try_for_each(|(key, hash)| write(connection, key, *hash))?;
+    let gone = before.into_keys().map(|key| (key, TableHash::default()));
+    Ok(gone.chain(now).collect::<Tables>().into_iter().collect())
+}
+
+/// What the rows of a whole file must be: those of the hashes stored with them. Reads every row.
+pub(crate) fn verified(connection: &Connection, index: u64) -> Result<Tables, StorageError> {
+    let (stored, rows) = (
+        stored(connection)?,
+        recompute(connection, Schema::of(connection)?)?,
+    );
+    if stored == rows {
+        return Ok(stored);
+    }
+    let differences = differences(&rows, "by the rows", &stored, "by the hashes");
+    Err(StorageError::Altered { index, differences })
+}
+
+/// Which tables of which layer differ, and how: `memory mysql_servers: 3 rows, hash 0x… here; 2 rows, hash 0x… there`.
+pub fn differences(ours: &Tables, here: &str, theirs: &Tables, there: &str) -> String {
+    let parts = |tables: &Tables, key: &HashKey| {
+        let found = tables.get(key).copied().unwrap_or_default();
+        let counter = if found.autoincrement == 0 {
+            String::new()
+        } else {
+            format!(", counter {}", found.autoincrement)
+        };
+        format!("{} rows, hash 0x{:032x}{counter}", found.rows, found.hash)
+    };
+    let keys: BTreeSet<&HashKey> = ours
+        .keys()
+        .chain(theirs.keys())
+        .filter(|key| ours.get(*key) != theirs.get(*key))
+        .collect();
+    let lines = keys.into_iter().map(|key| {
+        let (layer, module, table) = key;
+        let module = if table == "global_variables" {
+            format!(" ({})", module.to_lowercase())
+        } else {
+            String::new()
+        };
+        format!(
+            "{layer} {table}{module}: {} {here}; {} {there}",
+            parts(ours, key),
+            parts(theirs, key)
+        )
+    });
+    lines.collect::<Vec<_>>().join(" | ")
+}
+
+/// One hash over all tables and layers at the applied index: equal on all nodes at an equal index.
+///
+/// # Errors
+/// Of SQLite.
+pub fn root_hash(connection: &Connection) -> rusqlite::Result<u128> {
+    Ok(root_of(&stored(connection)?))
+}
+
+/// The root of known hashes.
+pub fn root_of(tables: &Tables) -> u128 {
+    combine(tables.iter())
+}
+
+fn combine<'a>(parts: impl Iterator<Item = (&'a HashKey, &'a TableHash)>) -> u128 {
+    let mut hasher = SipHasher24::new_with_key(KEY);
+    for ((layer, module, table), value) in parts {
+        for word in [layer, module, table] {
+            hasher.write(word.as_bytes());
+            hasher.write(&[0]);
+        }
+        hasher.write(&value.rows.to_be_bytes());
+        hasher.write(&value.hash.to_be_bytes());
+        hasher.write(&value.autoincrement.to_be_bytes());
+    }
+    u128::from(hasher.finish128())
+}
+
+/// Hash of a module in a layer as tables and tools show it: `0x` and 16 hex digits; equal on all nodes at equal applied index.
+///
+/// # Errors
+/// Of SQLite.
+pub fn module_hash(
+    connection: &Connection,
+    module: &str,
+    layer: Layer,
+) -> rusqlite::Result<String> {
+    let parts = stored(connection)?;
+    let hash = combine(
+        parts
+            .iter()
+            .filter(|((found, name, _), _)| found == layer_name(layer) && name == module),
+    );
+    Ok(format!(
+        "0x{:016X}",
+        u64::try_from(hash >> 64).unwrap_or_default()
+    ))
+}
+
+/// Rows and hash of the runtime layer, for history.
+pub(crate) fn runtime_summary(connection: &Connection) -> rusqlite::Result<(i64, u128)> {
+    let parts = stored(connection)?;
+    let runtime = || {
+        parts
+            .iter()
+            .filter(|((layer, _, _), _)| layer == layer_name(Layer::Runtime))
+    };
+    Ok((
+        runtime().map(|(_, value)| value.rows).sum(),
+        combine(runtime()),
+    ))
+}

@@ -1,0 +1,109 @@
+//! `proxysql_servers` has one row for each member that has reported its admin port, in all three layers.
+//!
+//! Members are not configuration: a row that comes or goes makes no revision, and no rollback undoes it.
+
+use std::collections::BTreeSet;
+
+use quorumsql_proto::log::log_entry::Op;
+use rusqlite::Connection;
+
+use super::apply::Context;
+use super::schema::LAYERS;
+use super::{StorageError, row};
+use crate::command::Value;
+use crate::integer::unsigned;
+
+/// A member's MySQL admin port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AdminPort {
+    /// The member.
+    pub node_id: u64,
+    /// Its name.
+    pub name: String,
+    /// The host of its `[cluster] advertise`.
+    pub host: String,
+    /// The port of `listener`; 0 = it has none.
+    pub port: u16,
+    /// Its `[listen] admin_mysql`.
+    pub listener: String,
+    /// Whether clients without TLS are refused.
+    pub requires_tls: bool,
+}
+
+/// What the members have reported, by node id.
+///
+/// # Errors
+/// Of SQLite.
+pub fn admin_ports(connection: &Connection) -> rusqlite::Result<Vec<AdminPort>> {
+    let sql = "SELECT n.node_id, n.name, n.raft_addr, listener.value, tls.value IS 'true' FROM main.cluster_nodes n \
+               JOIN main.node_overrides listener ON listener.node_id = n.node_id AND listener.name = 'admin-mysql_ifaces' \
+               LEFT JOIN main.node_overrides tls ON tls.node_id = n.node_id AND tls.name = 'admin-mysql_requires_tls' \
+               WHERE n.removed_index IS NULL ORDER BY n.node_id";
+    let mut statement = connection.prepare_cached(sql)?;
+    let rows = statement.query_map([], |row| {
+        let (advertised, listener): (String, String) = (row.get(2)?, row.get(3)?);
+        let host = advertised
+            .rsplit_once(':')
+            .map_or(&*advertised, |(host, _)| host)
+            .trim_matches(['[', ']'])
+            .to_owned();
+        let port = listener
+            .rsplit_once(':')
+            .and_then(|(_, port)| port.parse().ok())
+            .unwrap_or(0);
+        Ok(AdminPort {
+            node_id: unsigned(row.get(0)?),
+            name: row.get(1)?,
+            host,
+            port,
+            listener,
+            requires_tls: row.get(4)?,
+        })
+    })?;
+    rows.collect()
+}
+
+/// Adds and removes rows after an entry that may have changed the members or their addresses.
+pub(super) fn follow(context: &mut Context<'_>) -> Result<(), StorageError> {
+    let is_about_rows = matches!(
+        context.entry.op,
+        Some(Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Decision(_))
+    );
+    let Some(table) = context
+        .schema()
+        .table("proxysql_servers")
+        .filter(|_| !is_about_rows)
+    else {
+        return Ok(());
+    };
+    // A node and the one that is about to replace it may have the same address.
+    let addresses: BTreeSet<_> = admin_ports(context.connection)?
+        .into_iter()
+        .map(|member| (member.host, member.port))
+        .collect();
+    let keys: Vec<_> = addresses
+        .into_iter()
+        .map(|(host, port)| [Value::Text(host), Value::Integer(port.into())])
+        .collect();
+    for layer in LAYERS {
+        let rows = row::fetch_all(context.connection, table, layer)?;
+        let (kept, gone): (Vec<_>, Vec<_>) = rows
+            .into_iter()
+            .partition(|row| keys.iter().any(|key| row.starts_with(key)));
+        // One row goes as another comes when a member's address changes: it keeps weight and comment.
+        let rest = match gone.as_slice() {
+            [moved] => moved[2..].to_vec(),
+            _ => vec![Value::Integer(0), Value::Text(String::new())],
+        };
+        for row in gone {
+            context.change_row(table, layer, Some(row), None)?;
+        }
+        for key in keys
+            .iter()
+            .filter(|key| !kept.iter().any(|row| row.starts_with(*key)))
+        {
+            context.change_row(table, layer, None, Some([&key[..], &rest].concat()))?;
+        }
+    }
+    Ok(())
+}

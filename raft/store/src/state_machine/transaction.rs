@@ -1,0 +1,97 @@
+//! `Transaction`: changes of rows, LOADs and SAVEs in order, as one entry and at most one revision.
+
+use quorumsql_proto::log as pb;
+use rusqlite::Connection;
+
+use super::apply::Context;
+use super::changes::Changes;
+use super::layer_copy::{self, CopyReport};
+use super::{ApplyOutcome, ApplyResult, StorageError, change};
+use crate::command::Layer;
+use crate::meta::Meta;
+
+/// The feature level that brought transactions, entries in parts, row versions and the audit.
+pub const LEVEL: u32 = 4;
+
+pub(super) fn apply(
+    context: &mut Context<'_>,
+    op: &pb::Transaction,
+) -> Result<ApplyResult, StorageError> {
+    let (mut loads, mut others) = (None, CopyReport::default());
+    for step in &op.steps {
+        let report = if load_of(step).is_some() {
+            loads.get_or_insert_default()
+        } else {
+            &mut others
+        };
+        if let Some(refusal) = apply_step(context, step, report)? {
+            return Ok(refusal);
+        }
+    }
+    match loads {
+        Some(report) => layer_copy::finish(context, Layer::Runtime, report),
+        None => Ok(ApplyResult {
+            message: String::new(),
+            ..layer_copy::finish(context, Layer::Memory, others)?
+        }),
+    }
+}
+
+/// The step, if it is a LOAD … TO RUNTIME.
+pub fn load_of(step: &pb::Step) -> Option<&pb::LayerCopy> {
+    match &step.op {
+        Some(pb::step::Op::LayerCopy(copy)) if copy.to() == pb::Layer::Runtime => Some(copy),
+        _ => None,
+    }
+}
+
+/// The rows that the statements among `steps` change.
+pub fn table_changes(steps: &[pb::Step]) -> impl Iterator<Item = &pb::TableChange> {
+    steps.iter().flat_map(|step| match &step.op {
+        Some(pb::step::Op::Change(change)) => change.tables.as_slice(),
+        _ => &[],
+    })
+}
+
+/// Applies one step to a private copy of the tables. Indexes and revisions stay those of the moment at which the copy was made.
+pub fn try_step(connection: &Connection, step: &pb::Step) -> Result<ApplyResult, StorageError> {
+    let (mut meta, entry, mut report) = (
+        Meta::read(connection)?,
+        pb::LogEntry::default(),
+        CopyReport::default(),
+    );
+    let (term, base) = (meta.last_term, meta.last_index);
+    let mut context = Context {
+        connection,
+        term,
+        index: base + 1,
+        entry: &entry,
+        meta: &mut meta,
+        changes: Changes::default(),
+    };
+    if let Some(refusal) = apply_step(&mut context, step, &mut report)? {
+        return Ok(refusal);
+    }
+    context.write_hashes()?;
+    Ok(ApplyResult {
+        message: layer_copy::rows_text(&report.changed),
+        warnings: report.warnings,
+        ..ApplyResult::ok(base)
+    })
+}
+
+/// Returns the refusal, if there is one.
+fn apply_step(
+    context: &mut Context<'_>,
+    step: &pb::Step,
+    report: &mut CopyReport,
+) -> Result<Option<ApplyResult>, StorageError> {
+    match &step.op {
+        Some(pb::step::Op::Change(op)) => {
+            Ok(Some(change::apply(context, op)?)
+                .filter(|result| result.outcome != ApplyOutcome::Ok))
+        }
+        Some(pb::step::Op::LayerCopy(op)) => layer_copy::copy(context, op, report),
+        None => Err(context.damaged("a step without an operation")),
+    }
+}

@@ -1,0 +1,390 @@
+//! Which tables, columns, values, variables and modules a cluster has: those that its schema version knows.
+//!
+//! Each description says which version brought it (`since`), and every older layout follows from that. A column or variable that is
+//! described once more with a later version replaces its earlier description from there on: so it gets new values.
+
+use std::sync::LazyLock;
+
+use rusqlite::Connection;
+
+use super::description::TableDescription;
+use super::variables::{VariableDescription, VariableKind, described};
+use super::{LEVEL, MODULES, ModuleDescription, TABLES};
+use crate::command::{TableRows, Value};
+use crate::failover;
+use crate::sqlite_message::SqliteMessage;
+
+/// The oldest schema version that can be upgraded; with it, feature levels and schema versions have become one number.
+pub(super) const FIRST: u32 = 2;
+
+/// What a cluster of one schema version has.
+#[derive(Debug)]
+pub struct Schema {
+    /// Its number.
+    pub version: u32,
+    /// All replicated tables, by name.
+    pub tables: Vec<TableDescription>,
+    /// All modules, in the order in which `LOAD ALL` takes them.
+    pub modules: Vec<ModuleDescription>,
+    /// All variables, in the order of `variables.tsv`.
+    pub variables: Vec<VariableDescription>,
+}
+
+static SCHEMAS: LazyLock<Vec<Schema>> =
+    LazyLock::new(|| (0..=newest_level()).map(Schema::derive).collect());
+
+/// The highest feature level that this build knows, and with it the newest schema version.
+#[must_use]
+pub fn newest_level() -> u32 {
+    #[cfg(debug_assertions)]
+    if super::next_level::is_known() {
+        return LEVEL + 1;
+    }
+    LEVEL
+}
+
+impl Schema {
+    /// What this build knows.
+    #[must_use]
+    pub fn newest() -> &'static Self {
+        Self::at(newest_level())
+    }
+
+    /// What clusters have at `version`; there are no tables before the first.
+    #[must_use]
+    pub fn at(version: u32) -> &'static Self {
+        &SCHEMAS[version.min(newest_level()) as usize]
+    }
+
+    /// What clusters have before their first upgrade.
+    pub fn first() -> &'static Self {
+        Self::at(FIRST)
+    }
+
+    /// What this `state.db` has.
+    ///
+    /// # Errors
+    /// Of SQLite.
+    pub fn of(connection: &Connection) -> rusqlite::Result<&'static Self> {
+        let mut statement =
+            connection.prepare_cached("SELECT schema_version FROM main.raft_meta WHERE id = 1")?;
+        statement.query_row([], |row| row.get(0)).map(Self::at)
+    }
+
+    fn derive(version: u32) -> Self {
+        let (mut tables, mut modules, mut variables) = (
+            TABLES.iter().map(|table| **table).collect::<Vec<_>>(),
+            MODULES.to_vec(),
+            described(),
+        );
+        #[cfg(debug_assertions)]
+        super::next_level::describe(&mut tables, &mut modules, &mut variables);
+        tables.retain(|table| table.since <= version);
+        for table in &mut tables {
+            table.columns =
+                in_force(table.columns, |column| (column.name, column.since), version).leak();
+            let mut secrets = table.secrets.to_vec();
+            secrets.retain(|name| table.column(name).is_some());
+            table.secrets = secrets.leak();
+        }
+        variables = in_force(
+            &variables,
+            |variable| (variable.name, variable.since),
+            version,
+        );
+        modules.retain_mut(|module| {
+            let own: Vec<&str> = module
+                .tables
+                .iter()
+                .copied()
+                .filter(|name| tables.iter().any(|table| table.name == *name))
+                .collect();
+            let has_variables = |prefix: &str| {
+                variables
+                    .iter()
+                    .any(|variable| variable.name.starts_with(prefix))
+            };
+            module.tables = own.leak();
+            !module.tables.is_empty() && module.variable_prefix.is_none_or(has_variables)
+        });
+        Self {
+            version,
+            tables,
+            modules,
+            variables,
+        }
+    }
+
+    /// The table with this visible name (as SQLite: without regard to case).
+    #[must_use]
+    pub fn table(&self, name: &str) -> Option<&TableDescription> {
+        self.tables
+            .iter()
+            .find(|table| table.name.eq_ignore_ascii_case(name))
+    }
+
+    /// The tables that decisions of failover write and admin sessions read.
+    #[must_use]
+    pub fn state_tables(&self) -> &'static [&'static str] {
+        if self.version >= failover::LEVEL {
+            &failover::TABLES
+        } else {
+            &[]
+        }
+    }
+
+    /// The module with this name (`MYSQL SERVERS`, any case).
+    #[must_use]
+    pub fn module(&self, name: &str) -> Option<&ModuleDescription> {
+        self.modules
+            .iter()
+            .find(|module| module.name.eq_ignore_ascii_case(name))
+    }
+
+    /// The module to which a row belongs: by its table, in `global_variables` by the prefix of its key.
+    /// `None` for variables whose prefix no module has.
+    #[must_use]
+    pub fn module_of(
+        &self,
+        table: &TableDescription,
+        first_key: &Value,
+    ) -> Option<&ModuleDescription> {
+        self.modules
+            .iter()
+            .filter(|module| module.tables.contains(&table.name))
+            .find(|module| match (module.variable_prefix, first_key) {
+                (None, _) => true,
+                (Some(prefix), Value::Text(name)) => name.starts_with(prefix),
+                (Some(_), _) => false,
+            })
+    }
+
+    /// The variable with exactly this name.
+    #[must_use]
+    pub fn variable(&self, name: &str) -> Option<&VariableDescription> {
+        self.variables.iter().find(|variable| variable.name == name)
+    }
+
+    /// A checked value in its one spelling: `TRUE` and `1` are `true` where the variable is a switch, and a number has no blanks.
+    #[must_use]
+    pub fn plain_value(&self, name: &str, value: String) -> String {
+        let switch = [("true", "1"), ("false", "0")]
+            .into_iter()
+            .find(|(word, digit)| value.eq_ignore_ascii_case(word) || value == *digit);
+        if switch.is_none_or(|(word, _)| value == word) && value.trim() == value {
+            return value;
+        }
+        match (self.variable(name).map(|variable| variable.kind), switch) {
+            (Some(VariableKind::Bool), Some((word, _))) => word.into(),
+            (Some(VariableKind::Int), _) => value.trim().into(),
+            _ => value,
+        }
+    }
+
+    /// Checks a value for RUNTIME.
+    ///
+    /// # Errors
+    /// Unknown name, or a value outside type and range; the text names the variable (and not a secret's value).
+    pub fn check_variable(&self, name: &str, value: &str) -> Result<(), String> {
+        let checked = self
+            .variable(name)
+            .ok_or_else(|| format!("unknown variable {name}"))
+            .and_then(|variable| variable.check(value));
+        let newest = Self::newest();
+        match checked {
+            Err(_)
+                if newest.version > self.version && newest.check_variable(name, value).is_ok() =>
+            {
+                let what = if self.variable(name).is_some() {
+                    format!("this value of {name}")
+                } else {
+                    format!("variable {name}")
+                };
+                Err(needs_upgrade(&what))
+            }
+            checked => checked,
+        }
+    }
+
+    /// Checks the names, types and ranges of a module's variables. Errors never show secrets.
+    ///
+    /// # Errors
+    /// The first row that is invalid.
+    pub fn check_variables(
+        &self,
+        module: &ModuleDescription,
+        tables: &[TableRows],
+    ) -> Result<(), String> {
+        if module.variable_prefix.is_none() {
+            return Ok(());
+        }
+        for row in tables.iter().flat_map(|table| &table.rows) {
+            let (Some(Value::Text(name)), Some(value)) = (row.first(), row.get(1)) else {
+                return Err("global_variables: variable_name is not text".into());
+            };
+            let text = match value {
+                Value::Text(text) => text.clone(),
+                Value::Integer(number) => number.to_string(),
+                Value::Real(number) => number.to_string(),
+                Value::Null | Value::Blob(_) => {
+                    return Err(format!(
+                        "global_variables ('{name}'): variable_value is not text"
+                    ));
+                }
+            };
+            self.check_variable(name, &text).map_err(|reason| {
+                format!("global_variables ('{name}'), column variable_value: {reason}")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// What SQLite's refusal means where this build knows a table, a column or a value that this version does not have.
+    #[must_use]
+    pub fn explain(&self, refusal: &str) -> Option<String> {
+        let bare = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
+        match SqliteMessage::parse(refusal) {
+            SqliteMessage::NoSuchTable(name) => self.newer_table(&bare(name)),
+            SqliteMessage::CheckFailed(check) => {
+                Some(format!("{refusal}; {}", self.newer_value(check)?))
+            }
+            SqliteMessage::NoSuchColumn(name) | SqliteMessage::NoSuchInsertColumn(name) => {
+                self.newer_column(&bare(name))
+            }
+            _ => None,
+        }
+    }
+
+    fn newer_table(&self, name: &str) -> Option<String> {
+        let name = name
+            .strip_prefix("disk_")
+            .or_else(|| name.strip_prefix("runtime_"))
+            .unwrap_or(name);
+        let newer = (Self::newest().table(name).is_some() && self.table(name).is_none())
+            || (failover::TABLES.contains(&name) && self.version < failover::LEVEL);
+        newer.then(|| needs_upgrade(&format!("table {name}")))
+    }
+
+    fn newer_value(&self, check: &str) -> Option<String> {
+        let mut columns = self
+            .tables
+            .iter()
+            .flat_map(|table| table.columns.iter().map(move |column| (table, column)));
+        let (table, column) = columns.find(|(table, column)| {
+            let newest = Self::newest()
+                .table(table.name)
+                .and_then(|newest| newest.column(column.name));
+            column.clause.contains(check)
+                && newest.is_some_and(|newest| newest.clause != column.clause)
+        })?;
+        Some(needs_upgrade(&format!(
+            "what else {}.{} can be",
+            table.name, column.name
+        )))
+    }
+
+    fn newer_column(&self, column: &str) -> Option<String> {
+        let lacks = |table: &&TableDescription| {
+            self.table(table.name)
+                .is_none_or(|own| own.column(column).is_none())
+        };
+        let table = Self::newest()
+            .tables
+            .iter()
+            .filter(|table| table.column(column).is_some())
+            .find(lacks)?;
+        Some(needs_upgrade(&format!("column {column} of {}", table.name)))
+    }
+}
+
+/// Why something that this build knows cannot be used in a cluster that does not have it yet; `what` names it.
+#[must_use]
+pub fn needs_upgrade(what: &str) -> String {
+    format!(
+        "{what} is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize` brings it"
+    )
+}
+
+/// What a version has of a list in which each item says its name and its version.
+fn in_force<T: Copy>(
+    items: &[T],
+    identity: impl Fn(&T) -> (&'static str, u32),
+    version: u32,
+) -> Vec<T> {
+    let mut found: Vec<T> = Vec::with_capacity(items.len());
+    for item in items.iter().filter(|item| identity(item).1 <= version) {
+        match found
+            .iter_mut()
+            .find(|earlier| identity(earlier).0 == identity(item).0)
+        {
+            Some(earlier) => *earlier = *item,
+            None => found.push(*item),
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_table_of_a_module_exists_and_every_table_has_a_module() {
+        let schema = Schema::newest();
+        assert!(
+            MODULES
+                .iter()
+                .all(|module| schema.module(module.name) == Some(module))
+        );
+        for module in &schema.modules {
+            for name in module.tables {
+                assert!(schema.table(name).is_some(), "{name}");
+            }
+        }
+        for table in &schema.tables {
+            assert!(
+                schema
+                    .modules
+                    .iter()
+                    .any(|module| module.tables.contains(&table.name)),
+                "{}",
+                table.name
+            );
+        }
+    }
+
+    #[test]
+    fn a_variable_belongs_to_the_module_of_its_prefix() {
+        let schema = Schema::newest();
+        let variables = schema.table("GLOBAL_VARIABLES").expect("exists");
+        let cases = [
+            ("mysql-threads", Some("MYSQL VARIABLES")),
+            ("pgsql-threads", Some("PGSQL VARIABLES")),
+            ("clickhouse-port", None),
+        ];
+        for (name, expected) in cases {
+            assert_eq!(
+                schema
+                    .module_of(variables, &Value::Text(name.into()))
+                    .map(|module| module.name),
+                expected
+            );
+        }
+        assert_eq!(
+            schema
+                .module("mysql query rules")
+                .map(ModuleDescription::key),
+            Some("mysql_query_rules".into())
+        );
+    }
+
+    #[test]
+    fn older_layouts_follow_from_the_newest_descriptions() {
+        let items = [("a", 2, "old"), ("b", 2, ""), ("c", 4, ""), ("a", 3, "new")];
+        let at = |version| in_force(&items, |(name, since, _)| (*name, *since), version);
+        assert_eq!(at(1), []);
+        assert_eq!(at(2), items[..2]);
+        assert_eq!(at(3), [items[3], items[1]]);
+        assert_eq!(at(4), [items[3], items[1], items[2]]);
+    }
+}
