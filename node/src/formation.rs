@@ -6,7 +6,8 @@ use quorumsql_host::admin_password;
 use quorumsql_host::config::NodeConfig;
 use quorumsql_host::systemd::Notice;
 use quorumsql_raft::RaftOptions;
-use quorumsql_raft::membership::{self, Formation, Newcomer, SeedRow, Seeds};
+use quorumsql_raft::Seeds;
+use quorumsql_raft::membership::{self, Formation, Newcomer, SeedRow};
 
 /// The seeds of the bootstrap file, if it has any. Reads both files that go with them.
 pub(crate) fn seeds(config: &NodeConfig) -> anyhow::Result<Option<Seeds>> {

@@ -1,5 +1,8 @@
 //! Why a node does not start.
 
+/// Exit code of a node whose tables a majority contradicts.
+pub(crate) const EXIT_DIVERGED: u8 = 79;
+
 /// Why `init`, `join` or `start` failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -80,7 +83,7 @@ impl StartError {
     /// that differ from the cluster's, else 1.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Diverged(_) => crate::divergence::EXIT_DIVERGED,
+            Self::Diverged(_) => EXIT_DIVERGED,
             Self::LogDamaged { .. } | Self::Storage(_) | Self::LogInUse(_) => 74,
             Self::Empty
             | Self::Formed { .. }

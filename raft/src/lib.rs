@@ -25,19 +25,24 @@
 #![forbid(unsafe_code)]
 
 mod blocking;
+mod convert;
 mod core;
 mod divergence;
 pub mod error;
-pub mod handle;
+mod handle;
 mod identity;
 mod log_store;
 mod machine;
 pub mod membership;
 mod network;
+mod options;
 mod own_file;
+mod peer_port;
 mod proposer;
 pub mod recovery;
+mod runtime;
 mod snapshots;
+mod status;
 #[cfg(test)]
 mod tests;
 mod type_config;
@@ -46,11 +51,12 @@ pub use self::core::{
     BatchHandler, FailoverHandler, KillHandler, Leadership, StatsHandler, VacateHandler,
 };
 pub use divergence::Leave;
-pub use handle::{
-    ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings,
-};
+pub use handle::Consensus;
 pub use identity::Identity;
 pub use network::limited_stream::{LimitLifter, LimitedStream, StreamLimiter, StreamLimits};
 pub use network::pending_logins::{PendingLogin, PendingLogins};
+pub use network::seeds::Seeds;
 pub use network::validity::expired_on;
+pub use options::{LogStoreKind, RaftOptions, Timings};
 pub use proposer::{Draft, DraftReader, TableRead};
+pub use status::{ClusterStatus, LogStatus, MemberStatus};

@@ -14,16 +14,18 @@ use tokio::sync::watch;
 use tracing::Instrument;
 
 use crate::{
-    blocking,
+    blocking, convert,
     divergence::{Divergence, EXIT_UNDECODABLE},
     log_store::Progress,
-    network::convert,
     snapshots::Snapshots,
     type_config::{
         ApplyAnswer, Entry, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership,
         TypeConfig, log_id, or_zero, term_of,
     },
 };
+
+/// openraft with this crate's types and state machine.
+pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 
 /// Entries of one SQLite transaction.
 const BATCH: usize = 256;

@@ -19,8 +19,8 @@ use sha2::{Digest, Sha256};
 
 use crate::own_file;
 use crate::{
+    convert,
     identity::new_uuid,
-    network::convert,
     type_config::{Snapshot, SnapshotData, SnapshotMeta, log_id, or_zero, term_of},
 };
 

@@ -1,4 +1,4 @@
-//! openraft's types as this crate instantiates them. Nothing of this is stored or sent: see [`crate::network::convert`].
+//! openraft's types as this crate instantiates them. Nothing of this is stored or sent: see [`crate::convert`].
 
 use std::{fmt, fs::File, path::PathBuf, sync::Arc};
 
@@ -6,8 +6,6 @@ use bytes::Bytes;
 use openraft::type_config::alias;
 use quorumsql_store::state_machine::ApplyResult;
 use serde::{Deserialize, Serialize};
-
-use crate::machine::Machine;
 
 openraft::declare_raft_types!(
     /// Node ids and terms are `u64`; one leader a term.
@@ -26,7 +24,6 @@ type Runtime = openraft::TokioRuntime;
 #[cfg(test)]
 type Runtime = crate::tests::sim::runtime::Runtime;
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = alias::EntryOf<TypeConfig>;

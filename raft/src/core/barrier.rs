@@ -13,7 +13,7 @@ use super::{
     Core, left,
     submit::{FIRST_BACK_OFF, LONGEST_BACK_OFF},
 };
-use crate::{network::convert, type_config::LogId};
+use crate::{convert, type_config::LogId};
 
 impl Core {
     /// Makes the following read as fresh as `level` demands; see [`crate::Consensus::barrier`].

@@ -6,7 +6,7 @@ use openraft::{Instant, ServerState, async_runtime::WatchReceiver};
 
 use super::Core;
 use crate::own_file;
-use crate::{blocking, proposer::Proposer, type_config::Raft};
+use crate::{blocking, machine::Raft, proposer::Proposer};
 
 /// A log larger than this is cut by a snapshot, however few entries it has.
 const SNAPSHOT_BYTES: usize = 64 << 20;

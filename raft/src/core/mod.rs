@@ -4,7 +4,7 @@
 //!   Consensus ─► Core ─┬─ submit: leader? proposer.execute : ForwardSql to the leader
 //!                      ├─ raft (openraft) ─► LogStore ─► writer thread
 //!                      │                 └─► Machine ─► StateMachine (state.db)
-//!                      ├─ network::server ◄── peers ──► network::client
+//!                      ├─ peer_port ◄── peers ──► network::client
 //!                      └─ tasks: leadership, storage watch, members (learners, promotion), reports
 //! ```
 //! All of it lives on a tokio runtime of its own: a data plane that uses every core must not cost a leader its heartbeat.
@@ -13,6 +13,7 @@ mod barrier;
 mod batches;
 mod config_state;
 mod failover;
+pub(crate) mod inquiry;
 mod kill;
 pub(crate) mod leadership;
 mod raft_log;
@@ -48,21 +49,28 @@ pub use self::{
 pub(crate) use self::{
     raft_log::RaftLog,
     reports::{Contact, Reports},
-    start::{Peering, listen},
+    start::listen,
     storage::{create_log, open_reader, owner},
 };
 #[cfg(test)]
 pub(crate) use self::{start::config, storage::snapshot_if_ahead};
 use crate::{
     divergence::Divergence,
-    handle::RaftOptions,
     identity::{Identity, Layout},
     log_store::LogStore,
-    membership::{self, roster::Roster},
-    network::{client::Peers, credentials::PeerTls, refusals::Refusals, tls::KeyHash},
+    machine::Raft,
+    membership,
+    network::{
+        client::Peers,
+        credentials::PeerTls,
+        refusals::Refusals,
+        roster::{self, Roster},
+        tls::KeyHash,
+    },
+    options::RaftOptions,
     proposer::Proposer,
     snapshots::Snapshots,
-    type_config::{Metrics, Raft},
+    type_config::Metrics,
 };
 
 /// Consensus of this node.
@@ -119,12 +127,20 @@ pub(crate) struct Core {
 
 impl Core {
     /// Nodes of the membership that is applied here.
-    pub(crate) fn applied_members(&self) -> Vec<u64> {
-        let membership =
-            crate::network::convert::decode_membership(&self.state.applied().membership);
+    fn applied_members(&self) -> Vec<u64> {
+        let membership = crate::convert::decode_membership(&self.state.applied().membership);
         membership
             .map(|membership| membership.nodes().map(|(id, _)| *id).collect())
             .unwrap_or_default()
+    }
+
+    /// The rows of `cluster_nodes`, read again if an entry was applied since the last call.
+    pub(crate) fn refresh_roster(&self) -> rusqlite::Result<roster::Rows> {
+        let applied = self.state.watch().borrow().index;
+        self.roster.refresh(applied, || {
+            let members = self.applied_members();
+            self.query(|connection| roster::read(connection, &members))
+        })
     }
 
     pub(crate) fn metrics(&self) -> Metrics {

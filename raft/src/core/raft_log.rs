@@ -9,8 +9,9 @@ use quorumsql_store::state_machine::ApplyResult;
 use tracing::Instrument;
 
 use crate::{
+    machine::Raft,
     proposer::{Log, ProposeError},
-    type_config::{Payload, Raft, TypeConfig},
+    type_config::{Payload, TypeConfig},
 };
 
 /// The proposer's way into openraft.

@@ -15,45 +15,42 @@ use quorumsql_store::command::Validator;
 use tokio::{
     net::TcpListener,
     sync::{Semaphore, mpsc, watch},
+    task::JoinHandle,
 };
 
 use crate::{
     divergence::{self, Divergence},
     error::StartError,
-    handle::{RaftOptions, Timings},
     identity::{Identity, Layout},
-    machine::Machine,
-    membership::{self, roster::Roster},
-    network::{client::Peers, credentials::PeerTls, server},
+    machine::{Machine, Raft},
+    membership,
+    network::{client::Peers, credentials::PeerTls, roster::Roster},
+    options::{RaftOptions, Timings},
     proposer::Proposer,
-    type_config::Raft,
 };
 
 use super::{
-    Contact, Core, RaftLog, Reports, leadership, reports,
-    storage::{open_storage, refuse_lost_vote, snapshot_if_ahead},
+    Contact, Core, RaftLog, Reports, inquiry, leadership, reports,
+    storage::{open_reader, open_storage, refuse_lost_vote, snapshot_if_ahead},
 };
 
-/// Whether the peer port is opened: not while a new cluster is made.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Peering {
-    Listen,
-    Alone,
-}
+/// Spawns the task that serves the peer port.
+pub(crate) type ServePeers = fn(Arc<Core>, TcpListener) -> JoinHandle<()>;
 
 impl Core {
-    /// Opens storage in the order of rules R1–R4 and starts everything.
+    /// Opens storage in the order of rules R1–R4 and starts everything. Without `serve` the peer
+    /// port stays closed, as it must while a new cluster is created.
     pub(crate) async fn start(
         options: RaftOptions,
         identity: Identity,
         validator: Arc<dyn Validator>,
-        peering: Peering,
+        serve: Option<ServePeers>,
     ) -> Result<Arc<Self>, StartError> {
         let layout = Layout::new(&options.data_dir);
         let tls = PeerTls::load(&layout, &identity.cluster_id)?;
-        let listener = match peering {
-            Peering::Listen => Some(listen(&options.peer_listen).await?),
-            Peering::Alone => None,
+        let port = match serve {
+            Some(serve) => Some((serve, listen(&options.peer_listen).await?)),
+            None => None,
         };
         let (log, state, snapshots) = open_storage(&layout, &options, &identity).await?;
         let (divergence, doubts) = Divergence::new();
@@ -65,7 +62,8 @@ impl Core {
         refuse_lost_vote(&log, &state, membership.voter_ids(), &identity)?;
         snapshot_if_ahead(&machine, &log).await?;
 
-        let roster = Roster::open(&layout, identity.node_id, &membership)
+        let roster = open_reader(&layout)
+            .and_then(|reader| Roster::open(&reader, &layout, identity.node_id, &membership))
             .map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
         let roster = Arc::new(roster);
         let peers = Peers::new(&identity, tls.clone(), roster.clone());
@@ -123,19 +121,19 @@ impl Core {
             stats_handler: OnceLock::new(),
             batch_handler: OnceLock::new(),
         });
-        core.run(listener, doubts);
+        core.run(port, doubts);
         Ok(core)
     }
 
     /// Serves the peer port, lets openraft run, and spawns the background tasks.
     fn run(
         self: &Arc<Self>,
-        listener: Option<TcpListener>,
+        port: Option<(ServePeers, TcpListener)>,
         doubts: mpsc::Receiver<divergence::Doubt>,
     ) {
         let mut tasks = Vec::new();
-        if let Some(listener) = listener {
-            tasks.push(server::serve(self.clone(), listener));
+        if let Some((serve, listener)) = port {
+            tasks.push(serve(self.clone(), listener));
         }
         self.raft.run();
         tasks.push(tokio::spawn(leadership::run(self.clone())));
@@ -143,7 +141,7 @@ impl Core {
         tasks.push(tokio::spawn(leadership::watch_storage(self.clone())));
         tasks.push(tokio::spawn(leadership::bound_log(self.clone())));
         tasks.push(tokio::spawn(leadership::flush_ahead(self.clone())));
-        tasks.push(tokio::spawn(divergence::run(self.clone(), doubts)));
+        tasks.push(tokio::spawn(inquiry::run(self.clone(), doubts)));
         tasks.push(tokio::spawn(reports::run(self.clone())));
         tasks.push(tokio::spawn(membership::supervise(self.clone())));
         tasks.push(tokio::spawn(membership::inquire(self.clone())));

@@ -9,8 +9,8 @@ use quorumsql_store::tables::newest_level;
 
 use super::Core;
 use crate::{
-    handle::{ClusterStatus, MemberStatus},
     membership::upgrade,
+    status::{ClusterStatus, MemberStatus},
     type_config::Metrics,
 };
 
@@ -126,7 +126,7 @@ impl Core {
     }
 
     fn members(&self, metrics: &Metrics) -> Vec<MemberStatus> {
-        let rows = self.roster.refresh(self).unwrap_or_else(|e| {
+        let rows = self.refresh_roster().unwrap_or_else(|e| {
             tracing::warn!(error = %e, "cluster_nodes cannot be read");
             self.roster.rows()
         });

@@ -8,11 +8,11 @@ use quorumsql_store::state_machine::{StateMachine, StorageError};
 use crate::{
     divergence,
     error::StartError,
-    handle::{LogStoreKind, RaftOptions},
     identity::{Identity, Layout},
     log_store::{LogStore, REMEDY},
     machine::Machine,
-    membership::roster,
+    network::roster,
+    options::{LogStoreKind, RaftOptions},
     snapshots::Snapshots,
 };
 

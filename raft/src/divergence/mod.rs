@@ -11,8 +11,7 @@
 //! of its tables as `state.db.diverged-<index>`, takes no part in consensus any more, and its process ends with 79 when more than one
 //! other voter remains. Where no root has a majority, consensus stops on every node that is asked, and data planes go on.
 
-mod inquiry;
-mod verdict;
+pub(crate) mod verdict;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,12 +20,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub(crate) use inquiry::{answer, run};
-
 use crate::error::StartError;
 
-/// Exit code of a node whose tables a majority contradicts.
-pub(crate) const EXIT_DIVERGED: u8 = 79;
 /// Exit code of a build that does not understand its log.
 pub(crate) const EXIT_UNDECODABLE: u8 = 78;
 
@@ -46,11 +41,11 @@ pub struct Leave {
 #[derive(Debug)]
 pub(crate) struct Doubt {
     /// The index.
-    at: u64,
+    pub(crate) at: u64,
     /// By whom and how.
-    reason: String,
+    pub(crate) reason: String,
     /// Where apply waits for the verdict; an error is why it must not go on.
-    reply: Option<oneshot::Sender<Result<(), String>>>,
+    pub(crate) reply: Option<oneshot::Sender<Result<(), String>>>,
 }
 
 /// Where doubts are put, and what has become of them. Clones are one.
@@ -100,7 +95,7 @@ impl Divergence {
     }
 
     /// A peer has `root` at `at`, this node another one.
-    fn reported(&self, at: u64, root: u128, peer: u64) {
+    pub(crate) fn reported(&self, at: u64, root: u128, peer: u64) {
         if *self.shared.dismissed.lock() == Some((at, root)) {
             return;
         }
@@ -116,6 +111,22 @@ impl Divergence {
     /// Why nothing here can be called current just now.
     pub(crate) fn pending(&self) -> Option<String> {
         self.shared.pending.lock().clone()
+    }
+
+    /// Sets or clears the reason that [`Self::pending`] returns.
+    pub(crate) fn set_pending(&self, reason: Option<String>) {
+        *self.shared.pending.lock() = reason;
+    }
+
+    /// Notes the index and root of a peer that the majority found wrong, so that further reports
+    /// of the same root start no inquiry.
+    pub(crate) fn dismiss(&self, foreign_root: Option<(u64, u128)>) {
+        *self.shared.dismissed.lock() = foreign_root;
+    }
+
+    /// Notes that a majority contradicts this node, or that no root has a majority.
+    pub(crate) fn confirm(&self) {
+        self.shared.confirmed.store(true, Ordering::Relaxed);
     }
 
     /// Whether this node's tables are known to differ from a majority's, or there is none.
@@ -139,7 +150,7 @@ impl Divergence {
 }
 
 /// `state.db.diverged-<index>` beside `state.db`.
-fn copy_name(state: &Path, index: u64) -> PathBuf {
+pub(crate) fn copy_name(state: &Path, index: u64) -> PathBuf {
     state.with_file_name(format!("{DIVERGED}{index}"))
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// What the voters say.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// A majority has this node's root.
     Right,
     /// A majority has this root, which is another one.
@@ -15,7 +15,7 @@ pub(super) enum Verdict {
 
 /// Counts in every configuration of a joint membership. `roots` holds the voters that have answered, this node included if it votes.
 /// `None` = the others decide.
-pub(super) fn decide(
+pub(crate) fn decide(
     configurations: &[BTreeSet<u64>],
     own: u128,
     roots: &BTreeMap<u64, u128>,

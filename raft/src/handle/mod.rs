@@ -2,9 +2,7 @@
 
 mod changes;
 mod failover;
-mod options;
 mod peers;
-mod status;
 mod upkeep;
 
 use std::{
@@ -19,20 +17,20 @@ use quorumsql_store::command::{
 };
 use quorumsql_store::tables::Schema;
 use tokio::{
-    runtime::{Builder, Handle, Runtime},
+    runtime::{Handle, Runtime},
     sync::watch,
 };
 
-pub use self::{
-    options::{LogStoreKind, RaftOptions, Timings},
-    status::{ClusterStatus, LogStatus, MemberStatus},
-};
 use crate::{
-    core::{self, Core, Peering},
+    core::{self, Core},
     divergence::Leave,
     error::StartError,
     identity::{Identity, Layout},
     membership::JoinToken,
+    options::RaftOptions,
+    peer_port,
+    runtime::own_runtime,
+    status::{ClusterStatus, LogStatus},
 };
 
 /// Consensus of this node. Cheap to clone; all clones are one. When the last is dropped without [`Consensus::shutdown`], this node
@@ -68,7 +66,12 @@ impl Consensus {
         let runtime = own_runtime()?;
         let handle = runtime.handle().clone();
         match handle
-            .spawn(Core::start(options, identity, validator, Peering::Listen))
+            .spawn(Core::start(
+                options,
+                identity,
+                validator,
+                Some(peer_port::serve),
+            ))
             .await
         {
             Ok(Ok(core)) => Ok(Self {
@@ -338,24 +341,3 @@ impl Drop for Inner {
 
 /// For `create_join_token`, whose caller gives no deadline.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
-
-fn own_runtime() -> Result<Runtime, StartError> {
-    // One thread: all that could hold it up has threads of its own (log, proposer, blocking reads and applies), and a second one was
-    // woken for nothing at every heartbeat, which was a third of an idle node's wake-ups and CPU.
-    let runtime = Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("consensus")
-        .enable_all()
-        .build();
-    runtime.map_err(|e| StartError::Consensus(format!("threads: {e}")))
-}
-
-/// Runs `init` or `join` on threads of their own, as everything of consensus.
-pub(crate) async fn on_own_runtime<T: Send + 'static>(
-    work: impl Future<Output = Result<T, StartError>> + Send + 'static,
-) -> Result<T, StartError> {
-    let runtime = own_runtime()?;
-    let result = runtime.spawn(work).await;
-    runtime.shutdown_background();
-    result.unwrap_or_else(|_| Err(StartError::Consensus("panicked".into())))
-}

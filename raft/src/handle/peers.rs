@@ -8,6 +8,7 @@ use quorumsql_store::state_machine::NodeConfig;
 use crate::core::{self, KillHandler, VacateHandler};
 
 use super::Consensus;
+use crate::status::MemberStatus;
 
 impl Consensus {
     /// The configurations of the other nodes, asked for now; one that does not answer within `timeout` is absent. Blocks.
@@ -24,7 +25,7 @@ impl Consensus {
     /// Asks another member about its sessions or counters.
     pub async fn stats_of(
         &self,
-        member: &crate::MemberStatus,
+        member: &MemberStatus,
         question: String,
         limit: Duration,
     ) -> Result<String, tonic::Status> {
@@ -55,7 +56,7 @@ impl Consensus {
     /// The member's own, or it did not answer within `limit`.
     pub async fn call_batch(
         &self,
-        member: &crate::MemberStatus,
+        member: &MemberStatus,
         call: BatchCall,
         limit: Duration,
     ) -> Result<BatchAnswer, tonic::Status> {

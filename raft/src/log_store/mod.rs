@@ -42,8 +42,8 @@ use self::{
     writer::{Writer, WriterCommand},
 };
 use crate::{
-    handle::LogStatus,
-    network::convert,
+    convert,
+    status::LogStatus,
     type_config::{Entry, LogId, TypeConfig, Vote},
 };
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::peer as pb;
 
-use crate::{error::StartError, handle::LogStoreKind, network::convert};
+use crate::{convert, error::StartError, options::LogStoreKind};
 
 use super::{
     Backend, LogStore, MetaKey, SharedLog, WriterLoop, backend::damaged, reader::decode_entry,

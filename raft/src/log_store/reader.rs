@@ -12,8 +12,7 @@ use prost::Message;
 use quorumsql_proto::peer as pb;
 
 use crate::{
-    blocking,
-    network::convert,
+    blocking, convert,
     type_config::{Entry, TypeConfig, Vote},
 };
 

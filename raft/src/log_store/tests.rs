@@ -8,7 +8,7 @@ use super::{reader::READ_BYTES, *};
 use crate::own_file;
 use crate::{
     error::StartError,
-    handle::LogStoreKind,
+    options::LogStoreKind,
     type_config::{Payload, log_id},
 };
 

@@ -225,8 +225,7 @@ fn refuse_expired(core: &Core, token_sha256: &[u8; 32]) -> Result<(), Status> {
 /// through whom it joined has seen the whole request.
 fn refuse_replay(core: &Core, node_id: u64, key: KeyHash) -> Result<(), Status> {
     let rows = core
-        .roster
-        .refresh(core)
+        .refresh_roster()
         .map_err(|e| Status::unavailable(format!("cluster_nodes cannot be read: {e}")))?;
     let same = rows
         .get(&node_id)

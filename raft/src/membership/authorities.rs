@@ -46,7 +46,7 @@ pub(crate) async fn fetch_when_promoted(core: Arc<Core>) {
 }
 
 fn is_voter(core: &Core, id: u64) -> bool {
-    core.roster.refresh(core).is_ok_and(|rows| {
+    core.refresh_roster().is_ok_and(|rows| {
         rows.get(&id)
             .is_some_and(|row| row.voter && row.is_member())
     })

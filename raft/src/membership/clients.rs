@@ -3,12 +3,12 @@
 use super::init::certificate;
 use crate::{
     error::StartError,
-    handle::RaftOptions,
     identity::{Identity, Layout, new_uuid},
     network::{
         authority::{Authority, KeyRequest},
         certificates::{AuthorityFiles, ServerFiles},
     },
+    options::RaftOptions,
 };
 
 /// Who signs it.

@@ -5,7 +5,7 @@ use std::{fs, io::Write, sync::atomic::Ordering, time::Duration};
 use futures::future::join_all;
 use quorumsql_proto::peer as pb;
 
-use super::roster::{Rows, incarnation_text, removed_text};
+use crate::network::roster::{Rows, incarnation_text, removed_text};
 use crate::own_file;
 use crate::{
     core::Core,

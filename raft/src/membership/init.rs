@@ -17,15 +17,16 @@ use super::{
     seed::{SeedRow, bootstrap},
 };
 use crate::{
-    core::{Core, Peering, create_log, left},
+    core::{Core, create_log, left},
     error::StartError,
-    handle::{RaftOptions, on_own_runtime},
     identity::{Identity, Layout, new_uuid},
     network::{
         authority::{Authority, KeyRequest},
         certificates::{AuthorityFiles, Bundle, ServerFiles},
     },
+    options::RaftOptions,
     proposer::CommandAnswer,
+    runtime::on_own_runtime,
     type_config::Member,
 };
 
@@ -95,13 +96,7 @@ async fn found(options: RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, S
         .map_err(StartError::storage)?;
     create_log(&layout, options.log_store, &identity).await?;
 
-    let core = Core::start(
-        options.clone(),
-        identity.clone(),
-        Arc::new(NoRules),
-        Peering::Alone,
-    )
-    .await?;
+    let core = Core::start(options.clone(), identity.clone(), Arc::new(NoRules), None).await?;
     let token = JoinToken::new(&identity.cluster_id, [core.key()])
         .map_err(|e| StartError::Storage(e.to_string()))?;
     let formed = form(&core, &options, &seed, &token).await;

@@ -7,11 +7,11 @@ use quorumsql_store::command::random_id;
 use quorumsql_store::tables;
 use tonic::{Code, transport::ClientTlsConfig};
 
-use super::{JoinToken, introductions::Introductions};
+use super::JoinToken;
+use crate::network::introductions::Introductions;
 use crate::{
     core::{create_log, left},
     error::StartError,
-    handle::{RaftOptions, on_own_runtime},
     identity::{Identity, Layout, new_uuid},
     network::{
         authority::KeyRequest,
@@ -19,6 +19,8 @@ use crate::{
         client::{endpoint, explain},
         tls,
     },
+    options::RaftOptions,
+    runtime::on_own_runtime,
 };
 
 use super::init::{certificate, refuse_formed};

@@ -9,8 +9,8 @@
 //! remove ─► NodeRemove (decides) ─► out of the membership ─► peers refuse it ─► it stops consensus and serves on
 //! ```
 //!
-//! Members know each other by their keys (`roster`); whom a node has not in its tables, its acquaintances are asked about
-//! (`introductions`).
+//! Members know each other by their keys (`network::roster`). A node asks the members that it
+//! knows about a peer that is missing from its tables (`strangers`).
 
 pub(crate) mod admit;
 pub(crate) mod authorities;
@@ -19,14 +19,13 @@ mod clients;
 mod expel;
 pub(crate) mod formation;
 pub(crate) mod init;
-mod introductions;
 mod join;
 mod rebuild;
 mod remove;
 pub(crate) mod roles;
-pub(crate) mod roster;
 pub(crate) mod rotation;
 mod seed;
+mod strangers;
 mod supervise;
 mod token;
 pub(crate) mod transfer;
@@ -36,13 +35,13 @@ pub(crate) use admit::WAITING_JOINS;
 pub(crate) use change::add_learner;
 pub use clients::{ClientAuthority, certify_client_ports};
 pub(crate) use expel::refuse_expelled;
-pub use formation::{Formation, Newcomer, Seeds, form};
+pub use formation::{Formation, Newcomer, form};
 pub use init::{InitReport, identity, init};
-pub(crate) use introductions::inquire;
 pub use join::{JoinReport, join};
 pub use rebuild::{RebuildReport, rebuild};
 pub use remove::exposure;
 pub(crate) use remove::remove;
 pub use seed::SeedRow;
+pub(crate) use strangers::inquire;
 pub(crate) use supervise::supervise;
 pub(crate) use token::JoinToken;

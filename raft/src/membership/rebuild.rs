@@ -9,12 +9,13 @@ use openraft::storage::RaftLogStorage;
 use quorumsql_store::state_machine::StateMachine;
 
 use crate::{
+    convert,
     core::owner,
     error::StartError,
-    handle::{RaftOptions, on_own_runtime},
     identity::{Identity, Layout},
     log_store::LogStore,
-    network::convert,
+    options::RaftOptions,
+    runtime::on_own_runtime,
     type_config::Vote,
 };
 

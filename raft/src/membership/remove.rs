@@ -11,9 +11,9 @@ use quorumsql_store::command::{Committed, Outcome, Rejection, Request};
 
 use super::{
     change::{exclude, reachable_of},
-    roster::{MemberRow, Rows},
     transfer,
 };
+use crate::network::roster::{MemberRow, Rows};
 use crate::{
     core::{Core, left},
     proposer::ProposerAnswer,
@@ -27,7 +27,7 @@ pub(crate) async fn remove(core: &Core, request: Request, id: u64, force: bool) 
         return ProposerAnswer::NotLeader;
     }
     // The proposer knows what became of a repeated request, and refuses ids that are none.
-    let rows = core.roster.refresh(core).unwrap_or_default();
+    let rows = core.refresh_roster().unwrap_or_default();
     let row = rows.get(&id);
     if row.is_some_and(MemberRow::is_member) {
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use quorumsql_store::command::{NodeChange, Op, Outcome, Rejection, Request};
 
-use super::roster::MemberRow;
-use crate::{core::Core, handle::MemberStatus, proposer::ProposerAnswer};
+use crate::network::roster::MemberRow;
+use crate::{core::Core, proposer::ProposerAnswer, status::MemberStatus};
 
 /// A leader of an earlier level neither understands these requests nor carries them out.
 const LEVEL: u32 = 4;

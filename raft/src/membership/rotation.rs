@@ -46,7 +46,7 @@ pub(crate) async fn rotate(core: &Core, origin: Origin) -> Result<u64, Rejection
         .map_err(failed)?;
     record(core, &origin, [core.key().0, next.0].concat()).await?;
 
-    let rows = core.roster.refresh(core).map_err(failed)?;
+    let rows = core.refresh_roster().map_err(failed)?;
     if rows
         .get(&core.identity.node_id)
         .is_none_or(|row| row.next_key != Some(next))
@@ -140,8 +140,7 @@ async fn confirmed_by(
 /// Succeeds if this node accepts `sha256` as the next key of node `id`, and will after a loss of power.
 pub(crate) async fn confirm(core: &Core, id: u64, sha256: &[u8]) -> Result<(), Status> {
     let rows = core
-        .roster
-        .refresh(core)
+        .refresh_roster()
         .map_err(|e| Status::unavailable(e.to_string()))?;
     if rows
         .get(&id)

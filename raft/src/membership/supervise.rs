@@ -18,9 +18,9 @@ use super::{
         CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, reachable_of,
         set_voters,
     },
-    roster::{MemberRow, Rows},
     transfer,
 };
+use crate::network::roster::{MemberRow, Rows};
 use crate::{core::Core, proposer::CommandAnswer, type_config::Metrics};
 
 const TICK: Duration = Duration::from_millis(250);
@@ -42,7 +42,7 @@ pub(crate) async fn supervise(core: Arc<Core>) {
         }
         tick.tick().await;
         applied.mark_unchanged();
-        let rows = match core.roster.refresh(&core) {
+        let rows = match core.refresh_roster() {
             Ok(rows) => rows,
             Err(e) => {
                 tracing::warn!(error = %e, "cluster_nodes cannot be read");
@@ -55,7 +55,7 @@ pub(crate) async fn supervise(core: Arc<Core>) {
             .filter(|row| row.gone)
             .and_then(|row| row.removed)
         {
-            core.expelled(&super::roster::removed_text(
+            core.expelled(&crate::network::roster::removed_text(
                 &core.identity.cluster_id,
                 own,
                 index,

@@ -8,8 +8,8 @@ use quorumsql_store::state_machine::ApplyOutcome;
 
 use crate::{
     core::{Core, left},
-    handle::MemberStatus,
     proposer::{CommandAnswer, ProposerAnswer},
+    status::MemberStatus,
 };
 
 /// Why the cluster cannot go on to `level` yet: who does not know it, or may not.

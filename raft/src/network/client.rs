@@ -29,12 +29,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{
-    CHUNK_BYTES, MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, convert, credentials::PeerTls, metadata,
-};
+use super::roster::Roster;
+use super::{CHUNK_BYTES, MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, credentials::PeerTls, metadata};
+use crate::convert;
 use crate::{
     identity::Identity,
-    membership::roster::Roster,
     snapshots,
     type_config::{Member, Snapshot, SnapshotData, TypeConfig, Vote},
 };

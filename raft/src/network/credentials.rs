@@ -11,12 +11,13 @@ use rustls::{
 };
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
+use super::roster::Roster;
 use super::{
     certificates::PeerFiles,
     tls::{KeyHash, algorithms, is_node, peer_name, verifier},
     validity::advise,
 };
-use crate::{error::StartError, identity::Layout, membership::roster::Roster};
+use crate::{error::StartError, identity::Layout};
 
 /// Clones share the credentials.
 #[derive(Clone)]

@@ -1,19 +1,18 @@
-//! Nodes talk to each other over gRPC with mutual TLS on port 6035.
+//! Nodes talk to each other over gRPC with mutual TLS on port 6035. This module has the calling
+//! side, the certificates and the members' keys; [`crate::peer_port`] has the called side.
 
-mod accept;
 pub(crate) mod authority;
 pub(crate) mod certificates;
 pub(crate) mod client;
-pub(crate) mod convert;
 pub(crate) mod credentials;
-pub(crate) mod gate;
-pub(crate) mod install;
+pub(crate) mod introductions;
 pub(crate) mod limited_stream;
 pub(crate) mod login_secret;
 pub(crate) mod pending_logins;
 pub(crate) mod refusals;
 pub(crate) mod request;
-pub(crate) mod server;
+pub(crate) mod roster;
+pub(crate) mod seeds;
 pub(crate) mod tls;
 pub(crate) mod validity;
 

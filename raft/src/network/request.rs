@@ -13,7 +13,7 @@ use quorumsql_store::command::{
 };
 use quorumsql_store::state_machine::cut;
 
-use super::convert::Malformed;
+use crate::convert::Malformed;
 use crate::proposer;
 
 /// The longest that a forwarded request may wait.

@@ -1,7 +1,7 @@
 //! TLS between members, and how each recognises the other.
 //!
 //! A member is who holds its private key: `cluster_nodes` has the hash of the public one, and both sides of a connection look it up
-//! ([`crate::membership::roster`]). What the authority has signed counts only for members whose rows have no hash yet, because an
+//! ([`crate::network::roster`]). What the authority has signed counts only for members whose rows have no hash yet, because an
 //! earlier build wrote them: then by the name `n<id>.<cluster>.quorumsql.internal`.
 
 use std::{fmt, sync::Arc};

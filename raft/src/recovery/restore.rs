@@ -13,13 +13,14 @@ use quorumsql_store::state_machine::refound::{self, ClusterSeed};
 
 use super::backup::{self, BackupManifest};
 use crate::{
+    convert,
     core::owner,
     error::StartError,
-    handle::RaftOptions,
     identity::{Identity, Layout, new_uuid},
     log_store::LogStore,
     membership::init::{certify, refuse_formed},
-    network::{convert, credentials::PeerTls},
+    network::credentials::PeerTls,
+    options::RaftOptions,
     snapshots::Snapshots,
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
 };

@@ -16,14 +16,14 @@ use super::{
 };
 use crate::own_file;
 use crate::{
+    convert,
     core::owner,
     divergence,
     error::StartError,
-    handle::RaftOptions,
     identity::{Identity, Layout},
     log_store::LogStore,
     machine::to_apply,
-    network::convert,
+    options::RaftOptions,
     type_config::log_id,
 };
 

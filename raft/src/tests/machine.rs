@@ -12,9 +12,9 @@ use tempfile::TempDir;
 
 use crate::{
     core::snapshot_if_ahead,
-    handle::LogStoreKind,
     log_store::{LogStore, Progress},
     machine::Machine,
+    options::LogStoreKind,
     snapshots::Snapshots,
     type_config::{Entry, TypeConfig, log_id},
 };

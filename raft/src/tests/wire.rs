@@ -6,7 +6,7 @@ use prost::Message as _;
 use quorumsql_proto::peer as pb;
 
 use crate::{
-    network::convert,
+    convert,
     type_config::{Vote, log_id},
 };
 

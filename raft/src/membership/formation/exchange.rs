@@ -10,7 +10,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::Seeds;
+use crate::network::seeds::Seeds;
 
 /// For a whole exchange. An invitation takes up to three steps of consensus.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);

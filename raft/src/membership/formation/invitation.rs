@@ -9,10 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::exchange::{self, Answer, Invitation, Question, SeedState};
-use crate::{
-    core::Core,
-    membership::{JoinToken, roster::Rows},
-};
+use crate::{core::Core, membership::JoinToken, network::roster::Rows};
 
 /// For each step of consensus.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +42,7 @@ async fn invite(core: &Core, name: &str, address: &str) -> Result<Invitation, St
     core.barrier(ReadLevel::Linearizable, STEP_TIMEOUT)
         .await
         .map_err(|_| "its cluster has no quorum (docs/lost-majority.md, if that is for good)")?;
-    let rows = core.roster.refresh(core).map_err(|e| e.to_string())?;
+    let rows = core.refresh_roster().map_err(|e| e.to_string())?;
     let replaces = match former_selves(&rows, name, address)?[..] {
         [] => None,
         [old] => Some(old),

@@ -11,26 +11,24 @@
 mod decision;
 mod exchange;
 mod invitation;
-mod seeds;
 
 use std::{fs, io, pin::pin, time::Duration};
 
 use futures::future::join_all;
 use tokio::{net::TcpListener, task::JoinSet};
 
-pub use self::seeds::Seeds;
+pub(crate) use self::invitation::answer_as_member;
 use self::{
     decision::{Step, Survey, decide},
     exchange::{Answer, Invitation, Question, SeedState},
 };
-pub(crate) use self::{invitation::answer_as_member, seeds::SEED_NAME};
 use super::{SeedRow, init, join};
 use crate::own_file;
 use crate::{
     error::StartError,
-    handle::RaftOptions,
     identity::{Layout, new_uuid},
-    network::{certificates::write_file, pending_logins::PendingLogins},
+    network::{certificates::write_file, pending_logins::PendingLogins, seeds::Seeds},
+    options::RaftOptions,
 };
 
 /// Between two rounds of questions.

@@ -308,8 +308,7 @@ fn forget_keys(node: &mut Node) {
 fn keys(node: &Node) -> usize {
     node.on()
         .core()
-        .roster
-        .refresh(node.on().core())
+        .refresh_roster()
         .unwrap()
         .values()
         .filter(|row| row.key.is_some())

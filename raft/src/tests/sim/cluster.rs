@@ -25,7 +25,7 @@ use super::{
     node::{Mutation, Node, Parts},
     runtime::Host,
 };
-use crate::{core, handle::Timings, type_config::Member};
+use crate::{core, options::Timings, type_config::Member};
 
 pub(crate) const NODES: Range<u64> = 1..6;
 

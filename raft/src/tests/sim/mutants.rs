@@ -11,7 +11,7 @@ use super::{
     disk::Tail,
     node::{Mutation, Node},
 };
-use crate::network::install::install_snapshot;
+use crate::peer_port::install::install_snapshot;
 
 /// All messages and flushes take the same, short time: what a schedule says is what happens.
 fn plan() -> Plan {

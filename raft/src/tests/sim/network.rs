@@ -28,7 +28,9 @@ use tokio::sync::oneshot;
 use super::{dice::SeededRandom, node::Node};
 use crate::own_file;
 use crate::{
-    network::{client::patience, convert, install::install_snapshot},
+    convert,
+    network::client::patience,
+    peer_port::install::install_snapshot,
     snapshots,
     type_config::{Member, Snapshot, SnapshotData, TypeConfig, Vote},
 };

@@ -21,11 +21,11 @@ use super::{
 use crate::{
     core::{RaftLog, leadership, snapshot_if_ahead},
     log_store::LogStore,
-    machine::Machine,
+    machine::{Machine, Raft},
     network::request,
     proposer::{Proposer, ProposerAnswer},
     snapshots::Snapshots,
-    type_config::{Metrics, Raft},
+    type_config::Metrics,
 };
 
 /// What a life is made of.

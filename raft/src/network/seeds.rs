@@ -49,11 +49,11 @@ impl Seeds {
     }
 
     /// Sorted.
-    pub(super) fn addresses(&self) -> &[String] {
+    pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    pub(super) fn own(&self) -> &str {
+    pub(crate) fn own(&self) -> &str {
         &self.own
     }
 
@@ -61,11 +61,11 @@ impl Seeds {
         self.server.clone()
     }
 
-    pub(super) fn acceptor(&self) -> TlsAcceptor {
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
         self.server_config().into()
     }
 
-    pub(super) async fn connect(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(crate) async fn connect(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         socket.set_nodelay(true)?;
         let name = ServerName::try_from(SEED_NAME).map_err(io::Error::other)?;
         let connector = TlsConnector::from(self.client.clone());

@@ -1,5 +1,9 @@
 //! The called side of the peer port.
 
+mod accept;
+mod gate;
+pub(crate) mod install;
+
 use std::{io, sync::Arc, time::Duration};
 
 use quorumsql_proto::peer::{
@@ -13,14 +17,12 @@ use quorumsql_store::state_machine::StateMachine;
 use tokio::{net::TcpListener, task::JoinHandle};
 use tonic::{Request, Response, Status, Streaming, transport::Server};
 
-use super::{
-    MAX_INTERNAL_BYTES, MAX_JOIN_BYTES, MAX_MESSAGE_BYTES, accept, convert,
-    gate::{Admission, Gate, PeerId},
-    limited_stream::{StreamLimiter, StreamLimits},
-};
+use self::gate::{Admission, Gate, PeerId};
+use crate::convert;
+use crate::network::limited_stream::{StreamLimiter, StreamLimits};
+use crate::network::{MAX_INTERNAL_BYTES, MAX_JOIN_BYTES, MAX_MESSAGE_BYTES};
 use crate::{
-    core::Core,
-    divergence,
+    core::{Core, inquiry},
     identity::Identity,
     membership::{admit, authorities, rotation},
     snapshots,
@@ -155,7 +157,7 @@ impl RaftTransport for Service {
             ));
         }
         self.core.contact.heard(vote.leader_id.voted_for);
-        let response = super::install::install_snapshot(&self.core.raft, vote, snapshot)
+        let response = install::install_snapshot(&self.core.raft, vote, snapshot)
             .await
             .map_err(stopped)?;
         Ok(Response::new(pb::SnapshotResponse {
@@ -255,7 +257,7 @@ impl Internal for Service {
         request: Request<pb::TablesAt>,
     ) -> Result<Response<pb::TablesAtAnswer>, Status> {
         let from = peer(&request)?;
-        Ok(Response::new(divergence::answer(
+        Ok(Response::new(inquiry::answer(
             &self.core,
             from,
             request.get_ref(),
@@ -394,7 +396,7 @@ impl Internal for Service {
         request: Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardResponse>, Status> {
         let from = peer(&request)?;
-        let request = super::request::request_from(request.into_inner())?;
+        let request = crate::network::request::request_from(request.into_inner())?;
         if matches!(request.op, Op::ChangeNode { node_id, change: NodeChange::Keys(_) } if node_id != from)
         {
             return Err(Status::permission_denied("a node changes its own key only"));
@@ -412,7 +414,7 @@ impl Internal for Service {
             .map_err(|_| Status::invalid_argument("client id"))?;
         Ok(Response::new(
             match self.core.outcome(&RequestId { client, seq }).await {
-                Ok(known) => super::request::known_to(known),
+                Ok(known) => crate::network::request::known_to(known),
                 Err(reason) => {
                     let result =
                         pb::outcome_response::Result::NotLeader(self.core.not_leader(reason));

@@ -18,8 +18,10 @@ use tonic::{
 };
 use tower::Service;
 
-use super::{limited_stream::StreamLimiter, metadata, refusals::Refusals, tls};
-use crate::membership::roster::{Roster, Unrecognised};
+use crate::network::limited_stream::StreamLimiter;
+use crate::network::refusals::Refusals;
+use crate::network::roster::{Roster, Unrecognised};
+use crate::network::{metadata, tls};
 
 /// The node that a call comes from, verified. Absent only in `Join` calls of nodes that are not members yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

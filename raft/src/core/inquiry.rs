@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
@@ -11,11 +10,10 @@ use quorumsql_proto::peer as pb;
 use quorumsql_store::state_machine::{StorageError, TableHash, Tables, differences, root_of};
 use tokio::{sync::mpsc, task::JoinSet};
 
-use super::{
-    Doubt, EXIT_DIVERGED, copy_name,
-    verdict::{Verdict, decide},
-};
 use crate::core::Core;
+use crate::divergence::verdict::{Verdict, decide};
+use crate::divergence::{Doubt, copy_name};
+use crate::error::EXIT_DIVERGED;
 
 /// One round of questions; who has not answered by then is asked again in the next.
 const ROUND: Duration = Duration::from_secs(1);
@@ -76,10 +74,10 @@ async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
         reason,
         "{pending}"
     );
-    *core.divergence.shared.pending.lock() = Some(pending);
+    core.divergence.set_pending(Some(pending));
     let (verdict, contradictions) = ask(core, &own).await;
     let judged = carry_out(core, &own, verdict, &contradictions).await;
-    *core.divergence.shared.pending.lock() = None;
+    core.divergence.set_pending(None);
     judged
 }
 
@@ -171,17 +169,13 @@ async fn carry_out(
                 index = own.index,
                 "the majority of voters has the tables of this node"
             );
-            *core.divergence.shared.dismissed.lock() = contradictions
-                .values()
-                .next()
-                .map(|tables| (own.index, root_of(tables)));
+            let foreign = contradictions.values().next();
+            core.divergence
+                .dismiss(foreign.map(|tables| (own.index, root_of(tables))));
             Ok(())
         }
         Verdict::NoMajority => {
-            core.divergence
-                .shared
-                .confirmed
-                .store(true, Ordering::Relaxed);
+            core.divergence.confirm();
             stop(
                 core,
                 &format!(
@@ -191,10 +185,7 @@ async fn carry_out(
             )
         }
         Verdict::Wrong(_) => {
-            core.divergence
-                .shared
-                .confirmed
-                .store(true, Ordering::Relaxed);
+            core.divergence.confirm();
             let reason = format!(
                 "configuration diverged: a majority of voters has other tables at index {}: {named}",
                 own.index

@@ -14,10 +14,10 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 use super::introductions::{Introduced, Introductions};
+use super::metadata;
+use super::tls::KeyHash;
 use crate::{
-    core::{Core, open_reader},
     identity::Layout,
-    network::{metadata, tls::KeyHash},
     type_config::{Member, StoredMembership},
 };
 
@@ -81,18 +81,19 @@ pub(crate) struct Roster {
     /// Keys of the nodes that were reached at the addresses of members.
     reached: Mutex<BTreeMap<u64, KeyHash>>,
     /// Somebody was here, or was reached, who is not known.
-    pub(super) strangers: Notify,
+    pub(crate) strangers: Notify,
 }
 
 impl Roster {
     /// What this node knows when it starts, before it speaks to anybody.
     pub(crate) fn open(
+        state: &rusqlite::Connection,
         layout: &Layout,
         own: u64,
         membership: &StoredMembership,
     ) -> rusqlite::Result<Self> {
         let members: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
-        let rows = read(&open_reader(layout)?, &members)?;
+        let rows = read(state, &members)?;
         Ok(Self::new(own, rows, Introductions::read(layout)))
     }
 
@@ -112,16 +113,18 @@ impl Roster {
     }
 
     /// Reads the rows anew if anything was applied since.
-    pub(crate) fn refresh(&self, core: &Core) -> rusqlite::Result<Rows> {
-        let applied = core.state.watch().borrow().index;
+    pub(crate) fn refresh(
+        &self,
+        applied: u64,
+        read: impl FnOnce() -> rusqlite::Result<BTreeMap<u64, MemberRow>>,
+    ) -> rusqlite::Result<Rows> {
         {
             let known = self.rows.read();
             if known.0 == applied && applied != 0 {
                 return Ok(known.1.clone());
             }
         }
-        let members = core.applied_members();
-        let rows = Arc::new(core.query(|connection| read(connection, &members))?);
+        let rows = Arc::new(read()?);
         let mut known = self.rows.write();
         // Another thread may have read newer rows meanwhile.
         if known.0 <= applied {
@@ -186,7 +189,7 @@ impl Roster {
     }
 
     /// A member whose row has no key though this node knows it; `own` is this node's.
-    pub(super) fn unrecorded(&self, rows: &Rows, own: KeyHash) -> Option<(u64, KeyHash)> {
+    pub(crate) fn unrecorded(&self, rows: &Rows, own: KeyHash) -> Option<(u64, KeyHash)> {
         let reached = self.reached.lock();
         let key = |id: &u64| {
             if *id == self.own {
@@ -222,7 +225,7 @@ impl Roster {
     }
 
     /// Whom this node can ask about strangers: addresses by id. Never one whose removal it has applied, whoever introduced it once.
-    pub(super) fn acquaintances(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn acquaintances(&self) -> BTreeMap<u64, String> {
         let rows = self.rows();
         let mut known = self.introductions.addresses();
         if self.is_current(&rows) {
@@ -238,7 +241,7 @@ impl Roster {
     }
 
     /// What members have answered; `earlier_builds` = some of them know no such question.
-    pub(super) fn introduced(
+    pub(crate) fn introduced(
         &self,
         answers: impl IntoIterator<Item = pb::Members>,
         earlier_builds: bool,
@@ -313,7 +316,7 @@ fn replacement(id: u64) -> String {
 }
 
 /// `members` are those of the applied membership.
-fn read(
+pub(crate) fn read(
     connection: &rusqlite::Connection,
     members: &[u64],
 ) -> rusqlite::Result<BTreeMap<u64, MemberRow>> {

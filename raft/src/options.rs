@@ -2,7 +2,7 @@
 
 use std::{io, net::TcpListener, path::PathBuf, time::Duration};
 
-use crate::{error::StartError, membership::Seeds};
+use crate::{error::StartError, network::seeds::Seeds};
 
 /// Where the Raft log lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

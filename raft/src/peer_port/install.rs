@@ -2,7 +2,8 @@
 
 use openraft::raft::SnapshotResponse;
 
-use crate::type_config::{Raft, Snapshot, TypeConfig, Vote};
+use crate::machine::Raft;
+use crate::type_config::{Snapshot, TypeConfig, Vote};
 
 /// Installs `snapshot` from the leader with `vote`. The error says why consensus has ended.
 ///

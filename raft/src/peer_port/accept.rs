@@ -10,16 +10,11 @@ use tokio::{
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{
-    limited_stream::{LimitedStream, StreamLimiter},
-    pending_logins::PendingLogins,
-    refusals::Refusals,
-    validity::advise,
-};
-use crate::{
-    core::Core,
-    membership::formation::{SEED_NAME, answer_as_member},
-};
+use crate::network::limited_stream::{LimitedStream, StreamLimiter};
+use crate::network::pending_logins::PendingLogins;
+use crate::network::refusals::Refusals;
+use crate::network::validity::advise;
+use crate::{core::Core, membership::formation::answer_as_member, network::seeds::SEED_NAME};
 
 /// What the server is given.
 type Connection = io::Result<LimitedStream<TlsStream<TcpStream>>>;

@@ -1,0 +1,59 @@
+//! Asks other members about peers that this node's tables do not list yet.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use quorumsql_proto::peer as pb;
+use tonic::Code;
+
+use crate::core::Core;
+
+/// All who are asked about a stranger together get so long to answer.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Members who are asked at once.
+const ASKED: usize = 16;
+/// Strangers cannot make a node ask more often.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Asks the members that this node knows whenever it has met a stranger: a voter that slept may find a leader of whom it has never
+/// heard.
+pub(crate) async fn inquire(core: Arc<Core>) {
+    loop {
+        core.roster.strangers.notified().await;
+        // It may have been applied here meanwhile.
+        if let Err(e) = core.refresh_roster() {
+            tracing::warn!(error = %e, "cluster_nodes cannot be read");
+        }
+        let asked = core
+            .roster
+            .acquaintances()
+            .into_iter()
+            .take(ASKED)
+            .map(|(id, address)| {
+                let client = core.peers.internal(id, &address);
+                async move {
+                    let mut client = client.ok()?;
+                    tokio::time::timeout(ASK_TIMEOUT, client.read_members(pb::MembersRequest {}))
+                        .await
+                        .ok()
+                }
+            });
+        let (answers, refusals): (Vec<_>, Vec<_>) = join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .partition(Result::is_ok);
+        let earlier_builds = refusals
+            .iter()
+            .flat_map(|refusal| refusal.as_ref().err())
+            .any(|status| status.code() == Code::Unimplemented);
+        core.roster.introduced(
+            answers
+                .into_iter()
+                .flatten()
+                .map(tonic::Response::into_inner),
+            earlier_builds,
+        );
+        tokio::time::sleep(PAUSE).await;
+    }
+}
