@@ -9,7 +9,7 @@ use openraft::storage::RaftLogStorage;
 use quorumsql_proto::log as pb;
 use quorumsql_store::command::now_ms;
 use quorumsql_store::state_machine::StateMachine;
-use quorumsql_store::state_machine::refound::{self, ClusterSeed};
+use quorumsql_store::state_machine::new_cluster::{self, ClusterSeed};
 
 use super::backup::{self, BackupManifest};
 use crate::{
@@ -76,7 +76,7 @@ pub(super) async fn found(
         .and_then(|()| bundle.write(&layout))
         .map_err(StartError::storage)?;
     backup::unpack(file, &layout.state()).map_err(StartError::storage)?;
-    refound::rewrite(
+    new_cluster::rewrite(
         &layout.state(),
         seed(options, &identity, &source, predecessor)?,
     )

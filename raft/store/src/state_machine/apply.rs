@@ -7,7 +7,7 @@ use prost::Message;
 use quorumsql_proto::log as pb;
 use rusqlite::Connection;
 
-use super::changes::Changes;
+use super::accounting::Changes;
 use super::connection::savepoint;
 use super::hash::{self, HashKey, TableHash};
 use super::result::ApplyResult;

@@ -3,8 +3,8 @@
 //! Old and new rows are kept whole, because a rollback needs them: they are as secret as the tables themselves. Whoever
 //! shows them to people reads them through [`crate::revisions`], which masks secrets.
 
+use super::accounting::{Revision, RuntimeChange};
 use super::apply::Context;
-use super::changes::{Revision, RuntimeChange};
 use super::{StorageError, hash, row};
 use crate::command::channel_name;
 use crate::integer::signed;

@@ -4,11 +4,11 @@
 //! hashes and results on every node. `apply` is the only writer that commits; the proposer speculates on its own
 //! connection under the same writer lock, for a moment at a time, and always rolls back.
 
+mod accounting;
 pub mod apply;
 mod audit;
 mod batch;
 pub mod change;
-mod changes;
 mod connection;
 mod error;
 mod failover;
@@ -18,11 +18,11 @@ mod history;
 mod layer_copy;
 mod mcp_tokens;
 mod member_rows;
+pub mod new_cluster;
 mod nodes;
 mod omission;
 mod overview;
 pub mod parts;
-pub mod refound;
 mod requests;
 mod result;
 mod roots;

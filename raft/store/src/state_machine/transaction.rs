@@ -3,8 +3,8 @@
 use quorumsql_proto::log as pb;
 use rusqlite::Connection;
 
+use super::accounting::Changes;
 use super::apply::Context;
-use super::changes::Changes;
 use super::layer_copy::{self, CopyReport};
 use super::{ApplyOutcome, ApplyResult, StorageError, change};
 use crate::command::Layer;

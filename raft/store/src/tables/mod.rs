@@ -7,7 +7,6 @@
 //! of closed levels never change: clusters have stored them.
 
 mod cluster_hostgroups;
-mod common;
 mod description;
 mod failover;
 mod firewall;
@@ -16,6 +15,7 @@ mod hostgroup_attributes;
 mod mcp;
 #[cfg(debug_assertions)]
 mod next_level;
+mod nodes;
 mod query_rules;
 mod rag;
 mod replication_hostgroups;
@@ -166,7 +166,7 @@ static MODULES: &[ModuleDescription] = &[
 
 /// All tables.
 static TABLES: &[&TableDescription] = &[
-    &common::COREDUMP_FILTERS,
+    &nodes::COREDUMP_FILTERS,
     &failover::FAILOVER_DOMAINS,
     &failover::FAILOVER_SERVERS,
     &rag::GENAI_ENDPOINTS,
@@ -201,10 +201,10 @@ static TABLES: &[&TableDescription] = &[
     &servers::PGSQL_SERVERS,
     &ssl_params::PGSQL_SERVERS_SSL_PARAMS,
     &users::PGSQL_USERS,
-    &common::PROXYSQL_SERVERS,
+    &nodes::PROXYSQL_SERVERS,
     &rag::RAG_SOURCES,
-    &common::RESTAPI_ROUTES,
-    &common::SCHEDULER,
+    &nodes::RESTAPI_ROUTES,
+    &nodes::SCHEDULER,
     &rag::VECTOR_COLUMNS,
     &workload::WORKLOAD_BREAKERS,
     &workload::WORKLOAD_LIMITS,

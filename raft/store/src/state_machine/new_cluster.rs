@@ -4,8 +4,8 @@ use std::path::Path;
 
 use quorumsql_proto::log as pb;
 
+use super::accounting::Changes;
 use super::apply::Context;
-use super::changes::Changes;
 use super::{StorageError, connection, hash, member_rows, nodes};
 use crate::integer::signed;
 use crate::meta::Meta;
