@@ -1,4 +1,5 @@
-//! openraft's values ⇄ `quorumsql.peer.v1`. Only this module knows both sides.
+//! Converts between openraft's types and the messages of `quorumsql.peer.v1`. The messages are the
+//! format of both the peer protocol and the stored log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ use crate::type_config::{
     Entry, LogId, Member, Membership, Payload, StoredMembership, TypeConfig, Vote, log_id, term_of,
 };
 
-/// A message lacks what it must have, or contradicts itself.
+/// A message lacks a required field, or contradicts itself.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed {0}")]
 pub(crate) struct Malformed(pub(crate) &'static str);
@@ -116,7 +117,7 @@ pub(crate) fn membership_from(membership: pb::Membership) -> Result<Membership, 
     Membership::new(configs, members).map_err(|_| Malformed("membership"))
 }
 
-/// A membership with the entry that made it: what the state machine keeps as opaque bytes.
+/// Encodes a membership and its log id as the opaque bytes that the state machine stores.
 pub(crate) fn encode_membership(membership: &StoredMembership) -> Vec<u8> {
     stored_membership_to(membership).encode_to_vec()
 }
@@ -170,7 +171,8 @@ pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
         pb::entry::Payload::Membership(membership) => {
             EntryPayload::Membership(membership_from(membership)?)
         }
-        // The log keeps entries in memory. A slice would keep its whole receive buffer, 8 KiB or more.
+        // The log keeps entries in memory. A slice would keep its whole receive buffer, 8 KiB or
+        // more.
         pb::entry::Payload::Data(data) => EntryPayload::Normal(Payload(data.to_vec().into())),
     };
     Ok(Entry { log_id, payload })

@@ -4,7 +4,7 @@ use std::{io, net::TcpListener, path::PathBuf, time::Duration};
 
 use crate::{error::StartError, network::seeds::Seeds};
 
-/// Where the Raft log lives.
+/// The storage engine of the Raft log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum LogStoreKind {
     /// A sled database, with the added syncs that make it durable.
@@ -14,16 +14,18 @@ pub enum LogStoreKind {
     Sqlite,
 }
 
-/// Timings that must agree in a cluster.
+/// Raft's timings. They must be the same on all members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timings {
-    /// Interval of the leader's heartbeats, and the time that their answers may take. openraft wakes five times in it.
+    /// The interval of the leader's heartbeats, and the time that their answers may take. openraft
+    /// wakes five times in each interval.
     pub heartbeat: Duration,
-    /// Shortest election timeout. It begins when the leader lease has ended.
+    /// The shortest election timeout. The timeout starts when the leader lease has ended.
     pub election_min: Duration,
     /// Longest election timeout; also the leader lease.
     pub election_max: Duration,
-    /// One durable point of the log may take this long; then this node's consensus stops.
+    /// The longest time that one flush of the log may take. A slower flush stops this node's
+    /// consensus.
     pub storage_timeout: Duration,
 }
 
@@ -38,36 +40,38 @@ impl Default for Timings {
     }
 }
 
-/// Facts of the bootstrap file that consensus needs.
+/// The settings from the bootstrap file that consensus needs.
 #[derive(Clone, Debug)]
 pub struct RaftOptions {
     /// The node's data directory.
     pub data_dir: PathBuf,
     /// The node's name.
     pub name: String,
-    /// Log store.
+    /// The storage engine of the log.
     pub log_store: LogStoreKind,
-    /// Timings.
+    /// Heartbeat, election and storage timeouts.
     pub timings: Timings,
-    /// Where peers are accepted, e.g. `127.0.0.1:6035`.
+    /// The address on which peers are accepted, e.g. `127.0.0.1:6035`.
     pub peer_listen: String,
-    /// How peers reach this node, e.g. `10.0.0.7:6035`.
+    /// The address at which peers reach this node, e.g. `10.0.0.7:6035`.
     pub advertise: String,
-    /// Build shown to others.
+    /// The build's version, as reported to other members.
     pub build: String,
-    /// With them, the peer port invites empty nodes that have the secret.
+    /// If set, the peer port invites empty nodes that have the seeds' secret.
     pub seeds: Option<Seeds>,
 }
 
 impl RaftOptions {
-    /// Takes the peer port, so that the node neither runs nor starts while its files are worked on.
+    /// Binds the peer port, to ensure that the node is not running and cannot start while its files
+    /// are changed.
     pub(crate) fn keep_stopped(&self) -> Result<Option<TcpListener>, StartError> {
         match TcpListener::bind(&self.peer_listen) {
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(StartError::Options(format!(
                 "the node is running ({} is in use): stop it first",
                 self.peer_listen
             ))),
-            // The directory may be on another machine by now.
+            // Other errors are ignored: the data directory may have been moved to a machine without
+            // this address.
             bound => Ok(bound.ok()),
         }
     }

@@ -1,41 +1,41 @@
-//! What consensus reports about the cluster and its own log.
+//! The status of the cluster and of this node's log, as consensus reports it.
 
 /// A member as this node knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberStatus {
-    /// Node id.
+    /// The member's id.
     pub node_id: u64,
-    /// Slot.
+    /// The member's slot, which identifies it inside connection ids.
     pub slot: u8,
-    /// Name.
+    /// The member's name.
     pub name: String,
-    /// `leader`, `follower`, `candidate`, `learner`; `stopped`: it takes no part in consensus any more; `unreachable`: it was not
-    /// heard for three seconds.
+    /// `leader`, `follower`, `candidate`, `learner`, `stopped` (the member no longer takes part in
+    /// consensus) or `unreachable` (not heard for three seconds).
     pub role: &'static str,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub voter: bool,
-    /// Address of its peer port.
+    /// The address of the member's peer port.
     pub raft_addr: String,
-    /// Its term, as last reported.
+    /// The member's term, as last reported.
     pub term: u64,
-    /// Its applied index, as last reported.
+    /// The member's applied index, as last reported.
     pub applied_index: u64,
     /// Entries behind the furthest known log position.
     pub lag_entries: u64,
     /// Age of the last contact; `None` = this node itself.
     pub contact_ms: Option<u64>,
-    /// Its build.
+    /// The version of the member's build.
     pub build: String,
-    /// The highest feature level that its build knows; 0 = not reported yet.
+    /// The highest feature level that the member's build knows; 0 = not reported yet.
     pub feature_level: u32,
 }
 
 /// The cluster as this node sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClusterStatus {
-    /// UUID.
+    /// The cluster's UUID.
     pub cluster_id: String,
-    /// This node.
+    /// This node's id.
     pub node_id: u64,
     /// This node's slot.
     pub slot: u8,
@@ -43,29 +43,30 @@ pub struct ClusterStatus {
     pub name: String,
     /// Current term.
     pub term: u64,
-    /// Leader, if one is known and heard.
+    /// The leader, if one is known and was heard recently.
     pub leader_id: Option<u64>,
     /// Applied index of this node.
     pub applied_index: u64,
-    /// What the cluster has; a build may know more, see `upgrade_obstacle`.
+    /// The cluster's feature level. A build may know a higher one; see `upgrade_obstacle`.
     pub feature_level: u32,
-    /// Set = the cluster cannot go on to the feature level that this node's build knows, and why.
+    /// Why the cluster cannot be upgraded to the feature level of this node's build, if it cannot.
     pub upgrade_obstacle: Option<String>,
     /// All members, by node id.
     pub members: Vec<MemberStatus>,
     /// Age of the last contact with a leader that has a quorum; `None` = never since the start.
     pub leader_contact_ms: Option<u64>,
-    /// Set = writes are refused now, with this text.
+    /// The error with which writes are refused at present, if they are.
     pub read_only_reason: Option<String>,
-    /// Set = this node takes no part in consensus any more, and why.
+    /// Why this node no longer takes part in consensus, if it has stopped.
     pub consensus_stopped: Option<String>,
-    /// This node's tables differ from those of a majority, or there is no majority.
+    /// This node's tables differ from the majority's, or no version of the tables has a majority.
     pub config_diverged: bool,
-    /// Voters.
+    /// The number of voters.
     pub voters: usize,
-    /// Voters that answer, this one included.
+    /// The number of voters that answer, including this node.
     pub voters_reachable: usize,
-    /// Messages of leaders, heartbeats among them, that this node has accepted since its start.
+    /// The number of messages from leaders, including heartbeats, that this node has accepted since
+    /// its start.
     pub leader_messages: u64,
 }
 
@@ -76,6 +77,7 @@ pub struct LogStatus {
     pub bytes: usize,
     /// Entries that are not durable here yet.
     pub unflushed_entries: u64,
-    /// Files that the log store wrote outside of what is made durable (sled's `blobs/`); none is expected.
+    /// The number of files that the log store wrote but does not flush (sled's `blobs/`). Should be
+    /// 0.
     pub strays: usize,
 }

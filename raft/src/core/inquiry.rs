@@ -1,4 +1,5 @@
-//! Asks the voters for their roots, and carries out what their majority says.
+//! Resolves a suspected divergence: asks the voters for their root hashes, and acts on the
+//! majority's verdict.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,23 +16,24 @@ use crate::divergence::verdict::{Verdict, decide};
 use crate::divergence::{Doubt, copy_name};
 use crate::error::EXIT_DIVERGED;
 
-/// One round of questions; who has not answered by then is asked again in the next.
+/// The time for one round of questions. A voter that does not answer is asked again in the next
+/// round.
 const ROUND: Duration = Duration::from_secs(1);
-/// Between two rounds.
+/// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Voters that do not answer for so long do not decide: then there is no majority.
+/// If no majority has formed after this time, the verdict is that there is none.
 const PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
-/// Parts of tables in one answer; there are about thirty.
+/// The most table hashes that are read from one answer. A real answer has about thirty.
 const MAX_PARTS: usize = 1024;
 
-/// This node's word: its root and tables at an index.
+/// This node's root and table hashes at an index.
 struct Testimony {
     index: u64,
     root: u128,
     tables: Tables,
 }
 
-/// What a peer has at that index, if not the same.
+/// The table hashes of each voter whose root differs, by node id.
 type Contradictions = BTreeMap<u64, Tables>;
 
 /// Judges one doubt after the other until consensus ends.
@@ -44,7 +46,7 @@ pub(crate) async fn run(core: Arc<Core>, mut doubts: mpsc::Receiver<Doubt>) {
             None => judge(&core, at, &reason).await,
         };
         if let Some(reply) = reply {
-            // Apply is gone only when openraft has ended.
+            // The receiver is gone only if openraft has ended.
             let _ = reply.send(verdict);
         }
     }
@@ -81,7 +83,8 @@ async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
     judged
 }
 
-/// Rounds of questions until the answers decide. The question is the report.
+/// Asks the voters in rounds until their answers decide. Each question also reports this node's
+/// root to the voter.
 async fn ask(core: &Arc<Core>, own: &Testimony) -> (Verdict, Contradictions) {
     let end = Instant::now() + PATIENCE;
     let (mut roots, mut contradictions) = (BTreeMap::new(), Contradictions::new());
@@ -212,7 +215,7 @@ fn stop(core: &Core, reason: &str) -> Result<(), String> {
     Err(reason.to_owned())
 }
 
-/// For whoever looks for the cause; its presence keeps this node from coming back with these tables.
+/// Saves the diverged tables for diagnosis. While the copy exists, this node refuses to start.
 async fn keep_copy(core: &Arc<Core>, index: u64) {
     let (state, file) = (core.state.clone(), copy_name(core.state.path(), index));
     let copied = tokio::task::spawn_blocking(move || state.copy_to(&file).map(|()| file)).await;
@@ -228,7 +231,8 @@ async fn keep_copy(core: &Arc<Core>, index: u64) {
     }
 }
 
-/// What this node says when a peer asks; a peer with another root makes this node ask, too.
+/// Answers a peer's question about this node's root. If the roots differ, this node starts an
+/// inquiry of its own.
 pub(crate) fn answer(core: &Core, peer: u64, question: &pb::TablesAt) -> pb::TablesAtAnswer {
     let (Some(theirs), Some(own)) = (
         root_from(&question.root),

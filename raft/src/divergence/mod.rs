@@ -1,4 +1,5 @@
-//! Two nodes whose tables differ at the same index: noticed, judged by the majority, ended.
+//! Detects that two nodes have different tables at the same index, and lets the majority decide
+//! which is wrong. A root is one hash over all tables.
 //!
 //! ```text
 //!  apply: `expect` or a row contradicts ─┐
@@ -6,10 +7,14 @@
 //!  a peer reports another root ──────────┘                │
 //!                                                         └─► each voter that is contradicted doubts itself, too
 //! ```
-//! An entry that contradicts this node's tables is not applied before the verdict. If the majority of voters has this node's root,
-//! the leader was wrong, and the entry is applied if it fits. If the majority has another one, this node is wrong: it keeps a copy
-//! of its tables as `state.db.diverged-<index>`, takes no part in consensus any more, and its process ends with 79 when more than one
-//! other voter remains. Where no root has a majority, consensus stops on every node that is asked, and data planes go on.
+//!
+//! [`crate::core::inquiry`] asks the voters. An entry that contradicts this node's tables waits for
+//! the verdict:
+//!
+//! - The majority has this node's root: the leader was wrong, and the entry is applied if it fits.
+//! - The majority has another root: this node saves its tables as `state.db.diverged-<index>` and
+//!   stops consensus. Its process exits with 79 if more than one other voter remains.
+//! - No root has a majority: consensus stops on every node that is asked. The data planes go on.
 
 pub(crate) mod verdict;
 
@@ -25,30 +30,30 @@ use crate::error::StartError;
 /// Exit code of a build that does not understand its log.
 pub(crate) const EXIT_UNDECODABLE: u8 = 78;
 
-/// Doubts that wait for the one before them; reports beyond that are repeated by their senders.
+/// The length of the queue of doubts. Further reports are dropped; their senders repeat them.
 const WAITING: usize = 16;
 
-/// Why this process has to end.
+/// Why this process must exit.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Leave {
     /// 78: this build does not understand the log. 79: a majority contradicts this node's tables.
     pub exit_code: u8,
-    /// For the log.
+    /// The message to log.
     pub reason: String,
 }
 
-/// This node's tables at an index are contradicted.
+/// Evidence that this node's tables differ from another node's.
 #[derive(Debug)]
 pub(crate) struct Doubt {
-    /// The index.
+    /// The index at which the tables differ.
     pub(crate) at: u64,
-    /// By whom and how.
+    /// The source and nature of the difference.
     pub(crate) reason: String,
-    /// Where apply waits for the verdict; an error is why it must not go on.
+    /// Receives the verdict if apply is waiting for it. An error is the reason why apply must stop.
     pub(crate) reply: Option<oneshot::Sender<Result<(), String>>>,
 }
 
-/// Where doubts are put, and what has become of them. Clones are one.
+/// The queue of doubts and the state of their verdicts. Clones share both.
 #[derive(Clone)]
 pub(crate) struct Divergence {
     doubts: mpsc::Sender<Doubt>,
@@ -57,17 +62,18 @@ pub(crate) struct Divergence {
 
 #[derive(Default)]
 struct DivergenceState {
-    /// The doubt that is being judged: until then nothing here is served as current.
+    /// The doubt that is being judged. Until the verdict, this node does not serve its tables as
+    /// current.
     pending: Mutex<Option<String>>,
-    /// A majority contradicts this node, or there is no majority.
+    /// A majority contradicts this node, or no root has a majority.
     confirmed: AtomicBool,
-    /// The last foreign root that the majority has found wrong, and its index.
+    /// The index and root of the last peer that the majority found wrong.
     dismissed: Mutex<Option<(u64, u128)>>,
     leave: watch::Sender<Option<Leave>>,
 }
 
 impl Divergence {
-    /// The receiver is for [`run`].
+    /// Returns the handle, and the receiver for [`crate::core::inquiry::run`].
     pub(crate) fn new() -> (Self, mpsc::Receiver<Doubt>) {
         let (doubts, waiting) = mpsc::channel(WAITING);
         (
@@ -79,7 +85,8 @@ impl Divergence {
         )
     }
 
-    /// An entry contradicts this node's tables at `at`: waits for the verdict. An error is why this node must not go on.
+    /// Reports an entry that contradicts this node's tables at `at`, and waits for the verdict. An
+    /// error is the reason why this node must stop.
     pub(crate) async fn judge(&self, at: u64, reason: String) -> Result<(), String> {
         let (reply, verdict) = oneshot::channel();
         let ended = || "consensus has ended".to_owned();
@@ -94,13 +101,13 @@ impl Divergence {
         verdict.await.map_err(|_| ended())?
     }
 
-    /// A peer has `root` at `at`, this node another one.
+    /// Reports that a peer has a different `root` at the index `at`.
     pub(crate) fn reported(&self, at: u64, root: u128, peer: u64) {
         if *self.shared.dismissed.lock() == Some((at, root)) {
             return;
         }
         let reason = format!("node {peer} reports the root {root:032x} at index {at}");
-        // Full: the sender asks again until it has a verdict.
+        // A full queue drops the doubt; the peer asks again until it has a verdict.
         let _ = self.doubts.try_send(Doubt {
             at,
             reason,
@@ -108,7 +115,7 @@ impl Divergence {
         });
     }
 
-    /// Why nothing here can be called current just now.
+    /// Describes the doubt that is being judged, if there is one.
     pub(crate) fn pending(&self) -> Option<String> {
         self.shared.pending.lock().clone()
     }
@@ -129,12 +136,12 @@ impl Divergence {
         self.shared.confirmed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this node's tables are known to differ from a majority's, or there is none.
+    /// Whether a majority contradicts this node's tables, or no root has a majority.
     pub(crate) fn confirmed(&self) -> bool {
         self.shared.confirmed.load(Ordering::Relaxed)
     }
 
-    /// The process has to end; the first reason counts.
+    /// Asks the process to exit. Only the first call counts.
     pub(crate) fn leave(&self, exit_code: u8, reason: String) {
         self.shared.leave.send_if_modified(|leave| {
             let first = leave.is_none();
@@ -143,20 +150,20 @@ impl Divergence {
         });
     }
 
-    /// Waits until the process has to end.
+    /// Watches for a request to exit.
     pub(crate) fn leaving(&self) -> watch::Receiver<Option<Leave>> {
         self.shared.leave.subscribe()
     }
 }
 
-/// `state.db.diverged-<index>` beside `state.db`.
+/// The path `state.db.diverged-<index>` beside `state.db`.
 pub(crate) fn copy_name(state: &Path, index: u64) -> PathBuf {
     state.with_file_name(format!("{DIVERGED}{index}"))
 }
 
 const DIVERGED: &str = "state.db.diverged-";
 
-/// A node that a majority has contradicted does not come back with the same tables: it is replaced.
+/// Refuses to start a node that a majority has contradicted. Such a node must be replaced.
 pub(crate) fn refuse_contradicted(directory: &Path, node_id: u64) -> Result<(), StartError> {
     let entries = std::fs::read_dir(directory)
         .map_err(|e| StartError::Storage(format!("{}: {e}", directory.display())))?;

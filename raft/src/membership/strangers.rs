@@ -8,19 +8,19 @@ use tonic::Code;
 
 use crate::core::Core;
 
-/// All who are asked about a stranger together get so long to answer.
+/// The time that the asked members have to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
-/// Members who are asked at once.
+/// The most members that are asked at once.
 const ASKED: usize = 16;
-/// Strangers cannot make a node ask more often.
+/// The pause between two rounds, so that unknown callers cannot make this node ask more often.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Asks the members that this node knows whenever it has met a stranger: a voter that slept may find a leader of whom it has never
-/// heard.
+/// Asks the known members whenever this node meets an unknown one. A voter that was offline may
+/// find a leader that it has never heard of.
 pub(crate) async fn inquire(core: Arc<Core>) {
     loop {
         core.roster.strangers.notified().await;
-        // It may have been applied here meanwhile.
+        // The entry that added the unknown node may have been applied here meanwhile.
         if let Err(e) = core.refresh_roster() {
             tracing::warn!(error = %e, "cluster_nodes cannot be read");
         }

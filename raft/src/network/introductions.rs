@@ -1,4 +1,5 @@
-//! Members of whom a node has only heard: when it joined, or from others whom it knows.
+//! Members that this node knows only from other nodes: from the answer to its join, or from asking
+//! about an unknown peer.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,16 @@ use super::tls::KeyHash;
 use crate::identity::Layout;
 use crate::own_file;
 
-/// A cluster has at most 127 members; ids are never reused, so that a process may hear of more.
+/// The most introductions that are kept. A cluster has at most 127 members, but ids are never
+/// reused, so a process may hear of more.
 const MOST: usize = 4096;
 
-/// A member as another one told of it.
+/// A member as another node described it.
 #[derive(Clone, Debug)]
 pub(crate) struct Introduced {
     id: u64,
     address: String,
-    /// `None` = no leader has recorded it yet.
+    /// The hash of the member's key; `None` = no leader has recorded it yet.
     pub(crate) key: Option<KeyHash>,
     pub(crate) next_key: Option<KeyHash>,
 }
@@ -36,12 +38,12 @@ impl Introduced {
     }
 }
 
-/// By node id.
+/// The introduced members by node id.
 #[derive(Default)]
 pub(crate) struct Introductions(RwLock<BTreeMap<u64, Introduced>>);
 
 impl Introductions {
-    /// What `join` has written; a node that was not introduced to anybody has no such file.
+    /// Reads the file that `join` wrote. A node that did not join has no such file.
     pub(crate) fn read(layout: &Layout) -> Self {
         let told = own_file::read(layout.introductions()).unwrap_or_default();
         let told = pb::Members::decode(&told[..]).inspect_err(
@@ -57,7 +59,7 @@ impl Introductions {
         introductions
     }
 
-    /// For the first start: until a node has its own tables, this is all that it knows.
+    /// Stores the members for the node's first start, when it has no tables of its own yet.
     pub(crate) fn write(layout: &Layout, members: &pb::Members) -> std::io::Result<()> {
         write_file(&layout.introductions(), &members.encode_to_vec(), 0o600)
     }

@@ -1,4 +1,5 @@
-//! `cluster_nodes` in memory: who may speak to this node, by which key it is recognised, and who is to be added, replaced or taken out.
+//! Caches `cluster_nodes`: which nodes may call this one, their keys, and which members are to be
+//! added, replaced or removed.
 
 use std::{
     collections::BTreeMap,
@@ -26,18 +27,20 @@ use crate::{
 pub(crate) struct MemberRow {
     pub(crate) member: Member,
     pub(crate) slot: u8,
-    /// May vote, and does once it has caught up.
+    /// The member may vote, and does once it has caught up.
     pub(crate) voter: bool,
     pub(crate) incarnation: String,
-    /// `None` = an earlier build wrote the row, and no leader has recorded the key since.
+    /// The hash of the member's key. `None` = an earlier build wrote the row, and no leader has
+    /// recorded the key since.
     pub(crate) key: Option<KeyHash>,
-    /// During a rotation this key counts, too.
+    /// A second key that is accepted during a rotation.
     pub(crate) next_key: Option<KeyHash>,
-    /// The member whose place it takes.
+    /// The member that this one replaces.
     pub(crate) replaces: Option<u64>,
-    /// Index of its removal.
+    /// Index of the entry that removed the member.
     pub(crate) removed: Option<u64>,
-    /// Removed, and out of the membership that is applied here: nobody listens to it any more.
+    /// The member is removed and has also left the membership that is applied here. Its calls are
+    /// refused.
     pub(crate) gone: bool,
 }
 
@@ -47,10 +50,10 @@ impl MemberRow {
     }
 }
 
-/// By node id, removed ones included.
+/// The members by node id, including removed ones.
 pub(crate) type Rows = Arc<BTreeMap<u64, MemberRow>>;
 
-/// Why the other end of a connection is not taken for the node that it should be.
+/// Why a peer is not accepted as the node that it should be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Unrecognised {
     #[error("node {0} is not known here")]
@@ -61,31 +64,32 @@ pub(crate) enum Unrecognised {
     OtherKey(u64),
 }
 
-/// What a node's key is known from.
+/// How a node's identity can be verified.
 enum Acquaintance {
-    /// Its key, and the next one during a rotation.
+    /// By its recorded key, or by the next one during a rotation.
     Key(KeyHash, Option<KeyHash>),
-    /// Nobody has recorded it: what the members' authority has signed counts.
+    /// By the signature of the members' authority, because no key is recorded.
     Certificate,
     Stranger,
 }
 
-/// The rows as of the last refresh, and what other members have said.
+/// The rows of the last refresh, and the members that other nodes have introduced.
 pub(crate) struct Roster {
     own: u64,
-    /// With the applied index as of which they were read.
+    /// The rows, with the applied index at which they were read.
     rows: RwLock<(u64, Rows)>,
     introductions: Introductions,
-    /// Members of an earlier build were asked about a stranger and could not answer.
+    /// Members of an earlier build were asked about an unknown node and do not support the
+    /// question.
     earlier_builds: AtomicBool,
     /// Keys of the nodes that were reached at the addresses of members.
     reached: Mutex<BTreeMap<u64, KeyHash>>,
-    /// Somebody was here, or was reached, who is not known.
+    /// Notified when an unknown node calls or answers.
     pub(crate) strangers: Notify,
 }
 
 impl Roster {
-    /// What this node knows when it starts, before it speaks to anybody.
+    /// Loads the members that this node knows at its start, before it contacts any peer.
     pub(crate) fn open(
         state: &rusqlite::Connection,
         layout: &Layout,
@@ -112,7 +116,8 @@ impl Roster {
         self.rows.read().1.clone()
     }
 
-    /// Reads the rows anew if anything was applied since.
+    /// Returns the rows at the index `applied`. Calls `read` unless the cached rows are of that
+    /// index.
     pub(crate) fn refresh(
         &self,
         applied: u64,
@@ -133,10 +138,12 @@ impl Roster {
         Ok(known.1.clone())
     }
 
-    /// Whether who has `key` is node `id`. `certified` says whether the members' authority has signed that it is.
+    /// Checks that the holder of `key` is node `id`. `certified` tells whether the members'
+    /// authority has signed a certificate for that id.
     ///
     /// # Errors
-    /// It is not, or the node is a stranger: then other members are asked about it, and it may be known soon.
+    /// The key is wrong, or the node is unknown. For an unknown node the other members are asked,
+    /// so a later call may succeed.
     pub(crate) fn recognise(
         &self,
         id: u64,
@@ -178,17 +185,19 @@ impl Roster {
         }
     }
 
-    /// Until a node has applied its own allocation, its tables are older than what it was told when it joined.
+    /// Whether the rows are newer than the introductions. They are not until the node has applied
+    /// the entry that added it.
     fn is_current(&self, rows: &Rows) -> bool {
         rows.contains_key(&self.own) || self.introductions.is_empty()
     }
 
-    /// Who answers at the address of node `id`, which was dialled, has this key.
+    /// Records the key of the node that answered at the address of node `id`.
     pub(crate) fn reached(&self, id: u64, key: KeyHash) {
         self.reached.lock().insert(id, key);
     }
 
-    /// A member whose row has no key though this node knows it; `own` is this node's.
+    /// Finds a member whose row has no key although this node has seen the key. `own` is this
+    /// node's key.
     pub(crate) fn unrecorded(&self, rows: &Rows, own: KeyHash) -> Option<(u64, KeyHash)> {
         let reached = self.reached.lock();
         let key = |id: &u64| {
@@ -203,7 +212,7 @@ impl Roster {
             .find_map(|(id, _)| Some((*id, key(id)?)))
     }
 
-    /// The members, as others are told of them.
+    /// The members in the form in which they are introduced to other nodes.
     pub(crate) fn members(&self) -> pb::Members {
         let rows = self.rows();
         let members = rows
@@ -224,7 +233,8 @@ impl Roster {
         }
     }
 
-    /// Whom this node can ask about strangers: addresses by id. Never one whose removal it has applied, whoever introduced it once.
+    /// The addresses, by id, of the members that can be asked about an unknown node. Leaves out a
+    /// member whose removal is applied here, even if it was introduced earlier.
     pub(crate) fn acquaintances(&self) -> BTreeMap<u64, String> {
         let rows = self.rows();
         let mut known = self.introductions.addresses();
@@ -240,7 +250,8 @@ impl Roster {
         known
     }
 
-    /// What members have answered; `earlier_builds` = some of them know no such question.
+    /// Records the members that other nodes have listed. `earlier_builds` = some nodes do not
+    /// support the question.
     pub(crate) fn introduced(
         &self,
         answers: impl IntoIterator<Item = pb::Members>,
@@ -255,10 +266,11 @@ impl Roster {
         self.earlier_builds.store(earlier_builds, Ordering::Relaxed);
     }
 
-    /// Whether this node listens to `id`, which it has recognised.
+    /// Checks that the recognised node `id` may still call this one.
     ///
     /// # Errors
-    /// PERMISSION_DENIED that says `quorumsql-expelled` to a node that was removed or comes with another data directory.
+    /// PERMISSION_DENIED with `quorumsql-expelled`, for a node that was removed or has another data
+    /// directory.
     pub(crate) fn admits(
         &self,
         cluster_id: &str,
@@ -283,7 +295,7 @@ impl Roster {
     }
 }
 
-/// What a removed node is told, and says when it is started again.
+/// The message that a removed node receives, and prints when it is started again.
 pub(crate) fn removed_text(cluster_id: &str, id: u64, index: u64) -> String {
     format!(
         "node {id} was removed from cluster {cluster_id} at index {index}: this data directory cannot come back; \
@@ -291,7 +303,7 @@ pub(crate) fn removed_text(cluster_id: &str, id: u64, index: u64) -> String {
     )
 }
 
-/// What a node is told that has the identity of a member and another data directory.
+/// The message for a node that has a member's identity but another data directory.
 pub(crate) fn incarnation_text(cluster_id: &str, id: u64, incarnation: &str) -> String {
     let remedy = replacement(id);
     format!(
@@ -299,7 +311,7 @@ pub(crate) fn incarnation_text(cluster_id: &str, id: u64, incarnation: &str) -> 
     )
 }
 
-/// What a node says whose log is gone: it has forgotten its votes.
+/// The message of a node that has lost its log, and with it the record of its votes.
 pub(crate) fn lost_log_text(cluster_id: &str, id: u64) -> String {
     let remedy = replacement(id);
     format!(
@@ -315,7 +327,7 @@ fn replacement(id: u64) -> String {
     )
 }
 
-/// `members` are those of the applied membership.
+/// Reads `cluster_nodes`. `members` are the ids in the applied Raft membership.
 pub(crate) fn read(
     connection: &rusqlite::Connection,
     members: &[u64],
@@ -420,7 +432,8 @@ mod tests {
                      set it aside and enter with an empty one: quorumsql join, with a token of quorumsql token create",
                 ),
             ),
-            // Removed, but the change of membership is still under way and may need its vote.
+            // Node 3 is removed, but the change of membership is still under way and may need its
+            // vote.
             (3, Some("c"), None),
         ] {
             let refusal = roster.admits("c1", id, incarnation).err();
@@ -479,7 +492,8 @@ mod tests {
             "the others are of an earlier build"
         );
 
-        // Node 2 was removed before node 7 joined, which applies the beginning of the log now.
+        // Node 2 was removed before node 7 joined. Node 7 is still applying the beginning of the
+        // log.
         let fresh = roster(7, [(1, None), (2, Some(2))]);
         fresh.introduced(told([(1, 1)]), false);
         assert_eq!(fresh.recognise(1, key_of(1), || true), Ok(()));

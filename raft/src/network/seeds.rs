@@ -1,6 +1,7 @@
-//! The list of seeds, and the TLS by which the holders of the secret know each other.
+//! The list of seeds, and the TLS by which nodes prove that they have the shared secret.
 //!
-//! All derive the same key from the secret, and both ends of a connection must have it. The secret itself is never sent.
+//! All nodes derive the same key from the secret, and both ends of a connection must have that key.
+//! The secret itself is never sent.
 
 use std::{fmt, io, sync::Arc};
 
@@ -16,10 +17,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
 use crate::error::StartError;
 
-/// The server name by which the peer port tells a seed's question from a member's call.
+/// The TLS server name by which the peer port distinguishes a seed's question from a member's call.
 pub(crate) const SEED_NAME: &str = "seed.quorumsql.internal";
 
-/// What stands before the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
+/// The bytes that precede the 32 bytes of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
 const ED25519_HEADER: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
 /// The nodes that form a cluster together.
@@ -48,7 +49,7 @@ impl Seeds {
         })
     }
 
-    /// Sorted.
+    /// The seeds' addresses, sorted.
     pub(crate) fn addresses(&self) -> &[String] {
         &self.addresses
     }
@@ -79,7 +80,7 @@ impl fmt::Debug for Seeds {
     }
 }
 
-/// Each side shows the same certificate, and trusts no other.
+/// Builds the TLS settings in which both sides present the same certificate and trust no other.
 fn configs(secret: &str) -> Result<(ServerConfig, ClientConfig), Box<dyn std::error::Error>> {
     let derived = Sha256::new()
         .chain_update("quorumsql seed key 1\0")
@@ -107,7 +108,8 @@ fn configs(secret: &str) -> Result<(ServerConfig, ClientConfig), Box<dyn std::er
 mod tests {
     use super::*;
 
-    /// Whether a node with the secret `own` accepts a client that trusts it and shows the key of `shown`, if any.
+    /// Whether a node with the secret `own` accepts a client that trusts it and shows the key of
+    /// `shown`, if any.
     async fn accepts(own: &str, shown: Option<&str>) -> bool {
         let (server, mut client) = configs(own).unwrap();
         client.client_auth_cert_resolver = match shown {

@@ -1,4 +1,5 @@
-//! Connections of peers: TLS before anything else, and a line in the log for each that is refused.
+//! Accepts connections on the peer port, completes their TLS handshake first, and logs each
+//! refusal.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -16,17 +17,18 @@ use crate::network::refusals::Refusals;
 use crate::network::validity::advise;
 use crate::{core::Core, membership::formation::answer_as_member, network::seeds::SEED_NAME};
 
-/// What the server is given.
+/// A connection as the gRPC server receives it.
 type Connection = io::Result<LimitedStream<TlsStream<TcpStream>>>;
 
 /// A connection that does not finish its handshake in time is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes at once; the oldest is given up for a further one.
+/// The most concurrent handshakes. A further connection closes the oldest.
 const HANDSHAKES: usize = 256;
-/// After an error of the listener (no descriptors left).
+/// The pause after a failed `accept`, as when no file descriptors are left.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Connections that have shown that they are TLS, with or without a client certificate of the cluster. Ends when it is dropped.
+/// Yields the connections that have completed TLS, with or without a client certificate of the
+/// cluster. Dropping the stream stops accepting.
 pub(crate) fn incoming(
     listener: TcpListener,
     core: Arc<Core>,
@@ -70,7 +72,7 @@ async fn accept(
                             tracing::debug!(%peer, %error, "a seed's question is not answered");
                         }
                     }
-                    // Closed: the server has ended.
+                    // Sending fails only if the server has ended.
                     Ok(Caller::Peer(stream)) => {
                         drop(ready.send(Ok(limiter.limit(stream, peer))).await)
                     }
@@ -92,7 +94,7 @@ async fn accept(
 enum Caller {
     /// A member, or a node that comes with a token.
     Peer(TlsStream<TcpStream>),
-    /// It has shown the secret of the seeds.
+    /// A node that has proved that it has the seeds' secret.
     Seed(TlsStream<TcpStream>),
 }
 
@@ -112,7 +114,8 @@ async fn shake_hands(core: &Core, socket: TcpStream) -> io::Result<Caller> {
         .map_err(late)?
 }
 
-/// A balancer that only looks whether the port is open sends nothing: no news.
+/// Logs a failed handshake. A connection that closes early is logged at debug level only, because
+/// load balancers probe the port that way.
 fn refuse(refusals: &Refusals, peer: SocketAddr, e: &io::Error) {
     if e.kind() == io::ErrorKind::UnexpectedEof {
         tracing::debug!(%peer, "peer port: connection closed before its handshake");

@@ -1,7 +1,8 @@
-//! Who may call what on the peer port, decided before a byte of the body is read.
+//! Authorises calls on the peer port, before a byte of the body is read.
 //!
-//! Every method but `Internal.Join` demands a client certificate with the key of the node in the call's metadata. A node that this one
-//! does not know (yet) is told to come again: the members that it knows are asked meanwhile.
+//! Every method but `Internal.Join` demands a client certificate with the key of the node that the
+//! call's metadata names. An unknown node gets UNAVAILABLE and retries; meanwhile this node asks
+//! the other members about it.
 
 use std::{
     convert::Infallible,
@@ -23,13 +24,14 @@ use crate::network::refusals::Refusals;
 use crate::network::roster::{Roster, Unrecognised};
 use crate::network::{metadata, tls};
 
-/// The node that a call comes from, verified. Absent only in `Join` calls of nodes that are not members yet.
+/// The verified id of the calling node. Absent only in `Join` calls of nodes that are not members
+/// yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PeerId(pub(crate) u64);
 
 const JOIN: &str = "/quorumsql.peer.v1.Internal/Join";
 
-/// What a caller must name.
+/// The cluster, node and members against which a call is checked.
 pub(crate) struct Admission {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
@@ -38,7 +40,8 @@ pub(crate) struct Admission {
     pub(crate) refusals: Arc<Refusals>,
 }
 
-/// A service behind the check. `join` serves the one open method, with a small limit on its message.
+/// Wraps a gRPC service in the admission check. `join` serves the one method that is open to
+/// non-members, with a small message limit.
 #[derive(Clone)]
 pub(crate) struct Gate<S> {
     admission: Arc<Admission>,
@@ -78,7 +81,7 @@ where
     type Future = BoxFuture<http::Response<Body>, Infallible>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // The services behind are always ready: tonic's generated servers hold no capacity.
+        // The wrapped services are always ready: tonic's generated servers hold no capacity.
         Poll::Ready(Ok(()))
     }
 

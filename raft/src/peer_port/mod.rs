@@ -1,4 +1,5 @@
-//! The called side of the peer port.
+//! The gRPC server on the peer port: Raft's messages and the other calls between members. [`gate`]
+//! decides who may call.
 
 mod accept;
 mod gate;
@@ -29,14 +30,15 @@ use crate::{
     type_config::{LogId, Snapshot, or_zero, term_of},
 };
 
-/// Connections on which no member has spoken yet. A node that joins has all of its time on one.
+/// Limits for connections on which no member has made a call yet. A joining node must finish within
+/// the time of one connection.
 const STREAM_LIMITS: StreamLimits = StreamLimits {
     connections: 128,
     first: Duration::from_secs(60),
     next: None,
     bytes: 2 << 20,
 };
-/// Calls at once on a connection; a member's further ones wait at its side.
+/// The most concurrent calls on a connection. Further calls wait at the caller.
 const MAX_STREAMS: u32 = 256;
 
 /// Serves peers until the task is aborted; connections end with the runtime.
@@ -81,7 +83,7 @@ struct Service {
     core: Arc<Core>,
 }
 
-/// openraft has ended: the caller may try another node.
+/// The status for a call after openraft has ended. The caller may try another node.
 fn stopped(e: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("consensus stopped: {e}"))
 }
@@ -148,7 +150,7 @@ impl RaftTransport for Service {
         let (vote, snapshot) = receive(&self.core, request.into_inner()).await?;
         let vote = convert::vote_from(&vote);
         let last = snapshot.meta.last_log_id;
-        // openraft panics on such input; only a forged or foreign snapshot can be like this.
+        // openraft panics on such a snapshot, which only a forged or foreign sender can produce.
         if last.is_some_and(|last| term_of(&last) > vote.leader_id.term)
             || contradicts(&self.core, last)
         {
@@ -166,7 +168,7 @@ impl RaftTransport for Service {
     }
 }
 
-/// Whether a snapshot's last entry lies where this node has committed another one.
+/// Whether a snapshot's last entry has an index at which this node has committed a different entry.
 fn contradicts(core: &Core, last: Option<LogId>) -> bool {
     let committed = core.metrics().last_applied;
     match (last, committed) {
@@ -202,7 +204,7 @@ async fn receive(
     let last = or_zero(meta.last_log_id);
     let whole = move || {
         let data = incoming.finish()?;
-        // openraft takes an installation that fails for the end of this node.
+        // Verify first, because openraft treats a failed installation as fatal for this node.
         StateMachine::verify_snapshot(&data.path, term_of(&last), last.index).map_err(|e| {
             tracing::error!(error = %e, "snapshot refused");
             drop(std::fs::remove_file(&data.path));

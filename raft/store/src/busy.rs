@@ -1,4 +1,5 @@
-//! For how long an operation on a disk has been under way: what hangs in the kernel can only be watched from outside.
+//! Measures how long a disk operation has been running, so that another thread can detect one that
+//! hangs in the kernel.
 
 use std::{
     sync::{
@@ -8,7 +9,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// When the operation under way began, in milliseconds since this was made, plus one; 0 = none.
+/// A stopwatch for one operation at a time. `since` is the operation's start in milliseconds after
+/// `epoch`, plus one; 0 = idle.
 #[derive(Debug)]
 pub struct Busy {
     epoch: Instant,
@@ -24,7 +26,7 @@ impl Busy {
         })
     }
 
-    /// Does `work`, one at a time, and lets others see how long it takes.
+    /// Runs `work` and lets other threads see how long it takes. Calls must not overlap.
     pub fn during<T>(&self, work: impl FnOnce() -> T) -> T {
         self.since.store(self.now() + 1, Ordering::Relaxed);
         let result = work();
@@ -32,7 +34,7 @@ impl Busy {
         result
     }
 
-    /// Zero when nothing is under way.
+    /// How long the current operation has been running; zero when idle.
     pub fn elapsed(&self) -> Duration {
         match self.since.load(Ordering::Relaxed) {
             0 => Duration::ZERO,

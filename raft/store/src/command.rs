@@ -1,4 +1,4 @@
-//! What can be asked of consensus, and the three ways in which it answers.
+//! Write requests and their three outcomes, read levels, and the values and layers that they name.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use quorumsql_proto::peer::{Blank, change_node::Change};
 /// Largest change of one statement or transaction: its old and new rows, encoded.
 pub const MAX_CHANGE_BYTES: usize = 64 << 20;
 
-/// 16 random bytes that name a writer (an admin connection, a token, a `ctl` run).
+/// 16 random bytes that identify a client: an admin connection, a token or a `ctl` run.
 pub type ClientId = [u8; 16];
 
-/// A new [`ClientId`], or another id that must be unique.
+/// Generates a [`ClientId`], or another id that must be unique.
 ///
 /// # Errors
-/// The system gives no randomness.
+/// The operating system provides no random bytes.
 pub fn random_id() -> Result<ClientId, String> {
     let mut id = [0; 16];
     getrandom::fill(&mut id)
@@ -22,7 +22,8 @@ pub fn random_id() -> Result<ClientId, String> {
         .map_err(|error| format!("no random bytes: {error}"))
 }
 
-/// This node's wall clock in milliseconds since 1970, for people and for the expiry of tokens.
+/// This node's wall clock in milliseconds since 1970. Used only for display and for the expiry of
+/// tokens.
 #[must_use]
 pub fn now_ms() -> u64 {
     u64::try_from(
@@ -34,12 +35,13 @@ pub fn now_ms() -> u64 {
     .unwrap_or(u64::MAX)
 }
 
-/// Makes a forwarded write exactly-once: a writer never gives a `seq` to two requests.
+/// Identifies a write, so that a forwarded or retried write takes effect exactly once. A client
+/// never uses one `seq` for two requests.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RequestId {
-    /// The writer.
+    /// The client that sends the write.
     pub client: ClientId,
-    /// Counts the writer's requests from 1.
+    /// Counts the client's requests from 1.
     pub seq: u64,
 }
 
@@ -48,13 +50,13 @@ pub struct RequestId {
 pub enum Layer {
     /// `main.t`: the cluster's staging area.
     Memory,
-    /// Runtime intent, stored as `base_runtime_t`.
+    /// The configuration that is loaded to RUNTIME, stored as `base_runtime_t`.
     Runtime,
     /// `disk.t`, stored as `disk_t`.
     Disk,
 }
 
-/// Through which door a request came, for audit.
+/// The interface through which a request arrived, for the audit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Channel {
     /// Admin port, MySQL protocol.
@@ -70,7 +72,7 @@ pub enum Channel {
 }
 
 impl Channel {
-    /// The word in history and audit.
+    /// The channel's name in history and audit.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         channel_name(self.into())
@@ -100,12 +102,12 @@ impl From<Channel> for pb::Channel {
     }
 }
 
-/// Who asks, for history and conflict texts.
+/// The sender of a request, for history and conflict messages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Origin {
     /// Admin user.
     pub actor: String,
-    /// Door.
+    /// The interface that the sender used.
     pub channel: Channel,
     /// Node id at which the request arrived.
     pub node: u64,
@@ -129,7 +131,7 @@ pub enum Value {
 }
 
 impl Value {
-    /// Bytes that it occupies, roughly.
+    /// The approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Text(text) => text.len(),
@@ -139,25 +141,26 @@ impl Value {
     }
 }
 
-/// One write.
+/// A write request.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Request {
-    /// For retries.
+    /// Makes retries safe.
     pub id: RequestId,
-    /// For audit.
+    /// The sender, for the audit.
     pub origin: Origin,
-    /// What to do.
+    /// The operation.
     pub op: Op,
-    /// How long the caller waits; the answer after it is `Unknown` or `Rejected`, never silence.
+    /// How long the caller waits. After this time the caller always gets `Unknown` or `Rejected`.
     pub timeout: Duration,
 }
 
-/// What a write does.
+/// The operation of a write request.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Op {
     /// One INSERT, UPDATE, DELETE or REPLACE on MEMORY or `disk.` tables, executed on the leader.
     Sql {
-        /// The statement in SQLite's dialect; qualified names (`main.t`, `disk.t`) as the user wrote them.
+        /// The statement in SQLite's dialect; qualified names (`main.t`, `disk.t`) as the user
+        /// wrote them.
         text: String,
         /// Bound parameters, for prepared statements.
         params: Vec<Value>,
@@ -166,22 +169,23 @@ pub enum Op {
     },
     /// `LOAD` and `SAVE`: one entry for all named modules.
     LayerCopy(LayerCopy),
-    /// The steps and conditions of a transaction, from [`crate::Draft::into_commit`].
+    /// The steps and conditions of a transaction, as `Draft::into_commit` of `quorumsql-raft`
+    /// encodes them.
     Commit(bytes::Bytes),
-    /// Commits the next batch of a feed. [`Committed::affected`] is its number.
+    /// Commits the next batch of a feed. [`Committed::affected`] is the batch's number.
     FeedAppend(pb::FeedAppend),
     /// Removes the oldest batches of a feed.
     FeedCut(pb::FeedCut),
-    /// Stores or removes a curated row. [`Committed::last_insert_id`] is its id, and
+    /// Stores or removes a curated row. [`Committed::last_insert_id`] is the row's id, and
     /// [`Committed::affected`] its version.
     Curate(pb::Curate),
-    /// `SET NODE id name=value`, or per-node variables: a row of `node_overrides`; `None` removes it.
+    /// Sets or removes a row of `node_overrides`: `SET NODE id name=value`, or a per-node variable.
     NodeOverride {
-        /// Whose override.
+        /// The node that the override applies to.
         node_id: u64,
-        /// Variable.
+        /// The variable's name.
         name: String,
-        /// New value.
+        /// The new value; `None` removes the override.
         value: Option<String>,
     },
     /// Stores the hash of a join token.
@@ -195,28 +199,30 @@ pub enum Op {
     },
     /// Stores the hash of an MCP token, or revokes one.
     McpToken(pb::McpToken),
-    /// Brings what the members' build knows and the cluster does not have yet.
+    /// Raises the cluster to the feature level of its members' build.
     FinalizeUpgrade {
-        /// The feature level that the asked node's build knows; refused unless all members do.
+        /// The feature level of the build that received the command. The upgrade is refused unless
+        /// all members know this level.
         level: u32,
     },
     /// Changes the role or the key of a member.
     ChangeNode {
-        /// Its id.
+        /// The member's id.
         node_id: u64,
-        /// What changes.
+        /// The change.
         change: NodeChange,
     },
-    /// Takes a member, dead or alive, out of the cluster for ever.
+    /// Removes a member, running or not, from the cluster permanently.
     RemoveNode {
-        /// Its id, which is never given again.
+        /// The member's id. Ids are never reused.
         node_id: u64,
-        /// Also when a quorum of the remaining voters does not answer.
+        /// Removes the member even if a quorum of the remaining voters does not answer.
         force: bool,
     },
 }
 
-/// What can change about a member. The entry decides; the leader changes the membership afterwards.
+/// A change of a member. The log entry records the decision; the leader changes Raft's membership
+/// afterwards.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NodeChange {
     /// A learner gets a vote once it has caught up.
@@ -225,7 +231,7 @@ pub enum NodeChange {
     Demote,
     /// A learner takes the place of the voter with this id, which is removed.
     Replace(u64),
-    /// The hash of its key, followed by that of the next one during a rotation.
+    /// The hash of the member's key, followed during a rotation by the hash of its next key.
     Keys(Vec<u8>),
 }
 
@@ -287,7 +293,8 @@ impl From<Change> for NodeChange {
 pub struct LayerCopy {
     /// Names as in `tables::MODULES`, e.g. `MYSQL SERVERS`.
     pub modules: Vec<String>,
-    /// Only the rows whose first key column is this text: one user, one variable.
+    /// Limits the copy to the rows whose first key column has this value, such as one user or one
+    /// variable.
     pub only: Option<String>,
     /// Source.
     pub from: Layer,
@@ -295,76 +302,80 @@ pub struct LayerCopy {
     pub to: Layer,
     /// `IF REVISION n`: refused unless this is the module's runtime revision.
     pub if_revision: Option<u64>,
-    /// Validate and report, propose nothing.
+    /// Validates and reports the result without proposing an entry.
     pub dry_run: bool,
     /// Allows a non-empty runtime table to become empty.
     pub force: bool,
     /// `COMMENT '…'`, for history.
     pub comment: String,
-    /// For each module: the `memory_index` that this connection has seen; `None` = as of now (never conflicts).
+    /// For each module: the `memory_index` that this connection has seen; `None` = as of now (never
+    /// conflicts).
     pub seen: Vec<Option<u64>>,
-    /// What to do when MEMORY was changed by another connection since `seen` (`admin-edit_conflicts`).
+    /// What to do when MEMORY was changed by another connection since `seen`
+    /// (`admin-edit_conflicts`).
     pub conflicts: EditConflicts,
 }
 
 impl LayerCopy {
-    /// The feature level that brought `only`.
+    /// The feature level that introduced `only`.
     pub const LEVEL_OF_ONLY: u32 = 4;
 }
 
-/// `admin-edit_conflicts`.
+/// The values of `admin-edit_conflicts`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EditConflicts {
-    /// Executed with a warning.
+    /// Runs the LOAD and returns a warning.
     Warn,
-    /// Refused, 1213 / 40001.
+    /// Refuses the LOAD with error 1213 / 40001.
     Error,
-    /// As ProxySQL.
+    /// Ignores conflicts, as ProxySQL does.
     Off,
 }
 
-/// How a write ended. Nothing turns `Unknown` into either of the others.
+/// The outcome of a write. `Unknown` must never be reported as one of the other two.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// A quorum has it, and this node has applied it (unless `live` is false).
+    /// A quorum has stored the write, and this node has applied it (unless `live` is false).
     Committed(Committed),
-    /// It has no effect and never will.
+    /// The write has no effect and never will.
     Rejected(Rejection),
-    /// No answer in time; it may still be applied. The text is for the client.
+    /// No answer came in time; the write may still be applied. The message is for the client.
     Unknown(Rejection),
 }
 
-/// Leadership that was handed over.
+/// The result of a leadership transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Transferred {
-    /// Who leads now.
+    /// The new leader's node id.
     pub new_leader: u64,
-    /// From the request at the old leader until another node led.
+    /// The time from the request's arrival at the old leader until another node led.
     pub took: Duration,
 }
 
 /// A committed write.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Committed {
-    /// Log index; for a statement that changed nothing the applied index at which it was executed.
+    /// The write's log index. For a statement that changed nothing, the applied index at which it
+    /// ran.
     pub index: u64,
-    /// Revision of RUNTIME after it, where it changed RUNTIME.
+    /// The new revision, if the write changed RUNTIME.
     pub revision: Option<u64>,
-    /// True affected rows; 0 for LOAD and SAVE.
+    /// The number of affected rows; 0 for LOAD and SAVE.
     pub affected: u64,
     /// rowid of the last INSERT; 0 = none.
     pub last_insert_id: i64,
-    /// e.g. `revision 1842, 3 rows changed in mysql_servers`.
+    /// The info text for the client, e.g. `revision 1842, 3 rows changed in mysql_servers`.
     pub info: String,
     /// Warnings for SHOW WARNINGS / NOTICE.
     pub warnings: Vec<String>,
-    /// Whether this node's RUNTIME objects already follow it.
+    /// Whether the write is already in force in this node's data plane.
     pub live: bool,
-    /// `(module, memory_index)` of each module of whose MEMORY this write changed rows: the connection's new `seen`.
+    /// `(module, memory_index)` for each module whose MEMORY rows the write changed. The connection
+    /// passes these as [`LayerCopy::seen`] from then on.
     pub memory: Vec<(String, u64)>,
 }
 
-/// A refusal in both dialects.
+/// An error for the client, with its codes in the MySQL and PostgreSQL protocols.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejection {
     /// MySQL error number.
@@ -373,9 +384,9 @@ pub struct Rejection {
     pub mysql_state: String,
     /// PostgreSQL SQLSTATE.
     pub pgsql_state: String,
-    /// What, why, and what to do. For people: programs go by the codes and by `kind`.
+    /// The problem, its cause and the remedy, for people. Programs must use the codes and `kind`.
     pub message: String,
-    /// The cause, where the codes do not tell it.
+    /// The cause, for errors that share a code.
     pub kind: RejectionKind,
 }
 
@@ -402,45 +413,50 @@ pub enum ReadLevel {
     Linearizable,
 }
 
-/// What a read may say about itself.
+/// How fresh a read turned out to be.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadMark {
-    /// This node's applied index, at or after the confirmed one.
+    /// This node's applied index, at or after the index that the leader confirmed.
     pub applied_index: u64,
     /// Set when the read is local because no leader confirmed.
     pub warning: Option<String>,
 }
 
-/// Published after each applied batch.
+/// The state machine's position and versions, published after each applied batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Applied {
     /// Applied index.
     pub index: u64,
     /// Revision of RUNTIME (any module).
     pub revision: u64,
-    /// Index of the last entry that changed RUNTIME rows or node overrides: rebuild when it moves.
+    /// Index of the last entry that changed RUNTIME rows or node overrides. The node rebuilds its
+    /// configuration when this changes.
     pub runtime_index: u64,
-    /// Index of the last entry that changed the state of failover: [`crate::failover::read`] it again when it moves.
+    /// Index of the last entry that changed the failover state. Call [`crate::failover::read`]
+    /// again when this changes.
     pub failover_index: u64,
-    /// What entries may hold.
+    /// The feature level, which limits the operations that entries may contain.
     pub feature_level: u32,
-    /// Which tables there are: [`crate::tables::Schema::at`].
+    /// The schema version, which selects the tables: see [`crate::tables::Schema::at`].
     pub schema_version: u32,
 }
 
-/// What the proposer asks before it publishes MEMORY rows to RUNTIME: implemented by `node`, pure, fast.
+/// The checks that the proposer runs before it loads MEMORY rows to RUNTIME. The node implements
+/// them; they must be pure and fast.
 pub trait Validator: Send + Sync + 'static {
-    /// Checks all rows of `module` (tables and rows in key order). Warnings are shown to the client; an error refuses the LOAD.
+    /// Checks all rows of `module` (tables and rows in key order). Warnings are shown to the
+    /// client; an error refuses the LOAD.
     ///
     /// # Errors
     /// The first invalid row, naming row and column.
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String>;
 
-    /// Checks that what the rows of `module` name exists in `referred`: the RUNTIME rows, after the
-    /// LOAD, of the modules that it [refers to](crate::tables::ModuleDescription::refers_to).
+    /// Checks that everything that the rows of `module` refer to exists in `referred`: the RUNTIME
+    /// rows, after the LOAD, of the modules in
+    /// [`refers_to`](crate::tables::ModuleDescription::refers_to).
     ///
     /// # Errors
-    /// The first row that names something unknown.
+    /// The first row that refers to something unknown.
     fn check_references(
         &self,
         _module: &str,
@@ -450,7 +466,7 @@ pub trait Validator: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Checks that every build which may be a member at this feature level knows what the rows mean.
+    /// Checks that every build that may be a member at this feature level understands the rows.
     ///
     /// # Errors
     /// The first row that an older build would misread.
@@ -458,8 +474,8 @@ pub trait Validator: Send + Sync + 'static {
         Ok(())
     }
 
-    /// What is stored in place of a secret in clear (`password`, `attributes`) of a user that never logs in to a server; `None` = the
-    /// secret itself.
+    /// The value to store in place of a clear-text secret (`password`, `attributes`) of a user that
+    /// never logs in to a server. `None` = store the secret as it is.
     fn stored_secret(&self, _table: &str, _column: &str, _clear: &str) -> Option<String> {
         None
     }

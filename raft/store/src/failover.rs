@@ -1,5 +1,5 @@
-//! The replicated state of failover as rows. Only log entries write it; what the words in it mean is
-//! `node`'s business.
+//! Reads the replicated failover state. Only log entries write this state. Roles, phases and
+//! reasons are plain text here; the node's failover crates interpret them.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use rusqlite::{Connection, OptionalExtension, Row, ToSql};
 
 use crate::integer::unsigned;
 
-/// The feature level that brought failover.
+/// The feature level that introduced failover.
 pub const LEVEL: u32 = 3;
 
-/// The tables of this state. Admin sessions may read them.
+/// The tables of the failover state. Admin sessions may read them.
 pub const TABLES: [&str; 5] = [
     "failover_decisions",
     "failover_downtimes",
@@ -20,12 +20,13 @@ pub const TABLES: [&str; 5] = [
     "failover_state",
 ];
 
-/// All domains at one index.
+/// The state of all failover domains at one log index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Records {
-    /// Index of the last entry that changed any of them.
+    /// Index of the last entry that changed any domain.
     pub index: u64,
-    /// By protocol and writer hostgroup. Every row of a table of hostgroups in RUNTIME has one, from the entry that loaded it on.
+    /// The domains by protocol and writer hostgroup. Each domain that a hostgroups table defines in
+    /// RUNTIME is listed from the entry that loaded it.
     pub domains: BTreeMap<(String, u32), DomainRecord>,
 }
 
@@ -36,27 +37,29 @@ pub struct DomainRecord {
     pub kind: String,
     /// Counts the role changes; 0 = nothing is decided yet.
     pub role_version: u64,
-    /// As the last role change gave it; `closed` before the first.
+    /// The phase that the last role change set; `closed` before the first.
     pub phase: String,
-    /// As the last role change gave it.
+    /// The database cluster's identity, as the last role change set it.
     pub cluster_identity: Option<String>,
-    /// As the last role change gave it.
+    /// The highest timeline, as the last role change set it.
     pub highest_timeline: u32,
-    /// Index of the last entry that took the role from a writer; 0 = none did.
+    /// Index of the last entry that took the writer role from a server; 0 = none did.
     pub closed_index: u64,
-    /// How far a lost writer had come, if that was noted since the last opening.
+    /// The last known replication position of a lost writer, if one was recorded since the last
+    /// opening.
     pub last_position: Option<String>,
-    /// Automatic openings of another writer since the count was reset.
+    /// How often another writer was opened automatically since the count was reset.
     pub openings_in_window: u32,
-    /// An opening was refused for the budget, and no operator has acknowledged that.
+    /// An opening was refused because of `failover-openings_max`, and no operator has acknowledged
+    /// the refusal.
     pub blocked: bool,
-    /// Set = no automatic role change is accepted.
+    /// While a freeze is set, automatic role changes are refused.
     pub freeze: Option<Pause>,
-    /// `None` until a leader has taken it.
+    /// The domain's lock; `None` until a leader takes it.
     pub lock: Option<Lock>,
-    /// By hostname and port.
+    /// The servers' roles by hostname and port.
     pub roles: BTreeMap<(String, u16), RoleRecord>,
-    /// By hostname and port.
+    /// The servers' downtimes by hostname and port.
     pub downtimes: BTreeMap<(String, u16), Pause>,
 }
 
@@ -65,61 +68,61 @@ pub struct DomainRecord {
 pub struct RoleRecord {
     /// `writer`, `reader`, ….
     pub role: String,
-    /// Why the server has it.
+    /// Why the server has this role.
     pub reason: String,
-    /// The role version that gave the role.
+    /// The role version at which the server got this role.
     pub since_version: u64,
-    /// Whether a quarantine outlasts its cause.
+    /// Whether a quarantine stays after its cause has gone.
     pub latched: bool,
 }
 
 /// A freeze or a downtime.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pause {
-    /// Who asked for it.
+    /// The operator who requested the pause.
     pub author: String,
-    /// The author's words.
+    /// The reason that the author gave.
     pub reason: String,
-    /// `None` = until an operator ends it.
+    /// The duration in seconds; `None` = until an operator ends the pause.
     pub duration_s: Option<u32>,
-    /// Index of the entry that began it.
+    /// Index of the entry that began the pause.
     pub started_index: u64,
 }
 
 /// A row of `failover_locks`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lock {
-    /// Node id.
+    /// The holder's node id.
     pub holder: u64,
     /// Fencing token: higher than that of any earlier lock.
     pub token: u64,
-    /// The term in which the holder leads; the lock ends with it.
+    /// The term in which the holder leads. The lock expires with this term.
     pub term: u64,
 }
 
-/// What became of a decision that reached the log.
+/// The result of a decision that reached the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receipt {
-    /// Whether it took effect.
+    /// Whether the decision took effect.
     pub result: DecisionResult,
-    /// Index of its entry.
+    /// Index of the decision's entry.
     pub index: u64,
-    /// The domain's role version after it.
+    /// The domain's role version after the decision.
     pub role_version: u64,
 }
 
 /// The column `result` of `failover_decisions`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DecisionResult {
-    /// It took effect.
+    /// The decision took effect.
     Committed,
-    /// Its token is not that of the domain's lock, or the lock's term is over.
+    /// The decision's token is not the token of the domain's lock, or the lock's term is over.
     Fenced,
-    /// The roles had changed since it was made.
+    /// The roles changed after the decision was made.
     VersionConflict,
     /// An automatic role change in a frozen domain.
     Frozen,
-    /// An automatic opening beyond the budget.
+    /// An automatic opening beyond `failover-openings_max`.
     Blocked,
 }
 
@@ -151,24 +154,25 @@ impl FromSql for DecisionResult {
     }
 }
 
-/// Why an entry of failover is not known to be in the log.
+/// Why a failover entry is not known to be in the log.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposalError {
     /// Nothing was proposed.
     #[error("this node does not lead")]
     NotLeader,
-    /// It has no effect.
+    /// The entry was refused and has no effect.
     #[error("{0}")]
     Refused(String),
-    /// It may still be applied.
+    /// The entry may still be applied.
     #[error("no quorum answered in time")]
     Unknown,
 }
 
-/// Reads all domains; `None` = the cluster has not been upgraded to [`LEVEL`]. The caller holds a transaction.
+/// Reads all domains; `None` = the cluster has not been upgraded to [`LEVEL`]. The caller must hold
+/// a transaction.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn read(connection: &Connection) -> rusqlite::Result<Option<Records>> {
     let version = connection
         .prepare_cached("SELECT schema_version FROM main.raft_meta WHERE id = 1")?
@@ -182,7 +186,7 @@ pub fn read(connection: &Connection) -> rusqlite::Result<Option<Records>> {
     }))
 }
 
-/// One domain; the default, which has no lock, if there is none.
+/// Reads one domain. An unknown domain reads as the default record, which has no lock.
 pub fn read_domain(
     connection: &Connection,
     protocol: &str,
@@ -224,7 +228,7 @@ fn select(
     Ok(domains)
 }
 
-/// What the audit says of the decision with this id.
+/// Looks up the decision with this id in `failover_decisions`.
 pub fn receipt(connection: &Connection, id: &str) -> rusqlite::Result<Option<Receipt>> {
     let sql = r#"SELECT result, "index", role_version_after FROM main.failover_decisions WHERE decision_id = ?1"#;
     let read = |row: &Row<'_>| {
@@ -240,7 +244,7 @@ pub fn receipt(connection: &Connection, id: &str) -> rusqlite::Result<Option<Rec
         .optional()
 }
 
-/// [`Records::index`] in a file of this schema version.
+/// Reads [`Records::index`] from a file of the given schema version.
 pub(crate) fn index(connection: &Connection, version: u32) -> rusqlite::Result<u64> {
     if version < LEVEL {
         return Ok(0);

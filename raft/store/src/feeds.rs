@@ -1,9 +1,9 @@
-//! The heads of feeds, and curated rows: what the AI layer keeps in the log.
+//! Feeds and curated rows: the state that the AI features replicate through the log.
 //!
-//! A feed is a sequence of immutable batch files. The log has only their numbers and hashes; `node`
-//! ships the files. Curated rows are small texts under a key. Neither has layers or history, and a
-//! transaction cannot change them. They route nothing, so they are in no running hash: a fault in
-//! them must not end a node that serves clients.
+//! A feed is a sequence of immutable batch files. The log has only their numbers and hashes; the
+//! node ships the files. Curated rows are small texts under a key. Neither has layers or history,
+//! and a transaction cannot change them. Routing does not depend on them, so the running hashes
+//! leave them out: a fault in them must not stop a node that serves clients.
 
 use quorumsql_proto::feed::{Batch, CuratedRow, RowChanges, RowIds};
 use rusqlite::Connection;
@@ -11,24 +11,24 @@ use rusqlite::Connection;
 use crate::integer::{signed, unsigned};
 use crate::meta::Meta;
 
-/// The feature level that brought feeds and curated rows.
+/// The feature level that introduced feeds and curated rows.
 pub const LEVEL: u32 = 5;
 
-/// Feeds of a cluster.
+/// The most feeds in a cluster.
 pub const MAX_FEEDS: u64 = 256;
-/// Batches of all feeds together.
+/// The most batches in all feeds together.
 pub const MAX_BATCHES: u64 = 8192;
-/// Size of one batch.
+/// The largest size of one batch.
 pub const MAX_BATCH_BYTES: u64 = 32 << 20;
-/// Size of all batches together.
+/// The largest size of all batches together.
 pub const MAX_FEED_BYTES: u64 = 4 << 30;
-/// Size of a batch's cursor.
+/// The largest size of a batch's cursor.
 pub const MAX_CURSOR_BYTES: usize = 4 << 10;
-/// Length of a feed's name, and of each part of a curated row's key.
+/// The longest name of a feed, and the longest part of a curated row's key.
 pub const MAX_NAME_BYTES: usize = 2048;
-/// Size of a curated row's body.
+/// The largest body of a curated row.
 pub const MAX_ROW_BYTES: usize = 64 << 10;
-/// Size of all curated rows together.
+/// The largest size of all curated rows together.
 pub const MAX_CURATED_BYTES: u64 = 16 << 20;
 /// Curated rows are read in pages of about this size.
 const PAGE_BYTES: u64 = 1 << 20;
@@ -48,7 +48,7 @@ INSERT INTO curated_state VALUES (1, 0, 0);
 /// Reads the committed batches of the feeds whose names begin with `prefix`, by feed, oldest first.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn batches(connection: &Connection, prefix: &str) -> rusqlite::Result<Vec<Batch>> {
     if Meta::read(connection)?.schema_version < LEVEL {
         return Ok(Vec::new());
@@ -70,10 +70,11 @@ pub fn batches(connection: &Connection, prefix: &str) -> rusqlite::Result<Vec<Ba
         .collect()
 }
 
-/// Reads the next page of what a copy of the curated rows lacks that is complete up to `since`.
+/// Reads the next page of changes for a copy of the curated rows that is complete up to the index
+/// `since`.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn curated_changes(connection: &Connection, since: u64) -> rusqlite::Result<RowChanges> {
     let snapshot = connection.unchecked_transaction()?;
     let meta = Meta::read(&snapshot)?;

@@ -1,11 +1,11 @@
 //! Stores `u64` values, such as log indexes, in SQLite's signed integers.
 
-/// SQLite's integers are signed; the same 64 bits on both sides.
+/// Reinterprets the 64 bits of `value` as SQLite's signed integer.
 pub(crate) const fn signed(value: u64) -> i64 {
     value.cast_signed()
 }
 
-/// The other way.
+/// Reinterprets the 64 bits of a stored integer as unsigned.
 pub const fn unsigned(value: i64) -> u64 {
     value.cast_unsigned()
 }

@@ -1,4 +1,5 @@
-//! Bearer tokens of the MCP server: `qsql_ID_SECRET`. The log has the id and the hash of the secret.
+//! Bearer tokens of the MCP server: `qsql_ID_SECRET`. The log has the id and the hash of the
+//! secret.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -7,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::command::Op;
 
-/// The feature level that brought them.
+/// The feature level that introduced MCP tokens.
 pub const LEVEL: u32 = 5;
 
 const PREFIX: &str = "qsql_";
@@ -16,19 +17,19 @@ const BASE32: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 
 /// A token that is not stored yet.
 pub struct NewToken {
-    /// Its public part.
+    /// The token's public id.
     pub id: String,
-    /// What its user sends.
+    /// The whole token, as its user sends it.
     pub text: String,
-    /// The write that stores it.
+    /// The write that stores the token's hash.
     pub op: Op,
 }
 
 impl NewToken {
-    /// A random token. `expires_at` is in seconds since 1970; 0 = never.
+    /// Generates a token. `expires_at` is in seconds since 1970; 0 = never.
     ///
     /// # Errors
-    /// The system gives no randomness.
+    /// The operating system provides no random bytes.
     pub fn new(user: String, expires_at: u64, comment: String) -> Result<Self, String> {
         let mut random = [0; ID_CHARS + 32];
         getrandom::fill(&mut random).map_err(|error| format!("no random bytes: {error}"))?;
@@ -53,13 +54,13 @@ impl NewToken {
     }
 }
 
-/// What is kept of a secret.
+/// The SHA-256 hash that is stored in place of a secret.
 #[must_use]
 pub fn hash(secret: &str) -> Vec<u8> {
     Sha256::digest(secret).to_vec()
 }
 
-/// The write that revokes the token with this id. A whole token will do, too.
+/// The write that revokes a token, given its id or its whole text. `None` = the id is malformed.
 #[must_use]
 pub fn revocation(id_or_token: &str) -> Option<Op> {
     let id = id_or_token

@@ -16,19 +16,19 @@ pub struct Meta {
     pub membership: Vec<u8>,
     /// The cluster's UUID; empty until the first entry is applied.
     pub cluster_id: String,
-    /// What entries may hold, see `apply::level_of`.
+    /// The feature level, which limits the operations that entries may contain.
     pub feature_level: u32,
-    /// Which tables there are, see [`Schema`].
+    /// The schema version, which selects the tables: see [`crate::tables::Schema`].
     pub schema_version: u32,
-    /// Number of the last change of RUNTIME.
+    /// The current revision of RUNTIME.
     pub runtime_revision: u64,
     /// Index of the last entry that changed RUNTIME rows or node overrides.
     pub runtime_index: u64,
-    /// Index of the last entry that changed the state of failover.
+    /// Index of the last entry that changed the failover state.
     pub failover_index: u64,
     /// Index of the last entry that changed rows of admin tables.
     pub last_data_index: u64,
-    /// Batch of that entry, and its position there.
+    /// The proposer's batch that contained the entry at `last_data_index`.
     pub last_batch: u64,
     /// That entry's position in its batch.
     pub last_batch_position: u32,

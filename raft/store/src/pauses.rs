@@ -1,21 +1,20 @@
-//! How `PAUSE` is stored: one row of `node_overrides` for each pause, under a node id that no
-//! member has and that stands for all.
+//! Stores `PAUSE` as a row of `node_overrides`, under a reserved node id that stands for all nodes.
 //!
-//! A pause is no part of the configuration. It has no layers and no revision, so neither an apply
-//! nor a rollback ends it, and no SAVE or export brings it back later.
+//! A pause is not part of the configuration. A pause has no layers and no revision, so neither `ctl
+//! apply` nor a rollback ends it, and no SAVE or export brings it back later.
 
 use quorumsql_proto::log::NodeOverride;
 
 use crate::command::Op;
 
-/// The feature level that brought pauses.
+/// The feature level that introduced pauses.
 pub const LEVEL: u32 = 5;
-/// The node id of their rows.
+/// The node id under which pauses are stored. No member has it.
 pub const ALL_NODES: u64 = 0;
-/// The database follows; nothing = all databases.
+/// The start of a pause's row name. The database name follows; an empty one means all databases.
 const PREFIX: &str = "pgsql-paused:";
 
-/// Begins or ends the pause of a database; `None` = that of all.
+/// The write that begins or ends the pause of a database; `None` = all databases.
 #[must_use]
 pub fn op(database: Option<&str>, is_paused: bool) -> Op {
     Op::NodeOverride {
@@ -25,7 +24,8 @@ pub fn op(database: Option<&str>, is_paused: bool) -> Op {
     }
 }
 
-/// The database in the name of a row, empty for all; `None` = the row is no pause.
+/// Extracts the database from a row's name: empty for all databases, `None` if the row is not a
+/// pause.
 #[must_use]
 pub fn database(name: &str) -> Option<&str> {
     name.strip_prefix(PREFIX)
@@ -36,7 +36,7 @@ pub fn is_pause(op: &NodeOverride) -> bool {
     op.node_id == ALL_NODES && database(&op.name).is_some()
 }
 
-/// The command, for the audit.
+/// The command's text for the audit.
 pub(crate) fn statement(op: &NodeOverride) -> String {
     let verb = if op.value.is_some() {
         "PAUSE"

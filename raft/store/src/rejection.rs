@@ -5,7 +5,7 @@ use quorumsql_proto::log as pb;
 use crate::command::{Rejection, RejectionKind};
 
 impl Rejection {
-    /// What ProxySQL puts before the text of every admin error.
+    /// The prefix that ProxySQL puts before every admin error message.
     pub const ADMIN_PREFIX: &str = "ProxySQL Admin Error: ";
 
     pub(crate) fn new(mysql: (u16, &str), pgsql_state: &str, message: impl Into<String>) -> Self {
@@ -18,7 +18,7 @@ impl Rejection {
         }
     }
 
-    /// An error of SQL or of a command: 1045 / 28000 with ProxySQL's prefix.
+    /// An SQL or command error: 1045 / 28000, with ProxySQL's prefix.
     pub fn admin(message: impl AsRef<str>) -> Self {
         Self::new(
             (1045, "28000"),
@@ -27,12 +27,12 @@ impl Rejection {
         )
     }
 
-    /// The loser of a race between editors: 1213 / 40001.
+    /// A conflict with another editor: 1213 / 40001.
     pub fn conflict(message: impl Into<String>) -> Self {
         Self::new((1213, "40001"), "40001", message)
     }
 
-    /// 1153 / 54000.
+    /// The change is too large: 1153 / 54000.
     pub fn too_large(bytes: usize, limit: usize) -> Self {
         Self::new(
             (1153, "08S01"),
@@ -41,7 +41,7 @@ impl Rejection {
         )
     }
 
-    /// 1153 / 54000: refused before it is read.
+    /// The statement is too long to be parsed: 1153 / 54000.
     pub fn long_statement(bytes: usize, limit: usize) -> Self {
         Self::new(
             (1153, "08S01"),
@@ -50,7 +50,7 @@ impl Rejection {
         )
     }
 
-    /// 1205 / 53000.
+    /// Too many writes are waiting: 1205 / 53000.
     pub fn queue_full() -> Self {
         Self::new(
             (1205, "HY000"),
@@ -59,13 +59,13 @@ impl Rejection {
         )
     }
 
-    /// 3024 / 57014.
+    /// The statement ran past its deadline: 3024 / 57014.
     pub fn interrupted() -> Self {
         let message = "statement interrupted: it did not end within its deadline; it has no effect";
         Self::new((3024, "HY000"), "57014", message)
     }
 
-    /// Nobody knows whether it will be applied.
+    /// No answer came in time, so the outcome is unknown.
     pub fn no_answer(waited_ms: u128, client: &[u8; 16], seq: u64) -> Self {
         let client: String = client.iter().map(|byte| format!("{byte:02x}")).collect();
         Self::unknown(format!(
@@ -81,17 +81,18 @@ impl Rejection {
         }
     }
 
-    /// 1290 / 25006: this node cannot have configuration changed now.
+    /// The configuration cannot be changed through this node now: 1290 / 25006.
     pub fn read_only(message: impl Into<String>) -> Self {
         Self::new((1290, "HY000"), "25006", message)
     }
 
-    /// Whether it says only that this was not the moment for the request: then it says nothing about an earlier attempt at it.
+    /// Whether the refusal only means "not now". Such a refusal says nothing about an earlier
+    /// attempt at the same request.
     pub fn is_of_the_moment(&self) -> bool {
         matches!(self.mysql_code, 1205 | 1290)
     }
 
-    /// 1105 / 08007: nobody knows whether the change was applied.
+    /// The change may or may not have been applied: 1105 / 08007.
     pub fn unknown(message: impl Into<String>) -> Self {
         Self::new((1105, "HY000"), "08007", message)
     }
@@ -113,10 +114,12 @@ impl RejectionKind {
         }
     }
 
-    /// The kind of a refusal that another node sent, or that was stored for a repeated request.
+    /// Decodes the kind of a refusal that another node sent, or that was stored for a repeated
+    /// request.
     ///
-    /// Earlier builds send and store no kind, and one of them may lead during a rolling upgrade.
-    /// Only their messages are read here, and the wording of a released build cannot change.
+    /// Earlier builds send and store no kind, and such a build may lead during a rolling upgrade.
+    /// Their kind is recognised by the message, which is safe because a released build's wording
+    /// cannot change.
     pub fn decode(kind: pb::RejectionKind, message: &str) -> Self {
         match kind {
             pb::RejectionKind::EmptiesTable => Self::EmptiesTable,

@@ -1,9 +1,9 @@
-//! SHA-256 crypt (U. Drepper, "Unix crypt using SHA-256 and SHA-512"), the hash inside `caching_sha2_password`.
-//! MySQL uses it with salts of 20 bytes, longer than the 16 of SHA-crypt.
+//! SHA-256 crypt (U. Drepper, "Unix crypt using SHA-256 and SHA-512"), the hash inside
+//! `caching_sha2_password`. MySQL uses it with salts of 20 bytes, longer than the 16 of SHA-crypt.
 
 use sha2::{Digest, Sha256};
 
-/// The 43 characters after the salt.
+/// Returns the 43 characters that follow the salt in the stored password.
 pub(crate) fn hash(password: &[u8], salt: &[u8], rounds: u32) -> String {
     let alternate = Sha256::new()
         .chain_update(password)
@@ -47,7 +47,7 @@ pub(crate) fn hash(password: &[u8], salt: &[u8], rounds: u32) -> String {
     encode(&digest)
 }
 
-/// Adds `block` again and again up to `length` bytes.
+/// Feeds `length` bytes of repeated `block` to the hasher.
 fn repeat(hasher: &mut Sha256, block: &[u8], length: usize) {
     for start in (0..length).step_by(block.len()) {
         hasher.update(&block[..block.len().min(length - start)]);

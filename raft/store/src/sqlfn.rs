@@ -1,4 +1,4 @@
-//! SQL functions that the admin surface adds to SQLite's.
+//! The SQL functions that the admin interface adds to SQLite.
 
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};
@@ -16,7 +16,7 @@ const WRONG_TYPE: &str = "Invalid argument type";
 /// Adds `from_unixtime`, `mysql_native_password` and `caching_sha2_password` to a connection.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn register(connection: &Connection) -> Result<()> {
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DIRECTONLY;
     connection.create_scalar_function("from_unixtime", -1, flags, |context| {
@@ -31,7 +31,8 @@ pub fn register(connection: &Connection) -> Result<()> {
     Ok(())
 }
 
-/// Seconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC. Wrong use gives a text, not an error, as in ProxySQL.
+/// Formats seconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC. As in ProxySQL, wrong arguments
+/// return a text and raise no error.
 fn from_unixtime(context: &Context<'_>) -> String {
     if context.len() != 1 {
         return WRONG_NUMBER.into();
@@ -61,7 +62,8 @@ pub fn utc_text(seconds: i64) -> Option<String> {
     ))
 }
 
-/// Date of a day number since 1970-01-01 in the proleptic Gregorian calendar: eras of 400 years, years from 1 March.
+/// Converts days since 1970-01-01 to year, month and day of the proleptic Gregorian calendar. The
+/// algorithm counts in eras of 400 years, with years that begin on 1 March.
 fn civil(days: i64) -> Option<(i64, i64, i64)> {
     let days = days.checked_add(719_468)?;
     let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
@@ -81,7 +83,7 @@ fn civil(days: i64) -> Option<(i64, i64, i64)> {
     ))
 }
 
-/// A text or blob argument.
+/// The bytes of an argument, if it is a text or a blob.
 fn text<'a>(context: &'a Context<'_>, position: usize) -> Option<&'a [u8]> {
     match context.get_raw(position) {
         ValueRef::Text(text) | ValueRef::Blob(text) => Some(text),
@@ -104,7 +106,8 @@ fn native_password(context: &Context<'_>) -> String {
     format!("*{hash}")
 }
 
-/// `$A$005$`, 20 bytes of salt, and the SHA-256 crypt hash of 5000 rounds: text where it is UTF-8. NULL = no randomness.
+/// Returns `$A$005$`, 20 bytes of salt and the SHA-256 crypt hash of 5000 rounds: as text if that
+/// is UTF-8, else as a blob. Returns NULL if the system provides no random bytes.
 fn caching_sha2_password(context: &Context<'_>) -> Value {
     let wrong = |text: &str| Value::Text(text.into());
     if !matches!(context.len(), 1 | 2) {
@@ -135,7 +138,8 @@ fn caching_sha2_password(context: &Context<'_>) -> Value {
     String::from_utf8(stored).map_or_else(|error| Value::Blob(error.into_bytes()), Value::Text)
 }
 
-/// Printable characters; `$` would end the salt in the stored form. `false` = the system gives no randomness.
+/// Fills `salt` with random printable characters other than `$`, which would end the salt in the
+/// stored form. Returns `false` if the system provides no random bytes.
 fn draw(salt: &mut [u8; SALT_BYTES]) -> bool {
     const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let drawn = getrandom::fill(salt).is_ok();

@@ -1,10 +1,10 @@
-//! The kinds of SQLite's errors that only their text tells apart.
+//! Classifies the errors of SQLite that differ only in their text.
 //!
-//! SQLite gives one code, SQLITE_ERROR, to nearly every statement that it cannot compile, and it
-//! names the table or column only in the message. [`SqliteMessage::parse`] is the only function that
-//! reads this text; its test provokes each error, so a SQLite with other wording fails the test.
+//! SQLite gives one code, SQLITE_ERROR, to nearly every statement that it cannot compile, and names
+//! the table or column only in the message. [`SqliteMessage::parse`] is the only function that
+//! reads this text. Its test provokes each error, so a SQLite with other wording fails the test.
 
-/// An error message of SQLite, taken apart. Names keep the qualifiers that the statement gave them.
+/// A parsed error message of SQLite. Names keep the qualifiers that the statement gave them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SqliteMessage<'a> {
     /// This table does not exist.
@@ -25,7 +25,7 @@ pub enum SqliteMessage<'a> {
     ColumnConstraintFailed(&'a str),
     /// A syntax error at this token.
     SyntaxNear(&'a str),
-    /// This quoted text is no token, as when its quote is not closed.
+    /// This text is not a valid token, for example because its quote is not closed.
     UnrecognizedToken(&'a str),
     /// The statement ends too early.
     IncompleteInput,

@@ -1,18 +1,19 @@
-//! Qualified names in SQLite's dialect: `disk.mysql_servers` and its like become the physical tables behind them.
+//! Rewrites qualified names such as `disk.mysql_servers` to the physical tables behind them.
 //!
-//! Only names are looked at, by a tokenizer that knows literals, quoted identifiers and comments; everything else of a
-//! statement stays byte for byte as it was written.
+//! A tokenizer for SQLite's literals, quoted identifiers and comments finds the names. The rest of
+//! the statement stays byte for byte as it was written.
 
 use std::ops::Range;
 
-/// What a piece of a statement is.
+/// The kind of a [`Token`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TokenKind {
     /// Blanks and comments.
     Space,
     /// A bare word: name or keyword.
     Word,
-    /// `"name"`, `` `name` `` or `[name]`. A double-quoted text may be a string as well: SQLite decides by context.
+    /// `"name"`, `` `name` `` or `[name]`. A double-quoted text may be a string as well: SQLite
+    /// decides by context.
     Quoted,
     /// `'text'`, `x'00'`.
     Literal,
@@ -22,16 +23,17 @@ pub enum TokenKind {
     Other,
 }
 
-/// A piece of a statement; the pieces follow one another without gaps.
+/// A piece of a statement. A statement's tokens follow one another without gaps.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Token {
-    /// Kind.
+    /// The token's kind.
     pub kind: TokenKind,
-    /// Bytes of the statement.
+    /// The token's bytes within the statement.
     pub range: Range<usize>,
 }
 
-/// Cuts a statement into tokens. Unterminated literals and comments reach to the end; SQLite will complain.
+/// Splits a statement into tokens. An unterminated literal or comment extends to the end; SQLite
+/// reports the error later.
 #[must_use]
 pub fn tokens(sql: &str) -> Vec<Token> {
     let bytes = sql.as_bytes();
@@ -98,7 +100,7 @@ fn is_name(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$' || byte >= 0x80
 }
 
-/// End of a text in quotes, where a doubled quote stands for one.
+/// Finds the end of a quoted text, in which a doubled quote stands for one quote.
 fn quoted(bytes: &[u8], start: usize, quote: u8) -> usize {
     let mut position = start + 1;
     while position < bytes.len() {
@@ -133,10 +135,11 @@ pub fn name_of(sql: &str, token: &Token) -> Option<String> {
     }
 }
 
-/// Replaces each `schema.name` for which `resolve(schema, name)` (both without quotes, as written) returns a new name.
+/// Replaces each `schema.name` for which `resolve(schema, name)` returns a new name. `resolve` gets
+/// both as written, without quotes.
 ///
-/// Columns written as `name.column` follow: where a statement uses `disk.t` and no other table `t`, its `t.column` becomes
-/// the new name's as well, as it would be with a database `disk`.
+/// Qualified columns follow their table: if a statement uses `disk.t` and no other table `t`, then
+/// `t.column` is renamed too, as if a database `disk` existed.
 #[must_use]
 pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<String>) -> String {
     let tokens = tokens(sql);
@@ -214,7 +217,8 @@ fn apply_edits(sql: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
     text
 }
 
-/// The physical or mirrored name behind `main.t`, `disk.t`, `main.runtime_t` for the replicated tables; `None` for others.
+/// Resolves `main.t`, `disk.t` or `main.runtime_t` of a replicated table to the physical table or
+/// its runtime mirror. `None` for other names.
 #[must_use]
 pub fn replicated_name(schema: &str, name: &str) -> Option<String> {
     let bare = name

@@ -1,4 +1,4 @@
-//! The rows in which two states of one table differ. Nothing is masked here.
+//! Computes the rows in which two states of a table differ. Secrets are not masked here.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::integer::signed;
 use crate::state_machine::row::{self, Row};
 use crate::tables::{ColumnDescription, ModuleDescription, TableDescription};
 
-/// A row in an old and in a new state; `None` = it is absent there.
+/// A row in the old and in the new state; `None` = the row is absent in that state.
 pub(super) struct RowPair {
     pub(super) key: Row,
     pub(super) old: Option<Row>,
@@ -19,7 +19,8 @@ pub(super) struct RowPair {
 }
 
 impl RowPair {
-    /// For a row of one of the module's tables: the modules of variables share theirs.
+    /// Whether the row belongs to `module`, given that its table does. The modules of variables
+    /// share one table, so the name's prefix decides.
     pub(super) fn belongs_to(&self, module: &ModuleDescription) -> bool {
         module.variable_prefix.is_none_or(
             |prefix| matches!(&self.key[..], [Value::Text(name)] if name.starts_with(prefix)),
@@ -27,10 +28,10 @@ impl RowPair {
     }
 }
 
-/// By encoded key.
+/// The differing rows by encoded key.
 pub(super) type Delta = BTreeMap<Vec<u8>, RowPair>;
 
-/// From `layer` (RUNTIME or DISK) to MEMORY.
+/// The difference from `layer` (RUNTIME or DISK) to MEMORY.
 pub(super) fn to_memory(
     connection: &Connection,
     table: &TableDescription,
@@ -53,7 +54,7 @@ pub(super) fn to_memory(
     Ok(chain(pairs.collect::<rusqlite::Result<Vec<_>>>()?))
 }
 
-/// From RUNTIME at revision `from` to RUNTIME at revision `to`, which may be the earlier one.
+/// The difference in RUNTIME from revision `from` to revision `to`. `to` may be the earlier one.
 pub(super) fn of_revisions(
     connection: &Connection,
     table: &TableDescription,
@@ -94,7 +95,7 @@ pub(super) fn of_revisions(
     Ok(delta)
 }
 
-/// The net effect of changes that follow each other.
+/// Merges consecutive changes into their net effect.
 pub(super) fn chain(changes: impl IntoIterator<Item = (Vec<u8>, RowPair)>) -> Delta {
     let mut delta = Delta::new();
     for (pk, RowPair { key, old, new }) in changes {
@@ -114,7 +115,7 @@ pub(super) fn chain(changes: impl IntoIterator<Item = (Vec<u8>, RowPair)>) -> De
 /// The rows that `table` had in RUNTIME at `revision`, **with their secrets**.
 ///
 /// # Errors
-/// As [`RevisionError`].
+/// The revision is not in the history, or SQLite fails.
 pub fn rows_at(
     connection: &Connection,
     table: &TableDescription,

@@ -1,4 +1,4 @@
-//! Differences as people see them: column by column, with secrets masked.
+//! Differences for display: column by column, with secrets masked.
 
 use rusqlite::Connection;
 
@@ -11,47 +11,48 @@ use crate::tables::{Schema, TableDescription, is_secret_variable};
 /// Shown instead of a secret.
 pub const MASK: &str = "********";
 
-/// What MEMORY is compared with.
+/// The state that MEMORY is compared with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Baseline {
-    /// The difference is what a LOAD would change.
+    /// RUNTIME: the difference is what a LOAD would change.
     Runtime,
-    /// The difference is what a SAVE would change.
+    /// DISK: the difference is what a SAVE would change.
     Disk,
-    /// RUNTIME as it was then.
+    /// RUNTIME at this revision.
     Revision(u64),
 }
 
 /// A row that differs.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RowDiff {
-    /// As in tables, e.g. `mysql_servers`.
+    /// The module's key, e.g. `mysql_servers`.
     pub module: String,
-    /// Its table.
+    /// The row's table.
     pub table: &'static str,
-    /// `+`, `-` or `~`.
+    /// `+` (added), `-` (removed) or `~` (changed).
     pub op: char,
-    /// Its key as text, e.g. `(10, 'db1', 3306)`.
+    /// The row's key as text, e.g. `(10, 'db1', 3306)`.
     pub key: String,
-    /// The columns that differ; of an added or removed row, those outside the key that do not have their default.
+    /// The columns that differ. For an added or removed row, the non-key columns whose value is not
+    /// the default.
     pub columns: Vec<ColumnDiff>,
 }
 
 /// A column of a [`RowDiff`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct ColumnDiff {
-    /// Its name.
+    /// The column's name.
     pub name: &'static str,
-    /// `None` = the row is added.
+    /// The old value; `None` = the row is added.
     pub old: Option<Value>,
-    /// `None` = the row is removed.
+    /// The new value; `None` = the row is removed.
     pub new: Option<Value>,
 }
 
-/// From `baseline` to MEMORY.
+/// The difference from `baseline` to MEMORY.
 ///
 /// # Errors
-/// As [`RevisionError`].
+/// The revision is not in the history, or SQLite fails.
 pub fn diff(
     connection: &Connection,
     modules: &[&str],
@@ -80,10 +81,10 @@ pub fn diff(
     })
 }
 
-/// From RUNTIME at revision `from` to RUNTIME at revision `to`, which may be the earlier one.
+/// The difference in RUNTIME from revision `from` to revision `to`. `to` may be the earlier one.
 ///
 /// # Errors
-/// As [`RevisionError`].
+/// A revision is not in the history, or SQLite fails.
 pub fn between(
     connection: &Connection,
     modules: &[&str],
@@ -122,7 +123,8 @@ fn collect(
 }
 
 impl RowDiff {
-    /// Between two whole rows with the same key, of which one may be absent; `None` = they do not differ.
+    /// Compares two whole rows with the same key, one of which may be absent. `None` = the rows are
+    /// equal.
     #[must_use]
     pub fn new(
         table: &TableDescription,
@@ -136,7 +138,7 @@ impl RowDiff {
             _ => '~',
         };
         let (schema, key) = (Schema::newest(), row::key_of(table, new.or(old)?));
-        // A name that is not known may be a misspelt one of a secret.
+        // An unknown name may be a secret variable's name, misspelt.
         let is_secret = |name: &str| is_secret_variable(name) || schema.variable(name).is_none();
         let secret_row = table.name == "global_variables"
             && matches!(&key[..], [Value::Text(name)] if is_secret(name));
@@ -174,7 +176,7 @@ impl RowDiff {
     }
 }
 
-/// That there is no secret is shown.
+/// Masks a secret. NULL and the empty text stay visible, so the reader sees that no secret is set.
 fn mask(value: &Value) -> Value {
     match value {
         Value::Null => Value::Null,

@@ -1,7 +1,8 @@
-//! Reading the history of RUNTIME, and what differs between layers and revisions.
+//! Reads the history of RUNTIME, and the differences between layers and revisions.
 //!
-//! The functions read several tables: call them inside one transaction. Where they take `modules`, an empty list means all. Their cost
-//! is that of the changes, not of the tables.
+//! These functions read several tables, so call them inside one transaction. An empty list of
+//! `modules` means all modules. The cost grows with the number of changes, not with the size of the
+//! tables.
 
 mod delta;
 mod diff;
@@ -17,14 +18,14 @@ pub use rollback::{RollbackPlan, plan as plan_rollback};
 /// Why history cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RevisionError {
-    /// The revision is forgotten, or does not exist yet.
+    /// The revision was pruned, or does not exist yet.
     #[error("revision {revision} is not in the history, which reaches from {oldest} to {newest}")]
     Unknown {
-        /// What was asked for.
+        /// The requested revision.
         revision: u64,
-        /// The oldest whose rows are known.
+        /// The oldest revision whose rows are known.
         oldest: u64,
-        /// The current one.
+        /// The current revision.
         newest: u64,
     },
     /// SQLite failed.
@@ -35,9 +36,9 @@ pub enum RevisionError {
 /// One change of RUNTIME.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Revision {
-    /// Its number.
+    /// The revision's number.
     pub revision: u64,
-    /// Index of its entry in the log.
+    /// The log index of the entry that made the revision.
     pub index: u64,
     /// Milliseconds since 1970, by the leader's clock.
     pub at_ms: u64,
@@ -47,24 +48,25 @@ pub struct Revision {
     pub actor: String,
     /// Address of the client.
     pub client_addr: String,
-    /// `mysql`, `pgsql`, `grpc` or `internal`.
+    /// `mysql`, `pgsql`, `grpc`, `web` or `internal`.
     pub channel: String,
     /// The LOAD, or the statements of its transaction; secrets are masked.
     pub statement: String,
-    /// The modules that it changed, joined by commas.
+    /// The changed modules, joined by commas.
     pub modules: String,
     /// `COMMENT '…'`.
     pub comment: String,
-    /// What its client was told.
+    /// The info text that the client received.
     pub result: String,
-    /// Of all of RUNTIME after it: revisions with equal rows have equal hashes.
+    /// The hash of all RUNTIME rows after the revision. Revisions with equal rows have equal
+    /// hashes.
     pub hash: String,
 }
 
 /// The newest revision.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn current(connection: &Connection) -> rusqlite::Result<u64> {
     connection
         .query_row("SELECT runtime_revision FROM main.raft_meta", [], |row| {
@@ -76,7 +78,7 @@ pub fn current(connection: &Connection) -> rusqlite::Result<u64> {
 /// The newest `limit` revisions above `after` that changed `module` (`MYSQL USERS`), newest first.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn history(
     connection: &Connection,
     module: Option<&str>,
@@ -106,10 +108,11 @@ pub fn history(
     found.collect()
 }
 
-/// Refuses a revision whose rows cannot be reconstructed. Revision 0 is the empty state before the cluster's first entry.
+/// Refuses a revision whose rows cannot be reconstructed. Revision 0 is the empty state before the
+/// cluster's first entry.
 ///
 /// # Errors
-/// As [`RevisionError`].
+/// The revision is not in the history, or SQLite fails.
 pub fn check_known(connection: &Connection, revision: u64) -> Result<(), RevisionError> {
     let sql = "SELECT coalesce(min(revision), 1) - 1 FROM main.config_history";
     let (oldest, newest) = (

@@ -1,4 +1,5 @@
-//! What `ROLLBACK CONFIG` changes in MEMORY before it loads. The log sees an ordinary transaction.
+//! Plans `ROLLBACK CONFIG`: the changes of MEMORY that precede its LOAD. The log sees an ordinary
+//! transaction.
 
 use quorumsql_proto::log as pb;
 use rusqlite::Connection;
@@ -9,13 +10,14 @@ use crate::command::{Layer, Value};
 use crate::state_machine::row::{self, Row};
 use crate::tables::{Schema, TableDescription};
 
-/// Tables whose rows come with an upgrade or with a member. A rollback changes their values, but adds and removes no row.
+/// Tables whose rows are added by an upgrade or by a joining member. A rollback changes their
+/// values, but adds and removes no row.
 const FIXED_ROWS: [&str; 2] = ["global_variables", "proxysql_servers"];
 
-/// The way back to a revision.
+/// The steps that bring RUNTIME back to a revision.
 #[derive(Default)]
 pub struct RollbackPlan {
-    /// Those whose RUNTIME differs from the revision. The others keep what is staged in them.
+    /// The modules whose RUNTIME differs from the revision. Other modules keep their staged rows.
     pub modules: Vec<String>,
     /// The changes that give MEMORY the revision's rows.
     pub changes: Vec<pb::TableChange>,
@@ -63,7 +65,7 @@ pub fn plan(
     Ok(plan)
 }
 
-/// From RUNTIME at `revision` to RUNTIME now.
+/// The difference in RUNTIME from `revision` to the present.
 fn loaded_since(
     connection: &Connection,
     table: &TableDescription,
@@ -73,7 +75,7 @@ fn loaded_since(
     if FIXED_ROWS.contains(&table.name) {
         // An upgrade is not undone.
         loaded.remove(&row::encode(&[Value::Text("admin-version".into())]));
-        // Members come and go without a revision.
+        // Members join and leave without a revision, so history may not have the current row.
         for pair in loaded.values_mut() {
             pair.new = row::fetch(connection, table, Layer::Runtime, &pair.key)?;
         }
@@ -82,8 +84,8 @@ fn loaded_since(
     Ok(loaded)
 }
 
-/// The change of MEMORY that takes `delta` back. Where there are further unique keys all rows are deleted before any is inserted,
-/// because they may swap such values.
+/// Builds the change of MEMORY that reverts `delta`. If the table has further unique keys, all rows
+/// are deleted before any is inserted, because rows may swap such values.
 fn undo(table: &TableDescription, delta: &Delta) -> pb::TableChange {
     let values = |row: &Option<Row>| row::to_proto(row.as_deref().unwrap_or_default());
     let mut rows: Vec<_> = delta

@@ -1,5 +1,5 @@
-//! The only way in which rows of admin tables change: write the row, then account for it in hashes, dirty keys, module
-//! states and history.
+//! Writes rows of admin tables and accounts for each in hashes, dirty keys, module states and
+//! history. All row changes must pass through here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,12 +19,12 @@ pub(crate) struct RuntimeChange {
     pub(crate) new: Option<row::Row>,
 }
 
-/// What an entry has changed so far.
+/// The changes that an entry has made so far.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// Per layer, module and table: difference in rows and sum of hashes.
+    /// The change in row count and in hash, for each layer, module and table.
     tally: BTreeMap<(Layer, &'static str, &'static str), (i64, u128)>,
-    /// Rows of RUNTIME, in order.
+    /// The changed rows of RUNTIME, in order.
     pub(crate) runtime: Vec<RuntimeChange>,
     /// Set when the entry makes a revision of RUNTIME.
     pub(crate) revision: Option<Revision>,
@@ -32,19 +32,19 @@ pub(crate) struct Changes {
     pub(crate) hashes: Vec<(hash::HashKey, hash::TableHash)>,
 }
 
-/// What history says about a new revision beyond its rows.
+/// The facts that history records about a new revision besides its rows.
 #[derive(Debug)]
 pub(crate) struct Revision {
-    /// Rows and hash of RUNTIME before it.
+    /// The row count and hash of RUNTIME before the revision.
     pub(crate) before: (i64, u128),
-    /// Names of its modules, joined by commas.
+    /// The names of the revision's modules, joined by commas.
     pub(crate) modules: String,
-    /// Info text.
+    /// The info text for the client.
     pub(crate) result: String,
 }
 
 impl Changes {
-    /// Modules of which rows of `layer` changed.
+    /// The modules with changed rows in `layer`.
     pub(crate) fn modules(&self, layer: Layer) -> BTreeSet<&'static str> {
         self.tally
             .keys()
@@ -53,7 +53,7 @@ impl Changes {
             .collect()
     }
 
-    /// Difference in the number of rows.
+    /// The change in a table's row count.
     pub(crate) fn rows(&self, layer: Layer, module: &'static str, table: &'static str) -> i64 {
         self.tally
             .get(&(layer, module, table))
@@ -80,7 +80,8 @@ impl Changes {
 }
 
 impl Context<'_> {
-    /// Replaces `old` by `new` (`None` = no row). Strict: the present row must be exactly `old`, and a new key must be free.
+    /// Replaces `old` by `new` (`None` = no row). Strict: the present row must be exactly `old`,
+    /// and a new key must be free.
     pub(crate) fn change_row(
         &mut self,
         table: &'static TableDescription,
@@ -102,7 +103,8 @@ impl Context<'_> {
         self.write_row(table, layer, old, new)
     }
 
-    /// As [`Self::change_row`], where the caller has just read `old`, and `new` has the same key.
+    /// Like [`Self::change_row`] without the checks: the caller has just read `old`, and `new` has
+    /// the same key.
     pub(crate) fn write_row(
         &mut self,
         table: &'static TableDescription,
@@ -157,7 +159,7 @@ impl Context<'_> {
         )))
     }
 
-    /// Books a change of a row that has been written.
+    /// Accounts for a row change that has already been written.
     pub(crate) fn account(
         &mut self,
         table: &'static TableDescription,
@@ -197,7 +199,8 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Two layers may differ in this key from now on; who changed MEMORY last is kept for other editors.
+    /// Records in `dirty` that two layers may differ in this key. For MEMORY it also records the
+    /// author, whom conflict messages name.
     fn mark_dirty(
         &self,
         table: &TableDescription,
@@ -227,7 +230,8 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Writes what was accounted: hashes, module states, `last_data_index`, and history if there is a new revision.
+    /// Writes the accounted changes: hashes, module states, `last_data_index`, and history if there
+    /// is a new revision.
     pub(crate) fn finish(&mut self) -> Result<(), StorageError> {
         if !self.changes.runtime.is_empty() {
             self.meta.runtime_index = self.index;
@@ -298,7 +302,8 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// The changes of RUNTIME in this entry are the next revision. `before` is the runtime layer before them.
+    /// Makes this entry's changes of RUNTIME the next revision. `before` is the row count and hash
+    /// of RUNTIME before them.
     pub(crate) fn new_revision(&mut self, before: (i64, u128), modules: String) -> u64 {
         self.meta.runtime_revision += 1;
         self.changes.revision = Some(Revision {
@@ -309,7 +314,7 @@ impl Context<'_> {
         self.meta.runtime_revision
     }
 
-    /// The info text of the new revision, for history.
+    /// Sets the info text that history records for the new revision.
     pub(crate) fn describe_revision(&mut self, result: &str) {
         if let Some(revision) = &mut self.changes.revision {
             revision.result = result.to_string();

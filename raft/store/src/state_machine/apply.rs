@@ -1,7 +1,9 @@
-//! One entry against the tables: request ids, base check, operation, book-keeping.
+//! Applies one log entry: checks its request id and its base, runs its operation, then updates
+//! hashes, history and audit.
 //!
-//! The same function runs at apply on every node and, speculatively, on the leader's proposer connection: what the
-//! leader proposes has already been applied once to the rows that it depends on.
+//! [`apply_entry`] runs on every node, and before that on the leader's proposer connection, where
+//! it is rolled back. So each proposed entry has already been applied once to the rows that it
+//! depends on.
 
 use prost::Message;
 use quorumsql_proto::log as pb;
@@ -18,7 +20,7 @@ use super::{
 use crate::meta::Meta;
 use crate::tables::{Schema, newest_level};
 
-/// What an operation needs to know about its entry, and where it records what it did.
+/// The entry that an operation belongs to, and the changes that the operation has made so far.
 pub(crate) struct Context<'a> {
     pub(crate) connection: &'a Connection,
     pub(crate) term: u64,
@@ -29,12 +31,12 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// The tables that there are now.
+    /// The cluster's current schema.
     pub(crate) fn schema(&self) -> &'static Schema {
         Schema::at(self.meta.schema_version)
     }
 
-    /// Who wrote the entry, as shown to other editors: `admin@10.0.0.7`.
+    /// The entry's author as other editors see it: `admin@10.0.0.7`.
     pub(crate) fn author(&self) -> String {
         match self.entry.client_addr.as_str() {
             "" => self.entry.actor.clone(),
@@ -42,7 +44,7 @@ impl Context<'_> {
         }
     }
 
-    /// The entry can't be what a leader of this protocol writes.
+    /// The error for an entry that no correct leader would write.
     pub(crate) fn damaged(&self, reason: impl Into<String>) -> StorageError {
         StorageError::Damaged {
             index: self.index,
@@ -63,7 +65,8 @@ impl Context<'_> {
     }
 }
 
-/// Reads an entry; what this build cannot understand stops the node, it is never skipped.
+/// Decodes an entry. An entry that this build cannot understand stops the node; it is never
+/// skipped.
 pub(crate) fn decode(index: u64, bytes: bytes::Bytes) -> Result<pb::LogEntry, StorageError> {
     let entry = pb::LogEntry::decode(bytes).map_err(|error| {
         tracing::error!(target: "quorumsql_raft::state_machine::apply", index, %error, "entry cannot be decoded");
@@ -81,8 +84,9 @@ pub(crate) fn decode(index: u64, bytes: bytes::Bytes) -> Result<pb::LogEntry, St
     Ok(entry)
 }
 
-/// The feature level that brought an operation: a build that knows less cannot apply it, and the leader proposes it only to a cluster
-/// that has come so far. `Bootstrap` and `FeatureLevel` are how it comes there.
+/// The feature level that introduced an operation. A build with a lower level cannot apply the
+/// operation, so the leader proposes it only once the cluster has reached the level. `Bootstrap`
+/// and `FeatureLevel` raise the cluster's level.
 pub fn level_of(op: &pb::log_entry::Op) -> u32 {
     use pb::log_entry::Op;
     match op {
@@ -101,7 +105,7 @@ pub fn level_of(op: &pb::log_entry::Op) -> u32 {
     }
 }
 
-/// What an entry did: its result, and the new hashes of the tables that it changed.
+/// An applied entry's result, and the new hashes of the tables that it changed.
 pub struct Effect {
     /// The result for the proposer.
     pub result: ApplyResult,
@@ -117,7 +121,8 @@ impl From<ApplyResult> for Effect {
     }
 }
 
-/// Applies one entry. A result that is not `Ok` has no effect but the request id's.
+/// Applies one entry. If the outcome is not `Ok`, nothing changes except that the request id is
+/// recorded.
 pub fn apply_entry(
     connection: &Connection,
     meta: &mut Meta,
@@ -181,7 +186,8 @@ pub fn apply_entry(
     Ok(effect)
 }
 
-/// An entry that fits nobody's rows: the tables of the leader that wrote it differed from those of the majority.
+/// Refuses an entry that does not fit the majority's rows, because the leader that wrote it had
+/// diverged.
 pub(crate) fn refuse(
     connection: &Connection,
     index: u64,
@@ -196,7 +202,7 @@ pub(crate) fn refuse(
     Ok(result.into())
 }
 
-/// Whether the rows on which the entry was computed are the present ones.
+/// Whether the rows are still those on which the leader computed the entry.
 fn fits(meta: &Meta, entry: &pb::LogEntry) -> bool {
     match entry.base_index {
         None => true,

@@ -1,4 +1,5 @@
-//! `config_audit`: every change that an operator made, in any layer. It is written by the entry itself, so none can be missing.
+//! Writes `config_audit`, which lists every change that an operator made in any layer. Applying an
+//! entry writes its audit row, so no change can be missing.
 
 use quorumsql_proto::log as pb;
 use quorumsql_proto::log::log_entry::Op;
@@ -9,11 +10,11 @@ use crate::command::channel_name;
 use crate::integer::signed;
 use crate::tables::Schema;
 
-/// Rows that are kept.
+/// The number of audit rows that are kept.
 const KEPT_ROWS: u32 = 10_000;
-/// Longest text in a column.
+/// Longer texts are truncated.
 const MAX_TEXT_BYTES: usize = 1024;
-/// Keys that are named of one table.
+/// An audit row lists at most this many keys for each table.
 const NAMED_KEYS: usize = 4;
 
 /// Records an entry that took effect.
@@ -61,7 +62,7 @@ pub(super) fn record(context: &Context<'_>, result: &ApplyResult) -> rusqlite::R
         .map(drop)
 }
 
-/// What was asked for. Only SQL brings its own text along.
+/// The command's text. Only SQL entries carry their own; for other operations it is composed here.
 fn statement(entry: &pb::LogEntry, op: &Op) -> String {
     match op {
         Op::NodeOverride(op) if crate::pauses::is_pause(op) => crate::pauses::statement(op),
@@ -107,7 +108,8 @@ fn statement(entry: &pb::LogEntry, op: &Op) -> String {
     }
 }
 
-/// `mysql_users +('ann', 1) ~('bob', 1)`: the masked statement does not say which rows it changed.
+/// Lists the changed keys, e.g. `mysql_users +('ann', 1) ~('bob', 1)`, because the masked statement
+/// does not show them.
 fn changed_keys(schema: &Schema, change: &pb::TableChange) -> String {
     let mut text = format!(
         "{}{}",

@@ -1,5 +1,5 @@
-//! Applies a batch of committed entries in one transaction, comparing this node's tables with the
-//! leader's on the way.
+//! Applies a batch of committed entries in one SQLite transaction, together with the applied index.
+//! Before each entry, compares this node's table hashes with the leader's.
 
 use parking_lot::Mutex;
 use quorumsql_proto::log as pb;
@@ -11,15 +11,18 @@ use super::{
 use crate::meta::Meta;
 
 impl StateMachine {
-    /// Applies entries in one transaction; blocks. The caller has waited until its own log holds them durably (R2).
+    /// Applies entries in one transaction; blocks. The caller must wait until this node's log holds
+    /// them durably (rule R2 of `quorumsql-raft`).
     ///
-    /// After an error nothing is applied any more; after `Diverged`, nothing but what the voters have judged.
+    /// After an error, no further entry is applied. After `Diverged`, only [`Self::apply_judged`]
+    /// can resume.
     pub fn apply(&self, batch: Vec<ApplyEntry>) -> Result<Vec<ApplyResult>, StorageError> {
         self.apply_as(batch, None)
     }
 
-    /// As [`Self::apply`]. The voters have decided that this node's rows are right although entry `judged` contradicts them: it is
-    /// applied if it fits, else it has no effect, which is so on every node of the majority.
+    /// Like [`Self::apply`], after the voters have confirmed this node's rows although the entry at
+    /// `judged` contradicts them. That entry is applied if it fits the rows and is refused
+    /// otherwise, as on every node of the majority.
     pub fn apply_judged(
         &self,
         batch: Vec<ApplyEntry>,
@@ -74,7 +77,8 @@ impl StateMachine {
             payload,
         } in batch
         {
-            // Entries without data may follow a gap: openraft's own suite does that, and there is nothing in them to lose.
+            // Entries without data may follow a gap: openraft's storage test suite leaves gaps, and
+            // such entries change no rows.
             if matches!(payload, Payload::Data(_))
                 && meta.last_index != 0
                 && index != meta.last_index + 1
@@ -126,8 +130,9 @@ fn apply_if_it_fits(
     }
 }
 
-/// What the leader's tables were when it computed the entry, and what they were here. An index that is no longer remembered, or was
-/// applied before the last start, cannot be compared; a later entry tells.
+/// Compares the leader's root hash, from when it computed the entry, with this node's root at the
+/// same index. An index that is too old, or was applied before the last start, is skipped; a later
+/// entry reveals any difference.
 fn compare(roots: &Mutex<Roots>, index: u64, entry: &pb::LogEntry) -> Result<(), StorageError> {
     let Some(expect) = &entry.expect else {
         return Ok(());

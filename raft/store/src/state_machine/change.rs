@@ -1,4 +1,4 @@
-//! `Change`: rows computed by the leader, applied strictly.
+//! Applies `Change`: row changes that the leader computed. Each old row must match exactly.
 
 use quorumsql_proto::log as pb;
 
@@ -9,7 +9,7 @@ use super::{StorageError, row};
 use crate::command::Layer;
 use crate::tables::TableDescription;
 
-/// Layer of a protobuf field.
+/// Converts a layer from its protobuf form.
 pub fn layer_of(layer: pb::Layer) -> Layer {
     match layer {
         pb::Layer::Memory => Layer::Memory,
@@ -52,12 +52,13 @@ pub(crate) fn apply(
     })
 }
 
-/// The key of an old or new row that has all columns of its table; `None` = there is no such row.
+/// The key of an old or new row that has all columns of its table; `None` = the change has no such
+/// row.
 pub fn key_of(table: &TableDescription, values: &[pb::Value]) -> Option<row::Row> {
     (values.len() == table.columns.len()).then(|| row::key_of(table, &row::from_proto(values)))
 }
 
-/// The rows of one table in one layer.
+/// Applies the row changes of one table in one layer.
 pub(crate) fn apply_table(
     context: &mut Context<'_>,
     layer: Layer,
@@ -138,7 +139,7 @@ fn apply_row(
     context.change_row(table, layer, Some(present), replaced)
 }
 
-/// The whole row of which an entry of an older layout names only some columns.
+/// Fetches the whole row for an entry of an older schema version, which names only some columns.
 fn present_row(
     context: &Context<'_>,
     table: &'static TableDescription,
@@ -186,7 +187,8 @@ fn named_key(
         .ok_or_else(|| context.damaged(format!("no key of {}", table.name)))
 }
 
-/// Lets SQLite fill the columns that the entry does not name, then books the row that it made.
+/// Inserts a row with SQLite's defaults in the columns that the entry does not name, then accounts
+/// for the resulting row.
 fn insert_with_defaults(
     context: &mut Context<'_>,
     table: &'static TableDescription,

@@ -1,4 +1,4 @@
-//! How `state.db` is opened.
+//! Opens connections to `state.db` and to private copies of it.
 
 use std::path::Path;
 
@@ -8,10 +8,11 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::StorageError;
 
-/// Pages of 4 KiB that a copy in memory may have: 512 MiB, several times what 100,000 users, 50,000 rules and their history take.
+/// An in-memory copy may have this many pages of 4 KiB: 512 MiB, several times the size of 100,000
+/// users, 50,000 rules and their history.
 const MAX_COPIED_PAGES: u32 = 1 << 17;
 
-/// A connection that may write.
+/// Opens a connection that may write.
 pub fn open(path: &Path) -> rusqlite::Result<Connection> {
     let connection = Connection::open(path)?;
     connection.pragma_update(None, "page_size", 4096)?;
@@ -22,7 +23,8 @@ pub fn open(path: &Path) -> rusqlite::Result<Connection> {
     configured(connection)
 }
 
-/// A private copy of the file as it is now, in the in-memory database `name`. Whoever writes to the file goes on meanwhile.
+/// Copies the file's current content to the private in-memory database `name`. The copy does not
+/// block the file's writer.
 pub fn copy_to_memory(path: &Path, name: &str) -> Result<Connection, StorageError> {
     let source = Connection::open_with_flags(
         path,
@@ -34,7 +36,7 @@ pub fn copy_to_memory(path: &Path, name: &str) -> Result<Connection, StorageErro
         [],
         |_| Ok(()),
     )?;
-    // All pages at once; rusqlite refuses the -1 of SQLite's manual.
+    // Copies all pages in one step. SQLite's manual uses -1 for that, which rusqlite refuses.
     let step = Backup::new(&source, &mut copy)?.step(i32::MAX)?;
     if step != StepResult::Done {
         return Err(StorageError::Refused(format!(
@@ -52,7 +54,8 @@ fn configured(connection: Connection) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
-/// Runs `work` in a savepoint of an open transaction: kept when it returns `Ok(true, _)`, undone otherwise.
+/// Runs `work` in a savepoint of an open transaction. Keeps the changes if `work` returns
+/// `Ok((true, _))`, and rolls them back otherwise.
 pub fn savepoint<T, E: From<rusqlite::Error>>(
     connection: &Connection,
     work: impl FnOnce() -> Result<(bool, T), E>,
@@ -61,7 +64,7 @@ pub fn savepoint<T, E: From<rusqlite::Error>>(
     let result = work();
     match &result {
         Ok((true, _)) => connection.execute_batch("RELEASE entry")?,
-        // SQLite itself has ended the transaction (interrupt, OR ROLLBACK, full disk): nothing is left to be undone.
+        // SQLite has already rolled back the transaction (interrupt, OR ROLLBACK, full disk).
         Ok((false, _)) | Err(_) if connection.is_autocommit() => {}
         Ok((false, _)) | Err(_) => connection.execute_batch("ROLLBACK TO entry; RELEASE entry")?,
     }

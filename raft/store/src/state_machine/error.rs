@@ -1,75 +1,80 @@
-//! Failures that end this node's part in consensus. Logical failures of an entry are results, never these.
+//! Errors that stop this node's consensus. A refused entry is not such an error: it has an
+//! `ApplyResult`.
 
 use std::io;
 
 use crate::tables::newest_level;
 
-/// The state machine cannot go on.
+/// Why the state machine cannot continue.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// SQLite failed.
     #[error("state.db: {0}")]
     Sqlite(#[from] rusqlite::Error),
-    /// A file operation around snapshots failed.
+    /// A file operation on a snapshot failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was being done.
+        /// The operation.
         what: &'static str,
-        /// Why it failed.
+        /// The system's error.
         source: io::Error,
     },
-    /// An entry cannot be read; the process must stop (exit 78).
+    /// An entry needs a newer build; the process must stop (exit 78).
     #[error("entry {index} needs feature level {needed}, this build knows {known}")]
     FeatureLevel {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// Level it asks for.
+        /// The feature level that the entry needs.
         needed: u32,
-        /// Level of this build.
+        /// The feature level of this build.
         known: u32,
     },
-    /// An entry does not decode, or names what cannot be; the process must stop (exit 78).
+    /// An entry is malformed or names something that does not exist; the process must stop (exit
+    /// 78).
     #[error("entry {index} is damaged: {reason}")]
     Damaged {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// What is wrong.
+        /// The defect.
         reason: String,
     },
-    /// The rows of this node are not those on which the leader computed the entry: divergence. The voters decide who is wrong.
+    /// This node's rows differ from those on which the leader computed the entry. The voters decide
+    /// which node is wrong.
     #[error("entry {index} does not fit this node's rows: {reason}")]
     Diverged {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// The index at which the leader's tables are known, or taken, to differ.
+        /// The index at which the tables are known or assumed to differ.
         at: u64,
-        /// What differs.
+        /// The difference.
         reason: String,
     },
-    /// The rows in `state.db` are not those that were applied: somebody else, or the disk, has changed them.
+    /// The rows in `state.db` do not match their stored hashes: another program or a disk fault has
+    /// changed them.
     #[error(
         "state.db at index {index}: the rows do not have the hashes stored with them: {differences}"
     )]
     Altered {
         /// Applied index of the file.
         index: u64,
-        /// Which tables, and how.
+        /// The tables that differ, with both hashes.
         differences: String,
     },
-    /// `state.db`, or a snapshot, is of a cluster that has gone on to a later level; the process must stop (exit 78).
+    /// `state.db` or a snapshot has a feature level that this build does not know; the process must
+    /// stop (exit 78).
     #[error(
         "the configuration has feature level {found}, this build knows {}: run the build with which the upgrade was finalized, or a newer one; \
          an older build cannot read it any more",
         newest_level()
     )]
     NewerState {
-        /// Its level.
+        /// The file's feature level.
         found: u32,
     },
-    /// A snapshot or `state.db` is not what it says it is.
+    /// A snapshot or `state.db` is inconsistent or cannot be used.
     #[error("{0}")]
     Refused(String),
-    /// An earlier error; nothing is applied after it.
+    /// An earlier error has stopped the state machine.
     #[error("state machine stopped after an earlier error")]
     Stopped,
 }
@@ -79,8 +84,8 @@ impl StorageError {
         move |source| Self::Io { what, source }
     }
 
-    /// Whether SQLite could not read or write the file, or found it damaged. A full disk is not among them: SQLite says so too when
-    /// an AUTOINCREMENT key has reached its end.
+    /// Whether SQLite could not read or write the file, or found it damaged. A full disk does not
+    /// count, because SQLite reports the same error when an AUTOINCREMENT key is exhausted.
     pub fn is_broken_file(&self) -> bool {
         use rusqlite::ErrorCode::{CannotOpen, DatabaseCorrupt, NotADatabase, SystemIoFailure};
         let Self::Sqlite(error) = self else {
@@ -92,12 +97,12 @@ impl StorageError {
         )
     }
 
-    /// Whether SQLite was interrupted because the time was over.
+    /// Whether SQLite was interrupted at a deadline.
     pub fn is_interrupt(&self) -> bool {
         matches!(self, Self::Sqlite(error) if error.sqlite_error_code() == Some(rusqlite::ErrorCode::OperationInterrupted))
     }
 
-    /// An entry that does not decode is one of a newer build, as far as this one can tell.
+    /// The error for an entry of a newer build. An entry that does not decode is assumed to be one.
     pub(crate) fn newer(index: u64, needed: u32) -> Self {
         Self::FeatureLevel {
             index,
@@ -106,7 +111,7 @@ impl StorageError {
         }
     }
 
-    /// Whether the process has to exit with 78 because it can't understand the log.
+    /// Whether the process must exit with 78 because this build cannot read the log.
     pub fn is_undecodable(&self) -> bool {
         matches!(
             self,

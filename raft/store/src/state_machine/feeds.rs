@@ -1,4 +1,5 @@
-//! `FeedAppend`, `FeedCut` and `Curate`. The caps are checked here, so that all nodes agree on them.
+//! Applies `FeedAppend`, `FeedCut` and `Curate`. Size limits are checked here, so that all nodes
+//! reach the same result. The content of a batch is opaque.
 
 use quorumsql_proto::log as pb;
 use rusqlite::OptionalExtension;
@@ -12,10 +13,11 @@ use crate::feeds::{
 use crate::integer::{signed, unsigned};
 use crate::tables::needs_upgrade;
 
-/// What a curated row costs beyond its texts. It bounds the number of rows, too.
+/// Bytes charged for each curated row besides its texts. The charge also limits the number of rows.
 const ROW_OVERHEAD: usize = 256;
 
-/// The feature level is raised one entry before the tables are made.
+/// Whether the feed tables are missing. An upgrade raises the feature level one entry before it
+/// creates them.
 pub(super) fn lacks_tables(context: &Context<'_>) -> bool {
     context.meta.schema_version < LEVEL
 }
@@ -24,7 +26,7 @@ pub(super) fn refuse_until_upgrade(context: &Context<'_>) -> ApplyResult {
     context.refused(ApplyOutcome::Refused, needs_upgrade("the catalogue"))
 }
 
-/// Commits a batch as its feed's head. `affected` is its number.
+/// Appends a batch to its feed. `affected` is the batch's number.
 pub(super) fn append(
     context: &Context<'_>,
     op: &pb::FeedAppend,
@@ -76,7 +78,7 @@ pub(super) fn append(
         ("batches in all feeds", unsigned(batches), MAX_BATCHES),
         ("bytes in all feeds", unsigned(size), MAX_FEED_BYTES),
     ]);
-    // A refusal undoes the two statements.
+    // On a refusal, the caller's savepoint undoes the INSERT and the DELETE.
     Ok(match exceeded {
         Some(message) => context.refused(ApplyOutcome::Refused, message),
         None => ApplyResult {
@@ -95,7 +97,8 @@ pub(super) fn cut(context: &Context<'_>, op: &pb::FeedCut) -> Result<ApplyResult
     Ok(ApplyResult::ok(context.index))
 }
 
-/// Stores or removes a curated row. `last_insert_id` is its id, and `affected` its new version.
+/// Stores or removes a curated row. `last_insert_id` is the row's id, and `affected` its new
+/// version.
 pub(super) fn curate(context: &Context<'_>, op: &pb::Curate) -> Result<ApplyResult, StorageError> {
     let connection = context.connection;
     let sql =
@@ -159,7 +162,7 @@ pub(super) fn curate(context: &Context<'_>, op: &pb::Curate) -> Result<ApplyResu
     })
 }
 
-/// Describes the first of the amounts (what, how many, its cap) that is above its cap.
+/// Returns an error message for the first `(name, amount, limit)` whose amount exceeds its limit.
 fn first_exceeded(amounts: &[(&str, u64, u64)]) -> Option<String> {
     let (what, amount, cap) = amounts.iter().find(|(_, amount, cap)| amount > cap)?;
     Some(format!(

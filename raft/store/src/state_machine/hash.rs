@@ -1,4 +1,4 @@
-//! Running hashes of the tables: equal applied index, equal hashes.
+//! Running hashes of the tables. Nodes with the same applied index must have the same hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -11,10 +11,10 @@ use super::{StorageError, row};
 use crate::command::{Layer, Value};
 use crate::tables::{Schema, TableDescription};
 
-/// Fixed for ever: hashes of different builds are compared.
+/// The key must never change, because nodes of different builds compare their hashes.
 const KEY: &[u8; 16] = b"quorumsql tables";
 
-/// Word for a layer in `table_hash`.
+/// A layer's name in `table_hash`.
 pub(crate) const fn layer_name(layer: Layer) -> &'static str {
     match layer {
         Layer::Memory => "memory",
@@ -23,7 +23,8 @@ pub(crate) const fn layer_name(layer: Layer) -> &'static str {
     }
 }
 
-/// Hash of one row of one table; a table's hash is the sum modulo 2^128, so the order of changes does not matter.
+/// Hash of one row of one table; a table's hash is the sum modulo 2^128, so the order of changes
+/// does not matter.
 pub(crate) fn row_hash(table: &str, row: &[Value]) -> u128 {
     let mut hasher = SipHasher24::new_with_key(KEY);
     hasher.write(table.as_bytes());
@@ -32,7 +33,8 @@ pub(crate) fn row_hash(table: &str, row: &[Value]) -> u128 {
     u128::from(hasher.finish128())
 }
 
-/// The name under which a row counts in `table_hash`: its module, or nothing for variables that no module has.
+/// The module under which `table_hash` counts a row; empty for a variable that belongs to no
+/// module.
 pub(crate) fn scope_of(schema: &Schema, table: &TableDescription, row: &[Value]) -> &'static str {
     let first_key = table
         .key_positions()
@@ -44,21 +46,22 @@ pub(crate) fn scope_of(schema: &Schema, table: &TableDescription, row: &[Value])
         .map_or("", |module| module.name)
 }
 
-/// A part of `table_hash`.
+/// A row of `table_hash`: the summary of one table in one layer and module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct TableHash {
-    /// Rows.
+    /// The number of rows.
     pub rows: i64,
     /// Sum of the rows' hashes.
     pub hash: u128,
-    /// Counter of AUTOINCREMENT.
+    /// The table's AUTOINCREMENT counter.
     pub autoincrement: i64,
 }
 
-/// Layer, module, table.
+/// The key of `table_hash`: layer, module and table.
 pub type HashKey = (String, String, String);
 
-/// Everything that `table_hash` holds, without the parts that are empty: an emptied table and a new one are equal.
+/// The content of `table_hash`. Empty tables are left out, so that an emptied table equals a new
+/// one.
 pub type Tables = BTreeMap<HashKey, TableHash>;
 
 pub(crate) fn key(layer: Layer, module: &str, table: &str) -> HashKey {
@@ -109,7 +112,7 @@ pub(crate) fn write(
     Ok(())
 }
 
-/// What `table_hash` holds.
+/// Reads `table_hash`.
 pub(crate) fn stored(connection: &Connection) -> rusqlite::Result<Tables> {
     let mut statement = connection
         .prepare_cached(r#"SELECT rows, hash, counter, layer, module, "table" FROM table_hash"#)?;
@@ -120,7 +123,7 @@ pub(crate) fn stored(connection: &Connection) -> rusqlite::Result<Tables> {
         .collect()
 }
 
-/// What [`stored`] must be, from the rows themselves. Reads every row.
+/// Computes from the rows what [`stored`] should return. Reads every row.
 pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::Result<Tables> {
     let mut found = Tables::new();
     for table in &schema.tables {
@@ -159,7 +162,8 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
     Ok(found)
 }
 
-/// The hashes of the tables by which nodes route, from their rows. The audit is left out: it is large, and routes nothing.
+/// Hashes the failover tables that routing depends on. `failover_decisions` is left out: it is
+/// large and does not affect routing.
 fn of_failover(connection: &Connection) -> rusqlite::Result<Tables> {
     let mut found = Tables::new();
     for table in [
@@ -182,7 +186,8 @@ fn of_failover(connection: &Connection) -> rusqlite::Result<Tables> {
     Ok(found)
 }
 
-/// Writes the hashes of failover's tables anew, and returns them. These tables are small and change seldom.
+/// Recomputes, stores and returns the hashes of the failover tables, which are small and change
+/// seldom.
 pub(crate) fn renew_failover(connection: &Connection) -> rusqlite::Result<Tables> {
     let now = of_failover(connection)?;
     now.iter()
@@ -190,7 +195,8 @@ pub(crate) fn renew_failover(connection: &Connection) -> rusqlite::Result<Tables
     Ok(now)
 }
 
-/// Writes the hashes anew for rows that have got another layout, and returns what has changed.
+/// Recomputes and stores all hashes after a schema change. Returns the new hashes, with the default
+/// for each one that is gone.
 pub(crate) fn renew(
     connection: &Connection,
     schema: &Schema,
@@ -203,7 +209,7 @@ pub(crate) fn renew(
     Ok(gone.chain(now).collect::<Tables>().into_iter().collect())
 }
 
-/// What the rows of a whole file must be: those of the hashes stored with them. Reads every row.
+/// Returns the stored hashes after checking that the rows match them. Reads every row.
 pub(crate) fn verified(connection: &Connection, index: u64) -> Result<Tables, StorageError> {
     let (stored, rows) = (
         stored(connection)?,
@@ -216,7 +222,8 @@ pub(crate) fn verified(connection: &Connection, index: u64) -> Result<Tables, St
     Err(StorageError::Altered { index, differences })
 }
 
-/// Which tables of which layer differ, and how: `memory mysql_servers: 3 rows, hash 0x… here; 2 rows, hash 0x… there`.
+/// Describes the tables that differ: `memory mysql_servers: 3 rows, hash 0x… here; 2 rows, hash 0x…
+/// there`.
 pub fn differences(ours: &Tables, here: &str, theirs: &Tables, there: &str) -> String {
     let parts = |tables: &Tables, key: &HashKey| {
         let found = tables.get(key).copied().unwrap_or_default();
@@ -251,12 +258,12 @@ pub fn differences(ours: &Tables, here: &str, theirs: &Tables, there: &str) -> S
 /// One hash over all tables and layers at the applied index: equal on all nodes at an equal index.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn root_hash(connection: &Connection) -> rusqlite::Result<u128> {
     Ok(root_of(&stored(connection)?))
 }
 
-/// The root of known hashes.
+/// Combines table hashes into the root hash.
 pub fn root_of(tables: &Tables) -> u128 {
     combine(tables.iter())
 }
@@ -275,10 +282,11 @@ fn combine<'a>(parts: impl Iterator<Item = (&'a HashKey, &'a TableHash)>) -> u12
     u128::from(hasher.finish128())
 }
 
-/// Hash of a module in a layer as tables and tools show it: `0x` and 16 hex digits; equal on all nodes at equal applied index.
+/// Hash of a module in a layer as tables and tools show it: `0x` and 16 hex digits; equal on all
+/// nodes at equal applied index.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn module_hash(
     connection: &Connection,
     module: &str,
@@ -296,7 +304,7 @@ pub fn module_hash(
     ))
 }
 
-/// Rows and hash of the runtime layer, for history.
+/// The row count and hash of RUNTIME, for history.
 pub(crate) fn runtime_summary(connection: &Connection) -> rusqlite::Result<(i64, u128)> {
     let parts = stored(connection)?;
     let runtime = || {

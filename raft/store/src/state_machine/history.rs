@@ -1,7 +1,7 @@
-//! `config_history` and `config_changes`: who changed RUNTIME, when, and which rows.
+//! Writes `config_history` and `config_changes`: who changed which rows of RUNTIME, and when.
 //!
-//! Old and new rows are kept whole, because a rollback needs them: they are as secret as the tables themselves. Whoever
-//! shows them to people reads them through [`crate::revisions`], which masks secrets.
+//! Old and new rows are kept whole because a rollback needs them, so these tables contain secrets.
+//! To display them, use [`crate::revisions`], which masks secrets.
 
 use super::accounting::{Revision, RuntimeChange};
 use super::apply::Context;
@@ -9,11 +9,11 @@ use super::{StorageError, hash, row};
 use crate::command::channel_name;
 use crate::integer::signed;
 
-/// Revisions and bytes that are kept. Their age does not count: a proposer whose clock is wrong would make
-/// all nodes forget what a rollback needs.
+/// History is limited by count and size, not by age: a proposer with a wrong clock would make all
+/// nodes drop the revisions that a rollback needs.
 const KEPT_REVISIONS: u64 = 1000;
 const KEPT_BYTES: i64 = 64 << 20;
-/// Limits are looked at once in so many revisions.
+/// The limits are checked once in this many revisions.
 const PRUNE_EVERY: u64 = 16;
 
 pub(crate) fn record(context: &mut Context<'_>, revision: &Revision) -> Result<(), StorageError> {
@@ -79,7 +79,7 @@ fn record_change(
     Ok(i64::try_from(size).unwrap_or(i64::MAX))
 }
 
-/// Forgets the oldest revisions beyond the limits. The newest stays.
+/// Deletes the oldest revisions beyond the limits. The newest revision always stays.
 fn prune(context: &Context<'_>) -> Result<(), StorageError> {
     let newest = context.meta.runtime_revision;
     if !newest.is_multiple_of(PRUNE_EVERY) {

@@ -1,6 +1,6 @@
-//! `LayerCopy`: LOAD and SAVE of whole modules.
+//! Applies `LayerCopy`: LOAD and SAVE of whole modules.
 //!
-//! Only the keys in `dirty` are looked at, so the cost is that of the change, not of the table.
+//! Only the keys in `dirty` are compared, so the cost grows with the change and not with the table.
 
 use quorumsql_proto::log as pb;
 use rusqlite::{Connection, OptionalExtension};
@@ -13,7 +13,7 @@ use crate::command::{Layer, RejectionKind, Value};
 use crate::integer::{signed, unsigned};
 use crate::tables::{MCP_PROFILES, ModuleDescription, TableDescription};
 
-/// Warnings name at most this many rows each.
+/// A LOAD warns about at most this many conflicting rows of a table by key.
 const NAMED_ROWS: usize = 8;
 
 /// A key in which source and target may differ.
@@ -25,7 +25,7 @@ struct ChangedKey {
     memory_node: u64,
 }
 
-/// What copies did, for texts.
+/// The modules, row counts and warnings of one or more copies, for the client's messages.
 #[derive(Default)]
 pub(super) struct CopyReport {
     modules: Vec<&'static str>,
@@ -49,8 +49,8 @@ pub(crate) fn apply(
     }
 }
 
-/// Has all nodes put a module in force anew, although its rows may be the same: what they check
-/// then, the privileges of an account, is outside the tables.
+/// Makes all nodes reload a module even if its rows are unchanged. The reload checks an account's
+/// privileges, which can change outside the tables.
 fn renew(context: &mut Context<'_>, module: &str) -> rusqlite::Result<()> {
     context.meta.runtime_index = context.index;
     let sql = "UPDATE module_state SET runtime_index = ?2 WHERE module = ?1";
@@ -104,7 +104,7 @@ fn pair(from: Layer, to: Layer) -> Option<&'static str> {
     }
 }
 
-/// The result of the entry. What it changed in RUNTIME becomes the next revision.
+/// Builds the entry's result. Changes of RUNTIME become the next revision.
 pub(super) fn finish(
     context: &mut Context<'_>,
     to: Layer,
@@ -116,7 +116,7 @@ pub(super) fn finish(
         ..ApplyResult::ok(context.index)
     };
     result.message = if to == Layer::Runtime && !report.changed.is_empty() {
-        // Earlier levels name all modules of the LOAD, changed or not.
+        // Earlier feature levels list all modules of the LOAD, changed or not.
         let only_changed = context.meta.schema_version >= transaction::LEVEL;
         let names = if only_changed {
             context
@@ -127,7 +127,7 @@ pub(super) fn finish(
         } else {
             report.modules
         };
-        // The hashes of this entry are not written yet.
+        // This entry's hashes are not written yet, so the stored ones describe the state before it.
         let before = hash::runtime_summary(context.connection)?;
         let revision = context.new_revision(before, names.join(","));
         result.revision = Some(revision);
@@ -166,7 +166,8 @@ pub(super) fn rows_text(changed: &[(&str, usize)]) -> String {
     parts.join(", ")
 }
 
-/// `IF REVISION`: of the module, or of the cluster where several are loaded.
+/// Checks `IF REVISION` against the module's revision, or against the cluster's if several modules
+/// are loaded.
 fn check_revision(
     context: &Context<'_>,
     op: &pb::LayerCopy,
@@ -195,7 +196,7 @@ fn check_revision(
     )))
 }
 
-/// What the loser of a compare-and-set is told.
+/// The error message for a failed `IF REVISION`, with the author of the current revision.
 pub fn revision_conflict(
     connection: &Connection,
     what: &str,
@@ -249,7 +250,8 @@ fn copy_table(
         if equal {
             clean(context, pair, table, &candidate)?;
         } else if source.is_some() || module.variable_prefix.is_none() {
-            // A variable that the source lacks keeps its value, as in ProxySQL: variables are never deleted by a copy.
+            // A variable that the source lacks keeps its value, as in ProxySQL: variables are never
+            // deleted by a copy.
             differing.push((candidate, source, target));
         }
     }
@@ -278,8 +280,8 @@ fn copy_table(
 
 type Difference = (ChangedKey, Option<row::Row>, Option<row::Row>);
 
-/// Rows that vanish or change the values of a unique key are deleted before anything is inserted, so that rows may swap such
-/// values; all others are updated in place.
+/// Writes the differing rows to the target layer. Rows that vanish or change a unique key are
+/// deleted before any insert, so that rows may swap unique values. Other rows are updated in place.
 fn write(
     context: &mut Context<'_>,
     table: &'static TableDescription,
@@ -371,7 +373,8 @@ fn clean(
     Ok(())
 }
 
-/// `admin-edit_conflicts`: rows that another connection staged after this one last looked.
+/// Applies `admin-edit_conflicts` to the rows that another connection staged after this one last
+/// read the module.
 fn check_editors(
     context: &Context<'_>,
     op: &pb::LayerCopy,

@@ -1,5 +1,5 @@
-//! `mcp_tokens`. The table has no layers and no entry makes a row active again, so no LOAD and no
-//! rollback revives a token.
+//! Applies changes of `mcp_tokens`. The table has no layers and no entry reactivates a row, so
+//! neither a LOAD nor a rollback revives a token.
 
 use quorumsql_proto::log as pb;
 
@@ -10,7 +10,7 @@ use crate::integer::signed;
 use crate::mcp_tokens::LEVEL;
 use crate::tables::needs_upgrade;
 
-/// Rows of the table. Revoked and expired tokens stay until their room is needed.
+/// The most rows in the table. Revoked and expired tokens stay until the table is full.
 const MAX_TOKENS: u32 = 10_000;
 
 pub(super) fn apply(
@@ -32,7 +32,7 @@ pub(super) fn apply(
     })
 }
 
-/// Returns the reason of a refusal.
+/// Stores a token, or returns the reason for refusing it.
 fn create(
     context: &Context<'_>,
     id: &str,
@@ -77,15 +77,16 @@ fn create(
     Ok(is_taken.then(|| format!("there is a token {id} already")))
 }
 
-/// Returns the reason of a refusal. Revoking twice is none: the first answer may have been lost.
+/// Revokes a token, or returns the reason for refusing. A second revocation succeeds, because the
+/// first answer may have been lost.
 fn revoke(context: &Context<'_>, id: &str) -> rusqlite::Result<Option<String>> {
     let sql = "UPDATE mcp_tokens SET active = 0 WHERE token_id = ?1";
     let is_unknown = context.connection.execute(sql, [id])? == 0;
     Ok(is_unknown.then(|| format!("there is no token {id}; mcp_user_tokens lists them")))
 }
 
-/// Revokes the tokens of users that have left RUNTIME. A later user of the same name may be
-/// somebody else.
+/// Revokes the tokens of users that are no longer in RUNTIME. A later user of the same name may be
+/// another person.
 pub(super) fn follow_users(context: &Context<'_>) -> rusqlite::Result<()> {
     if context.meta.schema_version >= LEVEL {
         let sql = "UPDATE mcp_tokens SET active = 0 \

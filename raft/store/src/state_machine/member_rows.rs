@@ -1,6 +1,8 @@
-//! `proxysql_servers` has one row for each member that has reported its admin port, in all three layers.
+//! Keeps `proxysql_servers` in step with the members: one row in all three layers for each member
+//! that has reported its admin port.
 //!
-//! Members are not configuration: a row that comes or goes makes no revision, and no rollback undoes it.
+//! Members are not configuration, so adding or removing such a row makes no revision, and no
+//! rollback undoes it.
 
 use std::collections::BTreeSet;
 
@@ -16,24 +18,24 @@ use crate::integer::unsigned;
 /// A member's MySQL admin port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AdminPort {
-    /// The member.
+    /// The member's id.
     pub node_id: u64,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// The host of its `[cluster] advertise`.
+    /// The host of the member's `[cluster] advertise`.
     pub host: String,
-    /// The port of `listener`; 0 = it has none.
+    /// The port of `listener`; 0 = the listener has no port.
     pub port: u16,
-    /// Its `[listen] admin_mysql`.
+    /// The member's `[listen] admin_mysql`.
     pub listener: String,
     /// Whether clients without TLS are refused.
     pub requires_tls: bool,
 }
 
-/// What the members have reported, by node id.
+/// The admin ports that the members have reported, ordered by node id.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn admin_ports(connection: &Connection) -> rusqlite::Result<Vec<AdminPort>> {
     let sql = "SELECT n.node_id, n.name, n.raft_addr, listener.value, tls.value IS 'true' FROM main.cluster_nodes n \
                JOIN main.node_overrides listener ON listener.node_id = n.node_id AND listener.name = 'admin-mysql_ifaces' \
@@ -76,7 +78,7 @@ pub(super) fn follow(context: &mut Context<'_>) -> Result<(), StorageError> {
     else {
         return Ok(());
     };
-    // A node and the one that is about to replace it may have the same address.
+    // A node and its replacement may have the same address.
     let addresses: BTreeSet<_> = admin_ports(context.connection)?
         .into_iter()
         .map(|member| (member.host, member.port))
@@ -90,7 +92,8 @@ pub(super) fn follow(context: &mut Context<'_>) -> Result<(), StorageError> {
         let (kept, gone): (Vec<_>, Vec<_>) = rows
             .into_iter()
             .partition(|row| keys.iter().any(|key| row.starts_with(key)));
-        // One row goes as another comes when a member's address changes: it keeps weight and comment.
+        // When a member's address changes, one row replaces another and inherits its weight and
+        // comment.
         let rest = match gone.as_slice() {
             [moved] => moved[2..].to_vec(),
             _ => vec![Value::Integer(0), Value::Text(String::new())],

@@ -1,8 +1,13 @@
-//! The replicated state: one SQLite file, changed only by applied entries.
+//! The replicated state: one SQLite file, changed only by applied log entries.
 //!
-//! Pure with respect to consensus: no openraft, no clock, no randomness. Equal entries in equal order give equal rows,
-//! hashes and results on every node. `apply` is the only writer that commits; the proposer speculates on its own
-//! connection under the same writer lock, for a moment at a time, and always rolls back.
+//! Applying uses no openraft, no clock and no randomness: the same entries in the same order give
+//! the same rows, hashes and results on every node. [`StateMachine::apply`] is the only writer that
+//! commits. The proposer tries statements on its own connection, briefly and under the same writer
+//! lock, and always rolls back.
+//!
+//! An entry passes through `batch` and [`apply`] to the module of its operation: [`change`] (rows),
+//! `layer_copy` (LOAD and SAVE), [`transaction`], `nodes` (members and join tokens), `failover`,
+//! `feeds`, `mcp_tokens` or `upgrade`. `accounting` then updates `hash` and `history`.
 
 mod accounting;
 pub mod apply;
@@ -60,10 +65,10 @@ pub use overview::{ModuleLayer, NodeConfig, config_state, module_layers};
 pub use result::{ApplyOutcome, ApplyResult, cut};
 use roots::Roots;
 
-/// What a log entry carries.
+/// The content of a log entry.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Payload {
-    /// Nothing (a new leader's first entry).
+    /// No content: a new leader's first entry.
     Blank,
     /// A membership, opaque to the state machine.
     Membership(Vec<u8>),
@@ -74,51 +79,52 @@ pub enum Payload {
 /// A committed entry.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ApplyEntry {
-    /// Its term.
+    /// The term in which the entry was proposed.
     pub term: u64,
-    /// Its index.
+    /// The entry's log index.
     pub index: u64,
-    /// Its content.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// Up to where this state has come.
+/// How far the state machine has applied the log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AppliedState {
     /// Term of the last applied entry; 0 = none.
     pub term: u64,
-    /// Its index; 0 = none.
+    /// Index of the last applied entry; 0 = none.
     pub index: u64,
-    /// The last membership, as consensus gave it; empty = none.
+    /// The last applied membership, in the encoding of consensus; empty = none.
     pub membership: Vec<u8>,
 }
 
 /// A snapshot on disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotFile {
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// Term of the last entry in it.
+    /// Term of the snapshot's last entry.
     pub term: u64,
-    /// Index of the last entry in it.
+    /// Index of the snapshot's last entry.
     pub index: u64,
-    /// Membership in it.
+    /// The encoded membership at that entry.
     pub membership: Vec<u8>,
-    /// Bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// Of the whole file.
+    /// The hash of the whole file.
     pub sha256: [u8; 32],
 }
 
 /// The replicated state of this node.
 pub struct StateMachine {
     path: PathBuf,
-    /// The committing connection. Its lock is the single writer lock: the proposer holds it while it speculates.
+    /// The committing connection. This mutex is the single writer lock; the proposer holds it while
+    /// it tries a statement.
     writer: Mutex<Writer>,
     applied: Mutex<AppliedState>,
     roots: Mutex<Roots>,
     watch: watch::Sender<Applied>,
-    /// Why nothing is applied any more.
+    /// The error that has stopped the state machine, if any.
     failure: watch::Sender<Option<String>>,
     committing: Arc<Busy>,
     omission: Omission,
@@ -134,9 +140,9 @@ struct Writer {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Halt {
     Running,
-    /// An entry contradicted the rows: only what the voters have judged may follow.
+    /// An entry contradicted the rows. Applying resumes only after the voters' verdict.
     Contradicted,
-    /// An error: nothing is applied any more.
+    /// An error has stopped applying for good.
     Stopped,
 }
 
@@ -173,22 +179,23 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// Where `state.db` is.
+    /// The path of `state.db`.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Term, index and membership of what is applied. Cheap.
+    /// The term, index and membership that are applied. Does no I/O.
     pub fn applied(&self) -> AppliedState {
         self.applied.lock().clone()
     }
 
-    /// Nothing is applied any more.
+    /// Stops applying entries for good.
     pub fn halt(&self) {
         self.writer.lock().halt = Halt::Stopped;
     }
 
-    /// What the next entry of a leader says about its tables.
+    /// The applied index and root hash, which a leader puts into its next entry for the followers
+    /// to compare.
     pub fn expect(&self) -> pb::Expect {
         let (index, root) = self.roots.lock().newest();
         pb::Expect {
@@ -197,7 +204,7 @@ impl StateMachine {
         }
     }
 
-    /// The number of rows in all tables and layers. Cheap.
+    /// The number of rows in all tables and layers. Does no I/O.
     pub fn rows(&self) -> u64 {
         self.roots
             .lock()
@@ -207,18 +214,22 @@ impl StateMachine {
             .sum()
     }
 
-    /// This node's root at `index`; `None` = not applied yet, or too long ago.
+    /// This node's root hash at `index`; `None` = the index is not applied yet, or too old.
     pub fn root_at(&self, index: u64) -> Option<u128> {
         self.roots.lock().at(index)
     }
 
-    /// Hashes of all tables at `index`, as [`Self::root_at`].
+    /// The hashes of all tables at `index`; `None` as for [`Self::root_at`].
     pub fn tables_at(&self, index: u64) -> Option<Tables> {
         self.roots.lock().tables_at(index)
     }
 
-    /// What this node has to say when its tables at `at` are in doubt: if its rows do not even have its own hashes, the hashes of
-    /// the rows, which count at the applied index. Reads every row; blocks.
+    /// The index and hashes that this node submits to the voters when its tables at `at` are
+    /// disputed.
+    ///
+    /// Usually these are the remembered hashes at `at`. If `at` is too old, or the rows do not
+    /// match this node's own running hashes, the result is the applied index with hashes computed
+    /// from the rows. Reads every row; blocks.
     pub fn testify(&self, at: u64) -> Result<(u64, Tables), StorageError> {
         let writer = self.writer.lock();
         let rows = hash::recompute(&writer.connection, Schema::of(&writer.connection)?)?;
@@ -229,29 +240,34 @@ impl StateMachine {
         }
     }
 
-    /// Runs `work` with the single writer lock held: nothing is applied or installed meanwhile, so it must be short.
+    /// Runs `work` under the single writer lock. No entry or snapshot is applied meanwhile, so
+    /// `work` must be short.
     pub fn exclusively<T>(&self, work: impl FnOnce() -> T) -> T {
         let _writer = self.writer.lock();
         work()
     }
 
-    /// Writes a snapshot into `dir`, where older ones stay; blocks, but not `apply`.
+    /// Writes a snapshot into `dir` and leaves older ones there. Blocks the caller, but not
+    /// `apply`.
     pub fn build_snapshot(&self, dir: &Path) -> Result<SnapshotFile, StorageError> {
         snapshot::build(&self.path, dir).inspect_err(|error| self.fail(error))
     }
 
-    /// A copy of everything as a file that does not exist yet; blocks, but not `apply`.
+    /// Copies the whole state to `file`, which must not exist. Blocks the caller, but not `apply`.
     pub fn copy_to(&self, file: &Path) -> Result<(), StorageError> {
         snapshot::copy(&self.path, file)
     }
 
-    /// Whether `file` is what it is said to be, and its rows have the hashes stored in it. Reads every row; blocks.
+    /// Checks that `file` is the snapshot at `term` and `index`, and that its rows match its
+    /// hashes. Reads every row; blocks.
     pub fn verify_snapshot(file: &Path, term: u64, index: u64) -> Result<(), StorageError> {
         snapshot::verify(file, term, index).map(drop)
     }
 
-    /// Replaces the whole state by a received snapshot, whose bytes the caller has checked against their SHA-256; blocks.
-    /// A refused file leaves everything as it was; an error while copying stops this state machine.
+    /// Replaces the whole state by a received snapshot; blocks. The caller must have checked the
+    /// file's SHA-256.
+    ///
+    /// A refused file changes nothing. An error while copying stops this state machine.
     pub fn install_snapshot(
         &self,
         file: &Path,
@@ -279,7 +295,7 @@ impl StateMachine {
         }
     }
 
-    /// Says that this node's `state.db` cannot be relied on any more; the first reason stays.
+    /// Reports that this node's `state.db` is no longer reliable. Only the first error is kept.
     pub fn fail(&self, error: &StorageError) {
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
@@ -290,35 +306,35 @@ impl StateMachine {
         });
     }
 
-    /// Follows [`Self::fail`].
+    /// Watches the error that [`Self::fail`] reports.
     pub fn failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
     }
 
-    /// For how long the commit under way has lasted.
+    /// How long the current commit has been running; zero if there is none.
     pub fn committing_for(&self) -> Duration {
         self.committing.elapsed()
     }
 
-    /// From now on changes of `table` are left out on this node.
+    /// For tests: makes this node skip all further row changes of `table`.
     #[cfg(debug_assertions)]
     pub fn omit(&self, table: &str) {
         self.omission.set(table);
     }
 
-    /// The committing connection, to make it fail.
+    /// For tests: lends the committing connection, so that a test can make it fail.
     #[cfg(debug_assertions)]
     pub fn on_writer<T>(&self, work: impl FnOnce(&mut Connection) -> T) -> T {
         work(&mut self.writer.lock().connection)
     }
 
-    /// Whether the stored hashes are those of the rows.
+    /// For tests: whether the rows match the stored hashes.
     #[cfg(debug_assertions)]
     pub fn hashes_hold(&self) -> bool {
         self.on_writer(|connection| hash::verified(connection, 0).is_ok())
     }
 
-    /// Publishes what another process has applied to the same file.
+    /// Publishes how far another process has applied entries to the same file.
     pub fn applied_elsewhere(&self, runtime_index: u64, failover_index: u64) {
         self.watch.send_modify(|applied| {
             *applied = Applied {
@@ -329,7 +345,8 @@ impl StateMachine {
         });
     }
 
-    /// Published after each applied batch and each installed snapshot.
+    /// Watches the position, which is published after each applied batch and each installed
+    /// snapshot.
     pub fn watch(&self) -> watch::Receiver<Applied> {
         self.watch.subscribe()
     }
@@ -351,7 +368,8 @@ impl StateMachine {
     }
 }
 
-/// What `connection` knows about a request: its result, a refusal if it comes too late, or nothing.
+/// Looks up a request: its stored result, a refusal if a later request of the client was applied,
+/// or `None` if it is new.
 pub fn known_result(
     connection: &Connection,
     index: u64,

@@ -1,4 +1,5 @@
-//! Makes the state of one cluster the first state of another. This is no entry of any log: all other nodes get the result as a snapshot.
+//! Turns the state of one cluster into the first state of a new cluster, for a restore or recovery.
+//! No log entry records this change; all other nodes receive the result as a snapshot.
 
 use std::path::Path;
 
@@ -14,19 +15,20 @@ use crate::meta::Meta;
 pub struct ClusterSeed {
     /// The new cluster's UUID.
     pub cluster_id: String,
-    /// Where its log begins, and the member's id.
+    /// The index at which the new log begins. It is also the member's id.
     pub index: u64,
     /// The first membership, in the encoding of consensus.
     pub membership: Vec<u8>,
     /// The member's name, address and key.
     pub node: pb::NodeAlloc,
-    /// The former member whose overrides it keeps.
+    /// The former member whose overrides the new member inherits.
     pub predecessor: Option<u64>,
-    /// Who did what and when, for `config_history`.
+    /// The author, statement and time for `config_history`.
     pub entry: pb::LogEntry,
 }
 
-/// Rewrites a file that nobody has open. Configuration, history and failover's roles stay; members and tokens go.
+/// Rewrites a state file that no process has open. Configuration, history and failover roles stay.
+/// Members and join tokens are deleted, and MCP tokens revoked.
 pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
     let ClusterSeed {
         cluster_id,
@@ -54,7 +56,8 @@ pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
         ..Meta::read(&transaction)?
     };
     if meta.schema_version >= crate::failover::LEVEL {
-        // The writer may have changed since. The new cluster opens a domain when it has looked.
+        // The writer may have changed since this state was saved. The new cluster reopens each
+        // domain after probing its servers.
         transaction.execute(
             "UPDATE failover_state SET phase = 'closed' WHERE phase = 'open'",
             [],

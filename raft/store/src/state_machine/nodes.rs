@@ -1,4 +1,4 @@
-//! Members, their overrides and tokens, and the first entry of a cluster.
+//! Applies a cluster's first entry, and changes of members, node overrides and join tokens.
 
 use quorumsql_proto::log as pb;
 use rusqlite::OptionalExtension;
@@ -11,10 +11,10 @@ use super::{ApplyOutcome, StorageError, hash};
 use crate::command::Layer;
 use crate::integer::{signed, unsigned};
 
-/// Slots are what ids on the wire carry: 7 bits, 0 unused.
+/// A slot identifies a node inside connection ids on the wire. It has 7 bits, and 0 is unused.
 const SLOTS: std::ops::RangeInclusive<u8> = 1..=127;
 
-/// The first entry: cluster id, first node, rows of all layers.
+/// Applies the first entry: the cluster id, the first node and the initial rows of all layers.
 pub(crate) fn bootstrap(
     context: &mut Context<'_>,
     op: &pb::Bootstrap,
@@ -56,7 +56,7 @@ pub(crate) fn bootstrap(
     })
 }
 
-/// A new member: its id is the index of this entry, its slot the lowest free one.
+/// Adds a member. Its id is the index of this entry, and its slot is the lowest free one.
 pub(crate) fn allocate(
     context: &mut Context<'_>,
     op: &pb::NodeAlloc,
@@ -103,14 +103,15 @@ pub(crate) fn allocate(
 }
 
 impl ApplyResult {
-    /// Whether [`allocate`] made a voter. The message of its result is the role, as in
+    /// Whether a `NodeAlloc` entry made a voter. The result's message is the role, as in
     /// `cluster_nodes`.
     pub fn allocated_voter(&self) -> bool {
         self.message == role(true)
     }
 }
 
-/// Why a new node cannot take the place of `old`; 0 = it takes nobody's.
+/// The reason why a new node cannot replace node `old`, if there is one. `old` = 0 replaces no
+/// node.
 fn replacement_refusal(
     context: &Context<'_>,
     old: u64,
@@ -190,7 +191,7 @@ pub(super) fn insert_node(
     Ok(())
 }
 
-/// Takes one use from a token; the reason if that cannot be.
+/// Uses up a join token. Returns whether the token admits a voter, or the reason why it is invalid.
 fn consume_token(
     context: &Context<'_>,
     sha256: &[u8],
@@ -223,7 +224,7 @@ fn consume_token(
     Ok(Ok(role == "voter"))
 }
 
-/// Changes what is known about a member.
+/// Updates a member's row.
 pub(crate) fn upsert(
     context: &mut Context<'_>,
     op: &pb::NodeUpsert,
@@ -252,7 +253,7 @@ pub(crate) fn upsert(
     member_changed(context, op.node_id, changed)
 }
 
-/// The member is none any more; its row stays, so that its id is known for ever.
+/// Marks a member as removed. The row stays, so that the id is recognised for ever.
 pub(crate) fn remove(
     context: &mut Context<'_>,
     op: &pb::NodeRemove,
@@ -284,7 +285,8 @@ fn member_changed(
     ))
 }
 
-/// `node_overrides`: acts at once and has no layers.
+/// Sets or removes a row of `node_overrides`. The table has no layers, so the change takes effect
+/// at once.
 pub(crate) fn set_override(
     context: &mut Context<'_>,
     op: &pb::NodeOverride,
@@ -337,7 +339,7 @@ fn write_override(
     Ok(changed as u64)
 }
 
-/// A token that lets one node in.
+/// Stores a token that admits one node, and deletes expired tokens.
 pub(crate) fn add_token(
     context: &mut Context<'_>,
     op: &pb::JoinToken,

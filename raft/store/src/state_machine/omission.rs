@@ -1,11 +1,10 @@
-//! A node that differs from the others when a test says so, in debug builds only.
+//! Makes a node diverge on purpose, for tests; in debug builds only.
 //!
-//! A process with `QUORUMSQL_TEST_OMIT=mysql_servers` applies no changes of rows of that table: what divergence looks like from
-//! outside, made on purpose.
+//! A process with `QUORUMSQL_TEST_OMIT=mysql_servers` skips all row changes of that table.
 
 use quorumsql_proto::log as pb;
 
-/// The table that is left out, if any.
+/// The table whose changes are skipped, if any.
 #[derive(Debug, Default)]
 pub(super) struct Omission {
     #[cfg(debug_assertions)]
@@ -20,12 +19,12 @@ impl Omission {
         }
     }
 
-    /// From now on.
+    /// Skips the changes of `table` in all further entries.
     pub(super) fn set(&self, table: &str) {
         *self.table.lock() = Some(table.to_owned());
     }
 
-    /// The entry without what is to be left out.
+    /// Removes the skipped table's changes from the entry.
     pub(super) fn spare(&self, mut entry: pb::LogEntry) -> pb::LogEntry {
         if let (Some(table), Some(pb::log_entry::Op::Change(change))) =
             (&*self.table.lock(), &mut entry.op)

@@ -1,33 +1,35 @@
-//! What the modules are at the applied index: revisions, positions and hashes, as tables and tools show them.
+//! Reads each module's revision, log index and hash at the applied index, for status tables and
+//! tools.
 
 use rusqlite::Connection;
 
 use crate::integer::unsigned;
 use crate::tables::{ModuleDescription, Schema};
 
-/// A module in a layer.
+/// The version of one module in one layer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ModuleLayer {
-    /// As in tables, e.g. `mysql_servers`.
+    /// The module's key, e.g. `mysql_servers`.
     pub module: String,
     /// `memory`, `runtime` or `disk`.
     pub layer: String,
-    /// The revision that changed it last, in RUNTIME only; 0 = never.
+    /// The revision that last changed the module; 0 = never. Set for RUNTIME only.
     pub revision: Option<u64>,
-    /// Index of the entry that changed it last; 0 = never.
+    /// Index of the entry that last changed the module in this layer; 0 = never.
     pub log_index: u64,
-    /// Running hashes of its tables as hexadecimal digits, joined by `-`; equal on all nodes at equal applied index.
+    /// The running hashes of the module's tables in hexadecimal, joined by `-`. Equal on all nodes
+    /// at the same applied index.
     pub hash: String,
 }
 
-/// The configuration of one node.
+/// The versions of one node's configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeConfig {
-    /// The node.
+    /// The node's id.
     pub node_id: u64,
-    /// Up to where it has applied the log.
+    /// The node's applied index.
     pub applied_index: u64,
-    /// Since it heard of a leader; `None` = never.
+    /// Milliseconds since the node heard from a leader; `None` = never.
     pub contact_ms: Option<u64>,
     /// All modules in all layers.
     pub layers: Vec<ModuleLayer>,
@@ -36,7 +38,7 @@ pub struct NodeConfig {
 /// All modules in all layers, in the order of `LOAD ALL`.
 ///
 /// # Errors
-/// Of SQLite.
+/// SQLite fails.
 pub fn module_layers(connection: &Connection) -> rusqlite::Result<Vec<ModuleLayer>> {
     let modules = &Schema::of(connection)?.modules;
     let mut found = Vec::with_capacity(3 * modules.len());
@@ -79,7 +81,7 @@ fn layer_hash(
     Ok(hashes.join("-"))
 }
 
-/// The applied index and [`module_layers`] of one state.
+/// Reads the applied index and [`module_layers`] in one transaction.
 pub fn config_state(connection: &Connection) -> rusqlite::Result<(u64, Vec<ModuleLayer>)> {
     let transaction = connection.unchecked_transaction()?;
     let applied =

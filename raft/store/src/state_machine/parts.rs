@@ -1,7 +1,9 @@
-//! `Part`: a large entry travels in pieces, so that heartbeats and failover decisions can pass between them.
+//! Splits a large entry into `Part` entries, so that heartbeats and failover decisions can pass
+//! between them, and reassembles it.
 //!
-//! The pieces wait in `pending_parts` and have no effect until the last one arrives. A leader sends one large entry at a time, so a
-//! first piece, or any entry of a later term, means that the waiting pieces were abandoned.
+//! Parts wait in `pending_parts` and have no effect until the last one arrives. A leader sends one
+//! large entry at a time, so a first part, or any entry of a later term, means that the waiting
+//! parts were abandoned.
 
 use bytes::Bytes;
 use prost::Message;
@@ -14,10 +16,10 @@ use super::{ApplyOutcome, ApplyResult, StorageError, transaction};
 use crate::integer::signed;
 use crate::meta::Meta;
 
-/// Data of one part. With its envelope the entry stays below 64 KiB.
+/// The data bytes in one part. With its envelope, the part's entry stays below 64 KiB.
 pub const PART_BYTES: usize = 63 << 10;
 
-/// The encoded entries that carry `entry`.
+/// Splits `entry` into encoded `Part` entries.
 pub fn split(entry: &pb::LogEntry) -> Vec<Bytes> {
     let whole = Bytes::from(entry.encode_to_vec());
     let sha256 = Bytes::copy_from_slice(&Sha256::digest(&whole));
@@ -46,7 +48,8 @@ pub fn split(entry: &pb::LogEntry) -> Vec<Bytes> {
     parts.collect()
 }
 
-/// Stores a part. The last one has the result of the whole entry, or `Retry` if the stored parts do not add up to it.
+/// Stores a part. The last part applies the whole entry and returns its result, or `Retry` if the
+/// stored parts do not match the entry's hash.
 pub(super) fn apply(
     connection: &Connection,
     meta: &mut Meta,

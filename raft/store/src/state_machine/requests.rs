@@ -1,4 +1,5 @@
-//! `request_ids`: forwarded writes take effect exactly once.
+//! Keeps each client's last request and result in `request_ids`, so that a retried write takes
+//! effect exactly once.
 
 use quorumsql_proto::log as pb;
 use rusqlite::{Connection, OptionalExtension};
@@ -7,13 +8,13 @@ use super::result::ApplyResult;
 use super::{ApplyOutcome, StorageError};
 use crate::integer::{signed, unsigned};
 
-/// Writers that are remembered at most: those that wrote last. Their age does not count, since it would be measured by the clocks
-/// of proposers, and one that is wrong would have a retry executed twice.
+/// The table keeps this many clients: those that wrote last. Age is not a limit, because it would
+/// depend on the proposers' clocks, and a wrong clock would let a retry run twice.
 const KEPT_WRITERS: u32 = 10_000;
-/// The number of writers is looked at every so many entries.
+/// The limit is checked once in this many entries.
 const COUNT_EVERY: u64 = 256;
 
-/// The answer to an entry whose request was applied before, or comes after a later one of the same writer.
+/// Looks up the entry's request: see [`lookup`]. An entry without a client is always new.
 pub(crate) fn answered(
     connection: &Connection,
     index: u64,
@@ -25,7 +26,8 @@ pub(crate) fn answered(
     lookup(connection, index, &entry.client_id, entry.seq)
 }
 
-/// What is known about request `seq` of `client`: its result, a refusal if a later one was applied, or nothing.
+/// Looks up request `seq` of `client`: its stored result, a refusal if a later request was applied,
+/// or `None` if it is new.
 pub(crate) fn lookup(
     connection: &Connection,
     index: u64,
@@ -57,7 +59,8 @@ pub(crate) fn lookup(
     Ok(Some(result))
 }
 
-/// Keeps the result for retries. `Retry` is none: the same request will be computed again.
+/// Stores the result for retries. `Retry` is not stored, because the leader computes the same
+/// request again.
 pub(crate) fn remember(
     connection: &Connection,
     entry: &pb::LogEntry,

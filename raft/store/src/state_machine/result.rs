@@ -1,4 +1,4 @@
-//! How one entry ended, equal on every node.
+//! The result of applying an entry. It is the same on every node.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,16 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Committed, Rejection, RejectionKind};
 
-/// Largest encoded result: it is kept in `request_ids` and travels back to the client.
+/// The largest encoded result. Results are stored in `request_ids` and sent back to the client.
 pub(crate) const MAX_RESULT_BYTES: usize = 1024;
 
 /// The logical outcome of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum ApplyOutcome {
-    /// It has its effect.
+    /// The entry took effect.
     #[default]
     Ok,
-    /// Computed on rows that have changed since: no effect, to be computed again.
+    /// The entry was computed on rows that have changed since. It has no effect and must be
+    /// computed again.
     Retry,
     /// MEMORY was changed by another connection.
     Conflict,
@@ -26,16 +27,16 @@ pub enum ApplyOutcome {
     Refused,
 }
 
-/// What applying an entry returned.
+/// The result of applying an entry.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ApplyResult {
-    /// Index of the entry (of its first application, when a retry is answered).
+    /// The entry's index. For a retried request, the index at which it was first applied.
     pub index: u64,
-    /// How it ended.
+    /// Whether the entry took effect.
     pub outcome: ApplyOutcome,
-    /// Revision of RUNTIME, where it made one.
+    /// The new revision, if the entry changed RUNTIME.
     pub revision: Option<u64>,
-    /// Rows, for the client.
+    /// The number of affected rows.
     pub affected: u64,
     /// Key of the last inserted row; 0 = none.
     pub last_insert_id: i64,
@@ -43,13 +44,13 @@ pub struct ApplyResult {
     pub message: String,
     /// The cause of `Refused`.
     pub kind: RejectionKind,
-    /// For SHOW WARNINGS.
+    /// Warnings for SHOW WARNINGS.
     pub warnings: Vec<String>,
     /// Modules whose MEMORY was changed.
     pub memory_modules: Vec<String>,
-    /// `NodeAlloc`: the id given.
+    /// The node id that a `NodeAlloc` assigned.
     pub node_id: u64,
-    /// `NodeAlloc`: the slot given.
+    /// The slot that a `NodeAlloc` assigned.
     pub slot: u8,
 }
 
@@ -72,7 +73,8 @@ impl ApplyResult {
         }
     }
 
-    /// Protobuf `ApplyResult`, at most [`MAX_RESULT_BYTES`]: texts are cut, warnings from the last.
+    /// Encodes the result as protobuf, in at most `MAX_RESULT_BYTES`. Long texts are truncated, and
+    /// the last warnings dropped if necessary.
     pub fn encode(&self) -> Vec<u8> {
         let mut message = pb::ApplyResult {
             index: self.index,
@@ -131,10 +133,10 @@ impl ApplyResult {
         })
     }
 
-    /// The client's view: what was committed, or why it was refused.
+    /// Converts the result to the client's answer.
     ///
     /// # Errors
-    /// The refusal, with its error codes for both protocols.
+    /// The entry was refused; the rejection has the error codes of both protocols.
     pub fn into_committed(self) -> Result<Committed, Rejection> {
         match self.outcome {
             ApplyOutcome::Ok => Ok(Committed {
@@ -165,7 +167,7 @@ impl ApplyResult {
     }
 }
 
-/// The first `limit` bytes, at a character boundary.
+/// Truncates `text` to at most `limit` bytes, at a character boundary.
 pub fn cut(text: &str, limit: usize) -> &str {
     let mut end = text.len().min(limit);
     while !text.is_char_boundary(end) {

@@ -1,13 +1,14 @@
-//! The running hashes as they were at each recent index: what `expect` in entries and reports of peers are compared with.
+//! Remembers the running hashes at each recent index. A root is one hash over all tables. Each node
+//! compares its roots with the leader's (`expect` in an entry) and with those that peers report.
 
 use std::collections::VecDeque;
 
 use super::hash::{HashKey, TableHash, Tables, root_of};
 
-/// Indexes that are remembered.
+/// The number of indexes that are remembered.
 const KEPT: usize = 4096;
 
-/// Hashes of all tables now, and their root at each of the last [`KEPT`] indexes.
+/// The current hashes of all tables, and the root at each of the last [`KEPT`] indexes.
 #[derive(Debug)]
 pub(crate) struct Roots {
     tables: Tables,
@@ -19,12 +20,12 @@ pub(crate) struct Roots {
 struct EarlierRoot {
     index: u64,
     root: u128,
-    /// What this index replaced; the default stands for a part that was not there.
+    /// The hashes that this entry replaced. The default stands for a table that had no hash.
     undo: Vec<(HashKey, TableHash)>,
 }
 
 impl Roots {
-    /// What is known after a start or an installation: one index.
+    /// Starts with a single known index, as after a restart or an installed snapshot.
     pub(crate) fn new(index: u64, tables: Tables) -> Self {
         let root = root_of(&tables);
         Self {
@@ -58,7 +59,7 @@ impl Roots {
         self.past.get(position).map(|past| past.root)
     }
 
-    /// Hashes of all tables at `index`, as [`Self::at`].
+    /// The hashes of all tables at `index`; `None` as for [`Self::at`].
     pub(crate) fn tables_at(&self, index: u64) -> Option<Tables> {
         self.at(index)?;
         let mut tables = self.tables.clone();
@@ -70,7 +71,7 @@ impl Roots {
         Some(tables)
     }
 
-    /// An entry was applied and gave these parts of the tables new hashes.
+    /// Records an applied entry and the new hashes of the tables that it changed.
     pub(crate) fn push(&mut self, index: u64, changed: Vec<(HashKey, TableHash)>) {
         let (_, mut root) = self.newest();
         let mut replaced = Vec::with_capacity(changed.len());
@@ -92,7 +93,7 @@ impl Roots {
         }
     }
 
-    /// Forgets what was applied after `index`: its transaction was rolled back.
+    /// Forgets the entries after `index`, because their transaction was rolled back.
     pub(crate) fn rewind(&mut self, index: u64) {
         while self.past.len() > 1 && self.past.back().is_some_and(|past| past.index > index) {
             if let Some(past) = self.past.pop_back() {
@@ -103,7 +104,7 @@ impl Roots {
 }
 
 fn undo(tables: &mut Tables, replaced: &[(HashKey, TableHash)]) {
-    // One entry may have replaced a part twice.
+    // Undo in reverse order, because one entry may have replaced a hash twice.
     replaced
         .iter()
         .rev()

@@ -1,4 +1,5 @@
-//! Rows between SQLite, protobuf and their canonical bytes, and the statements that read and write them by key.
+//! Converts rows between SQLite, protobuf and their canonical bytes, and reads and writes them by
+//! key.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -26,7 +27,7 @@ impl ToSql for Value {
     }
 }
 
-/// A value as SQLite holds it; text that is not UTF-8 is an error.
+/// Copies a value from SQLite. Text that is not UTF-8 is an error.
 pub(crate) fn value_of(value: ValueRef<'_>) -> Result<Value, std::str::Utf8Error> {
     Ok(match value {
         ValueRef::Null => Value::Null,
@@ -77,8 +78,11 @@ pub fn from_proto(row: &[pb::Value]) -> Row {
         .collect()
 }
 
-/// Canonical bytes of a row or key: per value a tag (0 NULL, 1 INTEGER, 2 REAL, 3 TEXT, 4 BLOB), then 8 bytes big-endian
-/// or a length (4 bytes big-endian) and the bytes. Hashed and stored, so it never changes.
+/// Encodes a row or key in its canonical bytes. These bytes are hashed and stored, so the format
+/// must never change.
+///
+/// Each value is a tag (0 NULL, 1 INTEGER, 2 REAL, 3 TEXT, 4 BLOB), followed by 8 big-endian bytes
+/// for a number, or by a 4-byte big-endian length and the bytes for a text or blob.
 pub fn encode(row: &[Value]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(row.len() * 12);
     for value in row {
@@ -101,7 +105,7 @@ pub fn encode(row: &[Value]) -> Vec<u8> {
 
 fn encode_bytes(bytes: &mut Vec<u8>, tag: u8, value: &[u8]) {
     bytes.push(tag);
-    // SQLite's values are below 2^30 bytes (its own limit), changes below 64 MiB.
+    // The length always fits: SQLite limits values to 2^30 bytes, and a change is below 64 MiB.
     bytes.extend_from_slice(&u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes());
     bytes.extend_from_slice(value);
 }
@@ -136,7 +140,7 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<Row> {
     Some(row)
 }
 
-/// Equality as SQLite stores it: a real is its bits.
+/// Whether two rows are stored identically. Reals are compared by their bits.
 pub fn same(left: &[Value], right: &[Value]) -> bool {
     left.len() == right.len()
         && left.iter().zip(right).all(|pair| match pair {
@@ -145,7 +149,7 @@ pub fn same(left: &[Value], right: &[Value]) -> bool {
         })
 }
 
-/// A key for people: `(10, 'db1', 3306)`.
+/// Formats a key for messages: `(10, 'db1', 3306)`.
 pub fn key_text(key: &[Value]) -> String {
     let values: Vec<String> = key
         .iter()
@@ -171,7 +175,8 @@ struct Statements {
     key: Vec<usize>,
 }
 
-/// Columns are only ever added: their number tells a table's layouts apart.
+/// A table's name, column count and layer. Columns are only ever added, so their count identifies
+/// the table's version.
 type Layout = (&'static str, usize, Layer);
 
 static STATEMENTS: LazyLock<HashMap<Layout, Statements>> = LazyLock::new(|| {

@@ -1,4 +1,5 @@
-//! `row_versions`: which entry and which connection changed a row of MEMORY last. Deleted rows are listed too.
+//! Keeps `row_versions`: the entry and the client that last changed each row of MEMORY, including
+//! deleted rows. COMMIT uses it to detect conflicts.
 
 use rusqlite::{Connection, OptionalExtension};
 
@@ -10,16 +11,16 @@ use crate::tables::TableDescription;
 
 /// Versions are kept for this many entries, which is five days in an idle cluster.
 pub const KEPT_ENTRIES: u64 = 100_000;
-/// Old versions are looked for once in so many entries.
+/// Old versions are deleted once in this many entries.
 const PRUNE_EVERY: u64 = 16_384;
 
 /// The last change of a row.
 pub struct RowVersion {
     /// Index of the entry that made the change.
     pub index: u64,
-    /// `admin@10.0.0.7 on node 2`, while the audit has the entry.
+    /// The author, e.g. `admin@10.0.0.7 on node 2`; `None` once the audit has dropped the entry.
     pub author: Option<String>,
-    /// By the proposer's clock; 0 = too long ago for the audit.
+    /// The time by the proposer's clock; 0 once the audit has dropped the entry.
     pub at_ms: u64,
 }
 

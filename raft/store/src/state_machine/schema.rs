@@ -1,4 +1,4 @@
-//! Tables of `state.db` besides the admin tables, and the one row of `raft_meta`.
+//! Creates and migrates the tables of `state.db`.
 
 use rusqlite::{Connection, OptionalExtension};
 
@@ -7,7 +7,8 @@ use crate::command::Layer;
 use crate::failover;
 use crate::tables::{Schema, TableDescription, newest_level};
 
-/// Tables besides the admin tables, by the schema version that brought them or changed them. What has landed never changes.
+/// The DDL of the internal tables, by the schema version that added or changed them. The DDL of a
+/// released version must never change.
 static INTERNAL: [(u32, &str); 5] = [
     (
         2,
@@ -103,8 +104,8 @@ CREATE TABLE mcp_tokens (
 
 pub(crate) const LAYERS: [Layer; 3] = [Layer::Memory, Layer::Runtime, Layer::Disk];
 
-/// Makes the first layout in an empty file, because the log says from its first entry on how it grows; checks the version of a file
-/// that has content.
+/// Checks the version of an existing file, or creates the first schema version in an empty one. A
+/// new file starts at the first version because the log contains every later migration.
 pub(crate) fn prepare(connection: &Connection) -> Result<(), StorageError> {
     let known: Option<String> = connection
         .query_row(
@@ -138,7 +139,7 @@ pub(crate) fn check_version(connection: &Connection) -> Result<(), StorageError>
     }
 }
 
-/// Brings the tables from one version to a later one: rows stay, and have the defaults of new columns.
+/// Migrates the tables to a later schema version. Existing rows get the defaults of new columns.
 pub(crate) fn migrate(connection: &Connection, from: &Schema, to: &Schema) -> rusqlite::Result<()> {
     for (_, statements) in INTERNAL
         .iter()
@@ -168,7 +169,8 @@ pub(crate) fn migrate(connection: &Connection, from: &Schema, to: &Schema) -> ru
     Ok(())
 }
 
-/// SQLite can add a column, but not change the CHECK of one: the table is made anew for both.
+/// Recreates a table with its rows. SQLite can add a column but cannot change a column's CHECK, so
+/// both changes are made this way.
 fn remake(
     connection: &Connection,
     before: &TableDescription,
@@ -192,7 +194,7 @@ fn remake(
     }
 }
 
-/// Counter of AUTOINCREMENT of a physical table; 0 = it has none.
+/// The AUTOINCREMENT counter of a physical table; 0 = the table has none.
 pub(crate) fn autoincrement(connection: &Connection, physical: &str) -> rusqlite::Result<i64> {
     let mut statement =
         connection.prepare_cached("SELECT seq FROM sqlite_sequence WHERE name = ?1")?;

@@ -1,4 +1,4 @@
-//! Snapshots: the whole state as one SQLite file.
+//! Builds, verifies and installs snapshots. A snapshot is the whole state in one SQLite file.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -14,27 +14,28 @@ use super::schema::check_version;
 use super::{SnapshotFile, StorageError, Tables, hash};
 use crate::meta::Meta;
 
-/// Leaves a snapshot a tenth of a busy core.
+/// With this nice value, a snapshot gets about a tenth of a busy core.
 const NICENESS: i32 = 10;
-/// A copy is flushed whenever it has grown by so much.
+/// A copy is flushed whenever it has grown by this many bytes.
 const FLUSH_BYTES: u64 = 1 << 20;
-/// Of SQLite, between two looks at that: some hundred rows.
+/// SQLite runs this many instructions, a few hundred rows, between two checks of the copy's size.
 const INSTRUCTIONS_PER_CHECK: i32 = 1000;
 
-/// Writes `<term>-<index>.db` into `dir`: copy, fsync, rename, fsync of the directory. Metadata are read from the copy, so
-/// that they agree with the rows although apply goes on.
+/// Writes `<term>-<index>.db` into `dir`: copy, fsync, rename, fsync of the directory. The metadata
+/// is read from the copy, so that it matches the rows although entries are applied meanwhile.
 pub(super) fn build(state: &Path, dir: &Path) -> Result<SnapshotFile, StorageError> {
     fs::create_dir_all(dir).map_err(StorageError::io("snapshot directory"))?;
     let temporary = temporary_name(dir)?;
     let built = in_background(|| write(state, dir, &temporary));
     if built.is_err() {
-        // The error that matters is already there.
+        // Ignore a failed cleanup: the build's own error is returned.
         let _ = fs::remove_file(&temporary);
     }
     built
 }
 
-/// Runs `work` on a thread that gives way to queries and commits. It is a new one, because a thread cannot take its priority back.
+/// Runs `work` on a low-priority thread, so that queries and commits go first. The thread is a new
+/// one, because a thread cannot raise its priority again.
 fn in_background<T: Send>(
     work: impl FnOnce() -> Result<T, StorageError> + Send,
 ) -> Result<T, StorageError> {
@@ -42,7 +43,8 @@ fn in_background<T: Send>(
         let thread = thread::Builder::new()
             .name("snapshot".into())
             .spawn_scoped(scope, || {
-                // On Linux it concerns this thread alone. If it is refused, others wait a little longer.
+                // On Linux, `nice` affects only this thread. If the call fails, other threads
+                // merely wait a little longer.
                 let _ = rustix::process::nice(NICENESS);
                 work()
             });
@@ -65,7 +67,7 @@ fn write(state: &Path, dir: &Path, temporary: &Path) -> Result<SnapshotFile, Sto
     copy(state, temporary)?;
     let copied = open(temporary)?;
     let meta = Meta::read(&copied)?;
-    // Nobody gets rows that are not those that were applied.
+    // Never hand out a snapshot whose rows do not match their hashes.
     hash::verified(&copied, meta.last_index)?;
     let (size, sha256) = digest(temporary)?;
     let path = dir.join(format!("{}-{}.db", meta.last_term, meta.last_index));
@@ -86,7 +88,7 @@ fn write(state: &Path, dir: &Path, temporary: &Path) -> Result<SnapshotFile, Sto
     })
 }
 
-/// One whole transaction of `state` as a file of its own, which must not exist.
+/// Writes a consistent copy of `state` to `target`, which must not exist.
 pub(super) fn copy(state: &Path, target: &Path) -> Result<(), StorageError> {
     let Some(name) = target.to_str() else {
         return Err(StorageError::Refused(format!(
@@ -96,22 +98,24 @@ pub(super) fn copy(state: &Path, target: &Path) -> Result<(), StorageError> {
     };
     let mut source = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let copy = File::create_new(target).map_err(StorageError::io("creating a copy of state.db"))?;
-    // No checkpoint can empty the WAL while the copy reads. It has none of SQLite's locks, which closing a descriptor would end.
+    // No checkpoint can empty the WAL while the copy reads, so the WAL is flushed too. Opening it
+    // is safe: closing a descriptor drops a file's POSIX locks, but SQLite holds none on the WAL.
     let wal = open_own_file(format!("{}-wal", state.display())).ok();
     source.progress_handler(INSTRUCTIONS_PER_CHECK, Some(flush_in_steps(copy, wal)))?;
     source.execute("VACUUM INTO ?1", [name])?;
     Ok(())
 }
 
-/// A progress handler that sends both files to the disk while the copy grows. One flush of everything at the end holds up the log's
-/// flushes on the same file system, and with them every write, for half a second.
+/// Returns a progress handler that flushes both files while the copy grows. A single flush at the
+/// end would delay the log's flushes on the same file system, and so every write, by half a second.
 fn flush_in_steps(copy: File, wal: Option<File>) -> impl FnMut() -> bool {
     let mut flushed = 0;
     move || {
         let size = copy.metadata().map_or(0, |file| file.len());
         if size >= flushed + FLUSH_BYTES {
             flushed = size;
-            // An error is told to SQLite's own descriptor as well.
+            // An error can be ignored here, because the kernel reports it on SQLite's own
+            // descriptor too.
             wal.iter()
                 .chain([&copy])
                 .for_each(|file| drop(file.sync_data()));
@@ -149,7 +153,8 @@ fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
     }
 }
 
-/// Checks that a received file is the snapshot that it is said to be, and that its hashes are those of its rows.
+/// Checks that a received file is the snapshot at `term` and `index`, and that its rows match its
+/// hashes.
 pub(super) fn verify(file: &Path, term: u64, index: u64) -> Result<Tables, StorageError> {
     let connection = open(file)?;
     check_version(&connection)?;
@@ -175,11 +180,12 @@ pub(super) fn install(
     membership: Vec<u8>,
 ) -> Result<Meta, StorageError> {
     let source = open(file)?;
-    // The log is cut up to the snapshot afterwards, so this one transaction must survive a power loss by itself.
+    // The log is purged up to the snapshot afterwards, so this transaction must survive a power
+    // loss by itself.
     live.pragma_update(None, "synchronous", "FULL")?;
     {
         let backup = Backup::new(&source, live)?;
-        // All pages at once; rusqlite refuses the -1 of SQLite's manual.
+        // Copies all pages in one step. SQLite's manual uses -1 for that, which rusqlite refuses.
         let step = backup.step(i32::MAX)?;
         if step != StepResult::Done {
             return Err(StorageError::Refused(format!(

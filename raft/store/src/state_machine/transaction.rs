@@ -1,4 +1,5 @@
-//! `Transaction`: changes of rows, LOADs and SAVEs in order, as one entry and at most one revision.
+//! Applies `Transaction`: row changes, LOADs and SAVEs in order, as one entry that makes at most
+//! one revision.
 
 use quorumsql_proto::log as pb;
 use rusqlite::Connection;
@@ -10,7 +11,7 @@ use super::{ApplyOutcome, ApplyResult, StorageError, change};
 use crate::command::Layer;
 use crate::meta::Meta;
 
-/// The feature level that brought transactions, entries in parts, row versions and the audit.
+/// The feature level that introduced transactions, entries in parts, row versions and the audit.
 pub const LEVEL: u32 = 4;
 
 pub(super) fn apply(
@@ -37,7 +38,7 @@ pub(super) fn apply(
     }
 }
 
-/// The step, if it is a LOAD … TO RUNTIME.
+/// The step's copy, if the step is a `LOAD … TO RUNTIME`.
 pub fn load_of(step: &pb::Step) -> Option<&pb::LayerCopy> {
     match &step.op {
         Some(pb::step::Op::LayerCopy(copy)) if copy.to() == pb::Layer::Runtime => Some(copy),
@@ -53,7 +54,8 @@ pub fn table_changes(steps: &[pb::Step]) -> impl Iterator<Item = &pb::TableChang
     })
 }
 
-/// Applies one step to a private copy of the tables. Indexes and revisions stay those of the moment at which the copy was made.
+/// Applies one step to a private copy of the tables. The copy's applied index and revision do not
+/// advance.
 pub fn try_step(connection: &Connection, step: &pb::Step) -> Result<ApplyResult, StorageError> {
     let (mut meta, entry, mut report) = (
         Meta::read(connection)?,

@@ -1,4 +1,4 @@
-//! `FeatureLevel` and `Migrate`: a cluster goes on to what its newest build knows.
+//! Applies `FeatureLevel` and `Migrate`, the two entries that upgrade a cluster.
 
 use quorumsql_proto::log as pb;
 
@@ -10,13 +10,13 @@ use crate::command::Value;
 use crate::integer::signed;
 use crate::tables::Schema;
 
-/// From here on entries may be of `op.level`.
+/// Allows later entries to use the operations of `op.level`.
 pub(crate) fn raise_level(context: &mut Context<'_>, op: &pb::FeatureLevel) -> ApplyResult {
     context.meta.feature_level = context.meta.feature_level.max(op.level);
     ApplyResult::ok(context.index)
 }
 
-/// Brings the tables to a later version: one revision of all modules.
+/// Migrates the tables to a later schema version, as one revision of all modules.
 pub(crate) fn migrate(
     context: &mut Context<'_>,
     op: &pb::Migrate,
@@ -28,11 +28,13 @@ pub(crate) fn migrate(
     let from = context.meta.schema_version;
     lay_out(context, op.to)?;
     if from < 3 {
-        // Who has kept the old default gets the new one: empty, which follows the servers.
+        // A cluster that kept the old default gets the new one: empty, which follows the servers'
+        // version.
         replace_value(context, "mysql-server_version", Some("8.0.11"), "")?;
     }
     if from < 4 && op.to >= 4 {
-        // Spelled out, because every later build must apply this entry in the same way.
+        // The version is a literal, because every later build must apply this entry in the same
+        // way.
         replace_value(context, "admin-version", None, "3.0.10-quorumsql")?;
     }
     add_variables(context, &op.variables)?;
@@ -57,7 +59,7 @@ pub(crate) fn migrate(
     })
 }
 
-/// Gives the tables the layout of `version`, with the rows that they have.
+/// Migrates the tables to `version`, keeping their rows, and recomputes the hashes.
 pub(crate) fn lay_out(context: &mut Context<'_>, version: u32) -> Result<(), StorageError> {
     let to = Schema::at(version);
     schema::migrate(context.connection, context.schema(), to)?;

@@ -1,4 +1,4 @@
-//! The shape of a table: columns with their SQLite clauses, and the statements that follow from them.
+//! Descriptions of tables and columns, and the DDL that follows from them.
 
 use super::schema::FIRST;
 use crate::command::{Layer, Value};
@@ -8,11 +8,11 @@ use crate::command::{Layer, Value};
 pub struct ColumnDescription {
     /// Name.
     pub name: &'static str,
-    /// Declared type, e.g. `INT`.
+    /// The declared type, e.g. `INT`.
     pub kind: &'static str,
-    /// The rest of its definition: CHECK, NOT NULL, DEFAULT.
+    /// The rest of the column's definition: CHECK, NOT NULL, DEFAULT.
     pub clause: &'static str,
-    /// The schema version that brought it.
+    /// The schema version that introduced the column.
     pub since: u32,
 }
 
@@ -21,7 +21,7 @@ pub struct ColumnDescription {
 pub struct TableDescription {
     /// Visible name, e.g. `mysql_servers`.
     pub name: &'static str,
-    /// The schema version that brought it.
+    /// The schema version that introduced the table.
     pub since: u32,
     /// Columns in order.
     pub columns: &'static [ColumnDescription],
@@ -35,7 +35,7 @@ pub struct TableDescription {
     pub secrets: &'static [&'static str],
 }
 
-/// A column that was there from the beginning.
+/// Describes a column that has existed as long as its table.
 pub(super) const fn column(
     name: &'static str,
     kind: &'static str,
@@ -50,7 +50,7 @@ pub(super) const fn column(
 }
 
 impl ColumnDescription {
-    /// What a row gets that does not name it.
+    /// The value that the column gets when an INSERT does not name it.
     #[must_use]
     pub fn default_value(&self) -> Value {
         let Some((_, rest)) = self.clause.split_once("DEFAULT ") else {
@@ -71,7 +71,7 @@ impl ColumnDescription {
         }
     }
 
-    /// The same column, brought by a later schema version.
+    /// Marks the column as introduced by a later schema version.
     pub(super) const fn since(self, since: u32) -> Self {
         Self { since, ..self }
     }
@@ -88,14 +88,16 @@ impl TableDescription {
         }
     }
 
-    /// Name of the mirror of the runtime layer that users see.
+    /// The name under which users see the RUNTIME layer.
     #[must_use]
     pub fn runtime_name(&self) -> String {
         format!("runtime_{}", self.name)
     }
 
-    /// CREATE TABLE for `layer`, in the form in which ProxySQL stores it (` , ` between the parts).
-    /// The runtime base has no AUTOINCREMENT: its keys always come from MEMORY.
+    /// The CREATE TABLE statement for `layer`, in the form in which ProxySQL stores it (` , `
+    /// between the parts).
+    ///
+    /// The RUNTIME table has no AUTOINCREMENT, because its keys always come from MEMORY.
     #[must_use]
     pub fn ddl(&self, layer: Layer) -> String {
         self.create_table(
@@ -104,8 +106,8 @@ impl TableDescription {
         )
     }
 
-    /// The text that `SHOW CREATE TABLE` prints for a table with these columns under the name `visible`:
-    /// [`Self::ddl`] with a line for each part.
+    /// The text that `SHOW CREATE TABLE` prints for a table with these columns under the name
+    /// `visible`: [`Self::ddl`] with a line for each part.
     #[must_use]
     pub fn show_create(&self, visible: &str) -> String {
         let open = format!("CREATE TABLE {visible} (");

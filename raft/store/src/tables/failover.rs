@@ -9,7 +9,8 @@ const PROTOCOL: ColumnDescription = column(
 );
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 
-/// NULL in `writers`, `minority_policy` or `route_lease_ms` means the value of the `failover-*` variable.
+/// NULL in `writers`, `minority_policy` or `route_lease_ms` means the value of the `failover-*`
+/// variable.
 pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
     name: "failover_domains",
     since: 3,
@@ -84,7 +85,8 @@ pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
     secrets: &[],
 };
 
-/// NULL in `promotion_weight` means the weight of the server's row, in `segment` what the server reports.
+/// NULL in `promotion_weight` means the weight of the server's row. NULL in `segment` means the
+/// segment that the server reports.
 pub(super) static FAILOVER_SERVERS: TableDescription = TableDescription {
     name: "failover_servers",
     since: 3,

@@ -1,4 +1,5 @@
-//! `mysql_hostgroup_attributes`, `pgsql_hostgroup_attributes`: what one hostgroup does otherwise than the variables say.
+//! `mysql_hostgroup_attributes`, `pgsql_hostgroup_attributes`: settings of one hostgroup that
+//! override the global variables.
 
 use super::description::{TableDescription, column};
 

@@ -90,7 +90,8 @@ pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
         text("schemas_deny"),
         text("attributes"),
         text("time_zone").since(6),
-        // Common clients take 25,000 tokens, and rows of numbers or UUIDs have under two bytes a token.
+        // Common clients take 25,000 tokens, and rows of numbers or UUIDs have under two bytes a
+        // token.
         column(
             "max_bytes",
             "INT",

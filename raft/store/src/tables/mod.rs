@@ -32,8 +32,9 @@ pub use variables::{
     ADMIN_VERSION, VariableDescription, VariableEffect, VariableKind, is_secret_variable,
 };
 
-/// The feature level of this build and its newest schema version, one number for both. It counts what a member must know to take part:
-/// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).
+/// The feature level of this build, which is also its newest schema version. The level rises with
+/// anything that a member must know to take part: tables, their values, and log operations
+/// (`state_machine::apply::level_of`).
 const LEVEL: u32 = 6;
 
 /// The module of the MCP server's targets and their accounts.
@@ -47,14 +48,14 @@ pub const WORKLOAD: &str = "WORKLOAD";
 pub struct ModuleDescription {
     /// Name in commands, e.g. `MYSQL SERVERS`.
     pub name: &'static str,
-    /// Its tables.
+    /// The module's tables.
     pub tables: &'static [&'static str],
     /// For modules of variables: the prefix of `variable_name` of their rows of `global_variables`.
     pub variable_prefix: Option<&'static str>,
 }
 
 impl ModuleDescription {
-    /// The modules whose RUNTIME rows its own rows name.
+    /// The modules whose RUNTIME rows this module's rows refer to.
     #[must_use]
     pub fn refers_to(&self) -> &'static [&'static str] {
         match self.name {
@@ -63,7 +64,7 @@ impl ModuleDescription {
         }
     }
 
-    /// The name in tables and texts, e.g. `mysql_servers`.
+    /// The module's name in tables and messages, e.g. `mysql_servers`.
     #[must_use]
     pub fn key(&self) -> String {
         self.name.to_ascii_lowercase().replace(' ', "_")
@@ -86,7 +87,8 @@ const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDes
     }
 }
 
-/// All modules, in the order in which `LOAD ALL` takes them; a cluster has those of which it has tables and variables.
+/// All modules, in the order in which `LOAD ALL` takes them. A cluster has a module once its schema
+/// version has the module's tables or variables.
 static MODULES: &[ModuleDescription] = &[
     module(
         "MYSQL SERVERS",

@@ -1,5 +1,8 @@
-//! What a build with one more level would know, for tests of upgrades: in debug builds only, where this crate's own tests and processes
-//! with `QUORUMSQL_TEST_NEXT_LEVEL=1` know it. It shows what can be added, too.
+//! A fictitious next feature level for tests of upgrades, with one example of each kind of
+//! addition.
+//!
+//! Only debug builds have this level. It is active in the unit tests of this crate and of
+//! `quorumsql-raft`, and in processes with `QUORUMSQL_TEST_NEXT_LEVEL=1`.
 
 use super::description::{TableDescription, column};
 use super::variables::{VariableDescription, parse};
@@ -7,7 +10,7 @@ use super::{LEVEL, ModuleDescription, module};
 
 const NEXT: u32 = LEVEL + 1;
 
-/// Whether this process does.
+/// Whether the next level is active in this process.
 pub(super) fn is_known() -> bool {
     static KNOWN: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
         cfg!(test) || is_raft_test() || std::env::var_os("QUORUMSQL_TEST_NEXT_LEVEL").is_some()
@@ -36,7 +39,8 @@ const THINGS: TableDescription = TableDescription {
     secrets: &[],
 };
 
-/// A table with its module, a column, a value of a column, a variable, a value of a variable.
+/// Adds a table with its module, a column, a value of a column, a variable, and a value of a
+/// variable.
 pub(super) fn describe(
     tables: &mut Vec<TableDescription>,
     modules: &mut Vec<ModuleDescription>,

@@ -1,4 +1,5 @@
-//! Tables that belong to neither protocol.
+//! `proxysql_servers`, `scheduler`, `restapi_routes`, `coredump_filters`: the tables about the
+//! nodes themselves.
 
 use super::description::{TableDescription, column};
 

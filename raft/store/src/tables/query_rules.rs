@@ -1,4 +1,5 @@
-//! `mysql_query_rules`, `pgsql_query_rules`: the same columns, but `database` for `schemaname` and no GTID column.
+//! `mysql_query_rules`, `pgsql_query_rules` and their fast-routing tables. The PostgreSQL tables
+//! have `database` in place of `schemaname`, and no GTID column.
 
 use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;

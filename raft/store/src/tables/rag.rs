@@ -1,4 +1,4 @@
-//! The tables of retrieval.
+//! `rag_sources`, `genai_endpoints`, `vector_columns`: the tables of retrieval.
 
 use super::description::{ColumnDescription, TableDescription, column};
 
@@ -115,7 +115,7 @@ pub(super) static GENAI_ENDPOINTS: TableDescription = TableDescription {
     primary_key: &["endpoint_id"],
     unique: &[],
     autoincrement: false,
-    // They hold no key or login, but a refused statement may.
+    // Valid values of these columns contain no key or password, but a refused statement may.
     secrets: &["api_key_ref", "http_proxy"],
 };
 

@@ -1,9 +1,10 @@
-//! `mysql_replication_hostgroups`, `pgsql_replication_hostgroups`: pairs of writer and reader hostgroups.
+//! `mysql_replication_hostgroups`, `pgsql_replication_hostgroups`: pairs of writer and reader
+//! hostgroups.
 
 use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;
 
-// The column that is the key carries PRIMARY KEY itself, as in ProxySQL's text.
+// The key column carries PRIMARY KEY itself, as in ProxySQL's DDL.
 const WRITER: ColumnDescription = column(
     "writer_hostgroup",
     "INT",

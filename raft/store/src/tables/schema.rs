@@ -1,7 +1,8 @@
-//! Which tables, columns, values, variables and modules a cluster has: those that its schema version knows.
+//! Derives the tables, columns, variables and modules of each schema version.
 //!
-//! Each description says which version brought it (`since`), and every older layout follows from that. A column or variable that is
-//! described once more with a later version replaces its earlier description from there on: so it gets new values.
+//! Each description names the version that introduced it (`since`), and all older schemas follow
+//! from that. A second description of a column or variable, with a later version, replaces the
+//! first from that version on. This is how a column or variable gets new allowed values.
 
 use std::sync::LazyLock;
 
@@ -14,13 +15,14 @@ use crate::command::{TableRows, Value};
 use crate::failover;
 use crate::sqlite_message::SqliteMessage;
 
-/// The oldest schema version that can be upgraded; with it, feature levels and schema versions have become one number.
+/// The oldest schema version that can be upgraded. From this version on, the feature level and the
+/// schema version are the same number.
 pub(super) const FIRST: u32 = 2;
 
-/// What a cluster of one schema version has.
+/// The tables, modules and variables of one schema version.
 #[derive(Debug)]
 pub struct Schema {
-    /// Its number.
+    /// The schema version.
     pub version: u32,
     /// All replicated tables, by name.
     pub tables: Vec<TableDescription>,
@@ -44,27 +46,27 @@ pub fn newest_level() -> u32 {
 }
 
 impl Schema {
-    /// What this build knows.
+    /// The newest schema that this build knows.
     #[must_use]
     pub fn newest() -> &'static Self {
         Self::at(newest_level())
     }
 
-    /// What clusters have at `version`; there are no tables before the first.
+    /// The schema of `version`. Versions before the first have no tables.
     #[must_use]
     pub fn at(version: u32) -> &'static Self {
         &SCHEMAS[version.min(newest_level()) as usize]
     }
 
-    /// What clusters have before their first upgrade.
+    /// The schema of the oldest supported version.
     pub fn first() -> &'static Self {
         Self::at(FIRST)
     }
 
-    /// What this `state.db` has.
+    /// The schema of the connection's `state.db`.
     ///
     /// # Errors
-    /// Of SQLite.
+    /// SQLite fails.
     pub fn of(connection: &Connection) -> rusqlite::Result<&'static Self> {
         let mut statement =
             connection.prepare_cached("SELECT schema_version FROM main.raft_meta WHERE id = 1")?;
@@ -115,7 +117,7 @@ impl Schema {
         }
     }
 
-    /// The table with this visible name (as SQLite: without regard to case).
+    /// The table with this visible name, in any letter case, as in SQLite.
     #[must_use]
     pub fn table(&self, name: &str) -> Option<&TableDescription> {
         self.tables
@@ -123,7 +125,7 @@ impl Schema {
             .find(|table| table.name.eq_ignore_ascii_case(name))
     }
 
-    /// The tables that decisions of failover write and admin sessions read.
+    /// The tables that failover decisions write and admin sessions read.
     #[must_use]
     pub fn state_tables(&self) -> &'static [&'static str] {
         if self.version >= failover::LEVEL {
@@ -141,8 +143,8 @@ impl Schema {
             .find(|module| module.name.eq_ignore_ascii_case(name))
     }
 
-    /// The module to which a row belongs: by its table, in `global_variables` by the prefix of its key.
-    /// `None` for variables whose prefix no module has.
+    /// The module to which a row belongs: by its table, in `global_variables` by the prefix of its
+    /// key. `None` for variables whose prefix no module has.
     #[must_use]
     pub fn module_of(
         &self,
@@ -165,7 +167,8 @@ impl Schema {
         self.variables.iter().find(|variable| variable.name == name)
     }
 
-    /// A checked value in its one spelling: `TRUE` and `1` are `true` where the variable is a switch, and a number has no blanks.
+    /// Normalises a checked value: `TRUE` and `1` become `true` for a Boolean variable, and a
+    /// number loses its blanks.
     #[must_use]
     pub fn plain_value(&self, name: &str, value: String) -> String {
         let switch = [("true", "1"), ("false", "0")]
@@ -184,7 +187,8 @@ impl Schema {
     /// Checks a value for RUNTIME.
     ///
     /// # Errors
-    /// Unknown name, or a value outside type and range; the text names the variable (and not a secret's value).
+    /// Unknown name, or a value outside type and range; the text names the variable (and not a
+    /// secret's value).
     pub fn check_variable(&self, name: &str, value: &str) -> Result<(), String> {
         let checked = self
             .variable(name)
@@ -239,7 +243,8 @@ impl Schema {
         Ok(())
     }
 
-    /// What SQLite's refusal means where this build knows a table, a column or a value that this version does not have.
+    /// Rewords an SQLite error about a table, column or value that this build knows but this schema
+    /// version lacks. `None` for other errors.
     #[must_use]
     pub fn explain(&self, refusal: &str) -> Option<String> {
         let bare = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
@@ -297,7 +302,8 @@ impl Schema {
     }
 }
 
-/// Why something that this build knows cannot be used in a cluster that does not have it yet; `what` names it.
+/// The error message for a feature, named by `what`, that this build knows but the cluster has not
+/// been upgraded to.
 #[must_use]
 pub fn needs_upgrade(what: &str) -> String {
     format!(
@@ -305,7 +311,8 @@ pub fn needs_upgrade(what: &str) -> String {
     )
 }
 
-/// What a version has of a list in which each item says its name and its version.
+/// Selects the items that exist at `version`. `identity` gives an item's name and first version; a
+/// later item replaces an earlier one of the same name.
 fn in_force<T: Copy>(
     items: &[T],
     identity: impl Fn(&T) -> (&'static str, u32),

@@ -1,4 +1,4 @@
-//! `mysql_servers`, `pgsql_servers`: which database processes there are.
+//! `mysql_servers`, `pgsql_servers`: the database servers of each hostgroup.
 
 use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;

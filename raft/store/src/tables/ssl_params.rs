@@ -1,4 +1,4 @@
-//! `mysql_servers_ssl_params`, `pgsql_servers_ssl_params`: TLS settings for single servers.
+//! `mysql_servers_ssl_params`, `pgsql_servers_ssl_params`: TLS settings for individual servers.
 
 use super::description::{TableDescription, column};
 

@@ -1,4 +1,5 @@
-//! `mysql_users`, `pgsql_users`: who may log in, and with what on the servers.
+//! `mysql_users`, `pgsql_users`, their LDAP mappings and `pgsql_databases`: who may log in, and
+//! with which account on the servers.
 
 use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;

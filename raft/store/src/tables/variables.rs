@@ -2,7 +2,8 @@
 
 use super::schema::FIRST;
 
-/// `admin-version` and `version()`: the ProxySQL release whose admin interface this is. Tools choose their statements by it.
+/// The value of `admin-version` and `version()`: the ProxySQL release whose admin interface is
+/// emulated. Tools choose their statements by it.
 pub const ADMIN_VERSION: &str = "3.0.10-quorumsql";
 
 /// Type of a variable's value; all values are stored as text.
@@ -17,7 +18,7 @@ pub enum VariableKind {
 }
 
 impl VariableKind {
-    /// The word in `variables.tsv`.
+    /// The type's name in `variables.tsv`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -28,14 +29,15 @@ impl VariableKind {
     }
 }
 
-/// Whether a variable does anything in this build. All of them are stored and replicated.
+/// Whether a variable has an effect in this build. Variables without one are still stored and
+/// replicated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VariableEffect {
-    /// It works as its meaning says.
+    /// The variable works as described.
     InForce,
-    /// Its feature, or the setting for it, is missing.
+    /// The variable's feature, or this setting of it, is not implemented.
     NotBuilt,
-    /// It tunes ProxySQL's internals, is obsolete, or does not apply to its protocol.
+    /// The variable tunes ProxySQL's internals, is obsolete, or does not apply to its protocol.
     Meaningless,
 }
 
@@ -46,7 +48,7 @@ pub struct VariableDescription {
     pub name: &'static str,
     /// Type.
     pub kind: VariableKind,
-    /// Value of a new cluster.
+    /// The value in a new cluster.
     pub default: &'static str,
     /// Smallest integer.
     pub min: Option<i64>,
@@ -56,13 +58,13 @@ pub struct VariableDescription {
     pub restart: bool,
     /// For variables in force, the text of `docs/variables.md`; for others, ProxySQL's meaning.
     pub meaning: &'static str,
-    /// Whether it has an effect in this build.
+    /// Whether the variable has an effect in this build.
     pub effect: VariableEffect,
-    /// The schema version that brought it.
+    /// The schema version that introduced the variable.
     pub since: u32,
 }
 
-/// All lines of the file, in order.
+/// Parses all lines of `variables.tsv`, in order.
 pub(super) fn described() -> Vec<VariableDescription> {
     include_str!("variables.tsv")
         .lines()
@@ -71,7 +73,8 @@ pub(super) fn described() -> Vec<VariableDescription> {
         .collect()
 }
 
-/// One line; without the last column the variable was there from the beginning.
+/// Parses one line. A line without the `since` column describes a variable of the first schema
+/// version.
 pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
     let mut fields = line.split('\t');
     let mut next = || fields.next();
@@ -123,7 +126,8 @@ pub fn is_secret_variable(name: &str) -> bool {
         .any(|end| name.ends_with(end))
 }
 
-/// One place to listen at; an empty one between two signs is passed over.
+/// Whether `place` is `HOST:PORT` or a socket path. An empty item between two separators is
+/// accepted.
 fn is_listener(place: &str) -> bool {
     let place = place.trim();
     let host_and_port =
@@ -132,13 +136,13 @@ fn is_listener(place: &str) -> bool {
 }
 
 impl VariableDescription {
-    /// Whether it has an effect in this build.
+    /// Whether the variable has an effect in this build.
     #[must_use]
     pub fn is_effective(&self) -> bool {
         self.effect == VariableEffect::InForce
     }
 
-    /// The list of allowed texts, where there is one.
+    /// The allowed values, if the variable has a fixed list.
     #[must_use]
     pub fn allowed(&self) -> Option<Vec<&'static str>> {
         let listed = self.kind == VariableKind::String
@@ -152,7 +156,7 @@ impl VariableDescription {
         })
     }
 
-    /// Checks a value for RUNTIME; the error does not repeat that of a secret.
+    /// Checks a value for RUNTIME. The error never shows the value of a secret variable.
     pub(super) fn check(&self, value: &str) -> Result<(), String> {
         let checked = match self.kind {
             VariableKind::Bool

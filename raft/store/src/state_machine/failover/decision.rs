@@ -1,6 +1,10 @@
-//! `Decision`: compare-and-set on one domain, and its row in the audit.
+//! Applies `Decision`: a compare-and-set on one failover domain, recorded in `failover_decisions`.
 //!
-//! A rejected decision is an entry that was applied: it changes no role, and the audit says why.
+//! The entry carries a fencing token, the expected role version and the evidence. A rejected
+//! decision is still an applied entry: it changes no role, and its audit row gives the reason.
+//!
+//! No clock is read here. The leader ends freezes, downtimes and the flapping window with further
+//! decisions.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +17,7 @@ use crate::state_machine::StorageError;
 use crate::state_machine::apply::Context;
 use crate::state_machine::result::ApplyResult;
 
-/// The rows of the decision's domain, in statements run by [`execute`].
+/// The condition that selects the decision's domain, in statements that [`execute`] runs.
 const DOMAIN: &str = "protocol = ?1 AND writer_hostgroup = ?2";
 
 pub(crate) fn apply(
@@ -189,7 +193,8 @@ fn change_roles(
     )
 }
 
-/// Adds the row of `failover_decisions`, and drops the oldest ones beyond the bound.
+/// Adds the row of `failover_decisions`, and deletes the oldest rows beyond
+/// `failover-history_max_rows`.
 fn audit(
     context: &Context<'_>,
     op: &pb::Decision,
@@ -224,7 +229,8 @@ fn audit(
         .map(drop)
 }
 
-/// The cluster's value of a variable in RUNTIME. Overrides of single nodes do not count: all nodes must apply alike.
+/// The cluster-wide value of a variable in RUNTIME. Node overrides are ignored, because all nodes
+/// must apply an entry alike.
 fn limit(context: &Context<'_>, name: &str) -> rusqlite::Result<u32> {
     let sql = "SELECT CAST(variable_value AS INTEGER) FROM base_runtime_global_variables WHERE variable_name = ?1";
     let value = context

@@ -1,4 +1,5 @@
-//! Which failover domains have a state, and who holds their locks. Decisions are in [`decision`].
+//! Creates and deletes the state of failover domains, and grants their locks. Decisions are in
+//! [`decision`].
 
 pub(super) mod decision;
 
@@ -17,8 +18,9 @@ const CONFIGURED: &str = "
     UNION ALL SELECT 'mysql', writer_hostgroup, 'galera' FROM base_runtime_mysql_galera_hostgroups WHERE active
     UNION ALL SELECT 'mysql', writer_hostgroup, 'group_replication' FROM base_runtime_mysql_group_replication_hostgroups WHERE active";
 
-/// After a change of RUNTIME: a deleted domain loses its state, a new one gets an empty state, and one whose kind changed does both.
-/// The lock goes with the state, so that a decision about the former domain is fenced.
+/// Aligns the failover state with RUNTIME: deletes the state of a removed domain, and creates an
+/// empty state for a new one. A domain whose kind changed is treated as removed and new. The lock
+/// is deleted with the state, so that a decision about the former domain is fenced.
 pub(super) fn follow_configuration(context: &mut Context<'_>) -> Result<(), StorageError> {
     if context.meta.schema_version < LEVEL {
         return Ok(());
@@ -38,14 +40,15 @@ pub(super) fn follow_configuration(context: &mut Context<'_>) -> Result<(), Stor
     let added = execute(format!(
         "INSERT OR IGNORE INTO failover_state (protocol, writer_hostgroup, kind) {CONFIGURED}"
     ))?;
-    // The entry that brings the tables counts as their first change.
+    // The entry that creates the tables counts as their first change.
     if deleted + added > 0 || context.meta.failover_index == 0 {
         context.meta.failover_index = context.index;
     }
     Ok(())
 }
 
-/// `LockAcquire`. A lock of an earlier term needs no expiry: its holder can no longer commit.
+/// Applies `LockAcquire`. A lock of an earlier term needs no expiry, because its holder can no
+/// longer commit.
 pub(super) fn acquire_locks(
     context: &mut Context<'_>,
     op: &pb::LockAcquire,
