@@ -6,7 +6,7 @@ use quorumsql_proto::peer as pb;
 use quorumsql_store::state_machine::{ModuleLayer, NodeConfig, config_state};
 use tokio::task::JoinSet;
 
-use super::Core;
+use super::{Core, ms};
 
 /// Modules in layers of one answer; there are less than a hundred.
 const MAX_LAYERS: usize = 1024;
@@ -17,9 +17,7 @@ impl Core {
     /// What this node tells the others.
     pub(crate) fn config_state(&self) -> rusqlite::Result<pb::ConfigState> {
         let (applied_index, layers) = self.query(config_state)?;
-        let contact = self
-            .leader_contact(&self.metrics())
-            .map(|(_, age)| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let contact = self.leader_contact(&self.metrics()).map(|(_, age)| ms(age));
         let layer = |found: ModuleLayer| pb::ModuleLayer {
             module: found.module,
             layer: found.layer,

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
 use quorumsql_store::tables::newest_level;
 
-use super::Core;
+use super::{Core, ms};
 use crate::{network::client::explain, type_config::Metrics};
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -194,7 +194,7 @@ impl Reports {
 
     /// All reports with their age, to be passed on.
     fn all(&self) -> Vec<pb::NodeReport> {
-        let age_ms = |at: &Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let age_ms = |at: &Instant| ms(at.elapsed());
         let peers = self.peers.lock();
         peers
             .values()

@@ -6,7 +6,6 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
-    time::Duration,
 };
 
 use openraft::{Config, SnapshotPolicy};
@@ -30,7 +29,7 @@ use crate::{
 };
 
 use super::{
-    Contact, Core, RaftLog, Reports, inquiry, leadership, reports,
+    Contact, Core, RaftLog, Reports, inquiry, leadership, ms, reports,
     storage::{open_reader, open_storage, refuse_lost_vote, snapshot_if_ahead},
 };
 
@@ -56,9 +55,7 @@ impl Core {
         let (divergence, doubts) = Divergence::new();
         let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress()))
             .judged_by(divergence.clone());
-        let (_, membership) = machine
-            .applied()
-            .map_err(|e| StartError::Storage(e.to_string()))?;
+        let (_, membership) = machine.applied().map_err(StartError::storage)?;
         refuse_lost_vote(&log, &state, membership.voter_ids(), &identity)?;
         snapshot_if_ahead(&machine, &log).await?;
 
@@ -166,7 +163,6 @@ pub(crate) fn config(
     node_id: u64,
     timings: &Timings,
 ) -> Result<Config, StartError> {
-    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: cluster_id.to_owned(),
         heartbeat_interval: ms(timings.heartbeat),

@@ -7,7 +7,7 @@ use quorumsql_proto::peer as pb;
 use quorumsql_store::command::Applied;
 use quorumsql_store::tables::newest_level;
 
-use super::Core;
+use super::{Core, ms};
 use crate::{
     membership::upgrade,
     status::{ClusterStatus, MemberStatus},
@@ -230,10 +230,6 @@ fn refusal(
     format!(
         "configuration is read-only: {cause}, {reachable} of {voters} voters reachable from node {node} (term {term}), {leader}{advice}"
     )
-}
-
-fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

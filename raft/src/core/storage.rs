@@ -1,7 +1,7 @@
 //! Opens the log, the state and the snapshots of a data directory, and checks that they belong
 //! together.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use quorumsql_store::state_machine::{StateMachine, StorageError};
 
@@ -33,8 +33,7 @@ pub(super) async fn open_storage(
     options: &RaftOptions,
     identity: &Identity,
 ) -> Result<Storage, StartError> {
-    let storage = |e: &dyn std::fmt::Display| StartError::Storage(e.to_string());
-    layout.create().map_err(|e| storage(&e))?;
+    layout.create().map_err(StartError::storage)?;
     let (layout, kind) = (layout.clone(), options.log_store);
     let raft = layout.raft();
     let owner = owner(identity);
@@ -50,8 +49,7 @@ pub(super) async fn open_storage(
             StorageError::NewerState { .. } => StartError::NewerState(e.to_string()),
             e => StartError::Storage(e.to_string()),
         })?;
-        let snapshots =
-            Snapshots::open(&layout.snapshots()).map_err(|e| StartError::Storage(e.to_string()))?;
+        let snapshots = Snapshots::open(&layout.snapshots()).map_err(StartError::storage)?;
         check_cluster(&layout, &cluster_id)?;
         Ok((log, Arc::new(state), Arc::new(snapshots)))
     };
@@ -77,12 +75,8 @@ pub(crate) async fn create_log(
 ) -> Result<(), StartError> {
     let (directory, owner) = (layout.raft(), owner(identity));
     let open = tokio::task::spawn_blocking(move || LogStore::open(&directory, kind, &owner));
-    let log = open
-        .await
-        .map_err(|e| StartError::Storage(e.to_string()))??;
-    log.close()
-        .await
-        .map_err(|e| StartError::Storage(e.to_string()))
+    let log = open.await.map_err(StartError::storage)??;
+    log.close().await.map_err(StartError::storage)
 }
 
 /// The rows must be those of the cluster of the `identity` file; a node that has applied nothing yet has none.
@@ -103,8 +97,7 @@ fn check_cluster(layout: &Layout, expected: &str) -> Result<(), StartError> {
 
 /// R4: openraft purges its log up to what is applied, which is allowed only up to a snapshot.
 pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Result<(), StartError> {
-    let storage = |e: io::Error| StartError::Storage(e.to_string());
-    let (applied, _) = machine.applied().map_err(storage)?;
+    let (applied, _) = machine.applied().map_err(StartError::storage)?;
     if applied > log.last()
         && machine
             .snapshots()
@@ -112,7 +105,7 @@ pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Resu
             .is_none_or(|current| current.meta.last_log_id < applied)
     {
         tracing::warn!(?applied, last = ?log.last(), "state.db is ahead of the raft log: writing a snapshot first");
-        machine.snapshot().await.map_err(storage)?;
+        machine.snapshot().await.map_err(StartError::storage)?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorumsql_proto::peer::{self as pb, transfer_response::Result as Pb};
 use quorumsql_store::command::{Rejection, Transferred};
 
-use super::{Core, left, submit::LONGEST_BACK_OFF};
+use super::{Core, left, ms, submit::LONGEST_BACK_OFF};
 use crate::{
     membership::transfer,
     network::{client::never_sent, request},
@@ -61,7 +61,7 @@ impl Core {
             .get_node(&leader)
             .map(|node| node.raft_addr.clone())?;
         let mut client = self.peers.internal(leader, &address).ok()?;
-        let timeout_ms = u64::try_from(left(deadline).as_millis()).unwrap_or(u64::MAX);
+        let timeout_ms = ms(left(deadline));
         let question = pb::TransferRequest {
             to: to.unwrap_or(0),
             timeout_ms,
@@ -97,7 +97,7 @@ impl Core {
             match transfer::lead(self, to, timeout).await {
                 Ok(Transferred { new_leader, took }) => Pb::Done(pb::Transferred {
                     new_leader,
-                    took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+                    took_ms: ms(took),
                 }),
                 Err(rejection) => Pb::Rejected(request::rejection_to(rejection)),
             }

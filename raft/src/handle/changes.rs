@@ -39,11 +39,7 @@ impl Consensus {
 
     /// Waits until the entry at `index` is in force on all members. Returns the ids of those that did not confirm it in time.
     pub async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
-        let core = self.inner.core.clone();
-        let missing = self
-            .inner
-            .handle
-            .spawn(async move { core.wait_for_members(index, timeout).await });
+        let missing = self.spawn(|core| async move { core.wait_for_members(index, timeout).await });
         missing.await.unwrap_or_else(|_| {
             self.status()
                 .members

@@ -65,16 +65,13 @@ impl Consensus {
 
     /// Calls the [`FailoverHandler`] of another member; `None` = no answer within `timeout`.
     pub async fn call_failover(&self, node: u64, body: Bytes, timeout: Duration) -> Option<Bytes> {
-        let core = self.inner.core.clone();
-        self.inner
-            .handle
-            .spawn(async move {
-                tokio::time::timeout(timeout, core.call_failover(node, body))
-                    .await
-                    .ok()?
-            })
-            .await
-            .ok()?
+        self.spawn(|core| async move {
+            tokio::time::timeout(timeout, core.call_failover(node, body))
+                .await
+                .ok()?
+        })
+        .await
+        .ok()?
     }
 
     /// Says who answers such calls here. The first call counts.
@@ -83,10 +80,7 @@ impl Consensus {
     }
 
     async fn propose_here(&self, actor: String, op: Op) -> Result<u64, ProposalError> {
-        let core = self.inner.core.clone();
-        self.inner
-            .handle
-            .spawn(async move { core.propose_here(actor, op).await })
+        self.spawn(|core| async move { core.propose_here(actor, op).await })
             .await
             .unwrap_or(Err(ProposalError::Unknown))
     }

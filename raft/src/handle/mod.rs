@@ -19,6 +19,7 @@ use quorumsql_store::tables::Schema;
 use tokio::{
     runtime::{Handle, Runtime},
     sync::watch,
+    task::JoinHandle,
 };
 
 use crate::{
@@ -100,11 +101,8 @@ impl Consensus {
     ///
     /// Dropping the future does not undo the write.
     pub async fn submit(&self, request: Request) -> Outcome {
-        let (core, id, started) = (self.inner.core.clone(), request.id, Instant::now());
-        let outcome = self
-            .inner
-            .handle
-            .spawn(async move { core.submit(request).await });
+        let (id, started) = (request.id, Instant::now());
+        let outcome = self.spawn(|core| async move { core.submit(request).await });
         outcome.await.unwrap_or_else(|_| {
             Outcome::Unknown(Rejection::no_answer(
                 started.elapsed().as_millis(),
@@ -123,16 +121,8 @@ impl Consensus {
         level: ReadLevel,
         timeout: Duration,
     ) -> Result<ReadMark, Rejection> {
-        let core = self.inner.core.clone();
-        let mark = self
-            .inner
-            .handle
-            .spawn(async move { core.barrier(level, timeout).await });
-        mark.await.unwrap_or_else(|_| {
-            Err(Rejection::read_only(
-                "configuration is read-only: consensus has ended",
-            ))
-        })
+        let mark = self.spawn(|core| async move { core.barrier(level, timeout).await });
+        mark.await.unwrap_or_else(|_| Err(ended()))
     }
 
     /// A read-only connection to the replicated tables; TEMP tables may be written.
@@ -209,7 +199,7 @@ impl Consensus {
         let op = Op::JoinToken {
             sha256: token.secret_sha256(),
             voter,
-            expires_ms: u64::try_from(expires.as_millis()).unwrap_or(u64::MAX),
+            expires_ms: core::ms(expires),
         };
         let request = Request {
             id: RequestId { client, seq: 1 },
@@ -241,25 +231,14 @@ impl Consensus {
         to: Option<u64>,
         timeout: Duration,
     ) -> Result<Transferred, Rejection> {
-        let core = self.inner.core.clone();
-        let done = self
-            .inner
-            .handle
-            .spawn(async move { core.transfer_leadership(to, timeout).await });
-        done.await.unwrap_or_else(|_| {
-            Err(Rejection::read_only(
-                "configuration is read-only: consensus has ended",
-            ))
-        })
+        let done = self.spawn(|core| async move { core.transfer_leadership(to, timeout).await });
+        done.await.unwrap_or_else(|_| Err(ended()))
     }
 
     /// Before a planned stop: this node hands leadership over if it has it, and does not stand for election any more.
     pub async fn stand_down(&self) {
-        let core = self.inner.core.clone();
         if self
-            .inner
-            .handle
-            .spawn(async move { core.stand_down().await })
+            .spawn(|core| async move { core.stand_down().await })
             .await
             .is_err()
         {
@@ -302,11 +281,8 @@ impl Consensus {
         let Some(runtime) = self.inner.runtime.lock().take() else {
             return;
         };
-        let core = self.inner.core.clone();
         if self
-            .inner
-            .handle
-            .spawn(async move { core.shutdown().await })
+            .spawn(|core| async move { core.shutdown().await })
             .await
             .is_err()
         {
@@ -314,6 +290,18 @@ impl Consensus {
         }
         runtime.shutdown_background();
     }
+
+    /// Starts `work` on the runtime of consensus. The task fails if it panics or the runtime ends.
+    fn spawn<F>(&self, work: impl FnOnce(Arc<Core>) -> F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        self.inner.handle.spawn(work(self.inner.core.clone()))
+    }
+}
+
+fn ended() -> Rejection {
+    Rejection::read_only("configuration is read-only: consensus has ended")
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Calls between members that bypass the log, and the handlers that answer them on this node.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use quorumsql_proto::peer::{BatchAnswer, BatchCall, KillAnswer, KillOutcome, KillRequest};
 use quorumsql_store::state_machine::NodeConfig;
 
-use crate::core::{self, KillHandler, VacateHandler};
+use crate::core::{self, Core, KillHandler, VacateHandler};
 
 use super::Consensus;
 use crate::status::MemberStatus;
@@ -14,8 +14,7 @@ impl Consensus {
     /// The configurations of the other nodes, asked for now; one that does not answer within `timeout` is absent. Blocks.
     pub fn config_of_peers(&self, timeout: Duration) -> Vec<NodeConfig> {
         let (answer, found) = std::sync::mpsc::sync_channel(1);
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
+        self.spawn(|core| async move {
             // The caller has gone when the answers took longer than it waits.
             let _ = answer.send(core.config_of_peers(timeout).await);
         });
@@ -29,20 +28,11 @@ impl Consensus {
         question: String,
         limit: Duration,
     ) -> Result<String, tonic::Status> {
-        let (core, node_id, address) = (
-            self.inner.core.clone(),
-            member.node_id,
-            member.raft_addr.clone(),
-        );
-        let call = self.inner.handle.spawn(async move {
-            tokio::time::timeout(limit, core.stats_of(node_id, &address, question)).await
-        });
-        let answer = call
-            .await
-            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
-        answer.map_err(|_| {
-            tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis()))
-        })?
+        let (node_id, address) = (member.node_id, member.raft_addr.clone());
+        self.call_within(limit, |core| async move {
+            core.stats_of(node_id, &address, question).await
+        })
+        .await
     }
 
     /// Says who answers such questions here. The first call counts.
@@ -60,20 +50,31 @@ impl Consensus {
         call: BatchCall,
         limit: Duration,
     ) -> Result<BatchAnswer, tonic::Status> {
-        let (core, member) = (self.inner.core.clone(), member.clone());
-        let answer = self.inner.handle.spawn(async move {
+        let member = member.clone();
+        self.call_within(limit, |core| async move {
             let mut client = core.peers.internal(member.node_id, &member.raft_addr)?;
-            match tokio::time::timeout(limit, client.batch(call)).await {
-                Ok(answer) => answer.map(tonic::Response::into_inner),
-                Err(_) => Err(tonic::Status::deadline_exceeded(format!(
-                    "no answer within {} ms",
-                    limit.as_millis()
-                ))),
-            }
-        });
-        answer
+            client.batch(call).await.map(tonic::Response::into_inner)
+        })
+        .await
+    }
+
+    /// Runs a call to another member on the runtime of consensus, for at most `limit`.
+    async fn call_within<T: Send + 'static, F>(
+        &self,
+        limit: Duration,
+        call: impl FnOnce(Arc<Core>) -> F,
+    ) -> Result<T, tonic::Status>
+    where
+        F: Future<Output = Result<T, tonic::Status>> + Send + 'static,
+    {
+        let call = call(self.inner.core.clone());
+        let task = self.spawn(|_| async move { tokio::time::timeout(limit, call).await });
+        let answer = task
             .await
-            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?
+            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
+        answer.map_err(|_| {
+            tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis()))
+        })?
     }
 
     /// Says who answers such calls here. The first call counts.
@@ -83,11 +84,8 @@ impl Consensus {
 
     /// Asks all other members to close their idle connections to a database.
     pub async fn vacate_elsewhere(&self, database: String) {
-        let core = self.inner.core.clone();
         let _done = self
-            .inner
-            .handle
-            .spawn(async move { core.vacate_elsewhere(&database).await })
+            .spawn(|core| async move { core.vacate_elsewhere(&database).await })
             .await;
     }
 
@@ -98,11 +96,7 @@ impl Consensus {
 
     /// Passes a client's request to end what runs for another one on to the member in `slot`.
     pub async fn kill_at(&self, slot: u8, request: KillRequest) -> KillOutcome {
-        let core = self.inner.core.clone();
-        let answer = self
-            .inner
-            .handle
-            .spawn(async move { core.kill_at(slot, request).await });
+        let answer = self.spawn(|core| async move { core.kill_at(slot, request).await });
         answer.await.unwrap_or(KillOutcome::NoSession)
     }
 
@@ -112,9 +106,8 @@ impl Consensus {
         request: KillRequest,
         limit: std::time::Duration,
     ) -> Vec<KillAnswer> {
-        let core = self.inner.core.clone();
-        let search = async move { core.find_sessions(&request, limit).await };
-        self.inner.handle.spawn(search).await.unwrap_or_default()
+        let search = self.spawn(|core| async move { core.find_sessions(&request, limit).await });
+        search.await.unwrap_or_default()
     }
 
     /// Says who carries out such requests here. The first call counts.

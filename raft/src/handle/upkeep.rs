@@ -5,7 +5,7 @@ use std::fs::File;
 use quorumsql_store::command::{Origin, Rejection};
 use rustls::pki_types::CertificateDer;
 
-use super::Consensus;
+use super::{Consensus, ended};
 use crate::{error::StartError, membership::rotation, recovery::backup};
 
 impl Consensus {
@@ -42,15 +42,7 @@ impl Consensus {
     /// # Errors
     /// As [`Self::submit`], or a member does not answer. The node has a key that all accept in any case.
     pub async fn rotate_peer_key(&self, origin: Origin) -> Result<u64, Rejection> {
-        let core = self.inner.core.clone();
-        let done = self
-            .inner
-            .handle
-            .spawn(async move { rotation::rotate(&core, origin).await });
-        done.await.unwrap_or_else(|_| {
-            Err(Rejection::read_only(
-                "configuration is read-only: consensus has ended",
-            ))
-        })
+        let done = self.spawn(|core| async move { rotation::rotate(&core, origin).await });
+        done.await.unwrap_or_else(|_| Err(ended()))
     }
 }

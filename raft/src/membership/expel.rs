@@ -93,7 +93,7 @@ pub(crate) async fn refuse_expelled(
     match refusals.into_iter().find(metadata::is_expelled) {
         None => Ok(()),
         Some(status) => {
-            mark(layout, status.message()).map_err(|e| StartError::Storage(e.to_string()))?;
+            mark(layout, status.message()).map_err(StartError::storage)?;
             Err(StartError::Removed(status.message().to_owned()))
         }
     }

@@ -7,9 +7,7 @@ use std::{
 };
 
 use quorumsql_proto::log as log_pb;
-use quorumsql_store::command::{
-    Channel, Origin, RequestId, TableRows, Validator, now_ms, random_id,
-};
+use quorumsql_store::command::{AcceptAll, Channel, Origin, RequestId, now_ms, random_id};
 use quorumsql_store::state_machine::{ApplyOutcome, ApplyResult};
 
 use super::{
@@ -96,9 +94,8 @@ async fn found(options: RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, S
         .map_err(StartError::storage)?;
     create_log(&layout, options.log_store, &identity).await?;
 
-    let core = Core::start(options.clone(), identity.clone(), Arc::new(NoRules), None).await?;
-    let token = JoinToken::new(&identity.cluster_id, [core.key()])
-        .map_err(|e| StartError::Storage(e.to_string()))?;
+    let core = Core::start(options.clone(), identity.clone(), Arc::new(AcceptAll), None).await?;
+    let token = JoinToken::new(&identity.cluster_id, [core.key()]).map_err(StartError::storage)?;
     let formed = form(&core, &options, &seed, &token).await;
     core.shutdown().await;
     formed?;
@@ -221,13 +218,4 @@ async fn propose(
 
 pub(crate) fn certificate(e: rcgen::Error) -> StartError {
     StartError::Tls(e.to_string())
-}
-
-/// Nothing is loaded to RUNTIME while a cluster is made.
-struct NoRules;
-
-impl Validator for NoRules {
-    fn validate(&self, _module: &str, _tables: &[TableRows]) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
-    }
 }

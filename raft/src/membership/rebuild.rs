@@ -62,11 +62,10 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
             ));
         }
     }
-    let state =
-        StateMachine::open(&layout.state()).map_err(|e| StartError::Storage(e.to_string()))?;
+    let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();
-    let membership = convert::decode_membership(&applied.membership)
-        .map_err(|e| StartError::Storage(e.to_string()))?;
+    let membership =
+        convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
     if membership
         .voter_ids()
         .any(|voter| voter != identity.node_id)

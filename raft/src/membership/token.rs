@@ -5,7 +5,7 @@
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use sha2::{Digest, Sha256};
 
-use crate::network::tls::KeyHash;
+use crate::{identity::uuid_text, network::tls::KeyHash};
 
 /// Lets one node in, once.
 #[derive(Clone, PartialEq, Eq)]
@@ -63,17 +63,8 @@ impl JoinToken {
         if !odd.is_empty() || !(1..=MAX_PINS).contains(&pins.len()) {
             return None;
         }
-        let hex: String = id.iter().map(|b| format!("{b:02x}")).collect();
-        let cluster_id = format!(
-            "{}-{}-{}-{}-{}",
-            &hex[..8],
-            &hex[8..12],
-            &hex[12..16],
-            &hex[16..20],
-            &hex[20..]
-        );
         Some(Self {
-            cluster_id,
+            cluster_id: uuid_text(id),
             pins: pins.to_vec(),
             secret: *secret,
         })

@@ -7,14 +7,14 @@ use parking_lot::Mutex;
 use rustls::{
     RootCertStore,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
-    server::{ParsedCertificate, ServerConfig, WebPkiClientVerifier},
+    server::{ServerConfig, WebPkiClientVerifier},
 };
 use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
 
 use super::roster::Roster;
 use super::{
     certificates::PeerFiles,
-    tls::{KeyHash, algorithms, is_node, peer_name, verifier},
+    tls::{KeyHash, is_node, peer_name, verifier, verify_server},
     validity::advise,
 };
 use crate::{error::StartError, identity::Layout};
@@ -194,22 +194,6 @@ impl PeerCredentials {
             generation,
         })
     }
-}
-
-fn verify_server(
-    authorities: &RootCertStore,
-    certificate: &CertificateDer<'_>,
-    issuers: &[CertificateDer<'_>],
-    now: UnixTime,
-) -> Result<(), rustls::Error> {
-    let parsed = ParsedCertificate::try_from(certificate)?;
-    rustls::client::verify_server_cert_signed_by_trust_anchor(
-        &parsed,
-        authorities,
-        issuers,
-        now,
-        algorithms().all,
-    )
 }
 
 fn unusable<E: std::fmt::Display>(file: &'static str) -> impl Fn(E) -> StartError {

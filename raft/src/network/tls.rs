@@ -58,6 +58,23 @@ pub(crate) fn is_node(certificate: &CertificateDer<'_>, id: u64, cluster_id: &st
     rustls::client::verify_server_name(&parsed, &name).is_ok()
 }
 
+/// Checks that one of `authorities` has signed the certificate, directly or through `issuers`.
+pub(super) fn verify_server(
+    authorities: &RootCertStore,
+    certificate: &CertificateDer<'_>,
+    issuers: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), rustls::Error> {
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    rustls::client::verify_server_cert_signed_by_trust_anchor(
+        &parsed,
+        authorities,
+        issuers,
+        now,
+        algorithms().all,
+    )
+}
+
 /// Whether one of `authorities` has given the certificate this name.
 fn certified(
     authorities: &RootCertStore,
@@ -65,14 +82,8 @@ fn certified(
     name: &str,
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
+    verify_server(authorities, certificate, &[], now)?;
     let parsed = ParsedCertificate::try_from(certificate)?;
-    rustls::client::verify_server_cert_signed_by_trust_anchor(
-        &parsed,
-        authorities,
-        &[],
-        now,
-        algorithms().all,
-    )?;
     let name = ServerName::try_from(name).map_err(|e| rustls::Error::General(e.to_string()))?;
     rustls::client::verify_server_name(&parsed, &name)
 }

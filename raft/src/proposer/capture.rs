@@ -111,11 +111,7 @@ fn table_change<'a>(
         change.tables.push(pb::TableChange {
             layer: wanted,
             table: table.name.into(),
-            columns: table
-                .columns
-                .iter()
-                .map(|column| column.name.into())
-                .collect(),
+            columns: table.column_names(),
             ..pb::TableChange::default()
         });
         change.tables.len() - 1

@@ -2,8 +2,8 @@
 //! waits for it but other changes of the configuration.
 
 use quorumsql_proto::log as pb;
-use quorumsql_store::command::{Layer, Rejection, TableRows, Validator, Value};
-use quorumsql_store::state_machine::row::{self, Row};
+use quorumsql_store::command::{Layer, Rejection, TableRows, Validator};
+use quorumsql_store::state_machine::row;
 use quorumsql_store::tables::{ModuleDescription, Schema};
 
 /// The rows that would be in RUNTIME, module by module.
@@ -96,20 +96,12 @@ fn module_rows(
 ) -> rusqlite::Result<Vec<TableRows>> {
     let mut found = Vec::new();
     for table in module.tables.iter().filter_map(|name| schema.table(name)) {
-        let rows = row::fetch_all(connection, table, Layer::Runtime)?;
-        let mine = |row: &Row| match (module.variable_prefix, row.first()) {
-            (None, _) => true,
-            (Some(prefix), Some(Value::Text(name))) => name.starts_with(prefix),
-            (Some(_), _) => false,
-        };
+        let mut rows = row::fetch_all(connection, table, Layer::Runtime)?;
+        rows.retain(|row| module.owns(row.first()));
         found.push(TableRows {
             table: table.name.into(),
-            columns: table
-                .columns
-                .iter()
-                .map(|column| column.name.into())
-                .collect(),
-            rows: rows.into_iter().filter(mine).collect(),
+            columns: table.column_names(),
+            rows,
         });
     }
     Ok(found)

@@ -481,6 +481,16 @@ pub trait Validator: Send + Sync + 'static {
     }
 }
 
+/// A [`Validator`] that accepts all rows.
+#[derive(Clone, Copy, Debug)]
+pub struct AcceptAll;
+
+impl Validator for AcceptAll {
+    fn validate(&self, _module: &str, _tables: &[TableRows]) -> Result<Vec<String>, String> {
+        Ok(Vec::new())
+    }
+}
+
 /// All rows of one table in one layer, in primary key order.
 #[derive(Clone, PartialEq, Debug)]
 pub struct TableRows {

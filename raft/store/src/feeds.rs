@@ -17,13 +17,13 @@ pub const LEVEL: u32 = 5;
 /// The most feeds in a cluster.
 pub const MAX_FEEDS: u64 = 256;
 /// The most batches in all feeds together.
-pub const MAX_BATCHES: u64 = 8192;
+pub(crate) const MAX_BATCHES: u64 = 8192;
 /// The largest size of one batch.
 pub const MAX_BATCH_BYTES: u64 = 32 << 20;
 /// The largest size of all batches together.
 pub const MAX_FEED_BYTES: u64 = 4 << 30;
 /// The largest size of a batch's cursor.
-pub const MAX_CURSOR_BYTES: usize = 4 << 10;
+pub(crate) const MAX_CURSOR_BYTES: usize = 4 << 10;
 /// The longest name of a feed, and the longest part of a curated row's key.
 pub const MAX_NAME_BYTES: usize = 2048;
 /// The largest body of a curated row.

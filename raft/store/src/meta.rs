@@ -29,9 +29,9 @@ pub struct Meta {
     /// Index of the last entry that changed rows of admin tables.
     pub last_data_index: u64,
     /// The proposer's batch that contained the entry at `last_data_index`.
-    pub last_batch: u64,
+    pub(crate) last_batch: u64,
     /// That entry's position in its batch.
-    pub last_batch_position: u32,
+    pub(crate) last_batch_position: u32,
 }
 
 impl Meta {

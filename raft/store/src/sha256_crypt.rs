@@ -3,6 +3,10 @@
 
 use sha2::{Digest, Sha256};
 
+/// The digits of crypt's base 64.
+pub(crate) const ALPHABET: &[u8; 64] =
+    b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
 /// Returns the 43 characters that follow the salt in the stored password.
 pub(crate) fn hash(password: &[u8], salt: &[u8], rounds: u32) -> String {
     let alternate = Sha256::new()
@@ -69,7 +73,6 @@ fn stretched(text: &[u8], times: usize, length: usize) -> Vec<u8> {
 
 /// crypt's base 64, three bytes at a time in the order that SHA-crypt defines.
 fn encode(digest: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut text = String::with_capacity(43);
     let mut push = |mut value: u32, characters: usize| {
         for _ in 0..characters {

@@ -141,10 +141,9 @@ fn caching_sha2_password(context: &Context<'_>) -> Value {
 /// Fills `salt` with random printable characters other than `$`, which would end the salt in the
 /// stored form. Returns `false` if the system provides no random bytes.
 fn draw(salt: &mut [u8; SALT_BYTES]) -> bool {
-    const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let drawn = getrandom::fill(salt).is_ok();
     salt.iter_mut()
-        .for_each(|byte| *byte = ALPHABET[usize::from(*byte & 63)]);
+        .for_each(|byte| *byte = sha256_crypt::ALPHABET[usize::from(*byte & 63)]);
     drawn
 }
 

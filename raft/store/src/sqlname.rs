@@ -5,6 +5,9 @@
 
 use std::ops::Range;
 
+use crate::command::Layer;
+use crate::tables::Schema;
+
 /// The kind of a [`Token`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TokenKind {
@@ -225,16 +228,11 @@ pub fn replicated_name(schema: &str, name: &str) -> Option<String> {
         .get(.."runtime_".len())
         .filter(|prefix| prefix.eq_ignore_ascii_case("runtime_"))
         .map(|prefix| &name[prefix.len()..]);
+    let tables = Schema::newest();
     match (schema.to_ascii_lowercase().as_str(), bare) {
-        ("main", Some(bare)) => crate::tables::Schema::newest()
-            .table(bare)
-            .map(|table| table.runtime_name()),
-        ("main", None) => crate::tables::Schema::newest()
-            .table(name)
-            .map(|table| table.name.to_string()),
-        ("disk", None) => crate::tables::Schema::newest()
-            .table(name)
-            .map(|table| table.physical(crate::command::Layer::Disk)),
+        ("main", Some(bare)) => tables.table(bare).map(|table| table.runtime_name()),
+        ("main", None) => tables.table(name).map(|table| table.name.to_string()),
+        ("disk", None) => tables.table(name).map(|table| table.physical(Layer::Disk)),
         _ => None,
     }
 }

@@ -5,13 +5,6 @@ use quorumsql_store::state_machine::root_hash;
 use super::*;
 use crate::Leave;
 
-async fn leader_of(nodes: &[Node]) -> usize {
-    let status = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
-        .await;
-    position_of(nodes, status.leader_id.unwrap())
-}
-
 async fn leave_of(node: &Node) -> Leave {
     tokio::time::timeout(PATIENCE, node.on().must_leave())
         .await

@@ -204,11 +204,7 @@ async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
     let nodes = cluster(1, LogStoreKind::Sqlite).await;
-    let token = nodes[0]
-        .on()
-        .create_join_token(true, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = nodes[0].join_token(true).await;
     let secret = JoinToken::decode(&token).unwrap().secret.to_vec();
     let (first, other) = (KeyRequest::new().unwrap(), KeyRequest::new().unwrap());
     let request = |key: &KeyRequest| pb::JoinRequest {
@@ -266,11 +262,7 @@ async fn a_voter_that_slept_takes_a_leader_of_whom_it_never_heard() {
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     let mut sleeper = nodes.pop().unwrap();
     sleeper.kill();
-    let token = nodes[0]
-        .on()
-        .create_join_token(true, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = nodes[0].join_token(true).await;
     let mut newcomer = Node::new("n4", LogStoreKind::Sqlite);
     let report = join(&newcomer.options, &token, &nodes[0].options.advertise, None)
         .await

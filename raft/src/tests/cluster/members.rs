@@ -168,11 +168,7 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
     );
 
     // A node that joined and never ran.
-    let token = nodes[0]
-        .on()
-        .create_join_token(true, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = nodes[0].join_token(true).await;
     let stillborn = Node::new("stillborn", LogStoreKind::Sqlite);
     let report = join(
         &stillborn.options,
@@ -225,11 +221,7 @@ async fn members_are_removed_dead_and_alive_until_one_is_left() {
     last.insert("10.0.0.2").await;
 
     // Slots are free again, ids are not.
-    let token = last
-        .on()
-        .create_join_token(false, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = last.join_token(false).await;
     let fresh = Node::new("fresh", LogStoreKind::Sqlite);
     let report = join(&fresh.options, &token, &last.options.advertise, None)
         .await
@@ -404,11 +396,7 @@ async fn a_node_that_lost_its_log_takes_its_place_as_the_error_says() {
         .peer_listen
         .clone_from(&node.options.peer_listen);
     wiped.options.advertise.clone_from(&node.options.advertise);
-    let token = nodes[0]
-        .on()
-        .create_join_token(true, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
+    let token = nodes[0].join_token(true).await;
     let report = join(
         &wiped.options,
         &token,

@@ -9,7 +9,7 @@ use std::{
 use quorumsql_harness::process::free_port;
 use quorumsql_proto::peer as pb;
 use quorumsql_store::command::{
-    Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator,
+    AcceptAll, Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId,
 };
 use tempfile::TempDir;
 use tonic::{Code, Request as Call, transport::ClientTlsConfig};
@@ -32,14 +32,6 @@ mod snapshots;
 
 /// Slower machines than any of ours stay below this.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-
-struct AcceptAll;
-
-impl Validator for AcceptAll {
-    fn validate(&self, _module: &str, _tables: &[TableRows]) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
-    }
-}
 
 pub(crate) struct Node {
     directory: TempDir,
@@ -134,29 +126,26 @@ impl Node {
 
     /// Leaves nothing in its log of what it has applied.
     async fn snapshot_and_purge(&self) {
-        let core = self.on().core().clone();
-        let work = async move {
-            let applied = core.metrics().last_applied.unwrap().index;
-            core.raft.trigger().snapshot().await.unwrap();
-            core.raft
-                .wait(Some(PATIENCE))
-                .metrics(
-                    |metrics| metrics.snapshot.is_some_and(|id| id.index >= applied),
-                    "snapshot",
-                )
-                .await
-                .unwrap();
-            core.raft.trigger().purge_log(applied).await.unwrap();
-            core.raft
-                .wait(Some(PATIENCE))
-                .metrics(
-                    |metrics| metrics.purged.is_some_and(|id| id.index >= applied),
-                    "purged",
-                )
-                .await
-                .unwrap();
-        };
-        self.on().run(work).await;
+        let applied = self.on().core().metrics().last_applied.unwrap().index;
+        snapshot_and_purge(self.on(), applied, applied).await;
+    }
+
+    async fn join_token(&self, voter: bool) -> String {
+        let token = self
+            .on()
+            .create_join_token(voter, Duration::from_secs(60), origin());
+        token.await.unwrap()
+    }
+
+    /// Joins a new learner through this node, and starts it.
+    async fn add_learner(&self, name: &str) -> Node {
+        let token = self.join_token(false).await;
+        let mut learner = Node::new(name, LogStoreKind::Sqlite);
+        join(&learner.options, &token, &self.options.advertise, None)
+            .await
+            .unwrap();
+        learner.start().await;
+        learner
     }
 
     async fn insert(&mut self, host: &str) -> Committed {
@@ -177,6 +166,36 @@ impl Node {
             .collect::<Result<_, _>>()
             .unwrap()
     }
+}
+
+/// Waits for a snapshot that includes the entry at `applied`, then purges the log up to `purged`.
+pub(crate) async fn snapshot_and_purge(node: &Consensus, applied: u64, purged: u64) {
+    let core = node.core().clone();
+    let work = async move {
+        let wait = core.raft.wait(Some(PATIENCE));
+        core.raft.trigger().snapshot().await.unwrap();
+        wait.metrics(
+            |metrics| metrics.snapshot.is_some_and(|id| id.index >= applied),
+            "snapshot",
+        )
+        .await
+        .unwrap();
+        core.raft.trigger().purge_log(purged).await.unwrap();
+        wait.metrics(
+            |metrics| metrics.purged.is_some_and(|id| id.index >= purged),
+            "purged",
+        )
+        .await
+        .unwrap();
+    };
+    node.run(work).await;
+}
+
+async fn leader_of(nodes: &[Node]) -> usize {
+    let status = nodes[0]
+        .until("led", |status| status.leader_id.is_some())
+        .await;
+    position_of(nodes, status.leader_id.unwrap())
 }
 
 fn position_of(nodes: &[Node], id: u64) -> usize {
@@ -225,11 +244,7 @@ pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
                 .any(|member| member.node_id == report.node_id && member.voter)
         })
         .await;
-        token = node
-            .on()
-            .create_join_token(true, Duration::from_secs(60), origin())
-            .await
-            .unwrap();
+        token = node.join_token(true).await;
         nodes.push(node);
     }
     for node in &nodes {
@@ -410,16 +425,7 @@ async fn a_node_that_needs_purged_entries_joins_by_snapshot() {
         nodes[0].insert(&format!("10.0.1.{host}")).await;
     }
     nodes[0].snapshot_and_purge().await;
-    let token = nodes[0]
-        .on()
-        .create_join_token(false, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
-    let mut learner = Node::new("n2", LogStoreKind::Sqlite);
-    join(&learner.options, &token, &nodes[0].options.advertise, None)
-        .await
-        .unwrap();
-    learner.start().await;
+    let mut learner = nodes[0].add_learner("n2").await;
     let last = nodes[0].insert("10.0.2.1").await;
     let learns = |status: &ClusterStatus| {
         status

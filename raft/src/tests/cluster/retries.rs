@@ -26,13 +26,7 @@ async fn ask(node: &Node, leader: u64, address: &str, id: RequestId) -> RequestH
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_leader_knows_what_became_of_a_request() {
     let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
-    let status = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
-        .await;
-    let leader = nodes
-        .iter()
-        .position(|node| Some(node.on().identity().node_id) == status.leader_id)
-        .unwrap();
+    let leader = leader_of(&nodes).await;
     let (address, follower) = (nodes[leader].options.advertise.clone(), 1 - leader);
     let (first, second) = (
         nodes[follower].insert("10.0.0.1").await,
@@ -46,7 +40,7 @@ async fn the_leader_knows_what_became_of_a_request() {
         (client, 3, "not applied".to_owned()),
         ([0; 16], 1, "not applied".to_owned()),
     ] {
-        let known = match ask(&nodes[follower], status.leader_id.unwrap(), &address, RequestId { client, seq }).await {
+        let known = match ask(&nodes[follower], nodes[leader].on().identity().node_id, &address, RequestId { client, seq }).await {
             RequestHistory::Committed(committed) => format!("committed at {}", committed.index),
             RequestHistory::Rejected(rejection) => format!("rejected: {}", rejection.message),
             RequestHistory::NotApplied(_) => "not applied".to_owned(),
@@ -63,13 +57,7 @@ async fn the_leader_knows_what_became_of_a_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_write_whose_quorum_dies_is_unknown_after_the_time_that_was_really_waited() {
     let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
-    let status = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
-        .await;
-    let leader = nodes
-        .iter()
-        .position(|node| Some(node.on().identity().node_id) == status.leader_id)
-        .unwrap();
+    let leader = leader_of(&nodes).await;
     let mut leader = nodes.remove(leader);
     nodes[0].kill();
     // Its lease still holds: the entry is appended and nobody else ever has it.

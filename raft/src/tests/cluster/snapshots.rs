@@ -56,16 +56,7 @@ async fn a_learner_of_a_large_cluster_ends_equal_although_writes_go_on() {
     let writer = tokio::spawn(write(nodes[0].on().clone(), stop.clone()));
 
     nodes[0].snapshot_and_purge().await;
-    let token = nodes[0]
-        .on()
-        .create_join_token(false, Duration::from_secs(60), origin())
-        .await
-        .unwrap();
-    let mut learner = Node::new("n2", LogStoreKind::Sqlite);
-    join(&learner.options, &token, &nodes[0].options.advertise, None)
-        .await
-        .unwrap();
-    learner.start().await;
+    let learner = nodes[0].add_learner("n2").await;
     let target = nodes[0].on().status().applied_index;
     learner
         .until("caught up", |status| status.applied_index >= target)

@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use quorumsql_store::command::{
-    Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator,
+    AcceptAll, Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId,
 };
 use quorumsql_store::state_machine::StateMachine;
 
@@ -23,14 +23,6 @@ const OPERATIONS: u64 = 300;
 /// A snapshot, a purge and a restart after so many of them.
 const ROUND: u64 = 100;
 const PATIENCE: Duration = Duration::from_secs(60);
-
-struct AcceptAll;
-
-impl Validator for AcceptAll {
-    fn validate(&self, _module: &str, _tables: &[TableRows]) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
-    }
-}
 
 fn options(directory: &Path, log_store: LogStoreKind) -> RaftOptions {
     RaftOptions {
@@ -113,28 +105,8 @@ async fn worker() {
 }
 
 async fn snapshot_and_purge(node: &Consensus) {
-    let (core, applied) = (node.core().clone(), node.status().applied_index);
-    let work = async move {
-        core.raft.trigger().snapshot().await.unwrap();
-        core.raft
-            .wait(Some(PATIENCE))
-            .metrics(
-                |metrics| metrics.snapshot.is_some_and(|id| id.index >= applied),
-                "snapshot",
-            )
-            .await
-            .unwrap();
-        core.raft.trigger().purge_log(applied - 20).await.unwrap();
-        core.raft
-            .wait(Some(PATIENCE))
-            .metrics(
-                |metrics| metrics.purged.is_some_and(|id| id.index >= applied - 20),
-                "purged",
-            )
-            .await
-            .unwrap();
-    };
-    node.run(work).await;
+    let applied = node.status().applied_index;
+    crate::tests::cluster::snapshot_and_purge(node, applied, applied - 20).await;
 }
 
 /// `state.db` by itself may be older, but is whole; with the log, everything acknowledged is there once.

@@ -10,7 +10,7 @@ use std::{
 use openraft::{Config, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use quorumsql_proto::peer as pb;
-use quorumsql_store::command::{Outcome, Request, TableRows, Validator};
+use quorumsql_store::command::{AcceptAll, Outcome, Request};
 use quorumsql_store::state_machine::StateMachine;
 
 use super::{
@@ -100,7 +100,7 @@ impl Node {
         let (proposer, task) = Proposer::new(
             state.clone(),
             Arc::new(RaftLog { raft: raft.clone() }),
-            Arc::new(AnyRows),
+            Arc::new(AcceptAll),
         );
         host.spawn(task);
         let node = Arc::new(Self {
@@ -200,11 +200,3 @@ fn open_storage(
 
 /// How long a client waits for one attempt.
 pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
-
-struct AnyRows;
-
-impl Validator for AnyRows {
-    fn validate(&self, _: &str, _: &[TableRows]) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
-    }
-}

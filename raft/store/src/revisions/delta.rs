@@ -9,23 +9,13 @@ use super::{RevisionError, check_known, current};
 use crate::command::{Layer, Value};
 use crate::integer::signed;
 use crate::state_machine::row::{self, Row};
-use crate::tables::{ColumnDescription, ModuleDescription, TableDescription};
+use crate::tables::{ColumnDescription, TableDescription};
 
 /// A row in the old and in the new state; `None` = the row is absent in that state.
 pub(super) struct RowPair {
     pub(super) key: Row,
     pub(super) old: Option<Row>,
     pub(super) new: Option<Row>,
-}
-
-impl RowPair {
-    /// Whether the row belongs to `module`, given that its table does. The modules of variables
-    /// share one table, so the name's prefix decides.
-    pub(super) fn belongs_to(&self, module: &ModuleDescription) -> bool {
-        module.variable_prefix.is_none_or(
-            |prefix| matches!(&self.key[..], [Value::Text(name)] if name.starts_with(prefix)),
-        )
-    }
 }
 
 /// The differing rows by encoded key.

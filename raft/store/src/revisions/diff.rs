@@ -111,7 +111,7 @@ fn collect(
         for table in module.tables.iter().filter_map(|name| schema.table(name)) {
             let pairs = delta_of(table)?
                 .into_values()
-                .filter(|pair| pair.belongs_to(module));
+                .filter(|pair| module.owns(pair.key.first()));
             found.extend(
                 pairs.filter_map(|pair| {
                     RowDiff::new(table, pair.old.as_deref(), pair.new.as_deref())

@@ -41,7 +41,7 @@ pub fn plan(
         let mut tables = Vec::new();
         for table in module.tables.iter().filter_map(|name| schema.table(name)) {
             let mut loaded = loaded_since(connection, table, revision)?;
-            loaded.retain(|_, pair| pair.belongs_to(module));
+            loaded.retain(|_, pair| module.owns(pair.key.first()));
             tables.push((table, loaded));
         }
         if tables.iter().all(|(_, loaded)| loaded.is_empty()) {
@@ -50,7 +50,7 @@ pub fn plan(
         plan.modules.push(module.name.into());
         for (table, loaded) in tables {
             let mut staged = delta::to_memory(connection, table, Layer::Runtime)?;
-            staged.retain(|_, pair| pair.belongs_to(module));
+            staged.retain(|_, pair| module.owns(pair.key.first()));
             if !staged.is_empty() {
                 plan.warnings.push(format!(
                     "the rollback discards staged rows of {} that were not loaded: {}",
@@ -106,14 +106,10 @@ fn undo(table: &TableDescription, delta: &Delta) -> pb::TableChange {
         rows.extend(inserts);
         rows.retain(|row| row.old != row.new);
     }
-    let columns = table
-        .columns
-        .iter()
-        .map(|column| column.name.into())
-        .collect();
+
     pb::TableChange {
         table: table.name.into(),
-        columns,
+        columns: table.column_names(),
         rows,
         ..pb::TableChange::default()
     }

@@ -53,6 +53,14 @@ impl Changes {
             .collect()
     }
 
+    /// The names of the modules with changed rows in MEMORY, for the entry's result.
+    pub(crate) fn memory_modules(&self) -> Vec<String> {
+        self.modules(Layer::Memory)
+            .into_iter()
+            .map(String::from)
+            .collect()
+    }
+
     /// The change in a table's row count.
     pub(crate) fn rows(&self, layer: Layer, module: &'static str, table: &'static str) -> i64 {
         self.tally
@@ -139,12 +147,7 @@ impl Context<'_> {
         expected: Option<&row::Row>,
     ) -> Result<(), StorageError> {
         let found = row::fetch(self.connection, table, layer, key)?;
-        let fits = match (&found, expected) {
-            (None, None) => true,
-            (Some(found), Some(expected)) => row::same(found, expected),
-            _ => false,
-        };
-        if fits {
+        if row::same_or_absent(found.as_ref(), expected) {
             return Ok(());
         }
         let what = match (found, expected) {

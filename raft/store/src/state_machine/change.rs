@@ -38,12 +38,7 @@ pub(crate) fn apply(
         }
         apply_table(context, layer, change)?;
     }
-    let memory_modules = context
-        .changes
-        .modules(Layer::Memory)
-        .into_iter()
-        .map(String::from)
-        .collect();
+    let memory_modules = context.changes.memory_modules();
     Ok(ApplyResult {
         affected: op.affected,
         last_insert_id: op.last_insert_id,

@@ -26,24 +26,36 @@ pub fn open(path: &Path) -> rusqlite::Result<Connection> {
 /// Copies the file's current content to the private in-memory database `name`. The copy does not
 /// block the file's writer.
 pub fn copy_to_memory(path: &Path, name: &str) -> Result<Connection, StorageError> {
-    let source = Connection::open_with_flags(
-        path,
-        OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
-    )?;
+    let source = open_read_only(path)?;
     let mut copy = Connection::open(name)?;
     copy.query_row(
         &format!("PRAGMA max_page_count = {MAX_COPIED_PAGES}"),
         [],
         |_| Ok(()),
     )?;
-    // Copies all pages in one step. SQLite's manual uses -1 for that, which rusqlite refuses.
-    let step = Backup::new(&source, &mut copy)?.step(i32::MAX)?;
-    if step != StepResult::Done {
-        return Err(StorageError::Refused(format!(
-            "copying state.db ended with {step:?}"
-        )));
-    }
+    copy_pages(&source, &mut copy, "state.db")?;
     Ok(configured(copy)?)
+}
+
+pub(super) fn open_read_only(path: &Path) -> rusqlite::Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    Connection::open_with_flags(path, flags)
+}
+
+/// Replaces the content of `target` by that of `source` in one step. `what` names the source in
+/// the error.
+pub(super) fn copy_pages(
+    source: &Connection,
+    target: &mut Connection,
+    what: &str,
+) -> Result<(), StorageError> {
+    // SQLite's manual uses -1 for all pages, which rusqlite refuses.
+    match Backup::new(source, target)?.step(i32::MAX)? {
+        StepResult::Done => Ok(()),
+        step => Err(StorageError::Refused(format!(
+            "copying {what} ended with {step:?}"
+        ))),
+    }
 }
 
 fn configured(connection: Connection) -> rusqlite::Result<Connection> {

@@ -141,12 +141,7 @@ pub(super) fn finish(
         rows
     };
     context.describe_revision(&result.message);
-    result.memory_modules = context
-        .changes
-        .modules(Layer::Memory)
-        .into_iter()
-        .map(String::from)
-        .collect();
+    result.memory_modules = context.changes.memory_modules();
     Ok(result)
 }
 
@@ -242,12 +237,7 @@ fn copy_table(
     for candidate in candidates {
         let source = row::fetch(context.connection, table, from, &candidate.key)?;
         let target = row::fetch(context.connection, table, to, &candidate.key)?;
-        let equal = match (&source, &target) {
-            (None, None) => true,
-            (Some(source), Some(target)) => row::same(source, target),
-            _ => false,
-        };
-        if equal {
+        if row::same_or_absent(source.as_ref(), target.as_ref()) {
             clean(context, pair, table, &candidate)?;
         } else if source.is_some() || module.variable_prefix.is_none() {
             // A variable that the source lacks keeps its value, as in ProxySQL: variables are never

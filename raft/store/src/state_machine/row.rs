@@ -149,6 +149,14 @@ pub fn same(left: &[Value], right: &[Value]) -> bool {
         })
 }
 
+/// Like [`same`], for rows that may be absent.
+pub(crate) fn same_or_absent(left: Option<&Row>, right: Option<&Row>) -> bool {
+    match (left, right) {
+        (Some(left), Some(right)) => same(left, right),
+        (left, right) => left.is_none() && right.is_none(),
+    }
+}
+
 /// Formats a key for messages: `(10, 'db1', 3306)`.
 pub fn key_text(key: &[Value]) -> String {
     let values: Vec<String> = key

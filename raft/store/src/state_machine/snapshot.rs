@@ -6,10 +6,10 @@ use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::thread;
 
-use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
 use sha2::{Digest, Sha256};
 
+use super::connection::{copy_pages, open_read_only};
 use super::schema::check_version;
 use super::{SnapshotFile, StorageError, Tables, hash};
 use crate::meta::Meta;
@@ -65,7 +65,7 @@ fn temporary_name(dir: &Path) -> Result<PathBuf, StorageError> {
 
 fn write(state: &Path, dir: &Path, temporary: &Path) -> Result<SnapshotFile, StorageError> {
     copy(state, temporary)?;
-    let copied = open(temporary)?;
+    let copied = open_read_only(temporary)?;
     let meta = Meta::read(&copied)?;
     // Never hand out a snapshot whose rows do not match their hashes.
     hash::verified(&copied, meta.last_index)?;
@@ -129,13 +129,6 @@ fn open_own_file(path: impl AsRef<Path>) -> io::Result<File> {
     File::open(path)
 }
 
-fn open(file: &Path) -> Result<Connection, StorageError> {
-    Ok(Connection::open_with_flags(
-        file,
-        OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
-    )?)
-}
-
 fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
     let mut file = open_own_file(path).map_err(StorageError::io("reading a snapshot"))?;
     let mut hasher = Sha256::new();
@@ -156,7 +149,7 @@ fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
 /// Checks that a received file is the snapshot at `term` and `index`, and that its rows match its
 /// hashes.
 pub(super) fn verify(file: &Path, term: u64, index: u64) -> Result<Tables, StorageError> {
-    let connection = open(file)?;
+    let connection = open_read_only(file)?;
     check_version(&connection)?;
     let meta = Meta::read(&connection)?;
     if (meta.last_term, meta.last_index) != (term, index) {
@@ -179,20 +172,11 @@ pub(super) fn install(
     file: &Path,
     membership: Vec<u8>,
 ) -> Result<Meta, StorageError> {
-    let source = open(file)?;
+    let source = open_read_only(file)?;
     // The log is purged up to the snapshot afterwards, so this transaction must survive a power
     // loss by itself.
     live.pragma_update(None, "synchronous", "FULL")?;
-    {
-        let backup = Backup::new(&source, live)?;
-        // Copies all pages in one step. SQLite's manual uses -1 for that, which rusqlite refuses.
-        let step = backup.step(i32::MAX)?;
-        if step != StepResult::Done {
-            return Err(StorageError::Refused(format!(
-                "copying a snapshot ended with {step:?}"
-            )));
-        }
-    }
+    copy_pages(&source, live, "a snapshot")?;
     live.flush_prepared_statement_cache();
     let mut meta = Meta::read(live)?;
     if meta.membership != membership {

@@ -1,6 +1,6 @@
 //! The hostgroups of a cluster of MySQL servers: Galera, Group Replication, Aurora.
 
-use super::description::{TableDescription, column};
+use super::description::{ACTIVE, PLAIN, TableDescription, column};
 
 pub(super) static MYSQL_GALERA_HOSTGROUPS: TableDescription = TableDescription {
     name: "mysql_galera_hostgroups",
@@ -26,11 +26,7 @@ pub(super) static MYSQL_GALERA_HOSTGROUPS: TableDescription = TableDescription {
             "INT",
             "NOT NULL CHECK (offline_hostgroup<>writer_hostgroup AND offline_hostgroup<>reader_hostgroup AND backup_writer_hostgroup<>offline_hostgroup AND offline_hostgroup>=0)",
         ),
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
+        ACTIVE,
         column(
             "max_writers",
             "INT",
@@ -54,8 +50,7 @@ pub(super) static MYSQL_GALERA_HOSTGROUPS: TableDescription = TableDescription {
         &["offline_hostgroup"],
         &["backup_writer_hostgroup"],
     ],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MYSQL_GROUP_REPLICATION_HOSTGROUPS: TableDescription = TableDescription {
@@ -77,11 +72,7 @@ pub(super) static MYSQL_AWS_AURORA_HOSTGROUPS: TableDescription = TableDescripti
             "INT",
             "CHECK (reader_hostgroup<>writer_hostgroup AND reader_hostgroup>0) NOT NULL",
         ),
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
+        ACTIVE,
         column("aurora_port", "INT", "NOT NULL DEFAULT 3306"),
         column(
             "domain_name",
@@ -132,6 +123,5 @@ pub(super) static MYSQL_AWS_AURORA_HOSTGROUPS: TableDescription = TableDescripti
     ],
     primary_key: &["writer_hostgroup"],
     unique: &[&["reader_hostgroup"]],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

@@ -49,6 +49,40 @@ pub(super) const fn column(
     }
 }
 
+/// A text column that is empty by default.
+pub(super) const fn text(name: &'static str) -> ColumnDescription {
+    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
+}
+
+/// A text column without a default.
+pub(super) const fn required_text(name: &'static str) -> ColumnDescription {
+    column(name, "VARCHAR", "NOT NULL")
+}
+
+// Tables of released schema versions share these definitions, so they must never change.
+pub(super) const COMMENT: ColumnDescription = text("comment");
+pub(super) const ACTIVE: ColumnDescription = column(
+    "active",
+    "INT",
+    "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+);
+pub(super) const PROTOCOL: ColumnDescription = column(
+    "protocol",
+    "VARCHAR",
+    "CHECK (protocol IN ('mysql','pgsql')) NOT NULL",
+);
+
+/// The base of a description: no further unique keys, no AUTOINCREMENT and no secrets.
+pub(super) const PLAIN: TableDescription = TableDescription {
+    name: "",
+    since: FIRST,
+    columns: &[],
+    primary_key: &[],
+    unique: &[],
+    autoincrement: false,
+    secrets: &[],
+};
+
 impl ColumnDescription {
     /// The value that the column gets when an INSERT does not name it.
     #[must_use]
@@ -126,7 +160,7 @@ impl TableDescription {
             .columns
             .iter()
             .any(|column| column.clause.contains("PRIMARY KEY"));
-        if !self.rowid_key() && !inline {
+        if !self.autoincrement && !inline {
             parts.push(format!("PRIMARY KEY ({})", self.primary_key.join(", ")));
         }
         parts.extend(
@@ -144,18 +178,13 @@ impl TableDescription {
             clause,
             since: _,
         } = column;
-        if !self.rowid_key() || !self.primary_key.contains(name) {
+        if !self.autoincrement || !self.primary_key.contains(name) {
             return format!("{name} {kind} {clause}").trim_end().to_string();
         }
         let counter = if autoincrement { " AUTOINCREMENT" } else { "" };
         format!("{name} {kind} PRIMARY KEY{counter} {clause}")
             .trim_end()
             .to_string()
-    }
-
-    /// Whether the key is SQLite's rowid.
-    fn rowid_key(&self) -> bool {
-        self.autoincrement
     }
 
     /// Position of a column, without regard to case.
@@ -181,14 +210,19 @@ impl TableDescription {
             .collect()
     }
 
+    /// The column names in table order.
+    #[must_use]
+    pub fn column_names(&self) -> Vec<String> {
+        self.columns
+            .iter()
+            .map(|column| column.name.into())
+            .collect()
+    }
+
     /// Column names joined for a statement.
     #[must_use]
     pub fn column_list(&self) -> String {
-        self.columns
-            .iter()
-            .map(|column| column.name)
-            .collect::<Vec<_>>()
-            .join(", ")
+        self.column_names().join(", ")
     }
 }
 

@@ -1,13 +1,8 @@
 //! `failover_domains`, `failover_servers`: how the writer of a domain is chosen.
 
-use super::description::{ColumnDescription, TableDescription, column};
-
-const PROTOCOL: ColumnDescription = column(
-    "protocol",
-    "VARCHAR",
-    "CHECK (protocol IN ('mysql','pgsql')) NOT NULL",
-);
-const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
+use super::description::{
+    ACTIVE, COMMENT, PLAIN, PROTOCOL, TableDescription, column, required_text,
+};
 
 /// NULL in `writers`, `minority_policy` or `route_lease_ms` means the value of the `failover-*`
 /// variable.
@@ -21,11 +16,7 @@ pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
             "INT",
             "CHECK (writer_hostgroup>=0) NOT NULL",
         ),
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
+        ACTIVE,
         column("writers", "VARCHAR", "CHECK (writers IN ('single','many'))"),
         column(
             "minority_policy",
@@ -80,9 +71,7 @@ pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["protocol", "writer_hostgroup"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 /// NULL in `promotion_weight` means the weight of the server's row. NULL in `segment` means the
@@ -92,7 +81,7 @@ pub(super) static FAILOVER_SERVERS: TableDescription = TableDescription {
     since: 3,
     columns: &[
         PROTOCOL,
-        column("hostname", "VARCHAR", "NOT NULL"),
+        required_text("hostname"),
         column("port", "INT", "CHECK (port BETWEEN 0 AND 65535) NOT NULL"),
         column(
             "promotion_rule",
@@ -108,7 +97,5 @@ pub(super) static FAILOVER_SERVERS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["protocol", "hostname", "port"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

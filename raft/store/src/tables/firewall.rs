@@ -1,29 +1,23 @@
 //! `*_firewall_whitelist_*`: the statements that each user may run.
 
-use super::description::{TableDescription, column};
+use super::description::{ACTIVE, PLAIN, TableDescription, column, required_text};
 
 pub(super) static MYSQL_FIREWALL_WHITELIST_USERS: TableDescription = TableDescription {
     name: "mysql_firewall_whitelist_users",
     since: 4,
     columns: &[
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
-        column("username", "VARCHAR", "NOT NULL"),
-        column("client_address", "VARCHAR", "NOT NULL"),
+        ACTIVE,
+        required_text("username"),
+        required_text("client_address"),
         column(
             "mode",
             "VARCHAR",
             "CHECK (mode IN ('OFF','DETECTING','PROTECTING')) NOT NULL DEFAULT ('OFF')",
         ),
-        column("comment", "VARCHAR", "NOT NULL"),
+        required_text("comment"),
     ],
     primary_key: &["username", "client_address"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_FIREWALL_WHITELIST_USERS: TableDescription = TableDescription {
@@ -35,17 +29,13 @@ pub(super) static MYSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescri
     name: "mysql_firewall_whitelist_rules",
     since: 4,
     columns: &[
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
-        column("username", "VARCHAR", "NOT NULL"),
-        column("client_address", "VARCHAR", "NOT NULL"),
-        column("schemaname", "VARCHAR", "NOT NULL"),
+        ACTIVE,
+        required_text("username"),
+        required_text("client_address"),
+        required_text("schemaname"),
         column("flagIN", "INT", "NOT NULL DEFAULT 0"),
-        column("digest", "VARCHAR", "NOT NULL"),
-        column("comment", "VARCHAR", "NOT NULL"),
+        required_text("digest"),
+        required_text("comment"),
     ],
     primary_key: &[
         "username",
@@ -54,48 +44,31 @@ pub(super) static MYSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescri
         "flagIN",
         "digest",
     ],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescription {
     name: "pgsql_firewall_whitelist_rules",
     since: 4,
     columns: &[
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
-        column("username", "VARCHAR", "NOT NULL"),
-        column("client_address", "VARCHAR", "NOT NULL"),
-        column("database", "VARCHAR", "NOT NULL"),
+        ACTIVE,
+        required_text("username"),
+        required_text("client_address"),
+        required_text("database"),
         column("flagIN", "INT", "NOT NULL DEFAULT 0"),
-        column("digest", "VARCHAR", "NOT NULL"),
-        column("comment", "VARCHAR", "NOT NULL"),
+        required_text("digest"),
+        required_text("comment"),
     ],
     primary_key: &["username", "client_address", "database", "flagIN", "digest"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MYSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS: TableDescription = TableDescription {
     name: "mysql_firewall_whitelist_sqli_fingerprints",
     since: 4,
-    columns: &[
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
-        column("fingerprint", "VARCHAR", "NOT NULL"),
-    ],
+    columns: &[ACTIVE, required_text("fingerprint")],
     primary_key: &["fingerprint"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS: TableDescription = TableDescription {

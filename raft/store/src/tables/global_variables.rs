@@ -1,6 +1,6 @@
 //! `global_variables`: one table, shared by the modules of variables by prefix.
 
-use super::description::{TableDescription, column};
+use super::description::{PLAIN, TableDescription, column, required_text};
 use super::schema::FIRST;
 
 pub(super) static GLOBAL_VARIABLES: TableDescription = TableDescription {
@@ -8,10 +8,8 @@ pub(super) static GLOBAL_VARIABLES: TableDescription = TableDescription {
     since: FIRST,
     columns: &[
         column("variable_name", "VARCHAR", "NOT NULL PRIMARY KEY"),
-        column("variable_value", "VARCHAR", "NOT NULL"),
+        required_text("variable_value"),
     ],
     primary_key: &["variable_name"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

@@ -1,7 +1,7 @@
 //! `mysql_hostgroup_attributes`, `pgsql_hostgroup_attributes`: settings of one hostgroup that
 //! override the global variables.
 
-use super::description::{TableDescription, column};
+use super::description::{COMMENT, PLAIN, TableDescription, column, text};
 
 const ATTRIBUTES: TableDescription = TableDescription {
     name: "mysql_hostgroup_attributes",
@@ -23,7 +23,7 @@ const ATTRIBUTES: TableDescription = TableDescription {
             "INT",
             "CHECK (free_connections_pct >= 0 AND free_connections_pct <= 100) NOT NULL DEFAULT 10",
         ),
-        column("init_connect", "VARCHAR", "NOT NULL DEFAULT ''"),
+        text("init_connect"),
         column(
             "multiplex",
             "INT",
@@ -54,12 +54,10 @@ const ATTRIBUTES: TableDescription = TableDescription {
             "VARCHAR",
             "CHECK (JSON_VALID(servers_defaults) OR servers_defaults = '') NOT NULL DEFAULT ''",
         ),
-        column("comment", "VARCHAR", "NOT NULL DEFAULT ''"),
+        COMMENT,
     ],
     primary_key: &["hostgroup_id"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MYSQL_HOSTGROUP_ATTRIBUTES: TableDescription = ATTRIBUTES;

@@ -1,21 +1,18 @@
 //! The tables of the MCP server. Profiles and rules begin with the columns of ProxySQL 4.0.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{
+    ACTIVE, ColumnDescription, PLAIN, PROTOCOL, TableDescription, column, required_text, text,
+};
 
-const FLAG_ON: &str = "CHECK (active IN (0,1)) NOT NULL DEFAULT 1";
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "DEFAULT ''");
-
-const fn text(name: &'static str) -> ColumnDescription {
-    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
-}
 
 pub(super) static MCP_AUTH_PROFILES: TableDescription = TableDescription {
     name: "mcp_auth_profiles",
     since: 5,
     columns: &[
         column("auth_profile_id", "VARCHAR", "NOT NULL PRIMARY KEY"),
-        column("db_username", "VARCHAR", "NOT NULL"),
-        column("db_password", "VARCHAR", "NOT NULL"),
+        required_text("db_username"),
+        required_text("db_password"),
         text("default_schema"),
         column(
             "use_ssl",
@@ -26,9 +23,8 @@ pub(super) static MCP_AUTH_PROFILES: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["auth_profile_id"],
-    unique: &[],
-    autoincrement: false,
     secrets: &["db_password"],
+    ..PLAIN
 };
 
 pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
@@ -36,13 +32,9 @@ pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
     since: 5,
     columns: &[
         column("target_id", "VARCHAR", "NOT NULL PRIMARY KEY"),
-        column(
-            "protocol",
-            "VARCHAR",
-            "CHECK (protocol IN ('mysql','pgsql')) NOT NULL",
-        ),
+        PROTOCOL,
         column("hostgroup_id", "INT", "CHECK (hostgroup_id >= 0) NOT NULL"),
-        column("auth_profile_id", "VARCHAR", "NOT NULL"),
+        required_text("auth_profile_id"),
         column("description", "VARCHAR", "DEFAULT ''"),
         column(
             "max_rows",
@@ -64,7 +56,7 @@ pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
             "INT",
             "CHECK (allow_discovery IN (0,1)) NOT NULL DEFAULT 1",
         ),
-        column("active", "INT", FLAG_ON),
+        ACTIVE,
         COMMENT,
         column(
             "max_bytes",
@@ -100,9 +92,7 @@ pub(super) static MCP_TARGET_PROFILES: TableDescription = TableDescription {
         .since(6),
     ],
     primary_key: &["target_id"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MCP_USERS: TableDescription = TableDescription {
@@ -110,7 +100,7 @@ pub(super) static MCP_USERS: TableDescription = TableDescription {
     since: 5,
     columns: &[
         column("name", "VARCHAR", "NOT NULL PRIMARY KEY"),
-        column("active", "INT", FLAG_ON),
+        ACTIVE,
         column(
             "scopes",
             "VARCHAR",
@@ -136,9 +126,7 @@ pub(super) static MCP_USERS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["name"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MCP_QUERY_RULES: TableDescription = TableDescription {
@@ -175,7 +163,6 @@ pub(super) static MCP_QUERY_RULES: TableDescription = TableDescription {
         text("attributes"),
     ],
     primary_key: &["rule_id"],
-    unique: &[],
     autoincrement: true,
-    secrets: &[],
+    ..PLAIN
 };

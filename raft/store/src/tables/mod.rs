@@ -26,6 +26,8 @@ mod users;
 mod variables;
 mod workload;
 
+use crate::command::Value;
+
 pub use description::{ColumnDescription, TableDescription};
 pub use schema::{Schema, needs_upgrade, newest_level};
 pub use variables::{
@@ -62,6 +64,15 @@ impl ModuleDescription {
             WORKLOAD => &["MYSQL SERVERS", "PGSQL SERVERS"],
             _ => &[],
         }
+    }
+
+    /// Whether a row of one of the module's tables belongs to the module. The modules of variables
+    /// share one table, so the prefix of the row's first key column decides.
+    #[must_use]
+    pub fn owns(&self, first_key: Option<&Value>) -> bool {
+        self.variable_prefix.is_none_or(
+            |prefix| matches!(first_key, Some(Value::Text(name)) if name.starts_with(prefix)),
+        )
     }
 
     /// The module's name in tables and messages, e.g. `mysql_servers`.

@@ -1,7 +1,7 @@
 //! `mysql_query_rules`, `pgsql_query_rules` and their fast-routing tables. The PostgreSQL tables
 //! have `database` in place of `schemaname`, and no GTID column.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{ColumnDescription, PLAIN, TableDescription, column, required_text};
 use super::schema::FIRST;
 
 const RULE_ID: ColumnDescription = column("rule_id", "INTEGER", "NOT NULL");
@@ -110,9 +110,8 @@ pub(super) static MYSQL_QUERY_RULES: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["rule_id"],
-    unique: &[],
     autoincrement: true,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_QUERY_RULES: TableDescription = TableDescription {
@@ -155,47 +154,42 @@ pub(super) static PGSQL_QUERY_RULES: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["rule_id"],
-    unique: &[],
     autoincrement: true,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MYSQL_QUERY_RULES_FAST_ROUTING: TableDescription = TableDescription {
     name: "mysql_query_rules_fast_routing",
     since: 4,
     columns: &[
-        column("username", "VARCHAR", "NOT NULL"),
-        column("schemaname", "VARCHAR", "NOT NULL"),
+        required_text("username"),
+        required_text("schemaname"),
         column("flagIN", "INT", "NOT NULL DEFAULT 0"),
         column(
             "destination_hostgroup",
             "INT",
             "CHECK (destination_hostgroup >= 0) NOT NULL",
         ),
-        column("comment", "VARCHAR", "NOT NULL"),
+        required_text("comment"),
     ],
     primary_key: &["username", "schemaname", "flagIN"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_QUERY_RULES_FAST_ROUTING: TableDescription = TableDescription {
     name: "pgsql_query_rules_fast_routing",
     since: 4,
     columns: &[
-        column("username", "VARCHAR", "NOT NULL"),
-        column("database", "VARCHAR", "NOT NULL"),
+        required_text("username"),
+        required_text("database"),
         column("flagIN", "INT", "NOT NULL DEFAULT 0"),
         column(
             "destination_hostgroup",
             "INT",
             "CHECK (destination_hostgroup >= 0) NOT NULL",
         ),
-        column("comment", "VARCHAR", "NOT NULL"),
+        required_text("comment"),
     ],
     primary_key: &["username", "database", "flagIN"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

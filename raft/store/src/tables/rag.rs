@@ -1,33 +1,27 @@
 //! `rag_sources`, `genai_endpoints`, `vector_columns`: the tables of retrieval.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{
+    ACTIVE, ColumnDescription, PLAIN, TableDescription, column, required_text, text,
+};
 
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "DEFAULT ''");
-
-const fn text(name: &'static str) -> ColumnDescription {
-    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
-}
-
-const fn required(name: &'static str) -> ColumnDescription {
-    column(name, "VARCHAR", "NOT NULL")
-}
 
 pub(super) static RAG_SOURCES: TableDescription = TableDescription {
     name: "rag_sources",
     since: 5,
     columns: &[
         column("source_id", "INTEGER", "NOT NULL"),
-        required("name"),
+        required_text("name"),
         column(
             "enabled",
             "INT",
             "CHECK (enabled IN (0,1)) NOT NULL DEFAULT 1",
         ),
-        required("target_id"),
-        required("table_name"),
-        required("pk_column"),
+        required_text("target_id"),
+        required_text("table_name"),
+        required_text("pk_column"),
         text("where_sql"),
-        required("doc_map_json"),
+        required_text("doc_map_json"),
         text("chunking_json"),
         text("embedding_json"),
         text("watermark_json"),
@@ -43,7 +37,7 @@ pub(super) static RAG_SOURCES: TableDescription = TableDescription {
     primary_key: &["source_id"],
     unique: &[&["name"]],
     autoincrement: true,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static GENAI_ENDPOINTS: TableDescription = TableDescription {
@@ -56,7 +50,7 @@ pub(super) static GENAI_ENDPOINTS: TableDescription = TableDescription {
             "VARCHAR",
             "CHECK (kind IN ('embedding')) NOT NULL DEFAULT 'embedding'",
         ),
-        required("base_url"),
+        required_text("base_url"),
         text("model"),
         column(
             "api_key_ref",
@@ -84,11 +78,7 @@ pub(super) static GENAI_ENDPOINTS: TableDescription = TableDescription {
             "CHECK (is_cloud IN (0,1)) NOT NULL DEFAULT 0",
         ),
         text("tls_ca"),
-        column(
-            "active",
-            "INT",
-            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-        ),
+        ACTIVE,
         COMMENT,
         column(
             "max_tokens",
@@ -113,10 +103,9 @@ pub(super) static GENAI_ENDPOINTS: TableDescription = TableDescription {
         .since(6),
     ],
     primary_key: &["endpoint_id"],
-    unique: &[],
-    autoincrement: false,
     // Valid values of these columns contain no key or password, but a refused statement may.
     secrets: &["api_key_ref", "http_proxy"],
+    ..PLAIN
 };
 
 pub(super) static VECTOR_COLUMNS: TableDescription = TableDescription {
@@ -128,10 +117,10 @@ pub(super) static VECTOR_COLUMNS: TableDescription = TableDescription {
             "VARCHAR",
             "CHECK (protocol IN ('mysql')) NOT NULL DEFAULT 'mysql'",
         ),
-        required("schemaname"),
-        required("tablename"),
-        required("pk_column"),
-        required("vector_column"),
+        required_text("schemaname"),
+        required_text("tablename"),
+        required_text("pk_column"),
+        required_text("vector_column"),
         column("source_id", "INT", "NOT NULL"),
         column("dim", "INT", "CHECK (dim BETWEEN 1 AND 16000) NOT NULL"),
         column(
@@ -142,7 +131,5 @@ pub(super) static VECTOR_COLUMNS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["protocol", "schemaname", "tablename", "vector_column"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

@@ -1,7 +1,7 @@
 //! `mysql_replication_hostgroups`, `pgsql_replication_hostgroups`: pairs of writer and reader
 //! hostgroups.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{COMMENT, ColumnDescription, PLAIN, TableDescription, column};
 use super::schema::FIRST;
 
 // The key column carries PRIMARY KEY itself, as in ProxySQL's DDL.
@@ -15,7 +15,6 @@ const READER: ColumnDescription = column(
     "INT",
     "NOT NULL CHECK (reader_hostgroup<>writer_hostgroup AND reader_hostgroup>=0)",
 );
-const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 
 pub(super) static MYSQL_REPLICATION_HOSTGROUPS: TableDescription = TableDescription {
     name: "mysql_replication_hostgroups",
@@ -32,8 +31,7 @@ pub(super) static MYSQL_REPLICATION_HOSTGROUPS: TableDescription = TableDescript
     ],
     primary_key: &["writer_hostgroup"],
     unique: &[&["reader_hostgroup"]],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_REPLICATION_HOSTGROUPS: TableDescription = TableDescription {
@@ -51,6 +49,5 @@ pub(super) static PGSQL_REPLICATION_HOSTGROUPS: TableDescription = TableDescript
     ],
     primary_key: &["writer_hostgroup"],
     unique: &[&["reader_hostgroup"]],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

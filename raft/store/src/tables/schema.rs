@@ -154,11 +154,7 @@ impl Schema {
         self.modules
             .iter()
             .filter(|module| module.tables.contains(&table.name))
-            .find(|module| match (module.variable_prefix, first_key) {
-                (None, _) => true,
-                (Some(prefix), Value::Text(name)) => name.starts_with(prefix),
-                (Some(_), _) => false,
-            })
+            .find(|module| module.owns(Some(first_key)))
     }
 
     /// The variable with exactly this name.

@@ -1,6 +1,8 @@
 //! `mysql_servers`, `pgsql_servers`: the database servers of each hostgroup.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{
+    COMMENT, ColumnDescription, PLAIN, TableDescription, column, required_text,
+};
 use super::schema::FIRST;
 
 const STATUS: ColumnDescription = column(
@@ -13,7 +15,7 @@ const HOSTGROUP_ID: ColumnDescription = column(
     "INT",
     "CHECK (hostgroup_id>=0) NOT NULL DEFAULT 0",
 );
-const HOSTNAME: ColumnDescription = column("hostname", "VARCHAR", "NOT NULL");
+const HOSTNAME: ColumnDescription = required_text("hostname");
 const WEIGHT: ColumnDescription = column(
     "weight",
     "INT",
@@ -44,7 +46,6 @@ const MAX_LATENCY_MS: ColumnDescription = column(
     "INT UNSIGNED",
     "CHECK (max_latency_ms>=0) NOT NULL DEFAULT 0",
 );
-const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 const KEY: &[&str] = &["hostgroup_id", "hostname", "port"];
 
 pub(super) static MYSQL_SERVERS: TableDescription = TableDescription {
@@ -73,9 +74,7 @@ pub(super) static MYSQL_SERVERS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: KEY,
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_SERVERS: TableDescription = TableDescription {
@@ -99,7 +98,5 @@ pub(super) static PGSQL_SERVERS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: KEY,
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };

@@ -1,30 +1,40 @@
 //! `mysql_users`, `pgsql_users`, their LDAP mappings and `pgsql_databases`: who may log in, and
 //! with which account on the servers.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{
+    ACTIVE, COMMENT, ColumnDescription, PLAIN, TableDescription, column, required_text, text,
+};
 use super::schema::FIRST;
 
-const fn flag(name: &'static str, clause: &'static str) -> ColumnDescription {
-    column(name, "INT", clause)
-}
-
-const USERNAME: ColumnDescription = column("username", "VARCHAR", "NOT NULL");
+const USERNAME: ColumnDescription = required_text("username");
 const PASSWORD: ColumnDescription = column("password", "VARCHAR", "");
-const ACTIVE: ColumnDescription = flag("active", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1");
-const USE_SSL: ColumnDescription = flag("use_ssl", "CHECK (use_ssl IN (0,1)) NOT NULL DEFAULT 0");
+const USE_SSL: ColumnDescription = column(
+    "use_ssl",
+    "INT",
+    "CHECK (use_ssl IN (0,1)) NOT NULL DEFAULT 0",
+);
 const DEFAULT_HOSTGROUP: ColumnDescription =
     column("default_hostgroup", "INT", "NOT NULL DEFAULT 0");
-const TRANSACTION_PERSISTENT: ColumnDescription = flag(
+const TRANSACTION_PERSISTENT: ColumnDescription = column(
     "transaction_persistent",
+    "INT",
     "CHECK (transaction_persistent IN (0,1)) NOT NULL DEFAULT 1",
 );
-const FAST_FORWARD: ColumnDescription = flag(
+const FAST_FORWARD: ColumnDescription = column(
     "fast_forward",
+    "INT",
     "CHECK (fast_forward IN (0,1)) NOT NULL DEFAULT 0",
 );
-const BACKEND: ColumnDescription = flag("backend", "CHECK (backend IN (0,1)) NOT NULL DEFAULT 1");
-const FRONTEND: ColumnDescription =
-    flag("frontend", "CHECK (frontend IN (0,1)) NOT NULL DEFAULT 1");
+const BACKEND: ColumnDescription = column(
+    "backend",
+    "INT",
+    "CHECK (backend IN (0,1)) NOT NULL DEFAULT 1",
+);
+const FRONTEND: ColumnDescription = column(
+    "frontend",
+    "INT",
+    "CHECK (frontend IN (0,1)) NOT NULL DEFAULT 1",
+);
 const MAX_CONNECTIONS: ColumnDescription = column(
     "max_connections",
     "INT",
@@ -35,7 +45,6 @@ const ATTRIBUTES: ColumnDescription = column(
     "VARCHAR",
     "CHECK (JSON_VALID(attributes) OR attributes = '') NOT NULL DEFAULT ''",
 );
-const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 // `attributes` may hold an additional password.
 const SECRETS: &[&str] = &["password", "attributes"];
 
@@ -49,8 +58,9 @@ pub(super) static MYSQL_USERS: TableDescription = TableDescription {
         USE_SSL,
         DEFAULT_HOSTGROUP,
         column("default_schema", "VARCHAR", ""),
-        flag(
+        column(
             "schema_locked",
+            "INT",
             "CHECK (schema_locked IN (0,1)) NOT NULL DEFAULT 0",
         ),
         TRANSACTION_PERSISTENT,
@@ -63,8 +73,8 @@ pub(super) static MYSQL_USERS: TableDescription = TableDescription {
     ],
     primary_key: &["username", "backend"],
     unique: &[&["username", "frontend"]],
-    autoincrement: false,
     secrets: SECRETS,
+    ..PLAIN
 };
 
 pub(super) static PGSQL_USERS: TableDescription = TableDescription {
@@ -86,13 +96,9 @@ pub(super) static PGSQL_USERS: TableDescription = TableDescription {
     ],
     primary_key: &["username", "backend"],
     unique: &[&["username", "frontend"]],
-    autoincrement: false,
     secrets: SECRETS,
+    ..PLAIN
 };
-
-const fn text(name: &'static str) -> ColumnDescription {
-    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
-}
 
 pub(super) static PGSQL_DATABASES: TableDescription = TableDescription {
     name: "pgsql_databases",
@@ -109,9 +115,7 @@ pub(super) static PGSQL_DATABASES: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["name"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static MYSQL_LDAP_MAPPING: TableDescription = TableDescription {
@@ -123,14 +127,13 @@ pub(super) static MYSQL_LDAP_MAPPING: TableDescription = TableDescription {
             "INTEGER",
             "CHECK (priority >= 1 AND priority <= 1000000) NOT NULL",
         ),
-        column("frontend_entity", "VARCHAR", "NOT NULL"),
-        column("backend_entity", "VARCHAR", "NOT NULL"),
-        column("comment", "VARCHAR", "NOT NULL DEFAULT ''"),
+        required_text("frontend_entity"),
+        required_text("backend_entity"),
+        COMMENT,
     ],
     primary_key: &["priority"],
     unique: &[&["frontend_entity"]],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static PGSQL_LDAP_MAPPING: TableDescription = TableDescription {

@@ -1,17 +1,10 @@
 //! The tables of module WORKLOAD. Each serves both protocols.
 
-use super::description::{ColumnDescription, TableDescription, column};
+use super::description::{
+    ACTIVE, COMMENT, ColumnDescription, PLAIN, PROTOCOL, TableDescription, column, required_text,
+    text,
+};
 
-const PROTOCOL: ColumnDescription = column(
-    "protocol",
-    "VARCHAR",
-    "CHECK (protocol IN ('mysql','pgsql')) NOT NULL",
-);
-const ACTIVE: ColumnDescription = column(
-    "active",
-    "INT",
-    "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
-);
 const MAX_CONCURRENCY: ColumnDescription = column(
     "max_concurrency",
     "INT",
@@ -37,18 +30,13 @@ const SCOPE: ColumnDescription = column(
     "VARCHAR",
     "CHECK (scope IN ('node','cluster')) NOT NULL DEFAULT 'node'",
 );
-const COMMENT: ColumnDescription = text("comment");
-
-const fn text(name: &'static str) -> ColumnDescription {
-    column(name, "VARCHAR", "NOT NULL DEFAULT ''")
-}
 
 pub(super) static WORKLOAD_ROUTES: TableDescription = TableDescription {
     name: "workload_routes",
     since: 5,
     columns: &[
         PROTOCOL,
-        column("class", "VARCHAR", "NOT NULL"),
+        required_text("class"),
         column(
             "source_hostgroup",
             "INT",
@@ -68,9 +56,7 @@ pub(super) static WORKLOAD_ROUTES: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["protocol", "class", "source_hostgroup"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static WORKLOAD_LIMITS: TableDescription = TableDescription {
@@ -119,9 +105,7 @@ pub(super) static WORKLOAD_LIMITS: TableDescription = TableDescription {
         "username",
         "digest",
     ],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static WORKLOAD_TENANTS: TableDescription = TableDescription {
@@ -131,7 +115,7 @@ pub(super) static WORKLOAD_TENANTS: TableDescription = TableDescription {
         PROTOCOL,
         column("username", "VARCHAR", "NOT NULL DEFAULT '*'"),
         column("schemaname", "VARCHAR", "NOT NULL DEFAULT '*'"),
-        column("tenant", "VARCHAR", "NOT NULL"),
+        required_text("tenant"),
         column(
             "weight",
             "INT",
@@ -156,9 +140,7 @@ pub(super) static WORKLOAD_TENANTS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["protocol", "username", "schemaname"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
 
 pub(super) static WORKLOAD_BREAKERS: TableDescription = TableDescription {
@@ -168,7 +150,7 @@ pub(super) static WORKLOAD_BREAKERS: TableDescription = TableDescription {
         column("breaker_id", "VARCHAR", "NOT NULL PRIMARY KEY"),
         ACTIVE,
         PROTOCOL,
-        column("protected_hostgroups", "VARCHAR", "NOT NULL"),
+        required_text("protected_hostgroups"),
         column(
             "classes",
             "VARCHAR",
@@ -242,7 +224,5 @@ pub(super) static WORKLOAD_BREAKERS: TableDescription = TableDescription {
         COMMENT,
     ],
     primary_key: &["breaker_id"],
-    unique: &[],
-    autoincrement: false,
-    secrets: &[],
+    ..PLAIN
 };
