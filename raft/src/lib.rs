@@ -1,7 +1,7 @@
-//! Consensus and storage: the log, the replicated admin tables, and the peers of a quorumsql cluster.
+//! Consensus: the Raft log, the peers and members of a cluster, and the proposer that turns a write
+//! into a log entry. The tables that the entries change are in [`quorumsql_store`].
 //!
-//! `node` sees this crate through [`command`] (what can be asked and answered), `handle::Consensus` (who is asked) and
-//! [`tables`] (what the rows are). openraft's types never leave it.
+//! The node uses this crate through [`Consensus`]. openraft's types never leave the crate.
 //!
 //! The life of a change:
 //! ```text
@@ -11,17 +11,29 @@
 //!            │  the entry applied to try it               │  rows, strictly; hashes, dirty keys, revision, history
 //!            └ ROLLBACK                                   └ last_index
 //! ```
-//! To be read in this order: [`command`], `proposer` (`worker`, `batch`, `speculation`), `state_machine` (`apply`, `changes`,
-//! `layer_copy`), then `core`, `log_store`, `machine`, `network`, `membership`.
+//! A commit promises that a quorum has the entry on disk, and that every node that reaches the
+//! entry's index has the same rows, hashes and result.
 //!
-//! What a commit promises: a quorum has the entry on disk, and every node that reaches its index has the same rows, hashes
-//! and result. SQL text is never executed at apply, and apply reads no clock and no randomness.
+//! A module uses only those in the rows above its own, and its neighbours in the same row:
 //!
-//! What this crate does not do: it knows rows, not routing. What a row means, and what this node observes, is `node`'s.
+//! | modules | job |
+//! |---|---|
+//! | `type_config`, `convert`, `identity`, `status` | openraft's types, their messages, the data directory |
+//! | `proposer` | runs a statement on the leader and captures its row changes as an entry |
+//! | `snapshots`, `network`, `options` | snapshot files; calls to peers, their TLS and keys; settings |
+//! | `log_store`, `divergence`, `machine` | the durable log; drives the store's state machine |
+//! | `core`, `membership` | the running node; how nodes join, change role and leave |
+//! | `peer_port`, `recovery` | the server that peers call; backup and restore |
+//! | `handle` | [`Consensus`] |
 //!
-//! Invariants around openraft: no leader is restored after a restart (R1); nothing is applied that the own log does not hold
-//! durably (R2); the commit mark never exceeds the log (R3); a state that is ahead of its log gets a snapshot first (R4). A
-//! storage error ends this node's part in consensus, never the process.
+//! Rules around openraft, which comments cite by number:
+//!
+//! - R1: a node that was the leader is never restored as leader after a restart.
+//! - R2: an entry is applied only after this node's log holds it durably.
+//! - R3: the commit mark never exceeds the log.
+//! - R4: a state that is ahead of its log gets a snapshot first.
+//!
+//! A storage error ends this node's part in consensus, never the process.
 #![forbid(unsafe_code)]
 
 mod blocking;

@@ -64,7 +64,7 @@ pub struct RaftOptions {
 impl RaftOptions {
     /// Binds the peer port, to ensure that the node is not running and cannot start while its files
     /// are changed.
-    pub(crate) fn keep_stopped(&self) -> Result<Option<TcpListener>, StartError> {
+    pub(crate) fn reserve_peer_port(&self) -> Result<Option<TcpListener>, StartError> {
         match TcpListener::bind(&self.peer_listen) {
             Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(StartError::Options(format!(
                 "the node is running ({} is in use): stop it first",

@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorumsql_proto::peer as pb;
-use quorumsql_store::state_machine::{StorageError, TableHash, Tables, differences, root_of};
+use quorumsql_store::state_machine::{StorageError, TableHash, TableHashes, differences, root_of};
 use tokio::{sync::mpsc, task::JoinSet};
 
 use crate::core::Core;
@@ -18,23 +18,23 @@ use crate::error::EXIT_DIVERGED;
 
 /// The time for one round of questions. A voter that does not answer is asked again in the next
 /// round.
-const ROUND: Duration = Duration::from_secs(1);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two rounds.
 const PAUSE: Duration = Duration::from_millis(250);
 /// If no majority has formed after this time, the verdict is that there is none.
-const PATIENCE: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 3 } else { 10 });
 /// The most table hashes that are read from one answer. A real answer has about thirty.
 const MAX_PARTS: usize = 1024;
 
 /// This node's root and table hashes at an index.
-struct Testimony {
+struct OwnHashes {
     index: u64,
     root: u128,
-    tables: Tables,
+    tables: TableHashes,
 }
 
 /// The table hashes of each voter whose root differs, by node id.
-type Contradictions = BTreeMap<u64, Tables>;
+type Contradictions = BTreeMap<u64, TableHashes>;
 
 /// Judges one doubt after the other until consensus ends.
 pub(crate) async fn run(core: Arc<Core>, mut doubts: mpsc::Receiver<Doubt>) {
@@ -54,13 +54,13 @@ pub(crate) async fn run(core: Arc<Core>, mut doubts: mpsc::Receiver<Doubt>) {
 
 async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
     let state = core.state.clone();
-    let testimony = tokio::task::spawn_blocking(move || state.testify(at)).await;
-    let (index, tables) = match testimony {
-        Ok(Ok(testimony)) => testimony,
+    let hashes = tokio::task::spawn_blocking(move || state.hashes_for_inquiry(at)).await;
+    let (index, tables) = match hashes {
+        Ok(Ok(hashes)) => hashes,
         Ok(Err(e)) => return stop(core, &e.to_string()),
         Err(_) => return stop(core, "the tables could not be read"),
     };
-    let own = Testimony {
+    let own = OwnHashes {
         index,
         root: root_of(&tables),
         tables,
@@ -77,16 +77,16 @@ async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
         "{pending}"
     );
     core.divergence.set_pending(Some(pending));
-    let (verdict, contradictions) = ask(core, &own).await;
-    let judged = carry_out(core, &own, verdict, &contradictions).await;
+    let (verdict, contradictions) = ask_voters(core, &own).await;
+    let judged = act_on_verdict(core, &own, verdict, &contradictions).await;
     core.divergence.set_pending(None);
     judged
 }
 
 /// Asks the voters in rounds until their answers decide. Each question also reports this node's
 /// root to the voter.
-async fn ask(core: &Arc<Core>, own: &Testimony) -> (Verdict, Contradictions) {
-    let end = Instant::now() + PATIENCE;
+async fn ask_voters(core: &Arc<Core>, own: &OwnHashes) -> (Verdict, Contradictions) {
+    let end = Instant::now() + VERDICT_TIMEOUT;
     let (mut roots, mut contradictions) = (BTreeMap::new(), Contradictions::new());
     loop {
         let membership = core.metrics().membership_config;
@@ -107,7 +107,7 @@ async fn ask(core: &Arc<Core>, own: &Testimony) -> (Verdict, Contradictions) {
                     root: own.root.to_be_bytes().to_vec().into(),
                 },
             );
-            calls.spawn(async move { (id, question_to(&core, id, &address, question).await) });
+            calls.spawn(async move { (id, ask_voter(&core, id, &address, question).await) });
         }
         while let Some(answered) = calls.join_next().await {
             let Ok((id, Some((root, tables)))) = answered else {
@@ -129,14 +129,14 @@ async fn ask(core: &Arc<Core>, own: &Testimony) -> (Verdict, Contradictions) {
     }
 }
 
-async fn question_to(
+async fn ask_voter(
     core: &Core,
     id: u64,
     address: &str,
     question: pb::TablesAt,
-) -> Option<(u128, Tables)> {
+) -> Option<(u128, TableHashes)> {
     let mut client = core.peers.internal(id, address).ok()?;
-    let answer = tokio::time::timeout(ROUND, client.compare_tables(question))
+    let answer = tokio::time::timeout(ROUND_TIMEOUT, client.compare_tables(question))
         .await
         .ok()?
         .ok()?
@@ -144,9 +144,9 @@ async fn question_to(
     Some((root_from(&answer.root)?, tables_from(answer.tables)))
 }
 
-async fn carry_out(
+async fn act_on_verdict(
     core: &Arc<Core>,
-    own: &Testimony,
+    own: &OwnHashes,
     verdict: Verdict,
     contradictions: &Contradictions,
 ) -> Result<(), String> {
@@ -260,7 +260,7 @@ fn root_from(bytes: &[u8]) -> Option<u128> {
     <[u8; 16]>::try_from(bytes).ok().map(u128::from_be_bytes)
 }
 
-fn tables_to(tables: Tables) -> Vec<pb::TableHash> {
+fn tables_to(tables: TableHashes) -> Vec<pb::TableHash> {
     let part =
         |((layer, module, table), value): ((String, String, String), TableHash)| pb::TableHash {
             layer,
@@ -273,7 +273,7 @@ fn tables_to(tables: Tables) -> Vec<pb::TableHash> {
     tables.into_iter().map(part).collect()
 }
 
-fn tables_from(parts: Vec<pb::TableHash>) -> Tables {
+fn tables_from(parts: Vec<pb::TableHash>) -> TableHashes {
     let part = |part: pb::TableHash| {
         let value = TableHash {
             rows: part.rows,
@@ -297,7 +297,7 @@ mod tests {
             hash: u128::MAX - 5,
             autoincrement: 9,
         };
-        let tables = Tables::from([(key("a"), value), (key("b"), TableHash::default())]);
+        let tables = TableHashes::from([(key("a"), value), (key("b"), TableHash::default())]);
         assert_eq!(tables_from(tables_to(tables.clone())), tables);
         assert_eq!(root_from(&[0; 15]), None);
         let damaged = pb::TableHash {

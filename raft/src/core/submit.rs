@@ -49,7 +49,7 @@ impl RequestHistory {
     /// may wait in the same queue.
     pub(crate) fn decide(&mut self, answer: Outcome) -> Option<Outcome> {
         match answer {
-            Outcome::Rejected(rejection) if self.maybe_done && rejection.is_of_the_moment() => None,
+            Outcome::Rejected(rejection) if self.maybe_done && rejection.is_transient() => None,
             Outcome::Unknown(_) => {
                 self.maybe_done = true;
                 None

@@ -31,7 +31,7 @@ use crate::error::StartError;
 pub(crate) const EXIT_UNDECODABLE: u8 = 78;
 
 /// The length of the queue of doubts. Further reports are dropped; their senders repeat them.
-const WAITING: usize = 16;
+const MAX_QUEUED_DOUBTS: usize = 16;
 
 /// Why this process must exit.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -75,7 +75,7 @@ struct DivergenceState {
 impl Divergence {
     /// Returns the handle, and the receiver for [`crate::core::inquiry::run`].
     pub(crate) fn new() -> (Self, mpsc::Receiver<Doubt>) {
-        let (doubts, waiting) = mpsc::channel(WAITING);
+        let (doubts, waiting) = mpsc::channel(MAX_QUEUED_DOUBTS);
         (
             Self {
                 doubts,

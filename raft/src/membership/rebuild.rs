@@ -40,7 +40,7 @@ pub async fn rebuild(options: &RaftOptions) -> Result<RebuildReport, StartError>
 async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
-    let _peer_port = options.keep_stopped()?;
+    let _peer_port = options.reserve_peer_port()?;
     let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
     match tokio::task::spawn_blocking(move || {
         LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))
@@ -132,7 +132,7 @@ mod tests {
     async fn stop(node: &mut Node) {
         node.kill();
         let begin = Instant::now();
-        while node.options.keep_stopped().is_err() {
+        while node.options.reserve_peer_port().is_err() {
             assert!(
                 begin.elapsed() < PATIENCE,
                 "{} still listens",

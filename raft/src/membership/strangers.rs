@@ -11,7 +11,7 @@ use crate::core::Core;
 /// The time that the asked members have to answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most members that are asked at once.
-const ASKED: usize = 16;
+const MAX_ASKED: usize = 16;
 /// The pause between two rounds, so that unknown callers cannot make this node ask more often.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -26,9 +26,9 @@ pub(crate) async fn inquire(core: Arc<Core>) {
         }
         let asked = core
             .roster
-            .acquaintances()
+            .known_addresses()
             .into_iter()
-            .take(ASKED)
+            .take(MAX_ASKED)
             .map(|(id, address)| {
                 let client = core.peers.internal(id, &address);
                 async move {

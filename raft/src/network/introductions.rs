@@ -14,7 +14,7 @@ use crate::own_file;
 
 /// The most introductions that are kept. A cluster has at most 127 members, but ids are never
 /// reused, so a process may hear of more.
-const MOST: usize = 4096;
+const MAX_INTRODUCTIONS: usize = 4096;
 
 /// A member as another node described it.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ impl Introductions {
     pub(crate) fn add(&self, introduced: impl Iterator<Item = Introduced>) {
         let mut known = self.0.write();
         for member in introduced {
-            if known.len() < MOST || known.contains_key(&member.id) {
+            if known.len() < MAX_INTRODUCTIONS || known.contains_key(&member.id) {
                 known.insert(member.id, member);
             }
         }

@@ -11,7 +11,7 @@ use quorumsql_store::command::{
     Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection,
     RejectionKind, Request, RequestId, Value,
 };
-use quorumsql_store::state_machine::cut;
+use quorumsql_store::state_machine::truncate;
 
 use crate::convert::Malformed;
 use crate::proposer;
@@ -83,7 +83,7 @@ fn op_to(op: &Op) -> PbOp {
         } => PbOp::Sql(pb::Sql {
             text: text.clone(),
             params: params.iter().map(value_to).collect(),
-            masked: cut(masked, proposer::MAX_HISTORY_BYTES).into(),
+            masked: truncate(masked, proposer::MAX_HISTORY_BYTES).into(),
         }),
         Op::Commit(commit) => PbOp::Commit(commit.clone()),
         Op::FeedAppend(op) => PbOp::FeedAppend(op.encode_to_vec().into()),

@@ -65,7 +65,7 @@ pub(crate) enum Unrecognised {
 }
 
 /// How a node's identity can be verified.
-enum Acquaintance {
+enum Credential {
     /// By its recorded key, or by the next one during a rotation.
     Key(KeyHash, Option<KeyHash>),
     /// By the signature of the members' authority, because no key is recorded.
@@ -150,18 +150,18 @@ impl Roster {
         key: KeyHash,
         certified: impl FnOnce() -> bool,
     ) -> Result<(), Unrecognised> {
-        match self.acquaintance(id) {
-            Acquaintance::Key(known, next) if known == key || next == Some(key) => Ok(()),
-            Acquaintance::Certificate if certified() => Ok(()),
-            Acquaintance::Key(..) | Acquaintance::Certificate => Err(Unrecognised::OtherKey(id)),
-            Acquaintance::Stranger => {
+        match self.credential(id) {
+            Credential::Key(known, next) if known == key || next == Some(key) => Ok(()),
+            Credential::Certificate if certified() => Ok(()),
+            Credential::Key(..) | Credential::Certificate => Err(Unrecognised::OtherKey(id)),
+            Credential::Stranger => {
                 self.strangers.notify_one();
                 Err(Unrecognised::Stranger(id))
             }
         }
     }
 
-    fn acquaintance(&self, id: u64) -> Acquaintance {
+    fn credential(&self, id: u64) -> Credential {
         let rows = self.rows();
         let known = rows
             .get(&id)
@@ -172,16 +172,16 @@ impl Roster {
                 .get(id)
                 .map(|introduced| (introduced.key, introduced.next_key))
         }) {
-            Some((Some(key), next)) => Acquaintance::Key(key, next),
-            Some((None, _)) => Acquaintance::Certificate,
-            None if self.earlier_builds.load(Ordering::Relaxed) => Acquaintance::Certificate,
+            Some((Some(key), next)) => Credential::Key(key, next),
+            Some((None, _)) => Credential::Certificate,
+            None if self.earlier_builds.load(Ordering::Relaxed) => Credential::Certificate,
             // A cluster of an earlier build, whose members are known by their certificates alone.
             None if rows.values().all(|row| row.key.is_none())
                 && !self.introductions.have_keys() =>
             {
-                Acquaintance::Certificate
+                Credential::Certificate
             }
-            None => Acquaintance::Stranger,
+            None => Credential::Stranger,
         }
     }
 
@@ -235,7 +235,7 @@ impl Roster {
 
     /// The addresses, by id, of the members that can be asked about an unknown node. Leaves out a
     /// member whose removal is applied here, even if it was introduced earlier.
-    pub(crate) fn acquaintances(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn known_addresses(&self) -> BTreeMap<u64, String> {
         let rows = self.rows();
         let mut known = self.introductions.addresses();
         if self.is_current(&rows) {
@@ -504,7 +504,7 @@ mod tests {
 
     #[test]
     fn only_members_are_asked_about_strangers() {
-        let asked = |roster: &Roster| roster.acquaintances().into_keys().collect::<Vec<_>>();
+        let asked = |roster: &Roster| roster.known_addresses().into_keys().collect::<Vec<_>>();
         let rows = BTreeMap::from([
             (1, row("a", None, false)),
             (2, row("b", Some(7), true)),

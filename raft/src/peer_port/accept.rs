@@ -23,7 +23,7 @@ type Connection = io::Result<LimitedStream<TlsStream<TcpStream>>>;
 /// A connection that does not finish its handshake in time is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most concurrent handshakes. A further connection closes the oldest.
-const HANDSHAKES: usize = 256;
+const MAX_HANDSHAKES: usize = 256;
 /// The pause after a failed `accept`, as when no file descriptors are left.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -50,7 +50,7 @@ async fn accept(
     limiter: StreamLimiter,
     ready: mpsc::Sender<Connection>,
 ) {
-    let handshakes = PendingLogins::new(HANDSHAKES);
+    let handshakes = PendingLogins::new(MAX_HANDSHAKES);
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -64,9 +64,9 @@ async fn accept(
         let (core, limiter, ready) = (core.clone(), limiter.clone(), ready.clone());
         let crowded = handshakes.admit(|place| {
             let task = async move {
-                let shaken = shake_hands(&core, socket).await;
+                let caller = handshake(&core, socket).await;
                 drop(place);
-                match shaken {
+                match caller {
                     Ok(Caller::Seed(stream)) => {
                         if let Err(error) = answer_as_member(core, stream).await {
                             tracing::debug!(%peer, %error, "a seed's question is not answered");
@@ -98,7 +98,7 @@ enum Caller {
     Seed(TlsStream<TcpStream>),
 }
 
-async fn shake_hands(core: &Core, socket: TcpStream) -> io::Result<Caller> {
+async fn handshake(core: &Core, socket: TcpStream) -> io::Result<Caller> {
     socket.set_nodelay(true)?;
     let handshake = async {
         let start = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;

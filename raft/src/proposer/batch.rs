@@ -47,7 +47,7 @@ pub(super) fn compute(
         connection.execute_batch("BEGIN IMMEDIATE")?;
         let computed = compute_all(
             speculation,
-            state.expect(),
+            state.expected_root(),
             validator,
             tasks,
             Instant::now() + TURN,
@@ -77,7 +77,7 @@ pub(super) fn compute_on_copy(
     copy.connection().execute_batch("BEGIN")?;
     let tried = compute_all(
         &copy,
-        state.expect(),
+        state.expected_root(),
         validator,
         std::slice::from_ref(task),
         task.statement_deadline,

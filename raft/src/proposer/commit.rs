@@ -86,7 +86,12 @@ pub(super) fn conflict(
             .flat_map(|row| [&row.old, &row.new])
             .filter_map(|values| change::key_of(table, values))
         {
-            let version = row_versions::by_another(connection, name, &row::encode(&key), client)?;
+            let version = row_versions::last_change_by_other_client(
+                connection,
+                name,
+                &row::encode(&key),
+                client,
+            )?;
             if let Some(RowVersion { index, author, .. }) =
                 version.filter(|version| is_unseen(version, read, now_ms))
             {

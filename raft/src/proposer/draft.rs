@@ -14,7 +14,7 @@ use quorumsql_store::command::{
 };
 use quorumsql_store::meta::Meta;
 use quorumsql_store::revisions;
-use quorumsql_store::state_machine::{StorageError, cut, savepoint, transaction};
+use quorumsql_store::state_machine::{StorageError, savepoint, transaction, truncate};
 use quorumsql_store::tables::needs_upgrade;
 use rusqlite::Connection;
 use tokio::time::Instant;
@@ -273,7 +273,7 @@ impl Draft {
 
     /// History is to show `title` instead of the single statements.
     pub fn set_title(&mut self, title: &str) {
-        self.title = Some(cut(title, MAX_HISTORY_BYTES).into());
+        self.title = Some(truncate(title, MAX_HISTORY_BYTES).into());
     }
 
     /// The operation that commits it. `reads` says, by table, what its connection has read.
@@ -327,7 +327,7 @@ fn push(steps: &mut Vec<pb::Step>, step: pb::Step) {
 fn append(text: &mut String, more: &str) {
     if text.len() < MAX_HISTORY_BYTES && !more.is_empty() {
         text.push_str(if text.is_empty() { "" } else { "; " });
-        text.push_str(cut(more, MAX_HISTORY_BYTES));
+        text.push_str(truncate(more, MAX_HISTORY_BYTES));
     }
 }
 

@@ -5,7 +5,7 @@ use quorumsql_proto::log as pb;
 use quorumsql_store::command::{EditConflicts, Layer, LayerCopy, Rejection, now_ms};
 use quorumsql_store::state_machine::apply::level_of;
 use quorumsql_store::state_machine::change::layer_to_proto;
-use quorumsql_store::state_machine::cut;
+use quorumsql_store::state_machine::truncate;
 use quorumsql_store::tables::{Schema, needs_upgrade};
 
 use super::work::QueuedRequest;
@@ -31,8 +31,8 @@ pub(super) fn entry(
         channel: pb::Channel::from(origin.channel).into(),
         origin_node: origin.node,
         client_addr: origin.client_addr.clone(),
-        reason: cut(reason, MAX_HISTORY_BYTES).into(),
-        statement: cut(statement, MAX_HISTORY_BYTES).into(),
+        reason: truncate(reason, MAX_HISTORY_BYTES).into(),
+        statement: truncate(statement, MAX_HISTORY_BYTES).into(),
         op: Some(op),
         ..pb::LogEntry::default()
     }

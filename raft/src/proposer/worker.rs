@@ -156,7 +156,7 @@ impl<L: Log> Worker<L> {
         let entry = pb::LogEntry {
             format: 1,
             required_level: 1,
-            expect: Some(self.state.expect()),
+            expect: Some(self.state.expected_root()),
             op,
             ..pb::LogEntry::default()
         };

@@ -131,7 +131,7 @@ pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, Pat
 async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
-    let peer_port = options.keep_stopped()?;
+    let peer_port = options.reserve_peer_port()?;
     divergence::refuse_contradicted(layout.root(), identity.node_id)?;
     let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();

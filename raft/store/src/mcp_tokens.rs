@@ -79,12 +79,15 @@ pub fn revocation(id_or_token: &str) -> Option<Op> {
 
 /// Replaces the secret of every token in `text` with `***`.
 pub fn mask(text: &mut String) {
-    let is_part = |sign: char| sign.is_ascii_alphanumeric() || sign == '_' || sign == '-';
+    let is_part =
+        |character: char| character.is_ascii_alphanumeric() || character == '_' || character == '-';
     let mut from = 0;
     while let Some(found) = text[from..].find(PREFIX) {
         from += found + PREFIX.len();
         let rest = &text[from..];
-        let length = rest.find(|sign| !is_part(sign)).unwrap_or(rest.len());
+        let length = rest
+            .find(|character| !is_part(character))
+            .unwrap_or(rest.len());
         if length > ID_CHARS + 1 && rest.as_bytes()[ID_CHARS] == b'_' {
             text.replace_range(from + ID_CHARS + 1..from + length, "***");
         }

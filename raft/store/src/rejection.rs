@@ -88,7 +88,7 @@ impl Rejection {
 
     /// Whether the refusal only means "not now". Such a refusal says nothing about an earlier
     /// attempt at the same request.
-    pub fn is_of_the_moment(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self.mysql_code, 1205 | 1290)
     }
 

@@ -52,7 +52,7 @@ fn from_unixtime(context: &Context<'_>) -> String {
 /// Seconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC; `None` = no such date.
 #[must_use]
 pub fn utc_text(seconds: i64) -> Option<String> {
-    let (year, month, day) = civil(seconds.div_euclid(86_400))?;
+    let (year, month, day) = civil_date(seconds.div_euclid(86_400))?;
     let second = seconds.rem_euclid(86_400);
     Some(format!(
         "{year:04}-{month:02}-{day:02} {:02}:{:02}:{:02}",
@@ -64,7 +64,7 @@ pub fn utc_text(seconds: i64) -> Option<String> {
 
 /// Converts days since 1970-01-01 to year, month and day of the proleptic Gregorian calendar. The
 /// algorithm counts in eras of 400 years, with years that begin on 1 March.
-fn civil(days: i64) -> Option<(i64, i64, i64)> {
+fn civil_date(days: i64) -> Option<(i64, i64, i64)> {
     let days = days.checked_add(719_468)?;
     let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
     let year_of_era =
@@ -126,7 +126,7 @@ fn caching_sha2_password(context: &Context<'_>) -> Value {
             return wrong("Invalid argument size");
         }
         salt[..given.len()].copy_from_slice(given);
-    } else if !draw(&mut salt) {
+    } else if !random_salt(&mut salt) {
         return Value::Null;
     }
     let stored = [
@@ -140,7 +140,7 @@ fn caching_sha2_password(context: &Context<'_>) -> Value {
 
 /// Fills `salt` with random printable characters other than `$`, which would end the salt in the
 /// stored form. Returns `false` if the system provides no random bytes.
-fn draw(salt: &mut [u8; SALT_BYTES]) -> bool {
+fn random_salt(salt: &mut [u8; SALT_BYTES]) -> bool {
     let drawn = getrandom::fill(salt).is_ok();
     salt.iter_mut()
         .for_each(|byte| *byte = sha256_crypt::ALPHABET[usize::from(*byte & 63)]);

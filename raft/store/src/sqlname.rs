@@ -146,16 +146,16 @@ pub fn name_of(sql: &str, token: &Token) -> Option<String> {
 #[must_use]
 pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<String>) -> String {
     let tokens = tokens(sql);
-    let solid: Vec<usize> = (0..tokens.len())
+    let significant: Vec<usize> = (0..tokens.len())
         .filter(|position| tokens[*position].kind != TokenKind::Space)
         .collect();
     let is_dot = |position: usize| {
-        solid
+        significant
             .get(position)
             .is_some_and(|token| &sql[tokens[*token].range.clone()] == ".")
     };
     let name = |position: usize| {
-        solid
+        significant
             .get(position)
             .and_then(|token| name_of(sql, &tokens[*token]))
     };
@@ -164,7 +164,7 @@ pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<Strin
     let mut kept: Vec<String> = Vec::new();
     let mut columns: Vec<(usize, String)> = Vec::new();
     let mut position = 0;
-    while position < solid.len() {
+    while position < significant.len() {
         let Some(first) = name(position) else {
             position += 1;
             continue;
@@ -177,8 +177,8 @@ pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<Strin
         };
         match replacement {
             Some((new, old)) => {
-                let range =
-                    tokens[solid[position]].range.start..tokens[solid[position + 2]].range.end;
+                let range = tokens[significant[position]].range.start
+                    ..tokens[significant[position + 2]].range.end;
                 edits.push((range, new.clone()));
                 if new.eq_ignore_ascii_case(&old) {
                     kept.push(old.to_ascii_lowercase());
@@ -201,7 +201,7 @@ pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<Strin
         if let Some((_, new)) = renamed.iter().find(|(old, _)| *old == table)
             && !kept.contains(&table)
         {
-            edits.push((tokens[solid[position]].range.clone(), new.clone()));
+            edits.push((tokens[significant[position]].range.clone(), new.clone()));
         }
     }
     apply_edits(sql, edits)

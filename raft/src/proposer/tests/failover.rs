@@ -379,7 +379,7 @@ async fn the_state_is_in_the_running_hashes() {
     for effect in [writer(Some("a")), freeze(), downtime()] {
         let before = root();
         lab.command(effect).await;
-        assert!(root() != before && lab.state.hashes_hold());
+        assert!(root() != before && lab.state.hashes_match_rows());
     }
     let snapshot = lab
         .state

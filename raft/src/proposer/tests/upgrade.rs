@@ -148,7 +148,7 @@ async fn rows_keys_and_counters_outlive_an_upgrade_and_new_columns_have_their_de
         [format!("{version}|{version}")]
     );
     assert_ne!(hash(&lab.reader()), root);
-    assert!(lab.state.hashes_hold());
+    assert!(lab.state.hashes_match_rows());
     for table in ["mysql_query_rules", "base_runtime_mysql_query_rules"] {
         assert_eq!(
             lab.rows(&format!(

@@ -117,7 +117,7 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
         let integrity: String = state
             .on_writer(|rows| rows.query_row("PRAGMA integrity_check", [], |row| row.get(0)))
             .unwrap();
-        if integrity != "ok" || !state.hashes_hold() {
+        if integrity != "ok" || !state.hashes_match_rows() {
             return Err(format!(
                 "state.db at {}: integrity {integrity}, hashes or rows are wrong",
                 state.applied().index
@@ -136,7 +136,7 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
             .collect::<Result<_, _>>()
             .unwrap()
     };
-    let hashes = node.core().state.hashes_hold();
+    let hashes = node.core().state.hashes_match_rows();
     node.shutdown().await;
     // The row after the last acknowledged one may be there.
     let mut expected: Vec<String> = (1..=acknowledged).map(host).collect();

@@ -133,10 +133,10 @@ pub fn apply_entry(
     if let Some(pb::log_entry::Op::Part(part)) = &entry.op {
         return parts::apply(connection, meta, term, index, part);
     }
-    if let Some(earlier) = requests::answered(connection, index, entry)? {
+    if let Some(earlier) = requests::earlier_result(connection, index, entry)? {
         return Ok(earlier.into());
     }
-    if !fits(meta, entry) {
+    if !base_is_current(meta, entry) {
         return Ok(ApplyResult::refused(index, ApplyOutcome::Retry, "").into());
     }
     let before = meta.clone();
@@ -149,11 +149,11 @@ pub fn apply_entry(
             meta,
             changes: Changes::default(),
         };
-        let result = operate(&mut context)?;
+        let result = run_operation(&mut context)?;
         if result.outcome != ApplyOutcome::Ok {
             return Ok((false, result.into()));
         }
-        super::member_rows::follow(&mut context)?;
+        super::member_rows::sync_with_members(&mut context)?;
         context.finish()?;
         if context.meta.schema_version >= transaction::LEVEL {
             audit::record(&context, &result)?;
@@ -161,14 +161,14 @@ pub fn apply_entry(
             parts::drop_abandoned(&context)?;
         }
         if context.meta.runtime_index == index {
-            failover::follow_configuration(&mut context)?;
-            mcp_tokens::follow_users(&context)?;
+            failover::sync_with_runtime(&mut context)?;
+            mcp_tokens::revoke_orphans(&context)?;
         }
         if context.meta.failover_index != before.failover_index {
             context
                 .changes
                 .hashes
-                .extend(hash::renew_failover(connection)?);
+                .extend(hash::rehash_failover(connection)?);
         }
         Ok::<_, StorageError>((
             true,
@@ -203,7 +203,7 @@ pub(crate) fn refuse(
 }
 
 /// Whether the rows are still those on which the leader computed the entry.
-fn fits(meta: &Meta, entry: &pb::LogEntry) -> bool {
+fn base_is_current(meta: &Meta, entry: &pb::LogEntry) -> bool {
     match entry.base_index {
         None => true,
         Some(base) if entry.batch_position == 0 => meta.last_data_index == base,
@@ -214,7 +214,7 @@ fn fits(meta: &Meta, entry: &pb::LogEntry) -> bool {
     }
 }
 
-fn operate(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
+fn run_operation(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
     use pb::log_entry::Op;
     match &context.entry.op {
         Some(Op::Change(op)) => change::apply(context, op),

@@ -5,7 +5,7 @@ use quorumsql_proto::log as pb;
 use quorumsql_proto::log::log_entry::Op;
 
 use super::apply::Context;
-use super::{ApplyResult, change, cut, row, transaction};
+use super::{ApplyResult, change, row, transaction, truncate};
 use crate::command::channel_name;
 use crate::integer::signed;
 use crate::tables::Schema;
@@ -49,9 +49,9 @@ pub(super) fn record(context: &Context<'_>, result: &ApplyResult) -> rusqlite::R
         &entry.actor,
         &entry.client_addr,
         channel_name(entry.channel()),
-        cut(&statement(entry, op), MAX_TEXT_BYTES),
-        cut(&entry.reason, MAX_TEXT_BYTES),
-        cut(&effects.join("; "), MAX_TEXT_BYTES),
+        truncate(&statement(entry, op), MAX_TEXT_BYTES),
+        truncate(&entry.reason, MAX_TEXT_BYTES),
+        truncate(&effects.join("; "), MAX_TEXT_BYTES),
         result.revision.map(signed),
     ))?;
     let sql = "DELETE FROM config_audit WHERE id <= (SELECT max(id) FROM config_audit) - ?1";

@@ -95,11 +95,11 @@ impl StateMachine {
                     ApplyResult::ok(index).into()
                 }
                 Payload::Data(bytes) => {
-                    let entry = self.omission.spare(apply::decode(index, bytes)?);
+                    let entry = self.omission.filter(apply::decode(index, bytes)?);
                     if judged == Some(index) {
                         apply_if_it_fits(&transaction, &mut meta, term, index, &entry)?
                     } else {
-                        compare(&self.roots, index, &entry)?;
+                        compare_roots(&self.roots, index, &entry)?;
                         apply::apply_entry(&transaction, &mut meta, term, index, &entry)?
                     }
                 }
@@ -133,7 +133,11 @@ fn apply_if_it_fits(
 /// Compares the leader's root hash, from when it computed the entry, with this node's root at the
 /// same index. An index that is too old, or was applied before the last start, is skipped; a later
 /// entry reveals any difference.
-fn compare(roots: &Mutex<Roots>, index: u64, entry: &pb::LogEntry) -> Result<(), StorageError> {
+fn compare_roots(
+    roots: &Mutex<Roots>,
+    index: u64,
+    entry: &pb::LogEntry,
+) -> Result<(), StorageError> {
     let Some(expect) = &entry.expect else {
         return Ok(());
     };

@@ -62,7 +62,7 @@ pub type HashKey = (String, String, String);
 
 /// The content of `table_hash`. Empty tables are left out, so that an emptied table equals a new
 /// one.
-pub type Tables = BTreeMap<HashKey, TableHash>;
+pub type TableHashes = BTreeMap<HashKey, TableHash>;
 
 pub(crate) fn key(layer: Layer, module: &str, table: &str) -> HashKey {
     (
@@ -113,7 +113,7 @@ pub(crate) fn write(
 }
 
 /// Reads `table_hash`.
-pub(crate) fn stored(connection: &Connection) -> rusqlite::Result<Tables> {
+pub(crate) fn stored(connection: &Connection) -> rusqlite::Result<TableHashes> {
     let mut statement = connection
         .prepare_cached(r#"SELECT rows, hash, counter, layer, module, "table" FROM table_hash"#)?;
     let rows = statement.query_map([], |row| {
@@ -124,8 +124,8 @@ pub(crate) fn stored(connection: &Connection) -> rusqlite::Result<Tables> {
 }
 
 /// Computes from the rows what [`stored`] should return. Reads every row.
-pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::Result<Tables> {
-    let mut found = Tables::new();
+pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::Result<TableHashes> {
+    let mut found = TableHashes::new();
     for table in &schema.tables {
         for layer in LAYERS {
             let mut scopes: BTreeMap<&'static str, TableHash> = BTreeMap::new();
@@ -154,7 +154,7 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
     }
     if schema.version >= crate::failover::LEVEL {
         found.extend(
-            of_failover(connection)?
+            failover_hashes(connection)?
                 .into_iter()
                 .filter(|(_, hash)| hash.rows > 0),
         );
@@ -164,8 +164,8 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
 
 /// Hashes the failover tables that routing depends on. `failover_decisions` is left out: it is
 /// large and does not affect routing.
-fn of_failover(connection: &Connection) -> rusqlite::Result<Tables> {
-    let mut found = Tables::new();
+fn failover_hashes(connection: &Connection) -> rusqlite::Result<TableHashes> {
+    let mut found = TableHashes::new();
     for table in [
         "failover_downtimes",
         "failover_locks",
@@ -188,8 +188,8 @@ fn of_failover(connection: &Connection) -> rusqlite::Result<Tables> {
 
 /// Recomputes, stores and returns the hashes of the failover tables, which are small and change
 /// seldom.
-pub(crate) fn renew_failover(connection: &Connection) -> rusqlite::Result<Tables> {
-    let now = of_failover(connection)?;
+pub(crate) fn rehash_failover(connection: &Connection) -> rusqlite::Result<TableHashes> {
+    let now = failover_hashes(connection)?;
     now.iter()
         .try_for_each(|(key, hash)| write(connection, key, *hash))?;
     Ok(now)
@@ -197,7 +197,7 @@ pub(crate) fn renew_failover(connection: &Connection) -> rusqlite::Result<Tables
 
 /// Recomputes and stores all hashes after a schema change. Returns the new hashes, with the default
 /// for each one that is gone.
-pub(crate) fn renew(
+pub(crate) fn rehash_all(
     connection: &Connection,
     schema: &Schema,
 ) -> rusqlite::Result<Vec<(HashKey, TableHash)>> {
@@ -206,11 +206,15 @@ pub(crate) fn renew(
     now.iter()
         .try_for_each(|(key, hash)| write(connection, key, *hash))?;
     let gone = before.into_keys().map(|key| (key, TableHash::default()));
-    Ok(gone.chain(now).collect::<Tables>().into_iter().collect())
+    Ok(gone
+        .chain(now)
+        .collect::<TableHashes>()
+        .into_iter()
+        .collect())
 }
 
 /// Returns the stored hashes after checking that the rows match them. Reads every row.
-pub(crate) fn verified(connection: &Connection, index: u64) -> Result<Tables, StorageError> {
+pub(crate) fn verified(connection: &Connection, index: u64) -> Result<TableHashes, StorageError> {
     let (stored, rows) = (
         stored(connection)?,
         recompute(connection, Schema::of(connection)?)?,
@@ -224,8 +228,8 @@ pub(crate) fn verified(connection: &Connection, index: u64) -> Result<Tables, St
 
 /// Describes the tables that differ: `memory mysql_servers: 3 rows, hash 0x… here; 2 rows, hash 0x…
 /// there`.
-pub fn differences(ours: &Tables, here: &str, theirs: &Tables, there: &str) -> String {
-    let parts = |tables: &Tables, key: &HashKey| {
+pub fn differences(ours: &TableHashes, here: &str, theirs: &TableHashes, there: &str) -> String {
+    let parts = |tables: &TableHashes, key: &HashKey| {
         let found = tables.get(key).copied().unwrap_or_default();
         let counter = if found.autoincrement == 0 {
             String::new()
@@ -264,7 +268,7 @@ pub fn root_hash(connection: &Connection) -> rusqlite::Result<u128> {
 }
 
 /// Combines table hashes into the root hash.
-pub fn root_of(tables: &Tables) -> u128 {
+pub fn root_of(tables: &TableHashes) -> u128 {
     combine(tables.iter())
 }
 

@@ -42,7 +42,7 @@ pub(crate) fn apply(
         Some(refusal) => Ok(refusal),
         None => {
             if op.to() == pb::Layer::Runtime && report.modules == [MCP_PROFILES] {
-                renew(context, MCP_PROFILES)?;
+                force_reload(context, MCP_PROFILES)?;
             }
             finish(context, layer_of(op.to()), report)
         }
@@ -51,7 +51,7 @@ pub(crate) fn apply(
 
 /// Makes all nodes reload a module even if its rows are unchanged. The reload checks an account's
 /// privileges, which can change outside the tables.
-fn renew(context: &mut Context<'_>, module: &str) -> rusqlite::Result<()> {
+fn force_reload(context: &mut Context<'_>, module: &str) -> rusqlite::Result<()> {
     context.meta.runtime_index = context.index;
     let sql = "UPDATE module_state SET runtime_index = ?2 WHERE module = ?1";
     let index = signed(context.index);
@@ -238,7 +238,7 @@ fn copy_table(
         let source = row::fetch(context.connection, table, from, &candidate.key)?;
         let target = row::fetch(context.connection, table, to, &candidate.key)?;
         if row::same_or_absent(source.as_ref(), target.as_ref()) {
-            clean(context, pair, table, &candidate)?;
+            clear_dirty(context, pair, table, &candidate)?;
         } else if source.is_some() || module.variable_prefix.is_none() {
             // A variable that the source lacks keeps its value, as in ProxySQL: variables are never
             // deleted by a copy.
@@ -293,7 +293,7 @@ fn write(
             (Some(_), _) => context.write_row(table, to, None, source.clone())?,
             (None, _) => {}
         }
-        clean(context, pair, table, candidate)?;
+        clear_dirty(context, pair, table, candidate)?;
     }
     Ok(())
 }
@@ -349,7 +349,7 @@ fn candidates(
     Ok(found)
 }
 
-fn clean(
+fn clear_dirty(
     context: &Context<'_>,
     pair: &str,
     table: &TableDescription,

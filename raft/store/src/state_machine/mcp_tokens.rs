@@ -87,7 +87,7 @@ fn revoke(context: &Context<'_>, id: &str) -> rusqlite::Result<Option<String>> {
 
 /// Revokes the tokens of users that are no longer in RUNTIME. A later user of the same name may be
 /// another person.
-pub(super) fn follow_users(context: &Context<'_>) -> rusqlite::Result<()> {
+pub(super) fn revoke_orphans(context: &Context<'_>) -> rusqlite::Result<()> {
     if context.meta.schema_version >= LEVEL {
         let sql = "UPDATE mcp_tokens SET active = 0 \
                    WHERE active AND user_name NOT IN (SELECT name FROM base_runtime_mcp_users)";

@@ -66,7 +66,7 @@ pub fn admin_ports(connection: &Connection) -> rusqlite::Result<Vec<AdminPort>> 
 }
 
 /// Adds and removes rows after an entry that may have changed the members or their addresses.
-pub(super) fn follow(context: &mut Context<'_>) -> Result<(), StorageError> {
+pub(super) fn sync_with_members(context: &mut Context<'_>) -> Result<(), StorageError> {
     let is_about_rows = matches!(
         context.entry.op,
         Some(Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Decision(_))

@@ -56,13 +56,13 @@ use crate::tables::Schema;
 
 pub use connection::{copy_to_memory, open as open_connection, savepoint};
 pub use error::StorageError;
-pub use hash::{HashKey, TableHash, Tables, differences, module_hash, root_hash, root_of};
+pub use hash::{HashKey, TableHash, TableHashes, differences, module_hash, root_hash, root_of};
 
 pub use layer_copy::revision_conflict;
 pub use member_rows::{AdminPort, admin_ports};
 use omission::Omission;
 pub use overview::{ModuleLayer, NodeConfig, config_state, module_layers};
-pub use result::{ApplyOutcome, ApplyResult, cut};
+pub use result::{ApplyOutcome, ApplyResult, truncate};
 use roots::Roots;
 
 /// The content of a log entry.
@@ -196,7 +196,7 @@ impl StateMachine {
 
     /// The applied index and root hash, which a leader puts into its next entry for the followers
     /// to compare.
-    pub fn expect(&self) -> pb::Expect {
+    pub fn expected_root(&self) -> pb::Expect {
         let (index, root) = self.roots.lock().newest();
         pb::Expect {
             index,
@@ -220,7 +220,7 @@ impl StateMachine {
     }
 
     /// The hashes of all tables at `index`; `None` as for [`Self::root_at`].
-    pub fn tables_at(&self, index: u64) -> Option<Tables> {
+    pub fn tables_at(&self, index: u64) -> Option<TableHashes> {
         self.roots.lock().tables_at(index)
     }
 
@@ -230,7 +230,7 @@ impl StateMachine {
     /// Usually these are the remembered hashes at `at`. If `at` is too old, or the rows do not
     /// match this node's own running hashes, the result is the applied index with hashes computed
     /// from the rows. Reads every row; blocks.
-    pub fn testify(&self, at: u64) -> Result<(u64, Tables), StorageError> {
+    pub fn hashes_for_inquiry(&self, at: u64) -> Result<(u64, TableHashes), StorageError> {
         let writer = self.writer.lock();
         let rows = hash::recompute(&writer.connection, Schema::of(&writer.connection)?)?;
         let roots = self.roots.lock();
@@ -330,7 +330,7 @@ impl StateMachine {
 
     /// For tests: whether the rows match the stored hashes.
     #[cfg(debug_assertions)]
-    pub fn hashes_hold(&self) -> bool {
+    pub fn hashes_match_rows(&self) -> bool {
         self.on_writer(|connection| hash::verified(connection, 0).is_ok())
     }
 

@@ -62,7 +62,7 @@ pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
             "UPDATE failover_state SET phase = 'closed' WHERE phase = 'open'",
             [],
         )?;
-        hash::renew_failover(&transaction)?;
+        hash::rehash_failover(&transaction)?;
     }
     if meta.schema_version >= crate::mcp_tokens::LEVEL {
         // This state may lack revocations that the former cluster has made.
@@ -80,7 +80,7 @@ pub fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
     context.new_revision(hash::runtime_summary(&transaction)?, String::new());
     context.describe_revision("new cluster");
     nodes::insert_node(&mut context, index, 1, &node, "voter")?;
-    member_rows::follow(&mut context)?;
+    member_rows::sync_with_members(&mut context)?;
     context.finish()?;
     meta.write(&transaction)?;
     Ok(transaction.commit()?)

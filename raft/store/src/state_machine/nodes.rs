@@ -6,7 +6,7 @@ use rusqlite::OptionalExtension;
 use super::apply::Context;
 use super::change::apply_table;
 use super::result::ApplyResult;
-use super::upgrade::lay_out;
+use super::upgrade::migrate_tables;
 use super::{ApplyOutcome, StorageError, hash};
 use crate::command::Layer;
 use crate::integer::{signed, unsigned};
@@ -29,7 +29,7 @@ pub(crate) fn bootstrap(
     context.meta.cluster_id.clone_from(&op.cluster_id);
     if op.level > context.meta.feature_level {
         context.meta.feature_level = op.level;
-        lay_out(context, op.level)?;
+        migrate_tables(context, op.level)?;
     }
     let before = hash::runtime_summary(context.connection)?;
     for layer in [Layer::Disk, Layer::Memory, Layer::Runtime] {

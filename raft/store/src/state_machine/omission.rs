@@ -25,7 +25,7 @@ impl Omission {
     }
 
     /// Removes the skipped table's changes from the entry.
-    pub(super) fn spare(&self, mut entry: pb::LogEntry) -> pb::LogEntry {
+    pub(super) fn filter(&self, mut entry: pb::LogEntry) -> pb::LogEntry {
         if let (Some(table), Some(pb::log_entry::Op::Change(change))) =
             (&*self.table.lock(), &mut entry.op)
         {
@@ -41,7 +41,7 @@ impl Omission {
         Self::default()
     }
 
-    pub(super) fn spare(&self, entry: pb::LogEntry) -> pb::LogEntry {
+    pub(super) fn filter(&self, entry: pb::LogEntry) -> pb::LogEntry {
         entry
     }
 }

@@ -15,7 +15,7 @@ const KEPT_WRITERS: u32 = 10_000;
 const COUNT_EVERY: u64 = 256;
 
 /// Looks up the entry's request: see [`lookup`]. An entry without a client is always new.
-pub(crate) fn answered(
+pub(crate) fn earlier_result(
     connection: &Connection,
     index: u64,
     entry: &pb::LogEntry,

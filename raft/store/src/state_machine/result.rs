@@ -89,11 +89,11 @@ impl ApplyResult {
             revision: self.revision,
             affected: self.affected,
             last_insert_id: self.last_insert_id,
-            message: cut(&self.message, 512).to_string(),
+            message: truncate(&self.message, 512).to_string(),
             warnings: self
                 .warnings
                 .iter()
-                .map(|warning| cut(warning, 256).to_string())
+                .map(|warning| truncate(warning, 256).to_string())
                 .collect(),
             memory_modules: self.memory_modules.clone(),
             node_id: self.node_id,
@@ -168,7 +168,7 @@ impl ApplyResult {
 }
 
 /// Truncates `text` to at most `limit` bytes, at a character boundary.
-pub fn cut(text: &str, limit: usize) -> &str {
+pub fn truncate(text: &str, limit: usize) -> &str {
     let mut end = text.len().min(limit);
     while !text.is_char_boundary(end) {
         end -= 1;

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::hash::{HashKey, TableHash, Tables, root_of};
+use super::hash::{HashKey, TableHash, TableHashes, root_of};
 
 /// The number of indexes that are remembered.
 const KEPT: usize = 4096;
@@ -11,7 +11,7 @@ const KEPT: usize = 4096;
 /// The current hashes of all tables, and the root at each of the last [`KEPT`] indexes.
 #[derive(Debug)]
 pub(crate) struct Roots {
-    tables: Tables,
+    tables: TableHashes,
     /// Oldest first, never empty.
     past: VecDeque<EarlierRoot>,
 }
@@ -26,7 +26,7 @@ struct EarlierRoot {
 
 impl Roots {
     /// Starts with a single known index, as after a restart or an installed snapshot.
-    pub(crate) fn new(index: u64, tables: Tables) -> Self {
+    pub(crate) fn new(index: u64, tables: TableHashes) -> Self {
         let root = root_of(&tables);
         Self {
             tables,
@@ -46,7 +46,7 @@ impl Roots {
     }
 
     /// Hashes at the newest index.
-    pub(crate) fn tables(&self) -> &Tables {
+    pub(crate) fn tables(&self) -> &TableHashes {
         &self.tables
     }
 
@@ -60,7 +60,7 @@ impl Roots {
     }
 
     /// The hashes of all tables at `index`; `None` as for [`Self::at`].
-    pub(crate) fn tables_at(&self, index: u64) -> Option<Tables> {
+    pub(crate) fn tables_at(&self, index: u64) -> Option<TableHashes> {
         self.at(index)?;
         let mut tables = self.tables.clone();
         self.past
@@ -103,7 +103,7 @@ impl Roots {
     }
 }
 
-fn undo(tables: &mut Tables, replaced: &[(HashKey, TableHash)]) {
+fn undo(tables: &mut TableHashes, replaced: &[(HashKey, TableHash)]) {
     // Undo in reverse order, because one entry may have replaced a hash twice.
     replaced
         .iter()
@@ -111,7 +111,7 @@ fn undo(tables: &mut Tables, replaced: &[(HashKey, TableHash)]) {
         .for_each(|(key, before)| set(tables, key, *before));
 }
 
-fn set(tables: &mut Tables, key: &HashKey, hash: TableHash) {
+fn set(tables: &mut TableHashes, key: &HashKey, hash: TableHash) {
     if hash == TableHash::default() {
         tables.remove(key);
     } else {
@@ -138,8 +138,8 @@ mod tests {
 
     #[test]
     fn earlier_indexes_are_remembered_rewound_and_forgotten() {
-        let mut roots = Roots::new(7, Tables::from([part("a", 1)]));
-        let empty = Roots::new(0, Tables::new()).newest().1;
+        let mut roots = Roots::new(7, TableHashes::from([part("a", 1)]));
+        let empty = Roots::new(0, TableHashes::new()).newest().1;
         roots.push(8, vec![part("a", 5), part("a", 2), part("b", 1)]);
         roots.push(9, vec![]);
         roots.push(10, vec![part("a", 0), part("b", 0)]);
@@ -151,16 +151,19 @@ mod tests {
         assert_eq!(roots.at(9), roots.at(8));
         assert_ne!(roots.at(8), roots.at(7));
         assert_eq!((roots.at(6), roots.at(11)), (None, None));
-        assert_eq!(roots.tables_at(7), Some(Tables::from([part("a", 1)])));
+        assert_eq!(roots.tables_at(7), Some(TableHashes::from([part("a", 1)])));
         assert_eq!(
             roots.tables_at(9),
-            Some(Tables::from([part("a", 2), part("b", 1)]))
+            Some(TableHashes::from([part("a", 2), part("b", 1)]))
         );
 
         let at_eight = roots.at(8).unwrap();
         roots.rewind(8);
         assert_eq!(roots.newest(), (8, at_eight));
-        assert_eq!(roots.tables(), &Tables::from([part("a", 2), part("b", 1)]));
+        assert_eq!(
+            roots.tables(),
+            &TableHashes::from([part("a", 2), part("b", 1)])
+        );
         roots.rewind(0);
         assert_eq!(roots.newest().0, 7, "what was loaded stays");
 
@@ -168,6 +171,6 @@ mod tests {
             roots.push(index, vec![part("a", index.cast_signed())]);
         }
         assert_eq!(roots.at(7), None);
-        assert_eq!(roots.tables_at(8), Some(Tables::from([part("a", 8)])));
+        assert_eq!(roots.tables_at(8), Some(TableHashes::from([part("a", 8)])));
     }
 }

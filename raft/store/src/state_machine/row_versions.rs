@@ -54,7 +54,7 @@ pub(super) fn prune(context: &Context<'_>) -> rusqlite::Result<()> {
 }
 
 /// The last change of a row, unless `client` made it.
-pub fn by_another(
+pub fn last_change_by_other_client(
     connection: &Connection,
     table: &str,
     key: &[u8],

@@ -155,7 +155,7 @@ pub(crate) fn migrate(connection: &Connection, from: &Schema, to: &Schema) -> ru
         match from.table(table.name) {
             None => connection.execute_batch(&table.ddl(layer))?,
             Some(before) if before.ddl(layer) != table.ddl(layer) => {
-                remake(connection, before, table, layer)?
+                recreate_table(connection, before, table, layer)?
             }
             Some(_) => {}
         }
@@ -171,7 +171,7 @@ pub(crate) fn migrate(connection: &Connection, from: &Schema, to: &Schema) -> ru
 
 /// Recreates a table with its rows. SQLite can add a column but cannot change a column's CHECK, so
 /// both changes are made this way.
-fn remake(
+fn recreate_table(
     connection: &Connection,
     before: &TableDescription,
     table: &TableDescription,

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::connection::{copy_pages, open_read_only};
 use super::schema::check_version;
-use super::{SnapshotFile, StorageError, Tables, hash};
+use super::{SnapshotFile, StorageError, TableHashes, hash};
 use crate::meta::Meta;
 
 /// With this nice value, a snapshot gets about a tenth of a busy core.
@@ -148,7 +148,7 @@ fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
 
 /// Checks that a received file is the snapshot at `term` and `index`, and that its rows match its
 /// hashes.
-pub(super) fn verify(file: &Path, term: u64, index: u64) -> Result<Tables, StorageError> {
+pub(super) fn verify(file: &Path, term: u64, index: u64) -> Result<TableHashes, StorageError> {
     let connection = open_read_only(file)?;
     check_version(&connection)?;
     let meta = Meta::read(&connection)?;

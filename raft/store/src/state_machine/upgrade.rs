@@ -26,7 +26,7 @@ pub(crate) fn migrate(
     }
     let before = hash::runtime_summary(context.connection)?;
     let from = context.meta.schema_version;
-    lay_out(context, op.to)?;
+    migrate_tables(context, op.to)?;
     if from < 3 {
         // A cluster that kept the old default gets the new one: empty, which follows the servers'
         // version.
@@ -60,11 +60,11 @@ pub(crate) fn migrate(
 }
 
 /// Migrates the tables to `version`, keeping their rows, and recomputes the hashes.
-pub(crate) fn lay_out(context: &mut Context<'_>, version: u32) -> Result<(), StorageError> {
+pub(crate) fn migrate_tables(context: &mut Context<'_>, version: u32) -> Result<(), StorageError> {
     let to = Schema::at(version);
     schema::migrate(context.connection, context.schema(), to)?;
     context.meta.schema_version = version;
-    context.changes.hashes = hash::renew(context.connection, to)?;
+    context.changes.hashes = hash::rehash_all(context.connection, to)?;
     Ok(())
 }
 

@@ -84,12 +84,12 @@ impl Schema {
         tables.retain(|table| table.since <= version);
         for table in &mut tables {
             table.columns =
-                in_force(table.columns, |column| (column.name, column.since), version).leak();
+                at_version(table.columns, |column| (column.name, column.since), version).leak();
             let mut secrets = table.secrets.to_vec();
             secrets.retain(|name| table.column(name).is_some());
             table.secrets = secrets.leak();
         }
-        variables = in_force(
+        variables = at_version(
             &variables,
             |variable| (variable.name, variable.since),
             version,
@@ -309,7 +309,7 @@ pub fn needs_upgrade(what: &str) -> String {
 
 /// Selects the items that exist at `version`. `identity` gives an item's name and first version; a
 /// later item replaces an earlier one of the same name.
-fn in_force<T: Copy>(
+fn at_version<T: Copy>(
     items: &[T],
     identity: impl Fn(&T) -> (&'static str, u32),
     version: u32,
@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn older_layouts_follow_from_the_newest_descriptions() {
         let items = [("a", 2, "old"), ("b", 2, ""), ("c", 4, ""), ("a", 3, "new")];
-        let at = |version| in_force(&items, |(name, since, _)| (*name, *since), version);
+        let at = |version| at_version(&items, |(name, since, _)| (*name, *since), version);
         assert_eq!(at(1), []);
         assert_eq!(at(2), items[..2]);
         assert_eq!(at(3), [items[3], items[1]]);

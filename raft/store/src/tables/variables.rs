@@ -126,13 +126,15 @@ pub fn is_secret_variable(name: &str) -> bool {
         .any(|end| name.ends_with(end))
 }
 
-/// Whether `place` is `HOST:PORT` or a socket path. An empty item between two separators is
+/// Whether `address` is `HOST:PORT` or a socket path. An empty item between two separators is
 /// accepted.
-fn is_listener(place: &str) -> bool {
-    let place = place.trim();
+fn is_listener(address: &str) -> bool {
+    let address = address.trim();
     let host_and_port =
         |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
-    place.is_empty() || place.starts_with('/') || place.rsplit_once(':').is_some_and(host_and_port)
+    address.is_empty()
+        || address.starts_with('/')
+        || address.rsplit_once(':').is_some_and(host_and_port)
 }
 
 impl VariableDescription {

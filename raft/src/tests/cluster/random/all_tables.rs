@@ -155,7 +155,7 @@ impl Run {
         loop {
             match node.submit(request.clone()).await {
                 Outcome::Committed(_) => break,
-                Outcome::Rejected(refusal) if !refusal.is_of_the_moment() => panic!("{refusal:?}"),
+                Outcome::Rejected(refusal) if !refusal.is_transient() => panic!("{refusal:?}"),
                 undecided => assert!(begin.elapsed() < PATIENCE, "{undecided:?}"),
             }
             tokio::time::sleep(Duration::from_millis(10)).await;

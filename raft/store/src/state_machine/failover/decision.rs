@@ -33,14 +33,14 @@ pub(crate) fn apply(
         .ok_or_else(|| context.damaged("a decision without an effect"))?;
     let read = || failover::read_domain(context.connection, &op.protocol, op.writer_hostgroup);
     let before = read()?;
-    let result = judge(
+    let result = check(
         op,
         &before,
         context.term,
         limit(context, "failover-openings_max")?,
     );
     match result {
-        DecisionResult::Committed => carry_out(context, op, effect, &before)?,
+        DecisionResult::Committed => apply_effect(context, op, effect, &before)?,
         DecisionResult::Blocked => update_state(context, op, "blocked = 1", &[])?,
         DecisionResult::Fenced | DecisionResult::VersionConflict | DecisionResult::Frozen => {}
     }
@@ -69,7 +69,7 @@ pub(crate) fn apply(
     Ok(ApplyResult::ok(context.index))
 }
 
-fn judge(op: &pb::Decision, domain: &DomainRecord, term: u64, openings_max: u32) -> DecisionResult {
+fn check(op: &pb::Decision, domain: &DomainRecord, term: u64, openings_max: u32) -> DecisionResult {
     if domain
         .lock
         .is_none_or(|lock| (lock.token, lock.term) != (op.token, term))
@@ -92,7 +92,7 @@ fn judge(op: &pb::Decision, domain: &DomainRecord, term: u64, openings_max: u32)
     }
 }
 
-fn carry_out(
+fn apply_effect(
     context: &Context<'_>,
     op: &pb::Decision,
     effect: &Effect,

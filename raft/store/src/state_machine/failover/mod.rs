@@ -21,7 +21,7 @@ const CONFIGURED: &str = "
 /// Aligns the failover state with RUNTIME: deletes the state of a removed domain, and creates an
 /// empty state for a new one. A domain whose kind changed is treated as removed and new. The lock
 /// is deleted with the state, so that a decision about the former domain is fenced.
-pub(super) fn follow_configuration(context: &mut Context<'_>) -> Result<(), StorageError> {
+pub(super) fn sync_with_runtime(context: &mut Context<'_>) -> Result<(), StorageError> {
     if context.meta.schema_version < LEVEL {
         return Ok(());
     }
