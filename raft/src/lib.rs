@@ -14,7 +14,7 @@
 //! A commit promises that a quorum has the entry on disk, and that every node that reaches the
 //! entry's index has the same rows, hashes and result.
 //!
-//! A module uses only those in the rows above its own, and its neighbours in the same row:
+//! A module uses only modules of its own row and of the rows above:
 //!
 //! | modules | job |
 //! |---|---|

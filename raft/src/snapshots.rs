@@ -2,6 +2,9 @@
 //!
 //! A snapshot is `<name>.db` with `<name>.head` (a `SnapshotHeader`) beside it; it exists once its head does. A received file is
 //! named anew for each transfer, so that a leader that was paused never writes into the file of its successor.
+//!
+//! A snapshot is a copy of `state.db`, after which the log is purged. Members write theirs at
+//! different times. A node that lags too far receives the leader's snapshot as a stream.
 
 use std::{
     fs::{self, File},

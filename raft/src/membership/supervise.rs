@@ -1,6 +1,8 @@
 //! The leader's care for its members: allocated nodes become learners, learners that have caught up become voters or take the place
 //! of the node that they replace, demoted ones lose their vote, removed ones leave the membership, and what a dead leader left half
 //! done is finished.
+//!
+//! A member's row in `cluster_nodes` is the goal; this task brings Raft's membership in line with it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,6 @@
 //! What the leader checks at COMMIT: that nobody else has changed what the transaction relies on.
+//!
+//! Without a conflict, the leader proposes all steps as one entry, split into parts if it is large.
 
 use quorumsql_proto::log as pb;
 use quorumsql_store::command::{ClientId, Layer, Rejection};

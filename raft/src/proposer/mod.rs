@@ -1,5 +1,9 @@
 //! The leader turns requests into entries, in two lanes: what the cluster decides never waits behind an
 //! operator's SQL. Each lane is a task of the same kind with its own queue.
+//!
+//! An entry holds the rows that a statement changed; the SQL text is never replayed. The cluster's
+//! lane carries failover decisions, members, feature levels and tokens. A statement delays the
+//! applying of entries by at most 50 ms; a slower one runs on a private copy of the tables.
 
 mod authorizer;
 mod batch;

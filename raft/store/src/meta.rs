@@ -30,7 +30,7 @@ pub struct Meta {
     pub last_data_index: u64,
     /// The proposer's batch that contained the entry at `last_data_index`.
     pub(crate) last_batch: u64,
-    /// That entry's position in its batch.
+    /// The position in `last_batch` of the entry at `last_data_index`.
     pub(crate) last_batch_position: u32,
 }
 

@@ -1,4 +1,4 @@
-//! A cluster of the first layout goes on to what this build knows; `tables::next_level` says what that is in tests.
+//! A cluster of the first layout goes on to what this build knows; the store's `tables::next_level` says what that is in tests.
 
 use quorumsql_store::state_machine::ApplyOutcome;
 use quorumsql_store::tables::newest_level;

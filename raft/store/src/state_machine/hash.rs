@@ -1,4 +1,7 @@
 //! Running hashes of the tables. Nodes with the same applied index must have the same hashes.
+//!
+//! The hashes cover all layers of the admin tables, and the failover tables except the list of
+//! decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -259,7 +262,7 @@ pub fn differences(ours: &TableHashes, here: &str, theirs: &TableHashes, there: 
     lines.collect::<Vec<_>>().join(" | ")
 }
 
-/// One hash over all tables and layers at the applied index: equal on all nodes at an equal index.
+/// The root: one hash over all tables and layers. Equal on all nodes at the same applied index.
 ///
 /// # Errors
 /// SQLite fails.

@@ -1,7 +1,7 @@
-//! What the replicated admin tables are: descriptions only, no behaviour of their own.
+//! Describes the replicated admin tables, their modules and the global variables, as plain data.
 //!
-//! Everything else (DML, LOAD and SAVE, hashes, history, snapshots, upgrades) is one generic path over the [`Schema`] that a cluster
-//! has: a new module is a new description here.
+//! DML, LOAD and SAVE, hashes, history, snapshots and upgrades are generic over a cluster's
+//! [`Schema`], so a new module needs only a description here.
 //!
 //! To add a table, a column, a value or a variable, see `docs/adding-a-table.md`. The descriptions
 //! of closed levels never change: clusters have stored them.

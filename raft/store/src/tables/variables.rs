@@ -41,7 +41,7 @@ pub enum VariableEffect {
     Meaningless,
 }
 
-/// One variable.
+/// A global variable: one line of `variables.tsv`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VariableDescription {
     /// Full name, e.g. `mysql-threads`.
