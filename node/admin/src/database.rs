@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_config::{FALLBACK_VERSION, Protocol};
-use quorumsql_raft::command::random_id;
 use quorumsql_runtime::validate_variables::credentials;
 use quorumsql_sql::{Account, Database, Face, Login, Parameters, SqlError};
 use quorumsql_stats::audit::AuditEvent;
+use quorumsql_store::command::random_id;
 
 use super::context::Context;
 use super::error::handler_error;

@@ -5,12 +5,13 @@ use openraft::{
     errors::{ClientWriteError, ForwardReason, ForwardToLeader},
     impls::ProgressResponder,
 };
+use quorumsql_store::state_machine::ApplyResult;
 use tracing::Instrument;
 
 use crate::{
+    machine::Raft,
     proposer::{Log, ProposeError},
-    state_machine::ApplyResult,
-    type_config::{Payload, Raft, TypeConfig},
+    type_config::{Payload, TypeConfig},
 };
 
 /// The proposer's way into openraft.

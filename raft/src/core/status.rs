@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use openraft::{Instant, ServerState};
 use quorumsql_proto::peer as pb;
+use quorumsql_store::command::Applied;
+use quorumsql_store::tables::newest_level;
 
-use super::Core;
+use super::{Core, ms};
 use crate::{
-    command::Applied,
-    handle::{ClusterStatus, MemberStatus},
     membership::upgrade,
-    tables::newest_level,
+    status::{ClusterStatus, MemberStatus},
     type_config::Metrics,
 };
 
@@ -126,7 +126,7 @@ impl Core {
     }
 
     fn members(&self, metrics: &Metrics) -> Vec<MemberStatus> {
-        let rows = self.roster.refresh(self).unwrap_or_else(|e| {
+        let rows = self.refresh_roster().unwrap_or_else(|e| {
             tracing::warn!(error = %e, "cluster_nodes cannot be read");
             self.roster.rows()
         });
@@ -230,10 +230,6 @@ fn refusal(
     format!(
         "configuration is read-only: {cause}, {reachable} of {voters} voters reachable from node {node} (term {term}), {leader}{advice}"
     )
-}
-
-fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -3,14 +3,15 @@
 use std::time::{Duration, Instant};
 
 use quorumsql_proto::peer::{self as pb, internal_client::InternalClient};
+use quorumsql_store::command::random_id;
+use quorumsql_store::tables;
 use tonic::{Code, transport::ClientTlsConfig};
 
-use super::{JoinToken, introductions::Introductions};
+use super::JoinToken;
+use crate::network::introductions::Introductions;
 use crate::{
-    command::random_id,
     core::{create_log, left},
     error::StartError,
-    handle::{RaftOptions, on_own_runtime},
     identity::{Identity, Layout, new_uuid},
     network::{
         authority::KeyRequest,
@@ -18,7 +19,8 @@ use crate::{
         client::{endpoint, explain},
         tls,
     },
-    tables,
+    options::RaftOptions,
+    runtime::on_own_runtime,
 };
 
 use super::init::{certificate, refuse_formed};

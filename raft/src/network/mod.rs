@@ -1,19 +1,18 @@
-//! Nodes talk to each other over gRPC with mutual TLS on port 6035.
+//! Nodes talk to each other over gRPC with mutual TLS on port 6035. This module has the calling
+//! side, the certificates and the members' keys; [`crate::peer_port`] has the called side.
 
-mod accept;
 pub(crate) mod authority;
 pub(crate) mod certificates;
 pub(crate) mod client;
-pub(crate) mod convert;
 pub(crate) mod credentials;
-pub(crate) mod gate;
-pub(crate) mod install;
+pub(crate) mod introductions;
 pub(crate) mod limited_stream;
 pub(crate) mod login_secret;
 pub(crate) mod pending_logins;
 pub(crate) mod refusals;
 pub(crate) mod request;
-pub(crate) mod server;
+pub(crate) mod roster;
+pub(crate) mod seeds;
 pub(crate) mod tls;
 pub(crate) mod validity;
 
@@ -22,7 +21,7 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// Largest text of a statement with its parameters; each node refuses more itself, so that all refuse alike.
 pub(crate) const MAX_STATEMENT_BYTES: usize = 16 << 20;
 /// Larger messages of `Internal` are refused: a forwarded transaction and what goes with it.
-pub(crate) const MAX_INTERNAL_BYTES: usize = crate::command::MAX_CHANGE_BYTES + (2 << 20);
+pub(crate) const MAX_INTERNAL_BYTES: usize = quorumsql_store::command::MAX_CHANGE_BYTES + (2 << 20);
 /// A join request is never larger.
 pub(crate) const MAX_JOIN_BYTES: usize = 16 << 10;
 /// Pieces of a snapshot.

@@ -10,7 +10,7 @@ use quorumsql_config::rules::{FastRoute, FastRoutes, RuleActions, RuleRow};
 use quorumsql_config::workload::Class;
 use quorumsql_config::{HostgroupId, Protocol, ReadConsistency, ServerAddress, ServerStatus, User};
 use quorumsql_documents::password_hashes;
-use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_store::command::{TableRows, Value};
 
 use crate::rule_attributes::{self, FLAG_OUTS_FORM, READ_CONSISTENCY, WORKLOAD_CLASS};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorumsql_config::tls::{ServerTls, TlsVersions};
 use quorumsql_config::{ServerAddress, TlsMode};
-use quorumsql_raft::command::TableRows;
+use quorumsql_store::command::TableRows;
 use rustls::KeyLog;
 
 use super::ServerFiles;

@@ -1,14 +1,9 @@
 //! A node whose tables differ is found, judged by the majority and stopped; the others go on and are equal.
 
-use super::*;
-use crate::{Leave, root_hash};
+use quorumsql_store::state_machine::root_hash;
 
-async fn leader_of(nodes: &[Node]) -> usize {
-    let status = nodes[0]
-        .until("led", |status| status.leader_id.is_some())
-        .await;
-    position_of(nodes, status.leader_id.unwrap())
-}
+use super::*;
+use crate::Leave;
 
 async fn leave_of(node: &Node) -> Leave {
     tokio::time::timeout(PATIENCE, node.on().must_leave())

@@ -2,18 +2,17 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use quorumsql_store::command::{
+    AcceptAll, Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId,
+};
+use quorumsql_store::state_machine::StateMachine;
+
 use super::{
     Acks, Orders, SeededRandom,
     disk::{Loss, Recording},
     power::record,
 };
-use crate::{
-    Consensus, LogStoreKind, RaftOptions, Timings,
-    command::{Channel, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator},
-    identity::Layout,
-    membership::init,
-    state_machine::StateMachine,
-};
+use crate::{Consensus, LogStoreKind, RaftOptions, Timings, identity::Layout, membership::init};
 
 /// Points tried for each kind of loss.
 const POINTS: usize = 10;
@@ -24,14 +23,6 @@ const OPERATIONS: u64 = 300;
 /// A snapshot, a purge and a restart after so many of them.
 const ROUND: u64 = 100;
 const PATIENCE: Duration = Duration::from_secs(60);
-
-struct AcceptAll;
-
-impl Validator for AcceptAll {
-    fn validate(&self, _module: &str, _tables: &[TableRows]) -> Result<Vec<String>, String> {
-        Ok(Vec::new())
-    }
-}
 
 fn options(directory: &Path, log_store: LogStoreKind) -> RaftOptions {
     RaftOptions {
@@ -114,28 +105,8 @@ async fn worker() {
 }
 
 async fn snapshot_and_purge(node: &Consensus) {
-    let (core, applied) = (node.core().clone(), node.status().applied_index);
-    let work = async move {
-        core.raft.trigger().snapshot().await.unwrap();
-        core.raft
-            .wait(Some(PATIENCE))
-            .metrics(
-                |metrics| metrics.snapshot.is_some_and(|id| id.index >= applied),
-                "snapshot",
-            )
-            .await
-            .unwrap();
-        core.raft.trigger().purge_log(applied - 20).await.unwrap();
-        core.raft
-            .wait(Some(PATIENCE))
-            .metrics(
-                |metrics| metrics.purged.is_some_and(|id| id.index >= applied - 20),
-                "purged",
-            )
-            .await
-            .unwrap();
-    };
-    node.run(work).await;
+    let applied = node.status().applied_index;
+    crate::tests::cluster::snapshot_and_purge(node, applied, applied - 20).await;
 }
 
 /// `state.db` by itself may be older, but is whole; with the log, everything acknowledged is there once.
@@ -146,7 +117,7 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
         let integrity: String = state
             .on_writer(|rows| rows.query_row("PRAGMA integrity_check", [], |row| row.get(0)))
             .unwrap();
-        if integrity != "ok" || !state.hashes_hold() {
+        if integrity != "ok" || !state.hashes_match_rows() {
             return Err(format!(
                 "state.db at {}: integrity {integrity}, hashes or rows are wrong",
                 state.applied().index
@@ -165,7 +136,7 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
             .collect::<Result<_, _>>()
             .unwrap()
     };
-    let hashes = node.core().state.hashes_hold();
+    let hashes = node.core().state.hashes_match_rows();
     node.shutdown().await;
     // The row after the last acknowledged one may be there.
     let mut expected: Vec<String> = (1..=acknowledged).map(host).collect();

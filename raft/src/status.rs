@@ -1,0 +1,83 @@
+//! The status of the cluster and of this node's log, as consensus reports it.
+
+/// A member as this node knows it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MemberStatus {
+    /// The member's id.
+    pub node_id: u64,
+    /// The member's slot, which identifies it inside connection ids.
+    pub slot: u8,
+    /// The member's name.
+    pub name: String,
+    /// `leader`, `follower`, `candidate`, `learner`, `stopped` (the member no longer takes part in
+    /// consensus) or `unreachable` (not heard for three seconds).
+    pub role: &'static str,
+    /// Whether the member votes.
+    pub voter: bool,
+    /// The address of the member's peer port.
+    pub raft_addr: String,
+    /// The member's term, as last reported.
+    pub term: u64,
+    /// The member's applied index, as last reported.
+    pub applied_index: u64,
+    /// Entries behind the furthest known log position.
+    pub lag_entries: u64,
+    /// Age of the last contact; `None` = this node itself.
+    pub contact_ms: Option<u64>,
+    /// The version of the member's build.
+    pub build: String,
+    /// The highest feature level that the member's build knows; 0 = not reported yet.
+    pub feature_level: u32,
+}
+
+/// The cluster as this node sees it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClusterStatus {
+    /// The cluster's UUID.
+    pub cluster_id: String,
+    /// This node's id.
+    pub node_id: u64,
+    /// This node's slot.
+    pub slot: u8,
+    /// This node's name.
+    pub name: String,
+    /// Current term.
+    pub term: u64,
+    /// The leader, if one is known and was heard recently.
+    pub leader_id: Option<u64>,
+    /// Applied index of this node.
+    pub applied_index: u64,
+    /// The cluster's feature level. A build may know a higher one; see `upgrade_obstacle`.
+    pub feature_level: u32,
+    /// Why the cluster cannot be upgraded to the feature level of this node's build, if it cannot.
+    pub upgrade_obstacle: Option<String>,
+    /// All members, by node id.
+    pub members: Vec<MemberStatus>,
+    /// Age of the last contact with a leader that has a quorum; `None` = never since the start.
+    pub leader_contact_ms: Option<u64>,
+    /// The error with which writes are refused at present, if they are.
+    pub read_only_reason: Option<String>,
+    /// Why this node no longer takes part in consensus, if it has stopped.
+    pub consensus_stopped: Option<String>,
+    /// This node's tables differ from the majority's, or no version of the tables has a majority.
+    pub config_diverged: bool,
+    /// The number of voters.
+    pub voters: usize,
+    /// The number of voters that answer, including this node.
+    pub voters_reachable: usize,
+    /// The number of messages from leaders, including heartbeats, that this node has accepted since
+    /// its start.
+    pub leader_messages: u64,
+}
+
+/// Size and health of this node's Raft log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct LogStatus {
+    /// Bytes of the entries that are not purged.
+    pub bytes: usize,
+    /// Entries that are not durable here yet.
+    pub unflushed_entries: u64,
+    /// The number of files that the log store wrote but does not flush (sled's `blobs/`). Should be
+    /// 0.
+    pub strays: usize,
+}
